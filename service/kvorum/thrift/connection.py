@@ -93,8 +93,8 @@ REJECTED_BYTES: Final = 16 * 1024
 
 REJECTED_S: Final = 1.0
 """
-How long it stays open on average. Nothing is read meanwhile. A client that always sends the same would otherwise connect
-and send again at once, and receiving these bytes costs a node more than judging them.
+How long it stays open on average. Nothing is read meanwhile. A client that always sends the same would otherwise
+connect and send again at once, and receiving these bytes costs a node more than judging them.
 """
 
 UNREAD_BYTES_MAX: Final = 32 * 1024
