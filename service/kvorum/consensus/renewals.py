@@ -7,6 +7,7 @@ and with reads. A question whose answer may be lost is asked again: to renew twi
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from itertools import count
 from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
@@ -34,7 +35,8 @@ ASK_AGAIN_S: Final = 0.5
 LATE: Final = Refusal(ErrorCode.UNAVAILABLE, "the renewal was not confirmed in time")
 
 
-class _Waiting(NamedTuple):
+@dataclass(slots=True)
+class _Waiting:
     lease_id: Index
     pending: PendingRenewal
     expires: float
@@ -173,8 +175,7 @@ class Renewals:
 
     def _confirm(self, lease_ids: Sequence[Index], answer: Callable[[list[int] | None], None]) -> None:
         """Note the renewals, then have the leadership confirmed."""
-        for lease_id in lease_ids:
-            self.keeper.extend(lease_id)
+        self.keeper.extend(lease_ids)
         now = self.clock()
         self.reads.ask(_Confirmation(self, lease_ids, answer), now, now + self.leader_wait_s, confirm=True)
 

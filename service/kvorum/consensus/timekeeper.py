@@ -16,7 +16,7 @@ from kvorum.core.entries import EntryKind
 from kvorum.core.expiry import CLOCK_STEP_MS, Expiry
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterable
 
     from kvorum.consensus.standing import Standing
     from kvorum.core.ids import Index, Term
@@ -104,15 +104,17 @@ class Timekeeper:
 
     # --- renewals -----------------------------------------------------------------------------------------------------
 
-    def extend(self, lease_id: Index) -> None:
+    def extend(self, lease_ids: Iterable[Index]) -> None:
         """
-        A renewal has arrived: the whole time again, from now on.
+        Renewals have arrived: each of these leases has its whole time again, from now on.
 
         Safety: before it is confirmed, so that the lease cannot end meanwhile. One that never is lengthens a life only.
         """
-        lease = self._state.lifetimes.leases.get(lease_id)
-        if lease is not None and lease_id in self._ended_at:  # else its time has yet to begin
-            self._ended_at[lease_id] = self.now() + lease.ttl_ms / 1000
+        leases, now = self._state.lifetimes.leases, self.now()
+        for lease_id in lease_ids:
+            lease = leases.get(lease_id)
+            if lease is not None and lease_id in self._ended_at:  # else its time has yet to begin
+                self._ended_at[lease_id] = now + lease.ttl_ms / 1000
 
     def is_ending(self, lease_id: Index) -> bool:
         """Whether the end of a lease is proposed and not decided."""

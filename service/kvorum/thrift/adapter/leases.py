@@ -20,8 +20,10 @@ from kvorum.thrift.adapter.validation import (
     checked_ttl,
     deadline_of,
     must_have,
+    refuse_missing,
 )
 from kvorum.thrift.protocol.codec import Fields, encode_reply, identity_of, optional_int, payload, raw_name
+from kvorum.thrift.protocol.replies import renew_reply
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -32,6 +34,7 @@ if TYPE_CHECKING:
     from kvorum.security.rights import Rights
     from kvorum.thrift.adapter.edge import Edge
     from kvorum.thrift.adapter.long_writes import Steps
+    from kvorum.thrift.protocol.fast import RenewFields
 
 
 def _judged(call: Call, edge: Edge, required: str) -> tuple[Mapping[str, object], int, float]:
@@ -111,18 +114,22 @@ class RenewLeaseCall(Call):
 
     def forbidden(self, rights: Rights) -> Refusal | None:
         """It needs to own the lease."""
-        lease_id = optional_int(cast("Fields", self.fields)["lease_id"]) or 0
+        lease_id = cast("RenewFields", self.fields)[0] or 0
         return rights.some(Right.WRITE) or foreign_lease(self.connection.edge, rights, lease_id)
 
     def start(self) -> None:
         """Judge and hand to routing."""
+        lease_id, deadline_ms = cast("RenewFields", self.fields)
+        if lease_id is None:
+            refuse_missing("lease_id")
         edge = self.connection.edge
-        _, lease_id, deadline = _judged(self, edge, "lease_id")
+        deadline = deadline_of(self.received, edge.timeout_s, deadline_ms)
+        check_cluster_version(edge.state.cluster_version, EXTENDED_OPERATIONS, "a lease")
         edge.routing.renew(checked_lease(lease_id), self, self.received, deadline)
 
     def renewed(self, ttl_ms: int) -> None:
         """Answer."""
-        self.finish(encode_reply(self.method.name, self.seqid, {"success": True, "ttl_ms": ttl_ms}))
+        self.finish(renew_reply(self.seqid, ttl_ms))
 
     def refused(self, refusal: Refusal) -> None:
         """Answer with failure."""

@@ -30,6 +30,7 @@ from kvorum.thrift.protocol.codec import (
     field_names,
     get_fields,
     list_rules,
+    renew_fields,
     set_fields,
     snapshot_fields,
     version_fields,
@@ -83,6 +84,7 @@ _TUPLES: Final[dict[str, Callable[[Fields], object]]] = {
     "getReadVersion": version_fields,
     "snapshotGet": snapshot_fields,
     "snapshotRead": snapshot_fields,
+    "renewLease": renew_fields,
     "watch": watch_fields,
 }
 

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
         DeleteFields,
         GetFields,
         Identity,
+        RenewFields,
         SetFields,
         SnapshotFields,
         VersionFields,
@@ -275,6 +276,11 @@ def snapshot_fields(fields: Fields) -> SnapshotFields:
         raw_name(fields["column_family"]),
         optional_int(fields["deadline_ms"]),
     )
+
+
+def renew_fields(fields: Fields) -> RenewFields:
+    """Fields of renewLease as a tuple."""
+    return optional_int(fields["lease_id"]), optional_int(fields["deadline_ms"])
 
 
 def watch_fields(fields: Fields) -> WatchFields:

@@ -36,6 +36,9 @@ DeleteFields: TypeAlias = tuple[bytes | None, bytes, int | None, Identity | None
 VersionFields: TypeAlias = tuple[int | None, bytes]
 """``deadline_ms``, ``consistency``."""
 
+RenewFields: TypeAlias = tuple[int | None, int | None]
+"""``lease_id``, ``deadline_ms``."""
+
 WatchFields: TypeAlias = tuple[object, int | None, int | None, int | None]
 """
 Ranges, ``from_version``, ``timeout_ms``, ``limit``.
@@ -58,8 +61,10 @@ _SET: Final = _call(b"setKey")
 _DELETE: Final = _call(b"deleteKey")
 _VERSION: Final = _call(b"getReadVersion")
 _SNAPSHOT: Final = _call(b"snapshotGet")
+_RENEW: Final = _call(b"renewLease")
 _REQUEST: Final = b"\x0c\x00\x01"
 _KEY: Final = _REQUEST + b"\x0b\x00\x01"
+_LEASE: Final = _REQUEST + b"\x0a\x00\x01"
 _VALUE: Final = b"\x0b\x00\x02"
 _READ_VERSION: Final = b"\x0a\x00\x02"
 _FAMILY_2: Final = b"\x0b\x00\x02"
@@ -217,6 +222,20 @@ def decode_snapshot_get(data: bytes, at: int) -> tuple[int, bytes, SnapshotField
     return options[0], data[at + 19 : at + 23], (data[start:end], _i64(data, end + 3)[0], options[1], options[2])
 
 
+def decode_renew(data: bytes, at: int) -> tuple[int, bytes, RenewFields] | None:
+    """As `decode_get`, for renewLease."""
+    if data[at : at + 18] != _RENEW or data[at + 22 : at + 28] != _LEASE:
+        return None
+    end = at + 36
+    deadline_ms = None
+    if data[end : end + 3] == _DEADLINE and len(data) >= end + 11:
+        (deadline_ms,) = _i64(data, end + 3)
+        end += 11
+    if data[end : end + 2] != _END:
+        return None
+    return end + 2, data[at + 18 : at + 22], (_i64(data, at + 28)[0], deadline_ms)
+
+
 def _string(data: bytes, at: int, head: bytes) -> tuple[int, bytes | None]:
     """An optional string, and where the next field begins; what is cut short is found out there."""
     if data[at : at + 3] != head or len(data) < at + 7:
@@ -259,6 +278,7 @@ FAST_DECODERS: Final[dict[str, FastDecoder]] = {
     "deleteKey": decode_delete,
     "getReadVersion": decode_read_version,
     "snapshotGet": decode_snapshot_get,
+    "renewLease": decode_renew,
     "watch": decode_watch,
 }
 """By method name; the names differ in length, so one byte of a message tells which to try."""

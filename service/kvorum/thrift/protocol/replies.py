@@ -58,6 +58,9 @@ COMMIT_HEAD, _COMMIT_MIDDLE, _COMMIT_TAIL = _cut(
     _SEQID,
     _i64(_MARK_VERSION),
 )
+_RENEW_HEAD, _RENEW_MIDDLE, _RENEW_TAIL = _cut(
+    encode_reply("renewLease", _SEQID, {"success": True, "ttl_ms": _MARK_VERSION}), _SEQID, _i64(_MARK_VERSION)
+)
 
 
 def found_reply(seqid: bytes, value: bytes, head: bytes = GET_HEAD) -> bytes:
@@ -73,6 +76,11 @@ def version_reply(seqid: bytes, version: int) -> bytes:
 def commit_reply(seqid: bytes, version: int) -> bytes:
     """Reply of atomicCommit without generated data."""
     return COMMIT_HEAD + seqid + _COMMIT_MIDDLE + _i64(version) + _COMMIT_TAIL
+
+
+def renew_reply(seqid: bytes, ttl_ms: int) -> bytes:
+    """Reply of renewLease."""
+    return b"".join((_RENEW_HEAD, seqid, _RENEW_MIDDLE, _i64(ttl_ms), _RENEW_TAIL))
 
 
 class RangeTemplate:

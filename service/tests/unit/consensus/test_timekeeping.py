@@ -196,7 +196,7 @@ def test_what_is_left_of_revoked_leases_goes_within_a_minute(alone):
     alone.loop.turn_s = 0.0005  # so that some come and go between two ticks
     for _ in range(50):
         lease = alone.write(GrantLease(86_400_000))
-        alone.subject.timekeeper.extend(lease)
+        alone.subject.timekeeper.extend([lease])
         alone.write(RevokeLease(lease))
     alone.loop.turn_s = TURN_S
     alone.run(65)

@@ -21,6 +21,7 @@ FIELDS = {
     "deleteKey": ("key", "column_family", "deadline_ms", "client_id", "request_id"),
     "getReadVersion": ("deadline_ms", "consistency"),
     "snapshotGet": ("key", "read_version", "column_family", "deadline_ms"),
+    "renewLease": ("lease_id", "deadline_ms"),
     "watch": ("ranges", "from_version", "timeout_ms", "limit"),
 }
 NAMES = st.text("az\u00e9\u6f22\0", max_size=10)
@@ -29,6 +30,7 @@ VALUES = {
     "ranges": st.lists(st.builds(kvorum_idl.WatchRange, KEYS, KEYS, st.none() | NAMES), min_size=1, max_size=2),
     "from_version": st.integers(-(2**63), 2**63 - 1),
     "read_version": st.integers(-(2**63), 2**63 - 1),
+    "lease_id": st.integers(-(2**63), 2**63 - 1),
     "timeout_ms": st.integers(-(2**31), 2**31 - 1),
     "limit": st.integers(-(2**31), 2**31 - 1),
     "key": st.binary(max_size=40),
@@ -85,7 +87,7 @@ def test_fast_decoder_takes_every_call_without_identity(wire, call) -> None:
     for name in FIELDS[method]:
         if name in ("key", "value"):
             present.setdefault(name, b"x")
-        if name == "read_version":
+        if name in ("read_version", "lease_id"):
             present.setdefault(name, 1)
     if method == "watch":
         present["ranges"] = present.get("ranges", [kvorum_idl.WatchRange()])[:1]
@@ -132,6 +134,8 @@ def test_reply_templates_equal_the_general_encoder(seqid: int, value: bytes, ver
     assert codec.encode_reply(
         "atomicCommit", raw, {"success": True, "committed_version": version}
     ) == replies.commit_reply(raw, version)
+    renewed = codec.encode_reply("renewLease", raw, {"success": True, "ttl_ms": version})
+    assert renewed == replies.renew_reply(raw, version)
 
 
 @given(
