@@ -115,7 +115,8 @@ class Transaction:
     async def _fix_read_version(self) -> int:
         if self._read_version is None:
             # Two reads may start at once; the first answer counts for both.
-            reply = await self._ask("getReadVersion", {})
+            # Safety: the node's own level may be `local`, and no commit checks a transaction that only reads.
+            reply = await self._ask("getReadVersion", {"consistency": "read_index"})
             if self._read_version is None:
                 self._read_version = int(reply.read_version)
                 self._caller.news += 1
@@ -165,6 +166,10 @@ class Transaction:
         fields = {"key": key, "read_version": await self._fix_read_version(), "column_family": family}
         reply = await self._ask("snapshotGet", fields, family)
         return reply.value if reply is not None and reply.found else None
+
+    def written(self, key: bytes, *, family: str | None = None) -> tuple[bool, bytes | None]:
+        """Whether the writes of this transaction alone decide the value of a key, and then that value."""
+        return self._overlay.lookup(family_name(family), key)
 
     async def _get(self, key: bytes, family: str | None, *, conflict: bool) -> bytes | None:
         self._must_be_open()

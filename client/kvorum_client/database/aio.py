@@ -295,7 +295,11 @@ class AsyncTransaction:
             msg = "values are strings here (values=str): nothing can be added to them"
             raise TypeError(msg)
         packed = self.space.pack(key)
-        self._counted[packed] = key
+        is_written, value = self.client.written(packed)
+        if is_written:
+            self._check_number(key, value)
+        else:
+            self._counted[packed] = key
         self.client.add(packed, amount)
 
     async def check_numbers(self) -> None:
@@ -305,9 +309,12 @@ class AsyncTransaction:
         counted, self._counted = self._counted, {}
         found = await asyncio.gather(*map(self.client.stored, counted))
         for key, value in zip(counted.values(), found, strict=True):
-            if value is not None and not self.codec.is_number(value):
-                msg = f"{key!r} holds {value[:40]!r}, which is no integer: nothing can be added to it"
-                raise TypeError(msg)
+            self._check_number(key, value)
+
+    def _check_number(self, key: Key, value: bytes | None) -> None:
+        if value is not None and not self.codec.is_number(value):
+            msg = f"{key!r} holds {value[:40]!r}, which is no integer: nothing can be added to it"
+            raise TypeError(msg)
 
     def clear(self, start: Key = ()) -> None:
         """Delete all keys that begin with ``start``."""

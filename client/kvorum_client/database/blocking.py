@@ -298,7 +298,7 @@ class _Held:
     @property
     def lost(self) -> bool:
         """Whether it has ended although the block still runs: stop what must not be done twice."""
-        return self._task is not None and self._task.done()
+        return self._held.lost
 
     def __enter__(self) -> Self:
         self._thread.call(self._begin())
@@ -346,6 +346,16 @@ class Lease(_Held):
     def __init__(self, lease: AsyncLease, thread: LoopThread) -> None:
         super().__init__(lease, thread)
         self.lease = lease
+
+    @property
+    def id(self) -> int:
+        """Its name in the cluster, once the block has begun."""
+        return self.lease.id
+
+    @property
+    def ttl(self) -> float:
+        """Seconds that the cluster waits for a renewal."""
+        return self.lease.ttl
 
 
 class Lock(_Held):

@@ -10,12 +10,12 @@ from typing import TYPE_CHECKING, Final, Protocol, Self
 
 from kvorum_client.errors import KvorumError, LeaseLostError, LeaseNotFoundError
 from kvorum_client.results import WatchRange
+from kvorum_client.subspace import Subspace
 
 if TYPE_CHECKING:
     from types import TracebackType
 
     from kvorum_client.client import KvorumClient
-    from kvorum_client.subspace import Subspace
     from kvorum_client.transaction import Transaction
 
 RENEWALS: Final = 3
@@ -44,6 +44,13 @@ class AsyncLease:
         """Its name in the cluster, once the block has begun."""
         self._alarm: asyncio.Timeout | None = None
         self._renewing: asyncio.Task[None] | None = None
+
+    @property
+    def lost(self) -> bool:
+        """Whether it may have ended in the cluster. Any thread may ask, also while the event loop is blocked."""
+        if self._alarm is None or self._renewing is None:
+            return False
+        return self._renewing.done() or self._renewing.get_loop().time() >= (self._alarm.when() or 0.0)
 
     async def __aenter__(self) -> Self:
         if self._alarm is not None:
@@ -103,6 +110,11 @@ class AsyncLease:
 LOCKS: Final = "kvorum.locks"
 """Column family of the queues, so that locks and data of the same name have nothing to do with each other."""
 
+END_OF_NAME: Final = b"\x03"
+"""
+Stands between the name of a lock and the numbers of its queue. No element of a tuple begins with it, so the queue of
+``"job"`` does not contain that of ``("job", 7)``. It is below `BEHIND_ALL`, so a grant for the name covers it.
+"""
 
 HELD: Final = "somebody else holds the lock"
 """Why a program did not get it in time."""
@@ -122,13 +134,18 @@ class AsyncLock:
     went to another one, so whatever must not happen twice should be a transaction that calls `confirm`.
     """
 
-    def __init__(self, client: KvorumClient, queue: Subspace, ttl: float, timeout: float | None) -> None:
+    def __init__(self, client: KvorumClient, name: Subspace, ttl: float, timeout: float | None) -> None:
         self._client = client
-        self._queue = queue
+        self._queue = Subspace(prefix=name.prefix + END_OF_NAME)
         self._timeout = timeout
         self._lease = AsyncLease(client, ttl)
         self.token = 0
         """Larger for every later holder, from when the lock is held: other systems can refuse a smaller one."""
+
+    @property
+    def lost(self) -> bool:
+        """Whether somebody else may hold it by now; see `AsyncLease.lost`."""
+        return self._lease.lost
 
     async def __aenter__(self) -> Self:
         await self._lease.__aenter__()
@@ -156,9 +173,8 @@ class AsyncLock:
 
     async def _stand_behind(self, tr: Transaction) -> int:
         """Join the queue after everybody who waits. Read versions grow, so they number those who come."""
-        await tr.get_range(
-            *self._queue.range(), limit=1, reverse=True, family=LOCKS
-        )  # of two at once, one has to begin again
+        # Of two that join at once, one has to begin again because of this read.
+        await tr.get_range(*self._queue.range(), limit=1, reverse=True, family=LOCKS)
         number = await tr.get_read_version()
         holder = json.dumps(f"{socket.gethostname()}, process {os.getpid()}").encode()
         tr.set(self._queue.pack(number), holder, lease=self._lease.id, family=LOCKS)

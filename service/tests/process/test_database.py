@@ -8,6 +8,7 @@ import subprocess
 import sys
 import threading
 import time
+import uuid
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -170,6 +171,67 @@ def test_locks_have_nothing_to_do_with_keys_of_their_name(url: str) -> None:
             with pytest.raises(TimeoutError, match="somebody else holds the lock"), db.lock("stock", timeout=0.2):
                 pass
         assert queued(db) == 0
+
+
+@pytest.mark.parametrize("part", ["ana", 7, 1 << 63, uuid.UUID(int=1)])
+async def test_locks_whose_names_begin_alike_are_independent(part: Any) -> None:
+    """The lock with the longer name neither blocks the other one nor lets two programs have it."""
+    holders: list[int] = []
+
+    async def work() -> None:
+        async with db.lock("job", ttl=60, timeout=20) as lock:
+            holders.append(lock.token)
+            await asyncio.sleep(0.05)
+            assert holders == [lock.token]
+            holders.clear()
+
+    async with kvorum.connect_async("memory:") as db, db.lock(("job", part), ttl=60):
+        await asyncio.gather(*(work() for _ in range(4)))
+        with pytest.raises(TimeoutError):
+            await (db / "job").lock(part, timeout=0).__aenter__()
+
+
+def test_lock_is_lost_as_soon_as_its_time_is_over() -> None:
+    """After a pause of the process, the program may look before the client's thread has run again."""
+    stalled = threading.Event()
+    with kvorum.connect("memory:") as db:
+        lock = db.lock("job", ttl=3).__enter__()
+        before = lock.lost
+        db._thread.loop.call_soon_threadsafe(stalled.wait)
+        time.sleep(3.2)
+        after = lock.lost
+        stalled.set()
+        with pytest.raises(kvorum.LeaseLostError):
+            lock.__exit__(None, None, None)
+    assert (before, after) == (False, True)
+
+
+async def test_transactions_never_read_old_data_where_nodes_read_locally(make_cluster: Callable[..., Cluster]) -> None:
+    """A program that saw an old queue of a lock would take it while somebody else holds it."""
+    cluster = make_cluster(settings='[reads]\nconsistency_level = "local"\nmax_staleness_ms = 60000')
+    cluster.start()
+    await cluster.ready()
+    leader = await cluster.leader()
+    async with kvorum.connect_async(f"kvorum://{leader.endpoint}") as db:
+        await db.set("x", 1)
+        for node in cluster.nodes:
+            if node is not leader:
+                node.kill()
+        assert await db.get("x") == 1
+        with pytest.raises(kvorum.UnavailableError):
+            await db.run(lambda tr: tr.get("x"), timeout=1)
+
+
+def test_add_judges_what_its_own_transaction_wrote() -> None:
+    """That, and not the stored value, is what the commit adds to."""
+    with kvorum.connect("memory:") as db:
+        with pytest.raises(TypeError, match="no integer"):
+            db.run(lambda tr: (tr.set("n", "text"), tr.add("n")))
+        assert db.get("n") is None
+        for reset in (lambda tr: tr.set("n", 0), lambda tr: tr.delete("n"), lambda tr: tr.clear()):
+            db.set("n", "text")
+            db.run(lambda tr, reset=reset: (reset(tr), tr.add("n"), tr.add("n")))
+            assert db.get("n") == 2
 
 
 def test_watch_goes_on_where_another_ended(url: str) -> None:
