@@ -152,6 +152,8 @@ class Caller:
         self._observer = observer
         self.news = 0
         """Grows with whatever this client learns of the data: see `moments.Moments`."""
+        self._starts: list[asyncio.Task[Any]] = []
+        """Calls of `start_now` that are under way."""
         self._waiting = None if on_wait is None else Waiting(self.nodes.look, on_wait)
 
     def _make_pool(self, endpoint: str, learned: bool) -> NodePool:  # noqa: FBT001 - a callback's only flag
@@ -184,6 +186,9 @@ class Caller:
         self._closed = True
         if self._loop is not None and self._loop.is_closed():
             return  # nothing runs any more, and the sockets are closed with the client's memory
+        for start in self._starts:
+            start.cancel()
+        await asyncio.gather(*self._starts, return_exceptions=True)
         if self._waiting is not None:
             await self._waiting.close()
         await self.nodes.close()
@@ -207,6 +212,24 @@ class Caller:
         return deadline
 
     # --- calls that any node may answer -----------------------------------------------------------------------------
+
+    def start_now(self) -> asyncio.Task[Any]:
+        """
+        Ask in the background for the version at which a watch starts.
+
+        Later reads and writes wait for the reply. So what the program writes afterwards is in the watch, and what it
+        reads afterwards is not older than the start.
+        """
+        start = asyncio.create_task(self.call("getReadVersion", {}))
+        self._starts.append(start)
+        start.add_done_callback(self._started)
+        self.news += 1
+        return start
+
+    def _started(self, start: asyncio.Task[Any]) -> None:
+        self._starts.remove(start)
+        if not start.cancelled():
+            start.exception()  # the watch raises it, if anybody still reads that
 
     async def call(
         self,
@@ -233,6 +256,8 @@ class Caller:
         deadline.attempt_s = attempt_s
         if self._token is not None:
             self._token.check()
+        if self._starts and name != "renewLease" and asyncio.current_task() not in self._starts:
+            await asyncio.wait(self._starts, timeout=deadline.remaining)
         if self._observer is None and self._waiting is None:
             reply = await self._identified(
                 name, fields, deadline, _UNSEEN, prefer_leader=prefer_leader, retry_unknown=retry_unknown

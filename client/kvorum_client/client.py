@@ -398,7 +398,7 @@ class KvorumClient:
             family: Column family of ``prefix``; None is the default one.
             ranges: What to watch instead of a prefix, up to 100 ranges.
             from_version: Changes above this version are wanted, for example `Watch.version` of an earlier watch. None:
-                changes from the first step of the iteration on.
+                changes from now on; the watch starts before any later call of this client.
         """
         if ranges is None:
             check_bytes("prefix", prefix)

@@ -169,6 +169,8 @@ class Transaction:
 
     def written(self, key: bytes, *, family: str | None = None) -> tuple[bool, bytes | None]:
         """Whether the writes of this transaction alone decide the value of a key, and then that value."""
+        check_bytes("key", key)
+        check_family(family)
         return self._overlay.lookup(family_name(family), key)
 
     async def _get(self, key: bytes, family: str | None, *, conflict: bool) -> bytes | None:

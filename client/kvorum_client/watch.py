@@ -88,10 +88,11 @@ class Watch:
         self._reply: asyncio.Future[Any] | None = None
         self._due = 0.0
         self._begun = False
+        self._start = caller.start_now() if from_version is None else None
         self._closed = False
 
     async def __aenter__(self) -> Self:
-        """Fix the version from which on changes are wanted."""
+        """Wait until the cluster has said at which version the watch starts."""
         await self._begin()
         return self
 
@@ -144,9 +145,12 @@ class Watch:
         )
 
     async def _begin(self) -> None:
-        if self._position is None:
-            reply = await self._caller.call("getReadVersion", {})
-            self.version = self._position = int(reply.read_version)
+        if self._position is None and self._start is not None:
+            await asyncio.wait((self._start,))
+            if self._start.cancelled():
+                text = "the client is closed"
+                raise ClientClosedError(text)
+            self.version = self._position = int(self._start.result().read_version)
 
     # --- calls --------------------------------------------------------------------------------------------------------
 
@@ -162,6 +166,7 @@ class Watch:
             "limit": EVENTS_MAX,
         }
         self._reply = connection.call(_METHOD, _METHOD.request(fields))
+        self._reply.add_done_callback(_look_at)
         self._due = self._loop.time() + WAIT_S + SLACK_S
         # A client that only watches has to find the cluster, too, when all nodes it was given have been replaced.
         self._caller.nodes.keep_up()
@@ -240,10 +245,16 @@ class Watch:
         raise error_of(code, text, self.endpoint, kind=CallKind.SNAPSHOT)
 
 
+def _look_at(reply: asyncio.Future[Any]) -> None:
+    """Keep the loop from reporting the failure of a call whose watch nobody reads any more."""
+    if not reply.cancelled():
+        reply.exception()
+
+
 def _end(connection: Connection | None, reply: asyncio.Future[Any] | None) -> None:
     """Close a connection; nobody waits for the reply any more."""
-    if reply is not None and not reply.cancel() and not reply.cancelled():
-        reply.exception()  # or the loop would complain that nobody looked at it
+    if reply is not None:
+        reply.cancel()
     if connection is not None:
         connection.abort()
 

@@ -39,7 +39,13 @@ def connect_async(url: str | None = None, *, observer: Observer | None = None) -
         async with kvorum.connect_async("kvorum://localhost/app") as db:
             await db.set("greeting", "hello")
     """
-    return open_database(parse(url), observer=observer)
+    address = parse(url)
+    if address.tls is not None:
+        try:
+            address.tls.context()
+        except OSError as problem:  # else every call would end as if the cluster were down
+            raise ValueError(str(problem)) from None
+    return open_database(address, observer=observer)
 
 
 def open_database(

@@ -8,6 +8,7 @@ import sys
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 from kvorum_client.database.aio import AsyncDatabase, AsyncTransaction, connect_async
+from kvorum_client.database.leases import must_be_transaction
 from kvorum_client.database.loop_thread import loop_thread
 from kvorum_client.errors import ConflictError, KvorumError
 
@@ -48,7 +49,7 @@ def connect(url: str | None = None, *, observer: Observer | None = None) -> Data
         observer: Is told of each call, of its attempts, and of the leader; for example `kvorum_client.telemetry`.
 
     Raises:
-        ValueError: The URL cannot be understood.
+        ValueError: The URL cannot be understood, or names certificates that cannot be read.
         DatabaseInUseError: Another process has opened this directory.
     """
     thread = loop_thread()
@@ -187,6 +188,9 @@ class Database:
                     result = body(Transaction(transaction, self._thread))
                     if inspect.isawaitable(result):
                         msg = f"{body!r} is async: use connect_async, or pass an ordinary function"
+                        raise TypeError(msg)
+                    if inspect.isgeneratorfunction(body):
+                        msg = f"{body!r} is a generator: it would run after the transaction has ended; return a list"
                         raise TypeError(msg)
                     call(finished())
                 except KvorumError as problem:
@@ -372,4 +376,5 @@ class Lock(_Held):
 
     def confirm(self, tr: Transaction) -> None:
         """Have a transaction commit only if this program still holds the lock; raises LeaseLostError if it does not."""
+        must_be_transaction(tr, Transaction)
         self._thread.call(self.lock.confirm(tr.transaction))

@@ -32,7 +32,7 @@ class AsyncChanges:
     """
     The changes of keys that begin with one key, as `AsyncDatabase.watch` gives them.
 
-    It begins with its first step, or with ``async with``: whatever happens inside of that is told.
+    It starts before any later call of the same database. ``async with`` waits until it has started, and closes it.
     """
 
     def __init__(

@@ -75,6 +75,7 @@ class EmbeddedClient(KvorumClient):
         self._node = node
 
     async def close(self) -> None:
-        """Close the connections, then the node."""
-        await super().close()
-        await self._node.close()
+        """Close the connections, then the node. Others in this process may share it, so it is left only once."""
+        if not self._caller.closed:
+            await super().close()
+            await self._node.close()

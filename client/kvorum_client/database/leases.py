@@ -11,12 +11,12 @@ from typing import TYPE_CHECKING, Final, Protocol, Self
 from kvorum_client.errors import KvorumError, LeaseLostError, LeaseNotFoundError
 from kvorum_client.results import WatchRange
 from kvorum_client.subspace import Subspace
+from kvorum_client.transaction import Transaction
 
 if TYPE_CHECKING:
     from types import TracebackType
 
     from kvorum_client.client import KvorumClient
-    from kvorum_client.transaction import Transaction
 
 RENEWALS: Final = 3
 """How often a lease is renewed within its time. If that fails, it is tried on and on until the time is over."""
@@ -40,10 +40,17 @@ class AsyncLease:
         self._client = client
         self.ttl = ttl
         """Seconds that the cluster waits for a renewal."""
-        self.id = 0
-        """Its name in the cluster, once the block has begun."""
+        self._id = 0
         self._alarm: asyncio.Timeout | None = None
         self._renewing: asyncio.Task[None] | None = None
+
+    @property
+    def id(self) -> int:
+        """Its name in the cluster; raises RuntimeError before the block has begun."""
+        if not self._id:
+            msg = "the lease has not begun: use it inside of `with db.lease() as lease`, or `async with`"
+            raise RuntimeError(msg)
+        return self._id
 
     @property
     def lost(self) -> bool:
@@ -57,7 +64,7 @@ class AsyncLease:
             msg = "a lease can be entered once; make another one"
             raise RuntimeError(msg)
         sent = asyncio.get_running_loop().time()
-        self.id = await self._client.grant_lease(self.ttl)
+        self._id = await self._client.grant_lease(self.ttl)
         self._alarm = asyncio.timeout_at(self._end(sent))
         await self._alarm.__aenter__()
         self._renewing = asyncio.create_task(self._renew(self._alarm))
@@ -116,7 +123,7 @@ Stands between the name of a lock and the numbers of its queue. No element of a 
 ``"job"`` does not contain that of ``("job", 7)``. It is below `BEHIND_ALL`, so a grant for the name covers it.
 """
 
-HELD: Final = "somebody else holds the lock"
+HELD: Final = "somebody else holds the lock, or this program does: locks are not reentrant"
 """Why a program did not get it in time."""
 
 
@@ -124,6 +131,13 @@ class HasTransaction(Protocol):
     """An `AsyncTransaction`, as far as a lock needs it."""
 
     client: Transaction
+
+
+def must_be_transaction(given: object, kind: type) -> None:
+    """Refuse a database in the place of a transaction: its writes would not depend on the lock."""
+    if not isinstance(given, kind):
+        msg = "confirm needs a transaction: call it in a function that db.run runs, and write in the same one"
+        raise TypeError(msg)
 
 
 class AsyncLock:
@@ -167,6 +181,7 @@ class AsyncLock:
 
     async def confirm(self, tr: HasTransaction) -> None:
         """Have a transaction commit only if this program still holds the lock; raises LeaseLostError if it does not."""
+        must_be_transaction(tr.client, Transaction)
         if await tr.client.get(self._queue.pack(self.token), family=LOCKS) is None:
             msg = "the lock was lost: its lease has ended"
             raise LeaseLostError(msg)

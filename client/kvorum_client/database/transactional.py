@@ -85,6 +85,11 @@ def _run(
     db: Any, function: Callable[..., Any], place: int | str, arguments: tuple[Any, ...], options: dict[str, Any]
 ) -> Any:
     """Run the function in a transaction, which stands in the place of the database."""
-    if isinstance(place, str):
-        return db.run(lambda tr: function(*arguments, **{**options, place: tr}))
-    return db.run(lambda tr: function(*arguments[:place], tr, *arguments[place + 1 :], **options))
+
+    @functools.wraps(function)  # errors name the program's function
+    def body(tr: Any) -> Any:
+        if isinstance(place, str):
+            return function(*arguments, **{**options, place: tr})
+        return function(*arguments[:place], tr, *arguments[place + 1 :], **options)
+
+    return db.run(body)

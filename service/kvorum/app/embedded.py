@@ -27,7 +27,7 @@ import uvloop
 from kvorum.app.node import Node
 from kvorum.config.settings import Database, Settings, Wal
 from kvorum.core.errors import KvorumError, StartupError
-from kvorum.storage.data_directory import DirectoryInUseError
+from kvorum.storage.data_directory import DirectoryInUseError, is_data_directory
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -185,6 +185,12 @@ def open_embedded(directory: str | None) -> EmbeddedNode:
             logger_factory=structlog.PrintLoggerFactory(sys.stderr),
         )
     path = Path(directory).resolve() if directory is not None else _new_memory()
+    if is_data_directory(path):
+        msg = (
+            f"{path} is the data directory of a node. If a file: URL made it, name the directory above it; if a server "
+            "did, connect to that with kvorum://"
+        )
+        raise StartupError(msg)
     with _lock:
         _used = True
         node = _nodes.get(path)

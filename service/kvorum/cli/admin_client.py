@@ -156,7 +156,9 @@ def _refusal(http: str, status: int, body: bytes) -> AdminError:
         if status == 404:
             return AdminError(f"{http} does not know this request; it runs an older release, or is no kvorum node")
         if status == HTTPS_ONLY:
-            return AdminError(f"{http} takes encrypted connections only: add --ca-file", "PERMISSION_DENIED")
+            return AdminError(
+                f"{http} takes encrypted connections only: add --ca-file before the command", "PERMISSION_DENIED"
+            )
         return AdminError(f"{http} answered {status}: {body[:200].decode(errors='replace')}", "INTERNAL")
 
 

@@ -27,6 +27,9 @@ PAUSE_S: Final = 0.25
 REACH_S: Final = 5.0
 """A voter that does not answer for this long counts as down; the check goes on with the others."""
 
+LEARNERS_S: Final = 10.0
+"""How long the check waits for learners to become voters, as they do soon after a restore."""
+
 LINEARIZABLE: Final = "read_index"
 
 
@@ -147,7 +150,13 @@ async def check_cluster(asked: Asked, timeout_s: float) -> list[Report]:
     Raises:
         KvorumError: As `find_members`.
     """
+    deadline = time.monotonic() + min(LEARNERS_S, timeout_s)
     members = await find_members(asked, timeout_s)
+    if not all(member.voter for member in members):
+        say_waiting("some members do not vote yet")
+    while not all(member.voter for member in members) and time.monotonic() < deadline:
+        await asyncio.sleep(PAUSE_S)
+        members = await find_members(asked, timeout_s)
     async with AsyncExitStack() as open_clients:
         clients = {
             member.node_id: await open_clients.enter_async_context(

@@ -39,8 +39,18 @@ app.command()(grant)
 app.command()(revoke)
 
 
+def _version_asked(asked: bool) -> None:
+    if asked:
+        version()
+        raise typer.Exit
+
+
 @app.callback()
 def encrypt(
+    *,
+    _version: Annotated[
+        bool, typer.Option("--version", help="Print kvorum's version.", callback=_version_asked)
+    ] = False,
     ca_file: Annotated[
         Path | None,
         typer.Option(

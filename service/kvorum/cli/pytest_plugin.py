@@ -45,9 +45,13 @@ class ClusterOfTest:
             for node in self.cluster.nodes:
                 if node.running and _leads(node):
                     return node
+            if not any(node.running for node in self.cluster.nodes):
+                raise RuntimeError(self._with_logs("all nodes have ended"))
             time.sleep(0.05)
-        msg = f"no leader within {START_S:.0f} s\n" + "\n".join(node.tail() for node in self.cluster.nodes)
-        raise TimeoutError(msg)
+        raise TimeoutError(self._with_logs(f"no leader within {START_S:.0f} s"))
+
+    def _with_logs(self, problem: str) -> str:
+        return "\n".join([problem, *(node.tail() for node in self.cluster.nodes)])
 
     def kill_leader(self) -> LocalNode:
         """Kill the leader as a power failure would; ``start`` of what this returns brings it back."""

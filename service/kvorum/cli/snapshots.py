@@ -64,6 +64,8 @@ def save_directory(path: Path, directory: Path, *, up_to: int | None, force: boo
         f"index {summary.manifest.index:,} is {where} of the log in {directory}; acknowledged writes after it may be "
         "missing, and the last ones before it may never have been acknowledged"
     )
+    if up_to is None:
+        note += ". Nothing is missing if this was the only node, as with a file: database"
     _print_summary(path, summary, output, note)
     raise SystemExit(ExitCode.DONE)
 

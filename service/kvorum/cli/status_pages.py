@@ -35,7 +35,7 @@ def visit(node: Node, timeout_s: float = PAGE_TIMEOUT_S) -> tuple[HTTPConnection
             connection.request("GET", "/status")
             response = connection.getresponse()
             if response.status == HTTPS_ONLY:
-                problems.append(f"{http} takes encrypted connections only: add --ca-file")
+                problems.append(f"{http} takes encrypted connections only: add --ca-file before the command")
                 connection.close()
                 continue
             page = json.loads(response.read())

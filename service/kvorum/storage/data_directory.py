@@ -66,6 +66,11 @@ class DirectoryInUseError(StartupError):
         """Its process id."""
 
 
+def is_data_directory(path: Path) -> bool:
+    """Whether a node keeps its data there; changes nothing."""
+    return os.path.isfile(path / _IDENTITY)  # noqa: PTH113 - False also where it may not look
+
+
 def sync_directory(path: Path) -> None:
     """Make created, renamed and deleted names in a directory durable."""
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)

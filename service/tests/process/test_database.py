@@ -234,6 +234,52 @@ def test_add_judges_what_its_own_transaction_wrote() -> None:
             assert db.get("n") == 2
 
 
+async def test_async_watch_starts_when_it_is_made() -> None:
+    """Not at its first step: a program that watches, reads everything, and then iterates would miss changes."""
+    async with kvorum.connect_async("memory:") as db:
+        await db.set("k", 0)
+        changes = db.watch("k")
+        await db.set("k", 1)
+        assert (await asyncio.wait_for(anext(changes), 20)).value == 1
+        changes.close()
+        unread = db.watch("k")
+    with pytest.raises(kvorum.KvorumError, match="closed"):
+        await anext(unread)
+
+
+def test_mistakes_are_refused_and_named(tmp_path: Path) -> None:
+    """Each of these did nothing without a word, or failed with a text about something else."""
+
+    def generator(tr: kvorum.Transaction) -> Any:
+        yield tr.set("k", 1)
+
+    async def confirm_without_transaction() -> None:
+        async with kvorum.connect_async("memory:") as db, db.lock("job", ttl=60) as lock:
+            await lock.confirm(db)
+
+    with kvorum.connect(f"file:{tmp_path}") as db:
+        with pytest.raises(TypeError, match="is a generator"):
+            db.run(generator)
+        with pytest.raises(RuntimeError, match="lease has not begun"):
+            db.set("k", 1, lease=db.lease())
+        with pytest.raises(TypeError, match="needs a transaction"), db.lock("job", ttl=60) as lock:
+            lock.confirm(db)
+    with pytest.raises(TypeError, match="needs a transaction"):
+        asyncio.run(confirm_without_transaction())
+    with pytest.raises(kvorum.KvorumError, match="data directory of a node"):
+        kvorum.connect(f"file:{tmp_path}/node_0")
+    with pytest.raises(ValueError, match="cannot use the certificates"):
+        kvorum.connect(f"kvorums://localhost?ca_file={tmp_path}/absent")
+
+
+def test_closing_twice_leaves_the_directory_open_for_others(tmp_path: Path) -> None:
+    """Databases of one process share the node of a directory."""
+    with kvorum.connect(f"file:{tmp_path}") as db:
+        with kvorum.connect(f"file:{tmp_path}") as other:
+            other.close()
+        db.set("k", 1)
+
+
 def test_watch_goes_on_where_another_ended(url: str) -> None:
     """Also in the middle of a commit: then that one comes again, and nothing is missed."""
     with kvorum.connect(url) as db:

@@ -76,7 +76,7 @@ if TYPE_CHECKING:
 NEEDS_TLS: Final = Refusal(
     ErrorCode.PERMISSION_DENIED,
     "this node takes encrypted connections only: connect with TLS, from Python with a URL that begins with kvorums://, "
-    "and add --ca-file to commands",
+    "and add --ca-file before a command: kvorum --ca-file FILE status",
 )
 
 
