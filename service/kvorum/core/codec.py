@@ -303,7 +303,8 @@ def only_deletes(data: bytes, offset: int) -> bool:
         return data[offset] & ~IDENTIFIED in _FREEING
     operation = decode_operation(data, offset)
     assert isinstance(operation, AtomicCommit)
-    return all(mutation.kind in (MutationKind.DELETE, MutationKind.CLEAR_RANGE) for mutation in operation.mutations)
+    deleting = (MutationKind.DELETE, MutationKind.CLEAR_RANGE, MutationKind.COMPARE_AND_CLEAR)
+    return all(mutation.kind in deleting for mutation in operation.mutations)
 
 
 def operation_flaw(data: bytes, offset: int) -> str | None:

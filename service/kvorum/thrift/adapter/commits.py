@@ -10,7 +10,7 @@ from kvorum.core.errors import ErrorCode
 from kvorum.core.limits import ATOMIC_VALUE_BYTES_MAX
 from kvorum.core.operations import ATOMIC_KINDS, AtomicCommit, KeyRange, Mutation, MutationKind, merged
 from kvorum.thrift.adapter.long_writes import LongWriteCall
-from kvorum.thrift.adapter.permissions import ForClients, forbidden_commit
+from kvorum.thrift.adapter.permissions import ForWriters, forbidden_commit
 from kvorum.thrift.adapter.validation import (
     STAMP_BYTES,
     bind_checked,
@@ -85,11 +85,11 @@ _Structs: TypeAlias = "Sequence[Mapping[str, object]]"
 T = TypeVar("T")
 
 
-class CommitCall(ForClients, LongWriteCall):
+class CommitCall(ForWriters, LongWriteCall):
     """
     atomicCommit: all operations at one version, if nothing of the conflict set was written since.
 
-    What it needs beyond being a client is known when all of it is decoded.
+    What it needs beyond being a writer is known when all of it is decoded.
     """
 
     __slots__ = ("appended",)

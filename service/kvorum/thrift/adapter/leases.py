@@ -11,7 +11,7 @@ from kvorum.core.operations import GrantLease, RevokeLease
 from kvorum.security.accounts import Right
 from kvorum.thrift.adapter.call import Call, ReadCall, WriteCall
 from kvorum.thrift.adapter.long_writes import LongWriteCall
-from kvorum.thrift.adapter.permissions import ForAdministrators, forbidden_end, foreign_lease
+from kvorum.thrift.adapter.permissions import ForAdministrators, ForWriters, forbidden_end, foreign_lease
 from kvorum.thrift.adapter.validation import (
     check_cluster_version,
     checked_identity,
@@ -45,14 +45,10 @@ def _judged(call: Call, edge: Edge, required: str) -> tuple[Mapping[str, object]
     return fields, optional_int(fields[required]) or 0, deadline
 
 
-class _LeaseWrite(WriteCall):
+class _LeaseWrite(ForWriters, WriteCall):
     """What granting and revoking share."""
 
     __slots__ = ()
-
-    def forbidden(self, rights: Rights) -> Refusal | None:
-        """Leases are for those who write; whose a lease is, is seen when it ends."""
-        return rights.some(Right.WRITE)
 
     def propose(self, operation: GrantLease | RevokeLease, fields: Mapping[str, object], deadline: float) -> None:
         """Hand to routing."""

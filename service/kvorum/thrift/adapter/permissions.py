@@ -44,6 +44,16 @@ class ForClients:
         return rights.some(Right.READ, Right.WRITE)
 
 
+class ForWriters:
+    """It takes an entry of the log and a session, even if it changes no key: readers must not use those up."""
+
+    __slots__ = ()
+
+    def forbidden(self, rights: Rights) -> Refusal | None:
+        """Refuse a client that may write nothing."""
+        return rights.some(Right.WRITE)
+
+
 class ForAdministrators:
     """It concerns the whole node or the whole cluster."""
 

@@ -207,6 +207,7 @@ def test_everything_comes_back_once_nobody_can_read_the_past(store):
 def test_clears_pass_where_only_deletes_may(store):
     """On a cluster that has reached its quota."""
     assert only_deletes(encode_operation(store.commit(0, clear(b"a", b"b"), store.delete(b"k"))), 0)
+    assert only_deletes(encode_operation(store.commit(0, Mutation(MutationKind.COMPARE_AND_CLEAR, b"", b"k", b"v"))), 0)
     assert not only_deletes(encode_operation(store.commit(0, clear(b"a", b"b"), store.set(b"k", b"v"))), 0)
 
 
