@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 import inspect
 import sys
+import threading
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 from kvorum_client.database.aio import AsyncDatabase, AsyncTransaction, connect_async
-from kvorum_client.database.leases import must_be_transaction
+from kvorum_client.database.leases import ENTERED_BEFORE, must_be_transaction
 from kvorum_client.database.loop_thread import loop_thread
 from kvorum_client.errors import ConflictError, KvorumError
 
@@ -217,11 +218,13 @@ class Changes:
     def __init__(self, changes: AsyncChanges, thread: LoopThread) -> None:
         self.changes = changes
         self._thread = thread
+        self._fetched: list[tuple[int | None, Change | None]] = []
+        """The version before the next change, and that change: it stays here if the thread's wait is interrupted."""
 
     @property
     def version(self) -> int | None:
         """Every change up to here was handed out; a later watch goes on from it."""
-        return self.changes.version
+        return next((before for before, _ in self._fetched), self.changes.version)
 
     def __enter__(self) -> Self:
         return self
@@ -241,10 +244,12 @@ class Changes:
     def __next__(self) -> Change:
         """Wait for the next change."""
 
-        async def following() -> Change | None:
-            return await anext(self.changes, None)
+        async def fetch() -> None:
+            if not self._fetched:
+                self._fetched.append((self.changes.version, await anext(self.changes, None)))
 
-        change = self._thread.call(following())
+        self._thread.call(fetch())
+        _, change = self._fetched.pop()
         if change is None:
             raise StopIteration
         return change
@@ -297,7 +302,8 @@ class _Held:
         self._held = held
         self._thread = thread
         self._task: asyncio.Task[None] | None = None
-        self._end: asyncio.Event | None = None
+        self._end = asyncio.Event()
+        self._entered = threading.Lock()
 
     @property
     def lost(self) -> bool:
@@ -305,13 +311,21 @@ class _Held:
         return self._held.lost
 
     def __enter__(self) -> Self:
-        self._thread.call(self._begin())
+        if not self._entered.acquire(blocking=False):
+            raise RuntimeError(ENTERED_BEFORE)
+        try:
+            self._thread.call(self._begin())
+        except BaseException:
+            # Ctrl-C or a gevent timeout may come when it is held already; it would be renewed for ever.
+            self._thread.loop.call_soon_threadsafe(self._end.set)
+            raise
         return self
 
     def __exit__(
         self, kind: type[BaseException] | None, problem: BaseException | None, traceback: TracebackType | None
     ) -> None:
         """End it; raises LeaseLostError if it was lost before, unless the block failed for another reason."""
+        self._thread.loop.call_soon_threadsafe(self._end.set)  # also if the wait below is interrupted
         try:
             self._thread.call(self._finish())
         except KvorumError:
@@ -319,8 +333,8 @@ class _Held:
                 raise
 
     async def _begin(self) -> None:
-        begun, self._end = asyncio.Event(), asyncio.Event()
-        self._task = asyncio.create_task(self._hold(begun, self._end))
+        begun = asyncio.Event()
+        self._task = asyncio.create_task(self._hold(begun))
         waiting = asyncio.create_task(begun.wait())
         try:
             await asyncio.wait((waiting, self._task), return_when=asyncio.FIRST_COMPLETED)
@@ -332,15 +346,13 @@ class _Held:
         if self._task.done():
             await self._task
 
-    async def _hold(self, begun: asyncio.Event, end: asyncio.Event) -> None:
+    async def _hold(self, begun: asyncio.Event) -> None:
         async with self._held:
             begun.set()
-            await end.wait()
+            await self._end.wait()
 
     async def _finish(self) -> None:
-        assert self._end is not None
         assert self._task is not None
-        self._end.set()
         await self._task
 
 

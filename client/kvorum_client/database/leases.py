@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import os
 import socket
 from typing import TYPE_CHECKING, Final, Protocol, Self
 
-from kvorum_client.errors import KvorumError, LeaseLostError, LeaseNotFoundError
+from kvorum_client.errors import KvorumError, LeaseLostError, LeaseNotFoundError, UnavailableError
 from kvorum_client.results import WatchRange
 from kvorum_client.subspace import Subspace
 from kvorum_client.transaction import Transaction
@@ -27,6 +28,11 @@ PAUSE_S: Final = 0.1
 DRIFT: Final = 0.01
 """By how much a lease ends earlier here than in the cluster, as a share of its time: clocks run unequally."""
 
+LOOK_S: Final = 2.0
+"""How often a program that waits for a lock asks the leader too: the node at which it watches may hang."""
+
+ENTERED_BEFORE: Final = "a lock or lease can be entered once: call db.lock() or db.lease() for each block"
+
 
 class AsyncLease:
     """
@@ -41,6 +47,7 @@ class AsyncLease:
         self.ttl = ttl
         """Seconds that the cluster waits for a renewal."""
         self._id = 0
+        self._entered = False
         self._alarm: asyncio.Timeout | None = None
         self._renewing: asyncio.Task[None] | None = None
 
@@ -60,14 +67,19 @@ class AsyncLease:
         return self._renewing.done() or self._renewing.get_loop().time() >= (self._alarm.when() or 0.0)
 
     async def __aenter__(self) -> Self:
-        if self._alarm is not None:
-            msg = "a lease can be entered once; make another one"
-            raise RuntimeError(msg)
-        sent = asyncio.get_running_loop().time()
+        if self._entered:
+            raise RuntimeError(ENTERED_BEFORE)
+        self._entered = True
+        clock = asyncio.get_running_loop().time
+        sent = clock()
         self._id = await self._client.grant_lease(self.ttl)
+        if clock() > sent + self.ttl / RENEWALS:
+            # The grant had to wait, perhaps for an election, so little of its time is certain. It ends by itself.
+            sent = clock()
+            self._id = await self._client.grant_lease(self.ttl)
         self._alarm = asyncio.timeout_at(self._end(sent))
         await self._alarm.__aenter__()
-        self._renewing = asyncio.create_task(self._renew(self._alarm))
+        self._renewing = asyncio.create_task(self._renew(self._alarm, sent))
         return self
 
     async def __aexit__(
@@ -95,9 +107,8 @@ class AsyncLease:
         """When the lease may end, counted from when a request for it was sent."""
         return sent + self.ttl * (1 - DRIFT)
 
-    async def _renew(self, alarm: asyncio.Timeout) -> None:
+    async def _renew(self, alarm: asyncio.Timeout, sent: float) -> None:
         loop = asyncio.get_running_loop()
-        sent = loop.time()
         while True:
             await asyncio.sleep(max(PAUSE_S, sent + self.ttl / RENEWALS - loop.time()))
             sent, end = loop.time(), alarm.when() or 0.0
@@ -218,6 +229,11 @@ class AsyncLock:
         """Wait until somebody has left the queue."""
         own = WatchRange(key, key + b"\x00", LOCKS)
         async with self._client.watch(ranges=[own], from_version=version) as watch:
-            async for event in watch:
-                if event.value is None:
-                    return
+            while True:
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(LOOK_S):
+                        await anext(watch)  # nothing but its deletion happens to such a key
+                        return
+                with contextlib.suppress(UnavailableError):  # the lease decides how long that may last
+                    if await self._client.get(key, family=LOCKS, consistency="read_index") is None:
+                        return

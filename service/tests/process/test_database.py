@@ -247,6 +247,80 @@ async def test_async_watch_starts_when_it_is_made() -> None:
         await anext(unread)
 
 
+def interrupt_next_wait(db: kvorum.Database, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Have a signal's exception come at the worst moment: the client's thread has done the work already."""
+    call = db._thread.call
+
+    def interrupted(work: Any) -> None:
+        monkeypatch.undo()
+        call(work)
+        raise InterruptedError
+
+    monkeypatch.setattr(db._thread, "call", interrupted)
+
+
+def test_interrupted_waits_keep_no_lock_and_lose_no_change(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Programs go on after Ctrl-C, an alarm or a timeout of gevent."""
+    with kvorum.connect("memory:") as db, db.watch("k") as changes:
+        interrupt_next_wait(db, monkeypatch)
+        with pytest.raises(InterruptedError), db.lock("job", ttl=60):
+            pass
+        with db.lock("job", ttl=60, timeout=20):
+            db.set("k", 1)
+            db.set("k", 2)
+        interrupt_next_wait(db, monkeypatch)
+        with pytest.raises(InterruptedError):
+            next(changes)
+        with db.watch("k", from_version=changes.version) as later:
+            assert next(later).value == 1
+        assert [next(changes).value, next(changes).value] == [1, 2]
+
+
+def test_lock_that_is_entered_twice_stays_with_its_first_block() -> None:
+    """People share one object among threads, as they do with `threading.Lock`."""
+    with kvorum.connect("memory:") as db:
+        with db.lock("job", ttl=60) as lock:
+            with pytest.raises(RuntimeError, match="entered once"), lock:
+                pass
+            db.run(lock.confirm)
+        assert queued(db) == 0
+
+
+async def test_lease_whose_grant_had_to_wait_has_its_whole_time(make_cluster: Callable[..., Cluster]) -> None:
+    """The cluster stands still for longer than the time to live, before the block begins."""
+    cluster = make_cluster(1)
+    cluster.start()
+    await cluster.ready()
+    (node,) = cluster.nodes
+    async with kvorum.connect_async(f"kvorum://{node.endpoint}?timeout=60") as db:
+        await db.set("k", 0)
+        node.pause()
+        asyncio.get_running_loop().call_later(4.5, node.resume)
+        async with db.lease(ttl=4) as lease:
+            await db.set("k", 1, lease=lease)
+            assert not lease.lost
+
+
+async def test_lock_is_handed_over_although_the_watch_hangs(monkeypatch: pytest.MonkeyPatch) -> None:
+    """As it does at a follower that stands still."""
+    watching = asyncio.Event()
+
+    async def hang(*_: object) -> None:
+        watching.set()
+        await asyncio.Event().wait()
+
+    async def wait() -> None:
+        async with db.lock("job", ttl=60, timeout=30):
+            pass
+
+    monkeypatch.setattr("kvorum_client.watch.Watch._attempt", hang)
+    async with kvorum.connect_async("memory:") as db:
+        async with db.lock("job", ttl=60):
+            waiting = asyncio.create_task(wait())
+            await watching.wait()
+        await waiting
+
+
 def test_mistakes_are_refused_and_named(tmp_path: Path) -> None:
     """Each of these did nothing without a word, or failed with a text about something else."""
 

@@ -21,6 +21,7 @@ FUNCTION_LINES_MAX = 60
 MAY_CREATE_TASKS: frozenset[str] = frozenset(
     (
         # The client has no supervisor: each of these keeps its task, and ends it in `close`.
+        "client/kvorum_client/calls.py",
         "client/kvorum_client/connection.py",
         "client/kvorum_client/leader.py",
         "client/kvorum_client/pool.py",
