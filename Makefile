@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo test e2e e2e-kind check fix bench strategies calls endurance restart sim crash teeth abuse ledger lock docs aiorocksdb raftos clean
+.PHONY: help install demo test coverage e2e e2e-kind check fix bench strategies calls endurance restart sim crash teeth abuse ledger lock docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -27,14 +27,14 @@ demo: $(READY) ## start three nodes, write, kill the leader, and read everything
 
 # Three processes share the tests, because those of real nodes often wait. They are shared by whole files, so at most
 # three clusters run at once.
-test: $(READY) ## run all tests, with coverage
+test: $(READY) ## run all tests
+	@$(BIN)/pytest --numprocesses=3 --dist=loadgroup $(TESTS)
+
+coverage: $(READY) ## run all tests, more slowly, and say how much of the code they reach
 	@$(BIN)/coverage erase
-	@log=$$(mktemp); trap 'rm -f "$$log"' EXIT; status=0; \
-	COVERAGE_PROCESS_START=$(CURDIR)/pyproject.toml \
-	$(BIN)/pytest --numprocesses=3 --dist=loadgroup $(TESTS) 2>&1 | tee "$$log" || status=$$?; \
-	$(BIN)/coverage combine --quiet; \
-	echo "coverage, lines and branches: $$($(BIN)/coverage report --format=total)%"; \
-	tail -n 1 "$$log"; exit $$status
+	@COVERAGE_PROCESS_START=$(CURDIR)/pyproject.toml $(MAKE) --no-print-directory test
+	@$(BIN)/coverage combine --quiet
+	@echo "coverage, lines and branches: $$($(BIN)/coverage report --format=total)%"
 
 check: $(READY) ## check format, lint, types, imports and house rules; changes nothing
 	@$(BIN)/ruff format --check .
