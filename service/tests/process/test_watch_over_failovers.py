@@ -10,8 +10,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
+import sys
 import time
 from typing import TYPE_CHECKING
+
+import pytest
 
 from kvorum_client import KvorumClient
 from tests.process.harness import eventually
@@ -25,8 +28,6 @@ if TYPE_CHECKING:
     from tests.process.harness import Cluster
 
 WATCHERS = 100
-WRITERS = 10
-WRITES_PER_S = 300
 LEADER_KILLS = 4
 PAUSE_BETWEEN_KILLS_S = 3.0
 
@@ -44,7 +45,7 @@ class Writer:
     def stop(self) -> None:
         self._stop = True
 
-    async def run(self) -> None:
+    async def run(self, pause_s: float) -> None:
         """Sets, deletes, and commits of several keys, which are one version."""
         begin = time.monotonic()
         for number, prefix in enumerate(itertools.cycle(self.history)):
@@ -67,7 +68,7 @@ class Writer:
                 await self._client.set(key, value)
                 events = [("set", key, value)]
             self.history[prefix] += events
-            await asyncio.sleep(begin + number * WRITERS / WRITES_PER_S - time.monotonic())
+            await asyncio.sleep(begin + number * pause_s - time.monotonic())
 
 
 async def collect(watch: Watch, seen: list[Event]) -> None:
@@ -80,21 +81,27 @@ async def collect(watch: Watch, seen: list[Event]) -> None:
             seen.append((event.type, event.key, event.value))
 
 
-async def test_every_watcher_has_the_exact_history_of_its_ranges(make_cluster: Callable[..., Cluster]) -> None:
-    """A hundred of them, and one that sees everything; they go on at other nodes by themselves."""
+@pytest.mark.parametrize(
+    ("watched", "writer_count", "pause_s"),
+    [pytest.param(WATCHERS, 10, 1 / 30, id="300 writes a second"), pytest.param(0, 100, 0.0, id="at full speed")],
+)
+async def test_every_watcher_has_the_exact_history_of_its_ranges(
+    make_cluster: Callable[..., Cluster], watched: int, writer_count: int, pause_s: float
+) -> None:
+    """One for each watched prefix, and one that sees everything; they go on at other nodes by themselves."""
     cluster = make_cluster()
     cluster.start()
     await cluster.ready()
     prefixes = [b"%02d/" % number for number in range(WATCHERS)]
     endpoints = [node.endpoint for node in cluster.nodes]
     async with KvorumClient(endpoints, timeout_s=120.0) as client:
-        seen: dict[bytes, list[Event]] = {prefix: [] for prefix in (*prefixes, b"")}
+        seen: dict[bytes, list[Event]] = {prefix: [] for prefix in (*prefixes[:watched], b"")}
         watches = {prefix: client.watch(prefix) for prefix in seen}
         for watch in watches.values():
             await watch.__aenter__()
         watchers = [asyncio.create_task(collect(watch, seen[prefix])) for prefix, watch in watches.items()]
-        writers = [Writer(client, prefixes[number::WRITERS]) for number in range(WRITERS)]
-        writing = [asyncio.create_task(writer.run()) for writer in writers]
+        writers = [Writer(client, prefixes[number::writer_count]) for number in range(writer_count)]
+        writing = [asyncio.create_task(writer.run(pause_s)) for writer in writers]
         for _ in range(LEADER_KILLS):
             await asyncio.sleep(PAUSE_BETWEEN_KILLS_S)
             leader = await cluster.leader()
@@ -110,15 +117,16 @@ async def test_every_watcher_has_the_exact_history_of_its_ranges(make_cluster: C
 
         async def complete() -> bool:
             assert not any(watcher.done() for watcher in watchers), "a watcher has ended"
-            return len(seen[b""]) >= total and sum(map(len, seen.values())) >= 2 * total
+            return len(seen[b""]) >= total and all(len(seen[each]) >= len(history[each]) for each in prefixes[:watched])
 
         await eventually(complete, "all events have arrived")
         for watcher in watchers:
             watcher.cancel()
         await asyncio.gather(*watchers, return_exceptions=True)
 
+    sys.stdout.write(f"{total} changes\n")
     assert total > WATCHERS * 10
-    assert [prefix for prefix in prefixes if seen[prefix] != history[prefix]] == []
+    assert [prefix for prefix in prefixes[:watched] if seen[prefix] != history[prefix]] == []
     everything: dict[bytes, list[Event]] = {prefix: [] for prefix in prefixes}
     for event in seen[b""]:
         everything[event[1][:3]].append(event)
