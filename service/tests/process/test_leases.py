@@ -21,7 +21,7 @@ pytestmark = pytest.mark.process
 CLIENTS = 16
 LEASES_EACH = int(os.environ.get("KVORUM_TEST_LEASES_EACH", "12"))
 TTL_S = float(os.environ.get("KVORUM_TEST_LEASE_TTL_S", "8"))
-"""For a longer run: 625 leases each, 10,000 in all, of 120 seconds; it takes some eight minutes."""
+"""For a longer run: 625 leases each, 10,000 in all, of 170 seconds; it takes some eight minutes."""
 AT_ONCE = 16
 """Calls of one client that are under way together."""
 LEADER_KILLS = 3
