@@ -6,7 +6,7 @@ import os
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
-from urllib.parse import parse_qsl, unquote, urlsplit
+from urllib.parse import SplitResult, parse_qsl, unquote, urlsplit
 
 from kvorum_client.tls import Tls
 
@@ -51,7 +51,7 @@ def parse(url: str | None = None) -> Address:
     if not url:
         msg = f"no URL: pass one, or set {VARIABLE}, to {FORMS}"
         raise ValueError(msg)
-    parts = urlsplit(url)
+    parts = split(url)
     if "@" in parts.netloc:
         # The URL itself may hold a secret, so it is not shown.
         msg = "the URL has something before an @: leave that out, and put a token into a file: ?token_file=/path"
@@ -102,6 +102,11 @@ def parse(url: str | None = None) -> Address:
     raise ValueError(msg)
 
 
+def split(url: str) -> SplitResult:
+    """The parts of a URL, not yet unquoted. Brackets are quoted too: `urlsplit` refuses more than one IPv6 address."""
+    return urlsplit(url.replace("[", "%5B").replace("]", "%5D"))
+
+
 def _seconds(url: str, name: str, text: str) -> float:
     try:
         seconds = float(text)
@@ -114,6 +119,7 @@ def _seconds(url: str, name: str, text: str) -> float:
 
 
 def _endpoints(netloc: str, url: str) -> tuple[str, ...]:
+    netloc = netloc.replace("%5B", "[").replace("%5D", "]")  # any other % names the zone of an IPv6 address
     hosts = [host.strip() for host in netloc.split(",") if host.strip()]
     if not hosts:
         msg = f"{url!r} names no host: write kvorum://host1,host2/app"

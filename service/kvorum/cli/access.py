@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import sys
 from typing import TYPE_CHECKING, Any, Final
-from urllib.parse import unquote, urlsplit
+from urllib.parse import unquote
 
 from kvorum.cli.admin_client import AdminClient, AdminError, end, http_endpoints
 from kvorum.cli.output import OutputFormat, print_json, usage_error
+from kvorum_client.database.url import split
 from kvorum_client.subspace import BEHIND_ALL, Subspace
 from kvorum_client.tuples import unpack
 from kvorum_client.watch import end_of_prefix
@@ -59,7 +60,7 @@ def grant_of(
 def refuse_url(where: str | None) -> None:
     """End the command if somebody gives a URL as the part of the database; its host would be taken for a name."""
     if where is not None and "://" in where:
-        path = urlsplit(where).path.strip("/")
+        path = split(where).path.strip("/")
         usage_error(f"leave out the host: {path}" if path else "the URL names no part; --everything means all keys")
 
 

@@ -26,7 +26,8 @@ EXPECTED = json.loads((FIXTURE / "expected.json").read_text())
 def node(tmp_path: Path) -> Iterator[Node]:
     """A standalone node on a copy of the old directory, started."""
     with tarfile.open(FIXTURE / "standalone.tar.xz") as archive:
-        archive.extractall(tmp_path / "data", filter="data")
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.2 has none
+        archive.extractall(tmp_path / "data")
     arguments = ["--db-path", str(tmp_path / "data"), "--log-dir", str(tmp_path / "logs")]
     (port,) = find_free_ports(1)
     node = Node(tmp_path, port, [*arguments, "--port", str(port)])
