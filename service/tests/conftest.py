@@ -18,10 +18,11 @@ if TYPE_CHECKING:
 if "PYTEST_XDIST_WORKER" in os.environ:
     # This has begun to measure this process; the nodes that tests start are not measured.
     os.environ.pop("COVERAGE_PROCESS_START", None)
-    # Every process of pytest has client ports of its own, so that a node that restarts finds its port free. The other
-    # ports of a node are a thousand and two thousand below.
+    # Every process of pytest has ports of its own, so that a node that restarts finds its port free. The other
+    # ports of a node are a thousand and two thousand below its client port, so the last three digits decide.
     workers = int(os.environ["PYTEST_XDIST_WORKER_COUNT"])
-    local_cluster.PORTS = local_cluster.PORTS[int(os.environ["PYTEST_XDIST_WORKER"].removeprefix("gw")) :: workers]
+    worker = int(os.environ["PYTEST_XDIST_WORKER"].removeprefix("gw"))
+    local_cluster.PORTS = [port for port in local_cluster.PORTS if port % 1000 % workers == worker]
 
 # A busy machine is no defect of a test. This holds for the tests of other folders in the same run, too.
 settings.register_profile("busy machine", deadline=None, suppress_health_check=[HealthCheck.too_slow])

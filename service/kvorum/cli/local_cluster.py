@@ -14,21 +14,26 @@ import socket
 import subprocess
 import sys
 import time
+from collections import deque
 from typing import TYPE_CHECKING, Final, Self
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
     from pathlib import Path
     from types import TracebackType
 
 PEER_PORT_DISTANCE: Final = 2000
 HTTP_PORT_DISTANCE: Final = 1000
 
-PORTS = range(14_000, 32_000)
+PORTS: Sequence[int] = range(14_000, 32_000)
 """Client ports. Peer and HTTP ports are still above the well-known ones, and all are below those of outgoing
 connections."""
 
 _STOP_S: Final = 10.0
 _TAIL_BYTES: Final = 4000
+
+_given: Final[deque[int]] = deque(maxlen=300)
+"""The latest ports that were given out. They look free while their node starts or is down."""
 
 
 class LocalNode:
@@ -173,15 +178,14 @@ def find_free_ports(count: int) -> list[int]:
         OSError: There are not enough.
     """
     found: list[int] = []
-    taken: set[int] = set()
     for port in random.SystemRandom().sample(PORTS, 1000):
         trio = {port, port - HTTP_PORT_DISTANCE, port - PEER_PORT_DISTANCE}
-        if not trio & taken and all(map(_is_free, trio)):
+        if trio.isdisjoint(_given) and all(map(_is_free, trio)):
             found.append(port)
-            taken |= trio
+            _given.extend(trio)
             if len(found) == count:
                 return found
-    message = f"no {count} client ports with free peer and HTTP ports between {PORTS.start} and {PORTS.stop}"
+    message = f"no {count} client ports with free peer and HTTP ports between {PORTS[0]} and {PORTS[-1]}"
     raise OSError(message)
 
 

@@ -143,4 +143,5 @@ def test_contract_holds_for_other_stacks(
         for step, reply in zip(cases, replies, strict=True)
         if not fits(step.expected, reply, saved)
     ]
+    sys.stdout.write(f"{stack}, {transport}, {protocol}, {place}: {len(cases) - len(wrong)} of {len(cases)} cases\n")
     assert wrong == [], wrong[0]

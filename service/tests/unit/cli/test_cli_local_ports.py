@@ -1,0 +1,17 @@
+"""Ports for nodes on this machine."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from kvorum.cli import local_cluster
+
+if TYPE_CHECKING:
+    import pytest
+
+
+def test_port_is_not_given_again_before_its_node_listens(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Fifty of two hundred ports would hardly ever differ by chance."""
+    monkeypatch.setattr(local_cluster, "PORTS", [*local_cluster.PORTS[:200]] * 5)
+
+    assert len({local_cluster.find_free_ports(1)[0] for _ in range(50)}) == 50
