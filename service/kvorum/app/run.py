@@ -33,8 +33,11 @@ if TYPE_CHECKING:
 SWITCH_INTERVAL_S: Final = 0.0005
 """With CPython's default of 5 ms, a busy event loop would delay the report of a finished fsync by that long."""
 
-GC_THRESHOLD: Final = (50_000, 50, 100)
-"""Requests make few reference cycles; with the default of 700 the collector would run hundreds of times a second."""
+GC_THRESHOLD: Final = (5_000, 10, 100)
+"""
+With the default of 700 the collector would run hundreds of times a second. A far higher number costs memory: libraries
+leave reference cycles after malformed requests, and these hold the bytes that were received.
+"""
 
 MMAP_BYTES: Final = 64 * 1024
 """

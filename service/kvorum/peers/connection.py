@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import socket
-import zlib
 from typing import TYPE_CHECKING, Final, Protocol, cast
 
+from kvorum.core.checksum import crc32
 from kvorum.core.errors import RemoteError
 from kvorum.core.limits import PEER_FRAME_BYTES_MAX
 from kvorum.peers.frames import (
@@ -46,7 +46,6 @@ if TYPE_CHECKING:
     from kvorum.core.ports import Greeting, PeerHandler
 
 _unpack_header = FRAME_HEADER.unpack_from
-_crc32 = zlib.crc32
 _FIRST_FOREIGN: Final = FrameKind.FIRST_FOREIGN
 _REASON_BYTES_MAX: Final = 1024
 _KEEPALIVE: Final = (("TCP_KEEPIDLE", 5), ("TCP_KEEPINTVL", 2), ("TCP_KEEPCNT", 3))
@@ -105,7 +104,7 @@ class FramedConnection(asyncio.BufferedProtocol):
 
     def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002 - the size is ours to choose
         """Buffer for the next read; it is never empty."""
-        return self._view[self._filled :]
+        return self._view[self._filled :] if self._filled else self._view
 
     def buffer_updated(self, nbytes: int) -> None:
         """Handle every complete message."""
@@ -132,6 +131,8 @@ class FramedConnection(asyncio.BufferedProtocol):
             self._reason = f"connection lost: {exc}" if exc is not None else "connection closed by the peer"
         if not self.over.done():
             self.over.set_result(self._reason)
+        # uvloop's TLS goes on referring to this object: the buffers of both would wait for the garbage collector.
+        self.transport = None
 
     # --- for owners ---
 
@@ -191,8 +192,8 @@ class FramedConnection(asyncio.BufferedProtocol):
             following = at + wanted
             if following > end:
                 break
-            payload = bytes(view[at + FRAME_HEADER_BYTES : following])
-            if _crc32(payload, kind) != crc:
+            payload = view[at + FRAME_HEADER_BYTES : following].tobytes()
+            if crc32((payload,), kind) != crc:
                 msg = f"frame of kind {kind} and {length} bytes damaged on the way (CRC does not match)"
                 raise RemoteError(msg)
             self.frames_received += 1
@@ -201,7 +202,10 @@ class FramedConnection(asyncio.BufferedProtocol):
                 return
             at = following
             wanted = FRAME_HEADER_BYTES
-        self._keep_rest(at, wanted)
+        if at == end and len(view) == RECEIVE_BUFFER_BYTES:
+            self._filled = 0
+        else:
+            self._keep_rest(at, wanted)
 
     def _keep_rest(self, at: int, wanted: int) -> None:
         """Make room for the rest of a frame of ``wanted`` bytes that begins at ``at``."""

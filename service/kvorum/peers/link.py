@@ -5,10 +5,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-import zlib
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
+from kvorum.core.checksum import crc32
 from kvorum.core.errors import LocalError
 from kvorum.core.limits import PEER_FRAME_BYTES_MAX, PEER_QUEUE_BYTES_MAX
 from kvorum.observe.histogram import LatencyHistogram
@@ -42,7 +42,6 @@ DNS_REASONS: Final[dict[int | None, str]] = {
 
 _FIRST_FOREIGN: Final = FrameKind.FIRST_FOREIGN
 _pack_header = FRAME_HEADER.pack
-_crc32 = zlib.crc32
 
 
 def split_endpoint(endpoint: str) -> tuple[str, int]:
@@ -114,15 +113,11 @@ class OutgoingLink:
         if transport is None:
             self._frames_refused += 1
             return False
-        length = 0
-        crc = kind
-        for part in parts:
-            length += len(part)
-            crc = _crc32(part, crc)
+        length = sum(map(len, parts))
         if length > PEER_FRAME_BYTES_MAX or kind < _FIRST_FOREIGN:
             msg = f"frame of kind {kind} and {length} bytes must not be sent; the largest is {PEER_FRAME_BYTES_MAX}"
             raise LocalError(msg)
-        header = _pack_header(length, kind, 0, crc)
+        header = _pack_header(length, kind, 0, crc32(parts, kind))
         size = FRAME_HEADER_BYTES + length
         if self._paused and not self._make_room(transport, size):
             return False
@@ -244,10 +239,10 @@ class OutgoingLink:
         """Close the connection after written bytes are sent, or soon in any case."""
         connection = self._connection
         assert connection is not None
-        assert connection.transport is not None
         self._forget_transport()
         connection.finish(reason)
-        self._loop.call_later(STOP_FLUSH_S, connection.transport.abort)
+        if connection.transport is not None:  # else it was lost just now
+            self._loop.call_later(STOP_FLUSH_S, connection.transport.abort)
 
     async def _live_once(self) -> str:
         """Connect, and wait until the connection ends; returns why."""

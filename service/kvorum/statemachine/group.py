@@ -470,6 +470,8 @@ class ApplyGroup:
             self._clears.adopt(self._staged_clears)
         if self._access_change is not None:
             self._access.adopt(*self._access_change)
+        # These refer to this group, so its entries would stay in memory until the garbage collector runs.
+        self._conflicts = self._lifetimes = None
         return state
 
     def _stage_mutations(self, entry: Entry, mutations: Sequence[Mutation]) -> Generator[None, None, Applied | Refusal]:

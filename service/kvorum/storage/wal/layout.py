@@ -10,6 +10,7 @@ import struct
 import zlib
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from kvorum.core.checksum import crc32
 from kvorum.core.entries import HEADER_BYTES, Entry, EntryKind, HardState
 
 if TYPE_CHECKING:
@@ -35,10 +36,6 @@ FRAME_BYTES: Final = _FRAME.size
 _SALT_OFFSET: Final = 4
 _RECORD: Final = struct.Struct(">IBQQQ")
 _NODE: Final = struct.Struct(">I")
-_RELEASING_BYTES: Final = 5 * 1024
-"""`zlib.crc32` lets the interpreter lock go above this size; getting it back can cost far more than the checksum."""
-_HELD_BYTES_MAX: Final = 64 * 1024
-"""Above this size the checksum is long enough to let others run meanwhile."""
 
 
 class FileHeader(NamedTuple):
@@ -78,14 +75,7 @@ def decode_file_header(data: bytes) -> FileHeader | None:
 
 def encode_frame(body_bytes: int, salt: int, sequence: int, body: Iterable[bytes]) -> bytes:
     """Frame that goes before a body given in parts."""
-    checksum = zlib.crc32(_CHECKED_FRAME.pack(body_bytes, salt, sequence))
-    for part in body:
-        if _RELEASING_BYTES < len(part) <= _HELD_BYTES_MAX:
-            view = memoryview(part)
-            for start in range(0, len(part), _RELEASING_BYTES):
-                checksum = zlib.crc32(view[start : start + _RELEASING_BYTES], checksum)
-        else:
-            checksum = zlib.crc32(part, checksum)
+    checksum = crc32(body, zlib.crc32(_CHECKED_FRAME.pack(body_bytes, salt, sequence)))
     return _FRAME.pack(body_bytes, salt, sequence, checksum)
 
 

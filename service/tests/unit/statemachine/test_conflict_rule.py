@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import gc
+
 import pytest
 
 from kvorum.core.errors import ErrorCode
 from kvorum.core.operations import APPLIED, KeyRange
+from kvorum.statemachine.group import ApplyGroup
 
 SAME_GROUP = [False, True]
 """Whether the commit shares its group with the writes before it: the overlay must say what the store would."""
@@ -187,3 +190,15 @@ def test_range_over_a_large_group_is_checked_in_slices(store):
 
     assert [None, None, None] == [getattr(outcome, "code", None) for outcome in outcomes[700:]]
     assert len(steps) > 4
+
+
+def test_an_applied_transaction_does_not_wait_for_the_garbage_collector(store):
+    """Its group holds all its entries, which can be megabytes."""
+    store.group(store.set(b"k", b"1"), store.set(b"j", b"1"))
+    gc.collect()
+    gc.disable()
+    try:
+        store.one(store.commit(1, store.set(b"z", b"1"), keys=[b"k"]))
+        assert not any(type(each) is ApplyGroup for each in gc.get_objects(generation=0))
+    finally:
+        gc.enable()
