@@ -87,6 +87,8 @@ class Handshakes:
         """Oldest first."""
         self._by_address: dict[str, int] = {}
         self._waiting: deque[_Opening] = deque()
+        self._decrypted = memoryview(bytearray(2 * PIECE_BYTES_MAX))
+        """Shared by all connections. It has room for a piece, and for a record that began in the piece before."""
         self._stopping = False
         self._logged = -LOG_INTERVAL_S
         self.counts = {"ok": 0, "failed": 0, "refused": 0}
@@ -114,6 +116,15 @@ class Handshakes:
         self._waiting.append(opening)
         if len(self._waiting) == 1:
             asyncio.get_running_loop().call_soon(self._turn)
+
+    def adopt(self, transport: asyncio.Transport, secured: Secured, protocol: asyncio.Protocol) -> None:
+        """As `hand_over`, for a protocol that sets the limits of ``secured.socket``: they say when it may write."""
+        transport.set_write_buffer_limits(high=_NO_LIMIT)
+        cast("_Socket", secured.socket.get_protocol()).secured = transport
+        hand_over(transport, protocol)
+        if not transport.is_closing():
+            # The first bytes may have given the connection another protocol.
+            transport.set_protocol(_Decrypted(cast("asyncio.Protocol", transport.get_protocol()), self._decrypted))
 
     def stop(self) -> None:
         """End all handshakes, and begin no more."""
@@ -266,11 +277,34 @@ class _Socket(asyncio.BufferedProtocol):
             cast("asyncio.Protocol", self.secured.get_protocol()).resume_writing()
 
 
-def adopt(transport: asyncio.Transport, secured: Secured, protocol: asyncio.Protocol) -> None:
-    """As `hand_over`, for a protocol that sets the limits of ``secured.socket``: these say when it must not write."""
-    transport.set_write_buffer_limits(high=_NO_LIMIT)
-    cast("_Socket", secured.socket.get_protocol()).secured = transport
-    hand_over(transport, protocol)
+class _Decrypted(asyncio.BufferedProtocol):
+    """
+    Between TLS and a protocol that takes bytes: gives TLS a buffer to decrypt into.
+
+    Without one, TLS allocates 256 KiB for each read, which takes three system calls for each request.
+    """
+
+    def __init__(self, protocol: asyncio.Protocol, buffer: memoryview) -> None:
+        self._protocol = protocol
+        self._buffer = buffer
+
+    def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002 - the size is ours to choose
+        return self._buffer
+
+    def buffer_updated(self, nbytes: int) -> None:
+        self._protocol.data_received(self._buffer[:nbytes].tobytes())
+
+    def eof_received(self) -> bool | None:
+        return self._protocol.eof_received()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._protocol.connection_lost(exc)
+
+    def pause_writing(self) -> None:
+        self._protocol.pause_writing()
+
+    def resume_writing(self) -> None:
+        self._protocol.resume_writing()
 
 
 def write(transport: asyncio.Transport, data: bytes) -> None:

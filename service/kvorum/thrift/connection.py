@@ -33,6 +33,8 @@ if TYPE_CHECKING:
     from kvorum.thrift.routes import Routes
     from kvorum.thrift.rules import Method
 
+    Unsent = list[tuple[asyncio.Transport, bytes]]
+
     class Host(Protocol):
         """What a connection needs of its server."""
 
@@ -557,8 +559,15 @@ class Connection(asyncio.Protocol):
 
     # --- replies ------------------------------------------------------------------------------------------------------
 
-    def flush(self, now: float) -> None:
-        """Answer what is decided, oldest first, start what may start now, and read on."""
+    def flush(self, now: float, unsent: Unsent | None = None) -> None:
+        """
+        Answer what is decided, oldest first, start what may start now, and read on.
+
+        Args:
+            now: On the edge's clock.
+            unsent: Takes small replies after which this connection has nothing to do. The caller must write them
+                before it returns to the event loop.
+        """
         if self.closed:
             return
         self.marked = True
@@ -579,7 +588,10 @@ class Connection(asyncio.Protocol):
                 replies.append(reply)
                 size += len(reply)
             if replies:
-                self._write(replies)
+                if unsent is None or calls or size > HEAVY_BYTES or self._paused or self.half_closed:
+                    self._write(replies)
+                elif self._transport is not None:
+                    unsent.append((self._transport, b"".join(replies)))
             if self._waiting:
                 self._start_waiting()
             if self._choked or not calls or (calls[0].reply is None and not calls[0].ready):

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from kvorum.security.handshakes import Secured
-    from kvorum.thrift.connection import Host
+    from kvorum.thrift.connection import Host, Unsent
     from kvorum.thrift.protocol.compact import Steps
 
 FRAME_HEAD_BYTES: Final = 4
@@ -169,6 +169,10 @@ class TranslatedConnection(Connection):
 
     # --- replies ------------------------------------------------------------------------------------------------------
 
+    def flush(self, now: float, unsent: Unsent | None = None) -> None:  # noqa: ARG002 - see below
+        """Leave no reply to the caller, who would write it without translation."""
+        super().flush(now)
+
     def _write(self, replies: list[bytes]) -> None:
         if self._compact:
             self._replies += replies
@@ -225,6 +229,7 @@ class TranslatedConnection(Connection):
         self._replies.clear()
         self._reply = None
         self._reply_feed = Feed()
+        self._reading.proceed = self._writing.proceed = lambda: None  # they refer to this connection
         super().connection_lost(exc)
 
     def _close_if_done(self) -> None:

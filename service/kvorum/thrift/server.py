@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from kvorum.consensus.scheduler import Scheduler
     from kvorum.security.handshakes import Handshakes, Secured
     from kvorum.thrift.adapter.ports import AppliedState, Routing
+    from kvorum.thrift.connection import Unsent
     from kvorum.thrift.settings import ThriftSettings
 
 ACCEPT_BACKLOG: Final = 1024
@@ -50,6 +51,9 @@ SEARCH_S: Final = 0.1
 """How soon a full table is searched again for an address for which there was no room; that takes a millisecond."""
 
 log = structlog.get_logger("kvorum.thrift")
+
+FLUSH_CONNECTIONS_MAX: Final = 64
+"""Connections whose small replies are made before the first of them is sent: about half a millisecond."""
 
 
 class ThriftServer:
@@ -253,7 +257,8 @@ class ThriftServer:
 
     def _secured(self, transport: asyncio.Transport, secured: Secured) -> None:
         """A handshake is complete."""
-        handshakes.adopt(transport, secured, Connection(self, secured))
+        assert self.tls is not None
+        self.tls.adopt(transport, secured, Connection(self, secured))
 
     def malformed(self, connection: Connection, reason: str) -> None:
         """Count bytes that are no message, and log one line now and then."""
@@ -282,8 +287,13 @@ class ThriftServer:
         """Write what is decided, one write per connection. Whoever completes a group may call it to save a turn."""
         marked, self._marked = self._marked, []
         now = self.edge.clock()
-        for connection in marked:
-            connection.flush(now)
+        # Making many replies and then sending them all is faster than changing between Python and the kernel for each.
+        for first in range(0, len(marked), FLUSH_CONNECTIONS_MAX):
+            unsent: Unsent = []
+            for connection in marked[first : first + FLUSH_CONNECTIONS_MAX]:
+                connection.flush(now, unsent)
+            for transport, data in unsent:
+                transport.write(data)
 
     def _defect(self, method: str, defect: BaseException) -> None:
         now = self.edge.clock()
