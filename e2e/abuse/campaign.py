@@ -42,6 +42,9 @@ ENDED_S: Final = 8.0
 FILES_KEPT_MAX: Final = 50
 """The store opens and closes files as well."""
 
+OPENINGS_MIB_MAX: Final = 40
+"""Growth of a node, however many openings there are: a connection that has ended must keep no memory."""
+
 SENDERS: Final = 16
 """Processes that send over sockets: most of their time they wait for disks."""
 
@@ -57,12 +60,22 @@ def say(line: object) -> None:
     print(line, flush=True)
 
 
-def through_the_parser(seed: int, inputs: int) -> list[str]:
-    """Send inputs to the entry of the client port, in all processors; what went wrong."""
+def through_the_parser(seed: int, inputs: int) -> Callable[[], list[str]]:
+    """
+    Begin to send inputs to the entry of the client port, with the processor time that other parts leave.
+
+    Returns:
+        A function that waits for the end, and says what went wrong.
+    """
     began = time.monotonic()
-    with multiprocessing.Pool() as pool:
-        found = pool.map(partial(parser.play, seed), range(inputs // BLOCK), chunksize=1)
-    return _joined("through the parser", inputs, began, found)
+    pool = multiprocessing.Pool(initializer=os.nice, initargs=(19,))
+    found = pool.map_async(partial(parser.play, seed), range(inputs // BLOCK), chunksize=1)
+
+    def finish() -> list[str]:
+        with pool:
+            return _joined("through the parser", inputs, began, found.get())
+
+    return finish
 
 
 def over_sockets(seed: int, inputs: int) -> list[str]:
@@ -99,6 +112,8 @@ def through_closed_doors(seed: int, inputs: int) -> list[str]:
             time.sleep(ENDED_S)
             if (kept := cluster.files_kept) > FILES_KEPT_MAX:
                 problems.append(f"{kept} connections or files more are open than before")
+            if max(cluster.growth_mib) > OPENINGS_MIB_MAX:
+                problems.append(f"the openings took more than {OPENINGS_MIB_MAX} MiB of memory")
     if calls.failed:
         problems.append(f"{calls.failed} calls of a healthy client failed")
     say(f"        p99 of a healthy client beside them {calls.p99_ms:.1f} ms; memory + {cluster.growth}")
@@ -133,14 +148,17 @@ def main() -> None:
     seed = taken.seed if taken.seed is not None else int.from_bytes(os.urandom(4))
     parser_inputs, socket_inputs = int(PARSER_INPUTS * taken.scale), int(SOCKET_INPUTS * taken.scale)
     opened = int(OPENINGS * taken.scale)
-    parts: dict[str, Callable[[], list[str]]] = {
-        f"{parser_inputs} inputs through the parser": partial(through_the_parser, seed, parser_inputs),
-        f"{socket_inputs} inputs over sockets": partial(over_sockets, seed, socket_inputs),
-        f"{opened} openings of a closed cluster": partial(through_closed_doors, seed, opened),
-    } | {attack.name: partial(play, attack, taken.seconds) for attack in ATTACKS}
-    chosen = {name: part for name, part in parts.items() if taken.only in name}
     say(f"seed {seed}")
     began, tested = time.monotonic(), commit()
+    parts: dict[str, Callable[[], list[str]]] = {
+        f"{socket_inputs} inputs over sockets": partial(over_sockets, seed, socket_inputs),
+        f"{opened} openings of a closed cluster": partial(through_closed_doors, seed, opened),
+    }
+    if taken.only in (name := f"{parser_inputs} inputs through the parser"):
+        # It runs beside the two parts above, which often wait. It ends before the attacks, whose times are judged.
+        parts[name] = through_the_parser(seed, parser_inputs)
+    parts |= {attack.name: partial(play, attack, taken.seconds) for attack in ATTACKS}
+    chosen = {name: part for name, part in parts.items() if taken.only in name}
     problems = [problem for part in chosen.values() for problem in part()]
     for problem in problems[:SHOWN]:
         say(f"FAILED  {problem}")
