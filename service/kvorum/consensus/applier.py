@@ -171,8 +171,6 @@ class Applier:
         self._stops = [stop for stop in self._stops if stop[1] is not reached]
 
     def _split_at_stop(self) -> None:
-        if not self._stops:
-            return
         batch, index = self._queue[0], self._stops[0][0]
         first, last = batch.entries[0].index, batch.entries[-1].index
         if first <= index < last:
@@ -191,7 +189,8 @@ class Applier:
             return
         started = self._clock()
         if self._steps is None:
-            self._split_at_stop()
+            if self._stops:
+                self._split_at_stop()
             self._steps = self._state.apply(self._queue[0].entries)
         entries = self._queue[0].entries
         try:
@@ -208,7 +207,8 @@ class Applier:
         if outcomes is not None:
             self._steps = None
             self.stalled = self._write_refused = False
-            self._look_at_space()
+            if not self.has_space:
+                self._look_at_space()
             self._queue.popleft()
             if len(outcomes) < len(entries):
                 self._queue.appendleft(EntryBatch(entries[len(outcomes) :]))

@@ -20,6 +20,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Final
 
 from kvorum.consensus import frames
+from kvorum.consensus.grouping import GROUP_FROM, Grouping
 from kvorum.core.codec import TAG_BYTES, only_deletes, operation_flaw
 from kvorum.core.entries import HEADER_BYTES
 from kvorum.core.errors import ErrorCode, Refusal
@@ -48,13 +49,6 @@ if TYPE_CHECKING:
 
 UNCOMMITTED_BYTES_ROOM: Final = UNCOMMITTED_BYTES_MAX // 4
 """Large values count by bytes: beyond this, proposals wait although fewer than the outstanding bound are under way."""
-
-GROUP_FROM: Final = 16
-"""
-With so many entries under way, the next ones wait until they are as many, or until some are applied.
-
-Each group costs messages, a sync and a write to the store on every node, however small it is.
-"""
 
 _SEQUENCE: Final = struct.Struct(">Q")
 _PREFIX_END: Final = HEADER_BYTES + 16
@@ -150,6 +144,7 @@ class Proposals:
         self._wall_ms = dependencies.wall_ms
         self._call_soon = dependencies.loop.call_soon
         self._flush_booked = False
+        self._grouping = Grouping(dependencies.loop, self.flush)
         self._prefix = tag_prefix
         self._leader_wait_s = settings.leader_wait_s
         self._outstanding_max = settings.outstanding_max
@@ -162,8 +157,7 @@ class Proposals:
         self._applied_term: Term = 0  # of the newest entry applied here; what was sent in an earlier one is lost
         self._applied_sequence = 0  # of the youngest own proposal applied here; older ones are not proposed again
         self._sent_term: Term = 0  # in which proposals were last sent, to the own log or to the leader
-        self._first_position = first_position
-        self._next_position = first_position
+        self._first_position = self._next_position = first_position
         self._resync = True  # the next forward tells the leader to expect its first position, whatever came before
         self._refused_term: Term = 0  # whose leader said that it does not lead: nothing more is forwarded in it
         self._expected: dict[bytes, int] = {}  # as the leader: the next position of each process that forwards
@@ -248,8 +242,8 @@ class Proposals:
         if machine.transferring_to is not None:
             return 0  # what waits goes to the next leader
         under_way = machine.last_index - self._standing.applied_index
-        if under_way >= GROUP_FROM and len(self._queue) < under_way:
-            return 0  # once some of these are applied, what waits goes together
+        if self._grouping.holds_back(len(self._queue), under_way):
+            return 0
         return self._outstanding_max - under_way
 
     def _may_send_in(self, term: Term) -> bool:
@@ -448,6 +442,8 @@ class Proposals:
     def applied(self, entries: Sequence[Entry], outcomes: Sequence[Applied | Refusal | None]) -> None:
         """One applied group: answer those of this node, and retry or refuse those that a later term proves lost."""
         if entries[-1].term == self._applied_term:
+            if len(entries) >= GROUP_FROM and self._standing.is_leader:
+                self._grouping.applied(len(entries), len(self._queue))
             self._answer(entries, outcomes)
             return
         start = 0
@@ -461,12 +457,15 @@ class Proposals:
         self._flush_soon()
 
     def _answer(self, entries: Sequence[Entry], outcomes: Sequence[Applied | Refusal | None]) -> None:
+        if not self._outstanding and not self._queue:
+            return  # as on most followers: no write of this node waits, and later ones are younger than all of these
         prefix, pop, unpack = self._prefix, self._outstanding.pop, _SEQUENCE.unpack_from
         for entry, outcome in zip(entries, outcomes, strict=True):
             record = entry.record
             if outcome is not None and record.startswith(prefix, HEADER_BYTES):
                 (sequence,) = unpack(record, _PREFIX_END)
-                self._applied_sequence = max(self._applied_sequence, sequence)
+                if sequence > self._applied_sequence:  # noqa: PLR1730 - `max` is slow, and this runs for every write
+                    self._applied_sequence = sequence
                 proposal = pop(sequence, None)
                 if proposal is not None:
                     self.committed_total += 1

@@ -166,7 +166,7 @@ def parse_records(block: bytes, offset: int = 0, end: int | None = None) -> list
 
 def entry_bytes(entries: Iterable[Entry]) -> int:
     """Bytes of these entries on disk and wire."""
-    return sum(len(entry.record) for entry in entries)
+    return sum([len(entry.record) for entry in entries])
 
 
 class HardState(NamedTuple):

@@ -155,6 +155,9 @@ class Sessions:
         if self._new_maximum is not None:
             self.maximum = self._new_maximum
         self._old_format = False
+        if not self.touched and not self.uses and not self._dropped and len(self._loaded) <= RINGS_LOADED_MAX:
+            self._clear(None)
+            return
         everyone, loaded, behind, written = self._all, self._loaded, self._behind, self._written
         for client_id in self._dropped:
             del everyone[client_id]

@@ -13,7 +13,7 @@ import errno
 import threading
 from collections import deque
 from functools import partial
-from queue import Empty, SimpleQueue
+from queue import SimpleQueue
 from time import perf_counter
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
@@ -299,24 +299,20 @@ class SegmentedLog:
         """One group: the first append and what else is queued by now."""
         group = [first]
         size = len(first[2].block) if first[2] else 0
-        take = self._queue.get_nowait
-        try:
-            while size < GROUP_BYTES_MAX and len(group) < GROUP_APPENDS_MAX:
-                item = take()
-                if item is None:
-                    self._queue.put(None)
-                    break
-                if isinstance(item, list):
-                    self._dropped += item
-                    continue
-                if isinstance(item, _Reset):
-                    self._carried = item
-                    break
-                group.append(item)
-                if item[2]:
-                    size += len(item[2].block)
-        except Empty:
-            pass
+        while not self._queue.empty() and size < GROUP_BYTES_MAX and len(group) < GROUP_APPENDS_MAX:
+            item = self._queue.get_nowait()
+            if item is None:
+                self._queue.put(None)
+                break
+            if isinstance(item, list):
+                self._dropped += item
+                continue
+            if isinstance(item, _Reset):
+                self._carried = item
+                break
+            group.append(item)
+            if item[2]:
+                size += len(item[2].block)
         return group
 
     def _commit(self, group: list[_Append]) -> None:

@@ -156,8 +156,11 @@ class SegmentWriter:
             StorageFailedError: The kernel may have thrown the pages away; a second fsync would lie.
         """
         assert self.segment is not None
-        with _no_second_chance(self.segment.path):
+        try:
             self._system.sync_data(self._descriptor)
+        except OSError:
+            with _no_second_chance(self.segment.path):  # entered only now, because that takes five calls
+                raise
 
     def advance(self, end: int) -> None:
         """The group is durable: the next one has the next sequence and stands after it."""

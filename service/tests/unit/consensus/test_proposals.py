@@ -9,7 +9,8 @@ from typing import TYPE_CHECKING
 import pytest
 
 from kvorum.consensus import frames
-from kvorum.consensus.proposals import GROUP_FROM, Proposals
+from kvorum.consensus.grouping import GROUP_FROM
+from kvorum.consensus.proposals import Proposals
 from kvorum.core.cluster import Member
 from kvorum.core.codec import TAG_BYTES, encode_delete, encode_operation, encode_set, identified
 from kvorum.core.entries import HEADER_BYTES, Entry, EntryKind
@@ -81,6 +82,14 @@ class FakeHost:
 
     def call_soon(self, _: object) -> None:
         """The tests flush themselves."""
+
+    def call_later(self, _: float, callback: object) -> object:
+        self.timer = callback
+        return callback
+
+    @property
+    def is_leader(self) -> bool:
+        return self.leader == self.node_id
 
     def wall_ms(self) -> int:
         return 0
@@ -223,6 +232,23 @@ def test_writes_that_come_while_many_are_under_way_go_together():
     subject.flush()
 
     assert 2 * GROUP_FROM + 1 == len(host.appended)
+
+
+def test_a_single_write_after_a_large_group_is_appended_when_the_wait_runs_out():
+    """Nothing else has to happen for it."""
+    host, subject = build()
+    host.leader = 0
+    for count in (1, GROUP_FROM):
+        propose(subject, host, count)
+        host.free += count
+        apply(subject, host.appended, term=1)
+        host.appended.clear()
+    propose(subject, host, 1)
+    assert [] == host.appended
+
+    host.timer()
+
+    assert 1 == len(host.appended)
 
 
 def test_propose_without_leader_is_unavailable_after_the_leader_wait():
