@@ -7,6 +7,8 @@ A custom collector (`observe.metrics`) turns these into Prometheus histograms wh
 
 from __future__ import annotations
 
+from math import floor
+
 
 class LatencyHistogram:
     """Counts durations in buckets whose upper bounds double: first_s, 2 first_s, 4 first_s ... and one above all."""
@@ -22,8 +24,10 @@ class LatencyHistogram:
     def observe(self, seconds: float) -> None:
         """Count one duration; anything below zero counts as zero."""
         self.sum_s += seconds
-        bucket = int(seconds * self._scale).bit_length()
-        self.counts[bucket if bucket < len(self.counts) else -1] += 1
+        try:
+            self.counts[floor(seconds * self._scale).bit_length() if seconds > 0.0 else 0] += 1
+        except IndexError:
+            self.counts[-1] += 1
 
     @property
     def count(self) -> int:

@@ -592,6 +592,8 @@ class Connection(asyncio.Protocol):
                     self._write(replies)
                 elif self._transport is not None:
                     unsent.append((self._transport, b"".join(replies)))
+                    self.marked = False
+                    return
             if self._waiting:
                 self._start_waiting()
             if self._choked or not calls or (calls[0].reply is None and not calls[0].ready):

@@ -278,10 +278,9 @@ class ThriftServer:
 
     def mark(self, connection: Connection) -> None:
         """Flush a connection when the present group of completions is over."""
-        marked = self._marked
-        marked.append(connection)
-        if len(marked) == 1:
+        if not self._marked:
             self.loop.call_soon(self.flush)
+        self._marked.append(connection)
 
     def flush(self) -> None:
         """Write what is decided, one write per connection. Whoever completes a group may call it to save a turn."""

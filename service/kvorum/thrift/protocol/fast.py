@@ -48,6 +48,7 @@ absent, or too many.
 """
 
 _u32: Final = struct.Struct(">I").unpack_from
+_get_head: Final = struct.Struct(">11s4s6sI").unpack_from
 _i32: Final = struct.Struct(">i").unpack_from
 _i64: Final = struct.Struct(">q").unpack_from
 
@@ -90,6 +91,11 @@ _TIMEOUT_MS, _EVENTS = 5000, 1000
 """What the IDL has for those that are absent."""
 _END: Final = b"\x00\x00"
 """Both structs, the request and the arguments, end here."""
+_GET_ENDINGS: Final = {_END: b""} | {
+    _SHORT_CONSISTENCY + bytes((len(level),)) + level + _END: level for level in (b"local", b"leader", b"read_index")
+}
+"""The consistency of a get without other options, by all that follows its key. Other levels take longer to decode."""
+_GET_ENDING_BYTES_MAX: Final = max(map(len, _GET_ENDINGS))
 
 _Options: TypeAlias = tuple[int, bytes, int | None, bytes]
 _WriteOptions: TypeAlias = tuple[int, bytes, int | None, Identity | None]
@@ -144,20 +150,26 @@ def _write_options(data: bytes, at: int, family_head: bytes) -> _WriteOptions | 
 def decode_get(data: bytes, at: int) -> tuple[int, bytes, GetFields] | None:
     """Where the message ends, its raw sequence id and its fields; None if it has another shape."""
     start = at + 25
-    if data[at : at + 11] != _GET or data[at + 15 : at + 21] != _KEY or len(data) < start:
+    if len(data) < start:
         return None
-    (length,) = _u32(data, at + 21)
+    call, seqid, field, length = _get_head(data, at)
+    if call != _GET or field != _KEY:
+        return None
     end = start + length
+    # Usually nothing follows the message, and one look-up finds what follows the key.
+    level = _GET_ENDINGS.get(data[end : end + _GET_ENDING_BYTES_MAX + 1])
+    if level is not None:
+        return len(data), seqid, (data[start:end], b"", None, level)
     if data[end : end + 2] == _END:
-        return end + 2, data[at + 11 : at + 15], (data[start:end], b"", None, b"")
+        return end + 2, seqid, (data[start:end], b"", None, b"")
     if data[end : end + 6] == _SHORT_CONSISTENCY and len(data) > end + 6:
         stop = end + 7 + data[end + 6]
         if data[stop : stop + 2] == _END:
-            return stop + 2, data[at + 11 : at + 15], (data[start:end], b"", None, data[end + 7 : stop])
+            return stop + 2, seqid, (data[start:end], b"", None, data[end + 7 : stop])
     options = _options(data, end, _FAMILY_2)
     if options is None:
         return None
-    return options[0], data[at + 11 : at + 15], (data[start:end], *options[1:])
+    return options[0], seqid, (data[start:end], *options[1:])
 
 
 def decode_set(data: bytes, at: int) -> tuple[int, bytes, SetFields] | None:
