@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import socket
 from typing import TYPE_CHECKING, Final
 
 import kvorum_idl
@@ -80,13 +81,17 @@ WITHOUT_FAMILIES: Final = commit([("set", b"k%d" % number, b"", None) for number
 # --- memory ----------------------------------------------------------------------------------------------------------
 
 BEGUN: Final = put(b"k", bytes(14_000_000))[:-100]
+PIECE_BYTES: Final = 64 * 1024
 
 
 async def never_end_a_write(target: Target, number: int, sent: Callable[[], None]) -> None:
     """All but the last bytes of 14 MB, then silence until the node hangs up."""
     async with connect(target.ports[number % len(target.ports)]) as line:
         sent()
-        await line.send(BEGUN)
+        # Small pieces and a small buffer: otherwise the attacker spends its time on filling its own memory.
+        line.writer.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, PIECE_BYTES)
+        for at in range(0, len(BEGUN), PIECE_BYTES):
+            await line.send(BEGUN[at : at + PIECE_BYTES])
         await line.reader.read()
         await asyncio.sleep(1)
 

@@ -19,7 +19,7 @@ from kvorum.security.access import proofs_of_certificate
 from kvorum.security.handshakes import write as write_secured
 from kvorum.thrift.adapter.call import AbsentRequestCall, Call, UnknownMethodCall
 from kvorum.thrift.adapter.methods import shaped
-from kvorum.thrift.intake import LARGE_REST_BYTES
+from kvorum.thrift.intake import LARGE_BYTES
 from kvorum.thrift.protocol import codec
 from kvorum.thrift.protocol.scanner import Malformed, MalformedError, Progress, Scanner
 from kvorum.thrift.rules import Order
@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from kvorum.security.handshakes import Secured
     from kvorum.security.rights import Rights
     from kvorum.thrift.adapter.edge import Edge
+    from kvorum.thrift.intake import Intake
     from kvorum.thrift.routes import Routes
     from kvorum.thrift.rules import Method
 
@@ -301,9 +302,9 @@ class Connection(asyncio.Protocol):
             self._partial += data
             self._scan_partial()
             self._note_held()
-            scanner = self._scanner
-            if self._partial and scanner is not None and scanner.need - len(self._partial) > LARGE_REST_BYTES:
-                self._wait_for_turn()
+            scanner, size = self._scanner, len(self._partial)
+            if size and scanner is not None and max(size, scanner.need - size) > LARGE_BYTES:
+                self._wait_for_turn(len(data))
         else:
             self._parse(data, 0)
 
@@ -394,6 +395,8 @@ class Connection(asyncio.Protocol):
         self._note_held()
         if progress == Progress.BUDGET_SPENT:
             self._yield()
+        elif scanner.need - len(self._partial) > LARGE_BYTES:
+            self._wait_for_turn(len(self._partial))
         return len(data)
 
     def _scan_partial(self) -> None:
@@ -412,15 +415,22 @@ class Connection(asyncio.Protocol):
         elif progress == Progress.DONE:
             data = bytes(self._partial)
             self._partial = bytearray()
+            if scanner.end > LARGE_BYTES:
+                self._intake.completed(scanner.end)
             self._take(data, 0, scanner)
             self._parse(data, scanner.end)
 
-    def _wait_for_turn(self) -> None:
+    @property
+    def _intake(self) -> Intake:
+        edge = self.edge
+        return edge.intake_of_strangers if self._backlog is edge.strangers else edge.intake
+
+    def _wait_for_turn(self, size: int) -> None:
         """Read on when it is this connection's turn among those that send large messages."""
         self._pause()
         if not self._in_line:
             self._in_line = True
-            self.edge.intake.wait(self)
+            self._intake.wait(self, size)
 
     def read_on(self) -> None:
         """It is this connection's turn; see `intake`."""
@@ -714,7 +724,7 @@ class Connection(asyncio.Protocol):
                 self._yield()
         elif self.half_closed:
             self._ended()
-        elif self._paused:
+        elif self._paused and not self._in_line:
             self._paused = False
             self.held_since += self.edge.clock() - self._paused_since  # the client could not go on meanwhile
             if self._transport is not None and not self._transport.is_closing():

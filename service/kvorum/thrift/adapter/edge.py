@@ -61,8 +61,9 @@ class Edge:
         """Memory that all connections share."""
         self.strangers = Backlog(STRANGERS_BYTES_MAX, clock, self.call_later, logger)
         """The same for those that have no rights in a closed cluster, so that they take nothing from the others."""
-        self.intake = Intake(lambda turn: self.later(0.0, turn))
+        self.intake = Intake(clock, self.call_later)
         """Whose turn it is to send more of a large message."""
+        self.intake_of_strangers = Intake(clock, self.call_later)
         self.large_replies = Budget(WHOLE_RESPONSES_BYTES_MAX)
         """Replies to ranges that had to be answered whole, from the second page until the client has taken them."""
         self.timeout_s = settings.request_timeout_s

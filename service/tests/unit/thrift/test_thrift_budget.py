@@ -13,7 +13,7 @@ from kvorum.consensus.scheduler import STEPS_MAX
 from kvorum.thrift.adapter.ranges import RangeCall
 from kvorum.thrift.budget import MESSAGE_S_MAX, Budget
 from kvorum.thrift.connection import REJECTED_BYTES, REJECTED_S, Connection
-from kvorum.thrift.intake import READERS_MAX
+from kvorum.thrift.intake import BURST_BYTES, LARGE_BYTES, READERS_MAX, UNFINISHED_BYTES_PER_S
 from kvorum.thrift.metrics import edge_metrics
 
 VALUE = bytes(100_000)
@@ -237,9 +237,42 @@ async def test_large_messages_are_taken_from_a_few_connections_per_turn(edge, wi
             line.send(message[sent[line] : sent[line] + step])
             sent[line] += step
         await asyncio.sleep(0)
+        edge.now += 0.1
         turns += 1
         assert turns < 200, "some are never read"
 
     for line in lines:
         (reply,) = await line.replies(1)
         assert reply.response.success
+
+
+async def _offer(message: bytes, sent: dict) -> int:
+    """Have each line go on with the message for as long as any is read, while no time passes; the bytes sent."""
+    for _ in range(300):
+        for line, at in sent.items():
+            if line.transport.reading and (piece := message[at : at + LARGE_BYTES]):
+                line.send(piece)
+                sent[line] += len(piece)
+        await asyncio.sleep(0)
+    return sum(sent.values())
+
+
+async def test_unfinished_messages_are_received_at_a_limited_rate(edge, wire) -> None:
+    """Otherwise their senders keep the node busy, although it throws their bytes away."""
+    message = wire.message("setKey", key=b"k", value=bytes(14_000_000))
+    sent = {edge.line(): 0 for _ in range(4)}
+    first = await _offer(message, sent)
+    assert BURST_BYTES <= first <= BURST_BYTES + 8 * LARGE_BYTES
+
+    edge.now += 0.25
+    edge.fire()
+
+    assert pytest.approx(UNFINISHED_BYTES_PER_S / 4, rel=0.2) == await _offer(message, sent) - first
+
+
+async def test_messages_that_are_finished_have_no_limited_rate(edge, wire) -> None:
+    """Three times the burst arrives while no time passes."""
+    message = wire.message("setKey", key=b"k", value=bytes(BURST_BYTES // 8))
+    line = edge.line()
+    for _ in range(24):
+        assert len(message) == await _offer(message, {line: 0})
