@@ -125,7 +125,7 @@ lock: $(READY) ## update the locked versions of all dependencies
 	@test -x .venv/lock/bin/pip-compile || { $(BIN)/python -m venv .venv/lock && .venv/lock/bin/pip install --quiet pip-tools; }
 	@$(BIN)/python .ci/lock .venv/lock/bin/pip-compile
 
-docs: $(READY) ## build the documentation site: build/site/index.html
+docs: $(READY) ## build the documentation site in build/site
 	@$(BIN)/python docs/build_site.py
 
 chart-docs: $(READY) ## update the table of values in helm/kvorum/README.md

@@ -27,6 +27,9 @@ ELSEWHERE = {
 }
 """Pages of the repository outside of docs/, and where they are on the site."""
 
+FIRST = {"README.md", "install.md"}
+"""Pages that come before the others of their folder."""
+
 LINK = re.compile(r"\[([^\]\n]+)\]\(([^)#\s]*)(#[^)\s]*)?\)")
 SETTINGS = """
 [project]
@@ -34,10 +37,11 @@ site_name = "kvorum"
 site_description = "A transactional key-value store for Kubernetes"
 docs_dir = "pages"
 site_dir = "site"
+extra_css = ["site.css"]
 nav = [
   { "Start" = ["index.md", { "First steps" = "start.md" }] },
   { "Use it" = ["client.md", "data-modelling.md", "migrate.md", "reference.md", "contract.md"] },
-  { "Operate it" = ["security.md", { "Operations" = OPERATIONS }] },
+  { "Operate it" = ["security.md", { "Operations" = OPERATIONS }, { "Alerts" = RUNBOOKS }] },
   { "Trust it" = ["guarantees.md", { "Reliability" = RELIABILITY }] },
   { "Change it" = [
     "architecture.md", "algorithms.md", "glossary.md", "changes.md",
@@ -46,6 +50,7 @@ nav = [
 ]
 
 [project.theme]
+font = false
 features = ["navigation.tabs", "navigation.indexes", "navigation.top", "search.highlight", "content.code.copy"]
 
 [[project.theme.palette]]
@@ -61,7 +66,7 @@ scheme = "slate"
 def site_pages() -> dict[Path, Path]:
     """Every page and picture: its file in the repository, and its path on the site."""
     docs = ROOT / "docs"
-    files = sorted([*docs.rglob("*.md"), *docs.rglob("*.svg")])
+    files = sorted([*docs.rglob("*.md"), *docs.rglob("*.svg"), docs / "site.css"])
     return {path: path.relative_to(docs) for path in files} | {
         ROOT / name: Path(place) for name, place in ELSEWHERE.items()
     }
@@ -84,9 +89,8 @@ def with_site_links(text: str, page: Path, pages: dict[Path, Path]) -> str:
 
 def listed(pages: dict[Path, Path], folder: str) -> str:
     """The pages of one folder of the site, as TOML."""
-    return str(
-        [place.as_posix() for place in sorted(pages.values()) if place.parts[0] == folder and place.suffix == ".md"]
-    )
+    names = [place for place in pages.values() if place.parent.name == folder and place.suffix == ".md"]
+    return str([place.as_posix() for place in sorted(names, key=lambda place: (place.name not in FIRST, place))])
 
 
 def main() -> int:
@@ -99,14 +103,14 @@ def main() -> int:
         (PAGES / place).write_text(with_site_links(page.read_text(encoding="utf-8"), page, pages), encoding="utf-8")
     (PAGES / "reference.md").write_text(reference(), encoding="utf-8")
     settings = SETTINGS
-    for folder in ("operations", "reliability", "decisions", "formats"):
+    for folder in ("operations", "runbooks", "reliability", "decisions", "formats"):
         settings = settings.replace(folder.upper(), listed(pages, folder))
     (ROOT / "build" / "zensical.toml").write_text(settings, encoding="utf-8")
     built = subprocess.run(
         [sys.executable, "-m", "zensical", "build", "--strict", "--clean"], cwd=ROOT / "build", check=False
     )
     if not built.returncode:
-        print(f"open {relpath(SITE / 'index.html')}")
+        print(f"to read it at http://localhost:8000: python3 -m http.server --bind localhost -d {relpath(SITE)}")
     return built.returncode
 
 

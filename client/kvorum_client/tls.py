@@ -82,7 +82,10 @@ def explain(problem: OSError, host: str) -> str:
             return f"its certificate is not valid for {host}; call the node by a name in its certificate"
         if "expired" in said or "not yet valid" in said:
             return f"the certificate of {host} is not valid now: {said}"
-        return f"the certificate of {host} is not signed by a CA that this client trusts ({said}); name its CA file"
+        return (
+            f"the certificate of {host} is not signed by a CA that this client trusts ({said}); "
+            "name its CA file, in a URL with ?ca_file=FILE"
+        )
     if isinstance(problem, ssl.SSLError) and problem.reason != "WRONG_VERSION_NUMBER":
         return f"the TLS handshake failed: {(problem.reason or str(problem)).lower().replace('_', ' ')}"
     return "it does not speak TLS, or has too many callers: it ended the TLS handshake without an answer"

@@ -1,4 +1,4 @@
-"""Declares every sub-command with its options. Each imports what it needs only when called, so that it starts fast."""
+"""Declares the basic commands; ``*_commands.py`` have the others. Each imports what it needs only when called."""
 
 from __future__ import annotations
 

@@ -141,8 +141,9 @@ class Rights:
             what += f" all the keys that it names, in family {name!r}"
         if self.user == ANONYMOUS:
             text = (
-                f"{what}, and this connection has not said who it is: connect with the token or certificate of a user, "
-                "whom an administrator makes with kvorum user add NAME, and gives the right with "
+                f"{what}, and this connection has not said who it is: connect with the token or certificate of a user "
+                "(?token_file=FILE in a URL, or KVORUM_TOKEN_FILE). "
+                "An administrator makes a user with kvorum user add NAME, and gives the right with "
                 f"kvorum grant NAME {right}{where}"
             )
             return Refusal(ErrorCode.UNAUTHENTICATED, text)

@@ -75,8 +75,8 @@ if TYPE_CHECKING:
 
 NEEDS_TLS: Final = Refusal(
     ErrorCode.PERMISSION_DENIED,
-    "this node takes encrypted connections only: connect with TLS, from Python with a URL that begins with kvorums://, "
-    "and add --ca-file before a command: kvorum --ca-file FILE status",
+    "this node takes encrypted connections only: connect with TLS. A URL must begin with kvorums://; "
+    "without a URL, add --ca-file before a command: kvorum --ca-file FILE status",
 )
 
 

@@ -12,6 +12,8 @@ from __future__ import annotations
 import struct
 from typing import TYPE_CHECKING, Final, TypeAlias
 
+from kvorum.core.operations import CONSISTENCY_ALIASES
+
 if TYPE_CHECKING:
     from collections.abc import Callable
 
@@ -92,9 +94,9 @@ _TIMEOUT_MS, _EVENTS = 5000, 1000
 _END: Final = b"\x00\x00"
 """Both structs, the request and the arguments, end here."""
 _GET_ENDINGS: Final = {_END: b""} | {
-    _SHORT_CONSISTENCY + bytes((len(level),)) + level + _END: level for level in (b"local", b"leader", b"read_index")
+    _SHORT_CONSISTENCY + bytes((len(level),)) + level + _END: level for level in map(str.encode, CONSISTENCY_ALIASES)
 }
-"""The consistency of a get without other options, by all that follows its key. Other levels take longer to decode."""
+"""The consistency of a get without other options, by all that follows its key."""
 _GET_ENDING_BYTES_MAX: Final = max(map(len, _GET_ENDINGS))
 
 _Options: TypeAlias = tuple[int, bytes, int | None, bytes]
