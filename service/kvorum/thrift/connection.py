@@ -74,7 +74,7 @@ BACKLOG_CALLS_MAX: Final = 1024
 """Unanswered requests of one connection; beyond it the connection is read more slowly."""
 
 LARGE_CALLS_BYTES_MAX: Final = 16 * 1024 * 1024
-"""Bytes of its large unanswered requests, for the same reason: one more may always be read."""
+"""Bytes of its unanswered requests, for the same reason: one more may always be read."""
 
 TURN_CALLS_MAX: Final = 64
 """Requests taken from one connection before others get a turn: about half a millisecond."""
@@ -83,7 +83,13 @@ SCAN_STEPS: Final = 1000
 """Values scanned before others get a turn: a quarter of a millisecond."""
 
 HEAVY_BYTES: Final = 4096
-"""Requests and replies above this count towards the bytes a connection may have under way."""
+"""A single request or reply up to this size takes the short way, on which its bytes are not counted."""
+
+CALL_BYTES: Final = 256
+"""Memory of a call beside its request and its reply."""
+
+UNCOUNTED_BYTES_MAX: Final = 8 * 1024
+"""A connection whose calls have no more than this, such as one that waits in a watch, is not closed for memory."""
 
 LARGE_REPLY_S: Final = 60.0
 """Time within which a client must take a large reply, whose memory others wait for: 9 Mbit/s for the largest."""
@@ -124,8 +130,10 @@ class Connection(asyncio.Protocol):
         "_backlog",
         "_busy",
         "_calls",
+        "_calls_bytes",
         "_choked",
         "_draining",
+        "_has_form",
         "_host",
         "_in_line",
         "_lent",
@@ -142,7 +150,6 @@ class Connection(asyncio.Protocol):
         "_transport",
         "_unread",
         "_waiting",
-        "_waiting_bytes",
         "_weight",
         "address",
         "closed",
@@ -173,8 +180,8 @@ class Connection(asyncio.Protocol):
         """Unanswered requests, oldest first."""
         self._waiting: deque[Call] = deque()
         """The youngest of them, which may not start yet."""
-        self._waiting_bytes = 0
-        """Bytes of the large requests in `_waiting`."""
+        self._calls_bytes = 0  # of the requests and replies in `_calls`, but for writes that routing has taken
+        self._has_form = False  # the first byte has told the form of Thrift, and no later one may change it
         self._unread = 0
         """Bytes of replies that the client has not taken; beside those of `_lent`."""
         self._order = Order.READ
@@ -244,7 +251,7 @@ class Connection(asyncio.Protocol):
             if (call.ready or call.lasting) and call.reply is None:
                 call.drop()
         self._waiting.clear()
-        self._waiting_bytes = self._unread = 0
+        self._calls_bytes = self._unread = 0
         self._calls.clear()
         self._partial = bytearray()
         self._rest = b""
@@ -312,14 +319,11 @@ class Connection(asyncio.Protocol):
 
     def _parse(self, data: bytes, at: int) -> None:
         """Make calls of all complete messages from ``at`` on; keep the rest."""
-        routes = self._routes
-        size = len(data)
+        routes, size = self._routes, len(data)
         fast = routes.fast if size <= routes.message_bytes_max else {}
         replies: list[bytes] = []
         answered: list[Method] = []
-        calls = self._calls
-        turn, unsent = TURN_CALLS_MAX, 0
-        reason = ""
+        calls, turn, unsent, reason = self._calls, TURN_CALLS_MAX, 0, ""
         while at < size:
             if not turn or self._choked or len(calls) >= BACKLOG_CALLS_MAX or self._weight > LARGE_CALLS_BYTES_MAX:
                 self._rest = data[at:]
@@ -336,7 +340,7 @@ class Connection(asyncio.Protocol):
                     at = self._parse_any(data, at)
                 except MalformedError as malformed:
                     reason = malformed.reason
-                    if reason == Malformed.START and not calls and self._host.hand_over(self, data[at:]):
+                    if reason == Malformed.START and not at and not self._has_form and self._host.hand_over(self, data):
                         return
                     break
                 continue
@@ -362,6 +366,7 @@ class Connection(asyncio.Protocol):
                 unsent += len(call.reply)
             if replies and (calls or unsent > WRITE_CHUNK_BYTES):
                 replies, answered, unsent = self._answer_now(replies, answered)
+        self._has_form = True
         if replies:
             self._answer_now(replies, answered)
         if reason:
@@ -370,6 +375,8 @@ class Connection(asyncio.Protocol):
             self.flush(self.edge.clock())
         elif self.half_closed and not self._rest:
             self._ended()
+        if self._calls_bytes > UNCOUNTED_BYTES_MAX:
+            self._note_held()
 
     def _answer_now(self, replies: list[bytes], answered: list[Method]) -> tuple[list[bytes], list[Method], int]:
         """Write replies of calls that never had to wait; gives fresh lists and their size."""
@@ -505,15 +512,12 @@ class Connection(asyncio.Protocol):
         """Give a call its place in the order of replies, and start it if it may."""
         method = call.method
         method.started += 1
-        if size > HEAVY_BYTES:
-            self._add_weight(call, size)
+        self._add_weight(call, size + CALL_BYTES)
         self._calls.append(call)
         if self._waiting or (self.running and (method.order != self._order or method.order == Order.ALONE)):
             call.queued = True
             self._waiting.append(call)
-            if call.weight:
-                self._waiting_bytes += call.weight
-                self._note_held()
+            self._hold(call, call.weight)
         else:
             self._start(call)
 
@@ -523,6 +527,10 @@ class Connection(asyncio.Protocol):
         self.running += 1
         call.begin()
         call.queued = True
+        if call.reply is not None:
+            self._hold(call, call.weight + len(call.reply))
+        else:
+            self._hold(call, 0 if call.method.order == Order.WRITE else call.weight)
         if call.reply is not None or call.ready:
             self.wake(call)
 
@@ -536,9 +544,6 @@ class Connection(asyncio.Protocol):
             if self.running and (order != self._order or order == Order.ALONE):
                 return
             waiting.popleft()
-            if call.weight:
-                self._waiting_bytes -= call.weight
-                self._note_held()
             if now >= call.received + self.edge.timeout_s:
                 self.running += 1
                 call.fail(_LATE_WRITE if order == Order.WRITE else _LATE_READ)
@@ -593,13 +598,17 @@ class Connection(asyncio.Protocol):
                 if reply is None:
                     break
                 calls.popleft()
-                self._weight -= call.weight
+                if call.weight:
+                    self._weight -= call.weight
+                    self._calls_bytes -= call.held
                 call.method.latency.observe(now - call.received)
                 replies.append(reply)
                 size += len(reply)
             if replies:
-                if unsent is None or calls or size > HEAVY_BYTES or self._paused or self.half_closed:
+                if unsent is None or calls or size > HEAVY_BYTES or self._paused or self.half_closed or self.held:
                     self._write(replies)
+                    if not self._partial and not self._choked:
+                        self.held_since = self._paused_since = now  # a client that takes replies does not stall
                 elif self._transport is not None:
                     unsent.append((self._transport, b"".join(replies)))
                     self.marked = False
@@ -609,6 +618,8 @@ class Connection(asyncio.Protocol):
             if self._choked or not calls or (calls[0].reply is None and not calls[0].ready):
                 break
         self.marked = False
+        if self.held or self._calls_bytes > UNCOUNTED_BYTES_MAX:
+            self._note_held()
         if self._draining:
             self._close_if_done()
         elif self._paused or self._rest or self.half_closed:
@@ -648,8 +659,13 @@ class Connection(asyncio.Protocol):
             self._lent = 0
 
     def _add_weight(self, call: Call, size: int) -> None:
-        call.weight = size
+        call.weight, call.held = size, 0
         self._weight += size
+
+    def _hold(self, call: Call, size: int) -> None:
+        """Have a call count for so many bytes at the next `_note_held`."""
+        self._calls_bytes += size - call.held
+        call.held = size
 
     # --- who it is ----------------------------------------------------------------------------------------------------
 
@@ -702,8 +718,10 @@ class Connection(asyncio.Protocol):
         return bool(self._partial) and not self._paused
 
     def _note_held(self) -> None:
-        """Tell the server how much this connection holds of requests not started and of replies not taken."""
-        held = len(self._partial) + len(self._rest) + self._waiting_bytes + self._unread
+        """Tell the server how much this connection holds of requests not answered and of replies not taken."""
+        held = len(self._partial) + len(self._rest) + self._unread
+        if self._calls_bytes > UNCOUNTED_BYTES_MAX:
+            held += self._calls_bytes
         if held != self.held:
             if not self.held:
                 self.held_since = self.received

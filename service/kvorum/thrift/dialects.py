@@ -61,6 +61,7 @@ class TranslatedConnection(Connection):
     def __init__(self, host: Host, first: int, secured: Secured | None = None) -> None:
         """``first`` is the first byte of the connection."""
         super().__init__(host, secured)
+        self._has_form = True
         self._framed = first != PROTOCOL
         self._compact: bool | None = None if self._framed else True
         self._came = 0

@@ -83,7 +83,9 @@ NEEDS_TLS: Final = Refusal(
 class Call(ABC):
     """One request; subclasses say what starting it means. Bare attributes: the hot path makes millions of these."""
 
-    __slots__ = ("connection", "fields", "method", "queued", "ready", "received", "reply", "seqid", "weight")
+    __slots__ = ("connection", "fields", "held", "method", "queued", "ready", "received", "reply", "seqid", "weight")
+    held: int
+    """Bytes for which it counts in the memory that connections share; only set if it has a weight."""
     lasting = False
     """Whether it may wait for long, so that it must be dropped at once when its client is gone."""
 

@@ -276,3 +276,25 @@ async def test_messages_that_are_finished_have_no_limited_rate(edge, wire) -> No
     line = edge.line()
     for _ in range(24):
         assert len(message) == await _offer(message, {line: 0})
+
+
+@pytest.mark.parametrize(
+    ("method", "fields"),
+    [
+        ("ping", {"message": bytes(4000)}),
+        ("get", {"key": b"k" * 4000}),
+        ("setKey", {"key": b"k", "value": bytes(4000)}),
+    ],
+)
+async def test_many_small_requests_behind_a_slow_one_are_counted(edge, wire, method: str, fields: dict) -> None:
+    """Whether they have a reply, wait for one or have not started; and no longer once they are answered."""
+    edge.routing.hold_reads = True
+    line = edge.line()
+    line.send(wire.message("get", key=b"k"))
+    for _ in range(50):
+        line.send(wire.message(method, **fields))
+    assert edge.server.edge.backlog.budget.used > 50 * 4000
+    edge.routing.release_reads()
+    await line.replies(51)
+
+    assert 0 == edge.server.edge.backlog.budget.used

@@ -189,3 +189,27 @@ async def test_bytes_may_come_one_by_one(port: int) -> None:
             await asyncio.sleep(0.001)
         assert b"pong" in await asyncio.wait_for(reader.read(100), 30)
         writer.close()
+
+
+async def test_frames_inside_frames_end_the_connection(edge) -> None:
+    """Each of them once began a new connection, until the stack was used up and the node stopped."""
+    data = b""
+    for _ in range(400):
+        data = message("get", key=b"k") + data
+        data = struct.pack(">I", len(data)) + data
+    line = edge.line()
+    line.send(data)
+
+    assert line.transport.closed
+    assert sum(edge.server.malformed_counts.values()) == 1
+
+
+@pytest.mark.parametrize("start", [b"\x00", b"\x82"])
+async def test_only_the_first_byte_chooses_the_protocol(edge, start: bytes) -> None:
+    """After a binary message, the start of a frame or of a compact message is malformed."""
+    line = edge.line()
+    line.send(message("get", key=b"k"))
+    await line.replies(1)
+    line.send(start)
+
+    assert line.transport.closed
