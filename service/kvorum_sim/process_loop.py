@@ -18,6 +18,11 @@ T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
 
+def _wake(waiting: asyncio.Future[None]) -> None:
+    if not waiting.cancelled():  # as it is if the task's timeout has run out during the pause
+        waiting.set_result(None)
+
+
 class ProcessLoop(BareLoop):
     """Runs the callbacks and tasks of one process on the virtual loop."""
 
@@ -76,7 +81,7 @@ class ProcessLoop(BareLoop):
             try:
                 while self.paused and self.alive:
                     waiting = self._loop.create_future()
-                    self._held.append((waiting.set_result, (None,)))
+                    self._held.append((_wake, (waiting,)))
                     yield from waiting
                 if not self.alive:
                     error = error or asyncio.CancelledError()

@@ -11,6 +11,7 @@ import pytest
 from kvorum.core.errors import LocalError
 from kvorum_sim import loop as loops
 from kvorum_sim.loop import DeadlockError, RunawayError, VirtualLoop
+from kvorum_sim.process_loop import ProcessLoop
 
 
 def test_loop_sleeping_a_day_takes_no_time() -> None:
@@ -158,3 +159,21 @@ def test_loop_used_from_another_thread_is_refused() -> None:
     thread.start()
     thread.join()
     assert 1 == len(caught)
+
+
+def test_a_task_may_be_cancelled_while_its_process_is_paused() -> None:
+    """The end of the pause then has nobody to wake."""
+    loop = VirtualLoop(seed=1)
+    process = ProcessLoop(loop)
+
+    async def story() -> bool:
+        task = process.create_task(asyncio.sleep(2))
+        await asyncio.sleep(1)
+        process.paused = True
+        await asyncio.sleep(2)
+        task.cancel()
+        process.resume()
+        await asyncio.sleep(1)
+        return task.cancelled()
+
+    assert loop.run_until_complete(story())
