@@ -135,14 +135,7 @@ class ObserveServer:
             application.router.add_get("/state-hash", self._answer_state_hash)
         if self._admin is not None:
             self._admin.add_to(application)
-        runner = web.AppRunner(
-            application,
-            access_log=None,
-            handle_signals=False,
-            shutdown_timeout=_STOP_SECONDS,
-            keepalive_timeout=_IDLE_SECONDS,
-            logger=_quiet_logger(),
-        )
+        runner = web.AppRunner(application, handle_signals=False, shutdown_timeout=_STOP_SECONDS)
         await runner.setup()
         try:
             self._listener = await self._listen(runner)
@@ -155,7 +148,9 @@ class ObserveServer:
         self.port = self._listener.sockets[0].getsockname()[1]
 
     async def _listen(self, runner: web.AppRunner) -> asyncio.Server:
-        loop = asyncio.get_running_loop()
+        from kvorum.observe.metering import HEADERS_MAX, MeteredConnection  # noqa: PLC0415  # it imports aiohttp
+
+        loop, logger = asyncio.get_running_loop(), _quiet_logger()
         server = runner.server
         assert server is not None
 
@@ -168,7 +163,15 @@ class ObserveServer:
                 connection.force_close()
                 if transport is not None:
                     transport.abort()  # closing would wait for a client that does not read
-            return server()
+            return MeteredConnection(
+                server,
+                loop=loop,
+                logger=logger,
+                access_log=None,
+                keepalive_timeout=_IDLE_SECONDS,
+                max_headers=HEADERS_MAX,
+                auto_decompress=False,
+            )
 
         try:
             return await loop.create_server(self._entrance(accept), self._host, self.port, backlog=_BACKLOG)

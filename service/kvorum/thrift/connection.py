@@ -76,6 +76,9 @@ BACKLOG_CALLS_MAX: Final = 1024
 LARGE_CALLS_BYTES_MAX: Final = 16 * 1024 * 1024
 """Bytes of its unanswered requests, for the same reason: one more may always be read."""
 
+READ_AHEAD_BYTES: Final = 512 * 1024
+"""The same without writes that have started. These bytes use up the memory that all connections share."""
+
 TURN_CALLS_MAX: Final = 64
 """Requests taken from one connection before others get a turn: about half a millisecond."""
 
@@ -87,6 +90,10 @@ HEAVY_BYTES: Final = 4096
 
 CALL_BYTES: Final = 256
 """Memory of a call beside its request and its reply."""
+
+STRUCT_BYTES: Final = 512
+ELEMENT_BYTES: Final = 64
+"""Memory of a decoded struct in a list, and of any other element; on the wire it may have had one byte."""
 
 UNCOUNTED_BYTES_MAX: Final = 8 * 1024
 """A connection whose calls have no more than this, such as one that waits in a watch, is not closed for memory."""
@@ -325,7 +332,7 @@ class Connection(asyncio.Protocol):
         answered: list[Method] = []
         calls, turn, unsent, reason = self._calls, TURN_CALLS_MAX, 0, ""
         while at < size:
-            if not turn or self._choked or len(calls) >= BACKLOG_CALLS_MAX or self._weight > LARGE_CALLS_BYTES_MAX:
+            if not turn or self._choked or (calls and not self._has_room(BACKLOG_CALLS_MAX)):
                 self._rest = data[at:]
                 self._pause()
                 self._note_held()
@@ -429,8 +436,7 @@ class Connection(asyncio.Protocol):
 
     @property
     def _intake(self) -> Intake:
-        edge = self.edge
-        return edge.intake_of_strangers if self._backlog is edge.strangers else edge.intake
+        return self.edge.intake_of_strangers if self.is_stranger else self.edge.intake
 
     def _wait_for_turn(self, size: int) -> None:
         """Read on when it is this connection's turn among those that send large messages."""
@@ -479,7 +485,11 @@ class Connection(asyncio.Protocol):
         if fields is None and method.name != "ping":
             self._admit(AbsentRequestCall(self, method, scanner.seqid, self.received, None), 0)
             return
+        size = scanner.end
         if fields is not None:
+            for value in fields.values():
+                if type(value) is list and value:
+                    size += len(value) * (STRUCT_BYTES if type(value[0]) is dict else ELEMENT_BYTES)
             for field_id, (start, count) in scanner.long.items():
                 content = codec.LongList(method.name, field_id, data[at + start : end], count)
                 fields[method.field_names[field_id]] = content
@@ -487,7 +497,7 @@ class Connection(asyncio.Protocol):
                 fields[method.field_names[field_id]] = codec.OVERSIZED
             fields[codec.APPENDED] = scanner.appended
         shape = shaped(method.name, fields) if fields is not None else None
-        self._admit(call_type(self, method, scanner.seqid, self.received, shape), scanner.end)
+        self._admit(call_type(self, method, scanner.seqid, self.received, shape), size)
 
     def _reject(self, reason: str, size: int = 0) -> None:
         """The bytes are no message, and ``size`` of them came: answer what is due, then close without a word."""
@@ -696,10 +706,14 @@ class Connection(asyncio.Protocol):
             if call.reply is None and call.method.order == Order.READ:
                 call.fail(_RIGHTS_CHANGED)
 
+    @property
+    def is_stranger(self) -> bool:
+        """Whether the cluster is closed and this client has no rights."""
+        return self.rights is not None and self.rights.is_stranger
+
     def _choose_backlog(self) -> None:
         """Count what this connection holds among that of strangers, or of those who have rights."""
-        is_stranger = self.rights is not None and self.rights.is_stranger
-        backlog = self.edge.strangers if is_stranger else self.edge.backlog
+        backlog = self.edge.strangers if self.is_stranger else self.edge.backlog
         if backlog is not self._backlog:
             self._backlog.hold(self, 0)
             self._backlog = backlog
@@ -717,9 +731,20 @@ class Connection(asyncio.Protocol):
         """Whether a message is not complete and the client could send the rest."""
         return bool(self._partial) and not self._paused
 
+    def _unparsed_bytes(self) -> int:
+        return len(self._partial) + len(self._rest)
+
+    def _has_room(self, calls_max: int) -> bool:
+        """Whether another request may be taken before some are answered."""
+        return (
+            len(self._calls) < calls_max
+            and self._weight <= LARGE_CALLS_BYTES_MAX
+            and self._calls_bytes <= READ_AHEAD_BYTES
+        )
+
     def _note_held(self) -> None:
         """Tell the server how much this connection holds of requests not answered and of replies not taken."""
-        held = len(self._partial) + len(self._rest) + self._unread
+        held = self._unparsed_bytes() + self._unread
         if self._calls_bytes > UNCOUNTED_BYTES_MAX:
             held += self._calls_bytes
         if held != self.held:
@@ -738,7 +763,7 @@ class Connection(asyncio.Protocol):
         if self._choked or self._draining or self.closed or self._busy:
             return
         if self._rest:
-            if len(self._calls) <= BACKLOG_CALLS_MAX // 2 and self._weight <= LARGE_CALLS_BYTES_MAX:
+            if self._has_room(BACKLOG_CALLS_MAX // 2 + 1):
                 self._yield()
         elif self.half_closed:
             self._ended()

@@ -144,6 +144,8 @@ class TranslatedConnection(Connection):
         except MalformedError as malformed:
             self._reject(malformed.reason)
             return
+        self._feed.add(b"")  # lets go of what was translated: the client may send nothing more for long
+        self._note_held()
         out = self._feed.out
         if out:
             self._feed.out = bytearray()
@@ -156,6 +158,10 @@ class TranslatedConnection(Connection):
             super().eof_received()
         else:
             self._resume()
+
+    def _unparsed_bytes(self) -> int:
+        """Also of those that wait for their translation."""
+        return super()._unparsed_bytes() + self._feed.kept_bytes
 
     def _resume(self) -> None:
         if not self._translating:
@@ -229,7 +235,7 @@ class TranslatedConnection(Connection):
         """Let go of the replies too: megabytes must not wait for the garbage collector."""
         self._replies.clear()
         self._reply = None
-        self._reply_feed = Feed()
+        self._feed = self._reply_feed = Feed()
         self._reading.proceed = self._writing.proceed = lambda: None  # they refer to this connection
         super().connection_lost(exc)
 

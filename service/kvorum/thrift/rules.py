@@ -92,7 +92,8 @@ class Method:
         """Encode a failed reply; the leader hint goes where the method has fields for it."""
         fields = {**self._failure, **payload, "error_code": refusal.code}
         if self._has_error:
-            fields["error"] = refusal.text or refusal.code
+            # Safety: a text may quote a client, and JSON can hold characters that UTF-8 cannot.
+            fields["error"] = (refusal.text or refusal.code).encode(errors="replace").decode()
         if self._has_leader and refusal.leader_id is not None:
             fields |= {"leader_id": refusal.leader_id, "leader_endpoint": refusal.leader_endpoint}
         return codec.encode_reply(self.name, seqid, fields)

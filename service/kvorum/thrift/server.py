@@ -50,10 +50,13 @@ PORT_ATTEMPTS: Final = 16
 SEARCH_S: Final = 0.1
 """How soon a full table is searched again for an address for which there was no room; that takes a millisecond."""
 
-log = structlog.get_logger("kvorum.thrift")
+TLS_STRANGERS_MAX: Final = 1024
+"""TLS connections without any rights; each can keep 150 KiB of buffers. With more, the oldest one is closed."""
 
 FLUSH_CONNECTIONS_MAX: Final = 64
 """Connections whose small replies are made before the first of them is sent: about half a millisecond."""
+
+log = structlog.get_logger("kvorum.thrift")
 
 
 class ThriftServer:
@@ -113,6 +116,7 @@ class ThriftServer:
         self._on_defect = on_defect
         self._listeners: list[asyncio.Server] = []
         self._sockets: list[socket.socket] = []
+        self._came_as_strangers: dict[Connection, None] = {}
         self._connections: dict[Connection, None] = {}
         """All that are open, oldest first: a set's order would differ from run to run."""
         self._marked: list[Connection] = []
@@ -202,7 +206,19 @@ class ThriftServer:
             return False
         self._connections[connection] = None
         self._empty.clear()
+        if connection.secured is not None and connection.is_stranger:
+            self._note_stranger(connection)
         return True
+
+    def _note_stranger(self, connection: Connection) -> None:
+        strangers = self._came_as_strangers
+        strangers[connection] = None
+        if len(strangers) > TLS_STRANGERS_MAX:
+            oldest = next(iter(strangers))
+            del strangers[oldest]
+            if oldest.is_stranger:
+                self.connections_displaced += 1
+                oldest.abort()
 
     def _make_room(self, address: str) -> bool:
         """
@@ -232,6 +248,7 @@ class ThriftServer:
 
     def lost(self, connection: Connection) -> None:
         """Forget a connection."""
+        self._came_as_strangers.pop(connection, None)
         self._connections.pop(connection, None)
         if not self._connections:
             self._empty.set()
@@ -248,6 +265,7 @@ class ThriftServer:
             return False
         transport = connection.give_up()
         self._connections.pop(connection, None)
+        self._came_as_strangers.pop(connection, None)
         if transport is not None:
             other = TranslatedConnection(self, data[0], connection.secured)
             transport.set_protocol(other)

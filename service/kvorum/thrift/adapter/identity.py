@@ -9,7 +9,7 @@ from typing import Final, cast
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.security.access import proof_of_account, proof_of_token
 from kvorum.security.accounts import ANONYMOUS
-from kvorum.thrift.adapter.call import Call
+from kvorum.thrift.adapter.call import DEFECT, Call
 from kvorum.thrift.adapter.permissions import ForEverybody
 from kvorum.thrift.adapter.validation import must_have, refuse
 from kvorum.thrift.protocol.codec import Fields, encode_reply, raw_name
@@ -59,7 +59,11 @@ class AuthenticateCall(ForEverybody, Call):
 
     def serve(self) -> None:
         """This node has caught up; see `core.ports.PendingRead`."""
-        self._look_up(is_final=True)
+        try:
+            self._look_up(is_final=True)
+        except Exception as defect:  # noqa: BLE001 - as in `begin`
+            self.connection.edge.on_defect(self.method.name, defect)
+            self.fail(DEFECT)
 
     def refused(self, refusal: Refusal) -> None:
         """This node cannot catch up, so it cannot say that the token is wrong."""

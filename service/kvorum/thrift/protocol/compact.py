@@ -88,6 +88,11 @@ class Feed:
         self._at = 0
         self._data += data
 
+    @property
+    def kept_bytes(self) -> int:
+        """Of those that came; what was translated is kept until the next `add`."""
+        return len(self._data)
+
     def turn_is_over(self) -> bool:
         """Count one value."""
         self._left -= 1
