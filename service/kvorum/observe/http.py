@@ -167,7 +167,7 @@ class ObserveServer:
                 server,
                 loop=loop,
                 logger=logger,
-                access_log=None,
+                access_log=None,  # type: ignore[arg-type]  # the documented way to have none
                 keepalive_timeout=_IDLE_SECONDS,
                 max_headers=HEADERS_MAX,
                 auto_decompress=False,

@@ -124,6 +124,7 @@ class TranslatedConnection(Connection):
         return False
 
     def _reject(self, reason: str, size: int = 0) -> None:
+        self._feed, self._steps = Feed(), to_binary(Feed())  # nothing more of it is translated
         super()._reject(reason, max(size, self._came))
 
     def _take_in(self, data: bytes) -> None:

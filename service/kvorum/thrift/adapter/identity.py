@@ -9,10 +9,11 @@ from typing import Final, cast
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.security.access import proof_of_account, proof_of_token
 from kvorum.security.accounts import ANONYMOUS
-from kvorum.thrift.adapter.call import DEFECT, Call
+from kvorum.thrift.adapter.call import Call
 from kvorum.thrift.adapter.permissions import ForEverybody
 from kvorum.thrift.adapter.validation import must_have, refuse
 from kvorum.thrift.protocol.codec import Fields, encode_reply, raw_name
+from kvorum.thrift.rules import DEFECT
 
 TOKEN_BYTES_MAX: Final = 16 * 1024
 """A token of Kubernetes has one or two thousand."""

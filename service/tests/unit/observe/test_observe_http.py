@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import socket
 from typing import TYPE_CHECKING
 
@@ -163,3 +164,29 @@ def test_status_page_tells_what_failed() -> None:
 
     assert "not ready: log-writable" in page
     assert "kvorum node 2" in page
+
+
+async def test_observe_cuts_off_a_connection_that_sends_too_much(node: Node) -> None:
+    """Before its request is complete, and long before it would count as idle."""
+    server = node.server()
+    await server.start()
+    reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
+    writer.write(b"GET /livez HTTP/1.1\r\n" + (b"X: " + b"x" * 8000 + b"\r\n") * 20)
+    with contextlib.suppress(ConnectionResetError):
+        assert b"" == await asyncio.wait_for(reader.read(), 20)
+    writer.close()
+    await server.stop()
+
+
+async def test_observe_tells_a_client_to_connect_again_before_it_has_sent_too_much(node: Node) -> None:
+    """So that no request of a client that keeps its connection fails."""
+    server = node.server()
+    await server.start()
+    told = []
+    async with aiohttp.ClientSession(f"http://127.0.0.1:{server.port}", headers={"X": "x" * 6000}) as session:
+        for _ in range(6):
+            async with session.get("/livez") as response:
+                await response.read()
+                told.append(response.headers.get("Connection"))
+    await server.stop()
+    assert [None, None, "close"] * 2 == told

@@ -15,6 +15,7 @@ from kvorum.thrift.budget import MESSAGE_S_MAX, Budget
 from kvorum.thrift.connection import REJECTED_BYTES, REJECTED_S, Connection
 from kvorum.thrift.intake import BURST_BYTES, LARGE_BYTES, READERS_MAX, UNFINISHED_BYTES_PER_S
 from kvorum.thrift.metrics import edge_metrics
+from kvorum_idl import Operation
 
 VALUE = bytes(100_000)
 
@@ -298,3 +299,26 @@ async def test_many_small_requests_behind_a_slow_one_are_counted(edge, wire, met
     await line.replies(51)
 
     assert 0 == edge.server.edge.backlog.budget.used
+
+
+async def test_waiting_requests_count_as_they_are_decoded(edge, wire) -> None:
+    """A struct of a few bytes becomes a dictionary."""
+    edge.routing.hold_reads = True
+    commit = wire.message("atomicCommit", read_version=0, operations=[Operation()] * 200, read_conflict_keys=[])
+    edge.line().send(wire.message("get", key=b"k") + commit)
+
+    assert edge.server.edge.backlog.budget.used > 200 * 200
+
+
+async def test_a_client_whose_requests_wait_is_read_more_slowly(edge, wire) -> None:
+    """It is not read so far ahead that a few such clients use up the memory and are closed."""
+    edge.routing.hold_reads = True
+    line, sent = edge.line(), 1
+    line.send(wire.message("get", key=b"k"))
+    while line.transport.reading:
+        line.send(wire.message("setKey", key=b"k", value=VALUE))
+        sent += 1
+    assert edge.server.edge.backlog.budget.used < 1_000_000
+    edge.routing.release_reads()
+
+    assert sent == len(await line.replies(sent))

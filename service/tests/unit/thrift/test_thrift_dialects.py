@@ -213,3 +213,11 @@ async def test_only_the_first_byte_chooses_the_protocol(edge, start: bytes) -> N
     line.send(start)
 
     assert line.transport.closed
+
+
+async def test_an_idle_compact_connection_keeps_no_request(edge) -> None:
+    """There may be ten thousand of them."""
+    edge.line().send(compacted(message("setKey", key=b"k", value=bytes(60_000))))
+
+    (connection,) = edge.server._connections
+    assert 0 == connection._feed.kept_bytes

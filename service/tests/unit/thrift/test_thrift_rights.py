@@ -8,8 +8,10 @@ from kvorum.core.cluster_version import ACCESS_CONTROL, encode_version
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.security.access import proof_of_token
 from kvorum.security.accounts import Account, Grant, hash_of
+from kvorum.security.service_accounts import ServiceAccounts
 from kvorum.thrift.budget import STRANGERS_BYTES_MAX
 from kvorum_idl import Operation
+from tests.unit.thrift.conftest import message
 from tests.unit.thrift.test_thrift_authenticate import close
 
 MINE = Grant("write", None, b"mine/", b"mine0")
@@ -101,3 +103,15 @@ async def test_strangers_displace_nobody_who_has_rights(edge, wire) -> None:
     assert edge.server.edge.backlog.budget.used == 2 * len(part)
     owner.send(b"\x00")
     assert (await owner.replies(1))[0].response.success
+
+
+async def test_a_refusal_may_quote_characters_that_utf8_lacks(edge, line, tmp_path) -> None:
+    """The header of this token names a lone surrogate, which the library's error repeats."""
+    close(edge, ana=user(MINE))
+    accounts = edge.server.edge.service_accounts = ServiceAccounts("kvorum", tmp_path / "keys")
+    accounts._keys = {"any": None}
+    line.send(message("authenticate", token="eyJjcml0IjpbIlx1ZDgwMCJdfQ.e30."))
+    edge.fire()
+
+    (reply,) = await line.replies(1)
+    assert "the token is not valid" in reply.response.error

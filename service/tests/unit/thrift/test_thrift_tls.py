@@ -274,3 +274,23 @@ def test_openings_without_end_cost_nobody_else(serve, authority: trustme.CA) -> 
             assert server.tls._by_address == {}
 
     serve(story)
+
+
+def test_the_oldest_of_too_many_strangers_is_closed(serve, authority: trustme.CA, monkeypatch) -> None:
+    """Whoever has got rights since it came stays."""
+    monkeypatch.setattr("kvorum.thrift.server.TLS_STRANGERS_MAX", 2)
+    monkeypatch.setattr("kvorum.thrift.connection.Connection.is_stranger", property(lambda it: not it.proofs))
+
+    async def story(server, endpoint: str) -> None:
+        async with contextlib.AsyncExitStack() as stack:
+            lines = []
+            for _ in range(4):
+                lines.append(await stack.enter_async_context(await Connection.open(endpoint, trusting(authority))))
+                await lines[-1].call(get(b"k"))
+                next(iter(server._connections)).prove("a user")
+            with pytest.raises(ConnectionLost):
+                await lines.pop(1).call(get(b"k"))
+            for line in lines:
+                assert (await line.call(set_key(b"k", b"v"))).ok
+
+    serve(story)
