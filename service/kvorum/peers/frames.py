@@ -11,6 +11,7 @@ import zlib
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from kvorum.core.checksum import crc32
 from kvorum.core.errors import RemoteError
 from kvorum.core.ports import Greeting
 
@@ -69,12 +70,7 @@ class Handshake(NamedTuple):
 
 def frame_header(kind: int, parts: Sequence[bytes]) -> bytes:
     """Header of a frame whose payload is these parts, one after the other."""
-    length = 0
-    crc = kind
-    for part in parts:
-        length += len(part)
-        crc = zlib.crc32(part, crc)
-    return FRAME_HEADER.pack(length, kind, 0, crc)
+    return FRAME_HEADER.pack(sum(map(len, parts)), kind, 0, crc32(parts, kind))
 
 
 def encode_ping(kind: int, sent_at: float) -> bytes:

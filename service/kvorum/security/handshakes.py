@@ -281,7 +281,7 @@ class _Decrypted(asyncio.BufferedProtocol):
     """
     Between TLS and a protocol that takes bytes: gives TLS a buffer to decrypt into.
 
-    Without one, TLS allocates 256 KiB for each read, which takes three system calls for each request.
+    Without one, TLS allocates 256 KiB for each read, however small the request is.
     """
 
     def __init__(self, protocol: asyncio.Protocol, buffer: memoryview) -> None:

@@ -177,7 +177,7 @@ class TranslatedConnection(Connection):
 
     # --- replies ------------------------------------------------------------------------------------------------------
 
-    def flush(self, now: float, unsent: Unsent | None = None) -> None:  # noqa: ARG002 - see below
+    def flush(self, now: float, unsent: Unsent | None = None) -> None:  # noqa: ARG002 - only for binary replies
         """Leave no reply to the caller, who would write it without translation."""
         super().flush(now)
 
