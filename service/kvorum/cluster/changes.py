@@ -20,6 +20,8 @@ if TYPE_CHECKING:
     from kvorum.core.ids import Index, NodeId
 
 MEMBERS_MAX: Final = 64
+NODE_ID_MAX: Final = 2**31 - 1
+"""Clients read node ids as i32."""
 ENDPOINT_BYTES_MAX: Final = 512
 PROMOTION_LAG_MAX: Final = 1_000
 """Entries a learner may be behind when an administrator makes it a voter."""
@@ -75,10 +77,10 @@ class Change:
         if not (node is None or (type(node) is int and 0 <= node < 2**32)):
             msg = f"node id {node!r} is no number from 0 to 4294967295"
             raise ValueError(msg)
-        if not (isinstance(client, str) and isinstance(peer, str)):
-            msg = "endpoints are texts, host:port"
-            raise ValueError(msg)  # noqa: TRY004 - one kind of error for a bad request
-        return cls(action, node, client, peer, content.get("force") is True)
+        if not (isinstance(client, str) and isinstance(peer, str) and (client + peer).isprintable()):
+            msg = "endpoints are texts of printable characters, host:port"
+            raise ValueError(msg)
+        return cls(action, node, client.strip(), peer.strip(), content.get("force") is True)
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,6 +178,8 @@ def _add(current: Configuration, change: Change) -> Plan:
             "replace it to move it, or take another node id"
         )
         return Plan(None, text, ok=False)
+    if node_id > NODE_ID_MAX:
+        return Plan(None, f"node id {node_id} is too large; name a free one up to {NODE_ID_MAX}", ok=False)
     if len(current.members) >= MEMBERS_MAX:
         return Plan(None, f"the cluster has {MEMBERS_MAX} members, which is the most it takes", ok=False)
     flaw = _endpoint_flaw(current, node_id, client, peer)

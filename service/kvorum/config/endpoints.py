@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import re
+
 PORT_MAX = 65_535
 LOOPBACK = frozenset({"localhost", "127.0.0.1", "::1"})
+
+_HOST = re.compile(rb"[\w.:%-]{1,254}")
 
 
 def split_endpoint(text: str) -> tuple[str, int]:
@@ -25,12 +29,17 @@ def split_endpoint(text: str) -> tuple[str, int]:
     if not 1 <= int(port) <= PORT_MAX:
         msg = f"the port must be between 1 and {PORT_MAX}"
         raise ValueError(msg)
-    try:
-        host.encode("idna")  # as the system does before it looks a name up
-    except UnicodeError:
+    if not _is_host(host):
         msg = "its host is neither a name nor an address"
-        raise ValueError(msg) from None
+        raise ValueError(msg)
     return host, int(port)
+
+
+def _is_host(text: str) -> bool:
+    try:
+        return _HOST.fullmatch(text.encode("idna")) is not None  # the system encodes a name so before it looks it up
+    except UnicodeError:
+        return False
 
 
 def join_endpoint(host: str, port: int) -> str:

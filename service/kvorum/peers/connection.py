@@ -37,6 +37,7 @@ from kvorum.peers.limits import (
     STREAM_STALL_S,
     STREAM_WRITE_HIGH_BYTES,
     TICK_S,
+    UNREAD_PONG_BYTES_MAX,
     WRITE_HIGH_BYTES,
     WRITE_LOW_BYTES,
 )
@@ -114,7 +115,7 @@ class FramedConnection(asyncio.BufferedProtocol):
         self.bytes_received += nbytes
         try:
             at = 0 if self.greeting is not None else self._take_handshake()
-            if self.greeting is not None:
+            if self.greeting is not None and not self.closing:
                 self._take_frames(at)
         except RemoteError as error:
             self._damaged(str(error))
@@ -147,6 +148,7 @@ class FramedConnection(asyncio.BufferedProtocol):
             self._reason = reason
             assert self.transport is not None
             self.transport.abort()
+            self._view, self._filled = memoryview(bytearray(FRAME_HEADER_BYTES)), 0  # free a large buffer at once
 
     def finish(self, reason: str) -> None:
         """Close the connection after written bytes are sent."""
@@ -167,6 +169,9 @@ class FramedConnection(asyncio.BufferedProtocol):
 
     def _frame_received(self, kind: int, payload: bytes) -> None:
         raise NotImplementedError
+
+    def _buffer_changes(self, size: int) -> None:
+        """The buffer is about to get another size."""
 
     # --- reassembly ---
 
@@ -214,6 +219,7 @@ class FramedConnection(asyncio.BufferedProtocol):
         # it the usual size returns.
         fitting = max(wanted, RECEIVE_BUFFER_BYTES)
         if len(self._view) != fitting:
+            self._buffer_changes(fitting)
             view = memoryview(bytearray(fitting))
             view[:rest] = self._view[at : self._filled]
             self._view = view
@@ -410,6 +416,9 @@ class AcceptedConnection(FramedConnection):
         # A client that has mistaken this port for its own recognises the answer, and need not try again and again.
         (self._refuse if self.greeting is None else self.fail)(reason)
 
+    def _buffer_changes(self, size: int) -> None:
+        self._owner.caller_needs(self, size)
+
     def _refuse(self, reason: str) -> None:
         assert self.transport is not None
         body = reason.encode()[:_REASON_BYTES_MAX]
@@ -423,7 +432,8 @@ class AcceptedConnection(FramedConnection):
             self._handler.frame_received(self._peer, self._incarnation, kind, payload)
         elif kind == FrameKind.PING:
             assert self.transport is not None
-            self.transport.write(encode_ping(FrameKind.PONG, decode_ping(payload)))
+            if self.transport.get_write_buffer_size() <= UNREAD_PONG_BYTES_MAX:
+                self.transport.write(encode_ping(FrameKind.PONG, decode_ping(payload)))
         else:
             msg = f"frame of kind {kind}, which this release does not know"
             raise RemoteError(msg)
@@ -470,6 +480,10 @@ class CallerOwner(Protocol):
 
     def caller_admitted(self, connection: AcceptedConnection, greeting: Greeting) -> None:
         """The caller is a peer."""
+        ...
+
+    def caller_needs(self, connection: AcceptedConnection, size: int) -> None:
+        """The caller's buffer has this many bytes from now on."""
         ...
 
     def caller_left(self, connection: AcceptedConnection, reason: str) -> None:

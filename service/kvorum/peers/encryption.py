@@ -7,10 +7,11 @@ require it.
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
+from kvorum.config.endpoints import split_endpoint
 from kvorum.peers.frames import HandshakeKind, encode_handshake
-from kvorum.peers.link import split_endpoint
 from kvorum.security.entrance import Entrance
 
 if TYPE_CHECKING:
@@ -61,7 +62,10 @@ class PeerEncryption:
         """
         if secured.certificate is None:
             return "it shows no certificate of a CA in [tls] ca_file"
-        hosts = {self._own_host, *(split_endpoint(endpoint)[0] for endpoint in endpoints)}
+        hosts = {self._own_host}
+        for endpoint in endpoints:
+            with suppress(ValueError):  # one bad endpoint must not keep the other nodes out
+                hosts.add(split_endpoint(endpoint)[0])
         if any(map(secured.certificate.covers, hosts)):
             return None
         if not secured.certificate.names:

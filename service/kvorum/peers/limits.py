@@ -34,6 +34,12 @@ GREETING_CONNECTIONS_MAX: Final = 64
 RECEIVE_BUFFER_BYTES: Final = 256 * 1024
 """Most bytes that one read can return."""
 
+LARGE_FRAMES_BYTES_MAX: Final = 128 * 1024 * 1024
+"""Unfinished frames that are larger than that, of all callers together: twelve of the largest transactions."""
+
+UNREAD_PONG_BYTES_MAX: Final = 4096
+"""A caller that leaves more unread gets no further pongs. A node gives up after `PING_TICKS_MAX` pings."""
+
 WRITE_HIGH_BYTES: Final = 512 * 1024
 """With more bytes in the transport, bulk frames wait in our own queue, where urgent ones can overtake them."""
 

@@ -8,6 +8,7 @@ import socket
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
+from kvorum.config.endpoints import split_endpoint
 from kvorum.core.checksum import crc32
 from kvorum.core.errors import LocalError
 from kvorum.core.limits import PEER_FRAME_BYTES_MAX, PEER_QUEUE_BYTES_MAX
@@ -42,20 +43,6 @@ DNS_REASONS: Final[dict[int | None, str]] = {
 
 _FIRST_FOREIGN: Final = FrameKind.FIRST_FOREIGN
 _pack_header = FRAME_HEADER.pack
-
-
-def split_endpoint(endpoint: str) -> tuple[str, int]:
-    """
-    Host and port of ``host:port``; an IPv6 host stands in brackets.
-
-    Raises:
-        ValueError: The port is missing or not a port number.
-    """
-    host, colon, port = endpoint.rpartition(":")
-    if not colon or not host or not port.isdecimal() or not 0 < int(port) < 2**16:
-        msg = f"{endpoint!r} is not host:port"
-        raise ValueError(msg)
-    return host.removeprefix("[").removesuffix("]"), int(port)
 
 
 class OutgoingLink:

@@ -12,6 +12,7 @@ import contextlib
 import zlib
 from typing import TYPE_CHECKING, Final, NoReturn, cast
 
+from kvorum.config.endpoints import split_endpoint
 from kvorum.core.errors import LocalError, RemoteError
 from kvorum.core.limits import PEER_FRAME_BYTES_MAX
 from kvorum.peers.connection import tune
@@ -38,7 +39,6 @@ from kvorum.peers.limits import (
     STREAM_REQUEST_BYTES_MAX,
     STREAM_STALL_S,
 )
-from kvorum.peers.link import split_endpoint
 
 if TYPE_CHECKING:
     import ssl

@@ -11,7 +11,14 @@ from typing import TYPE_CHECKING, Any
 
 from kvorum.core.errors import RemoteError, StartupError
 from kvorum.peers.connection import AcceptedConnection
-from kvorum.peers.limits import GREETING_CONNECTIONS_MAX, STOP_FLUSH_S, STREAMS_MAX, TICK_S
+from kvorum.peers.limits import (
+    GREETING_CONNECTIONS_MAX,
+    LARGE_FRAMES_BYTES_MAX,
+    RECEIVE_BUFFER_BYTES,
+    STOP_FLUSH_S,
+    STREAMS_MAX,
+    TICK_S,
+)
 from kvorum.peers.link import OutgoingLink
 from kvorum.peers.quiet_log import QuietLog
 from kvorum.peers.streams import StreamReader, serve_items
@@ -81,6 +88,8 @@ class TcpPeerLinks:
         """Connections on which this node serves a stream, or soon will."""
         self._taken: set[StreamReader] = set()
         """Streams that this node receives."""
+        self._large_frames: dict[AcceptedConnection, int] = {}
+        """Callers that are sending one, and its bytes; oldest first."""
         self._strangers: set[AcceptedConnection] = set()
         """Connections without a finished handshake, or refused and closing."""
         self._callers: dict[NodeId, AcceptedConnection] = {}
@@ -279,8 +288,20 @@ class TcpPeerLinks:
         if link is not None:
             link.hurry()
 
+    def caller_needs(self, connection: AcceptedConnection, size: int) -> None:
+        """Count the memory of large frames, and end the oldest ones if it is too much: peers finish theirs quickly."""
+        large = self._large_frames
+        large.pop(connection, None)
+        if size > RECEIVE_BUFFER_BYTES:
+            large[connection] = size
+        while sum(large.values()) > LARGE_FRAMES_BYTES_MAX:
+            oldest = next(iter(large))
+            del large[oldest]
+            oldest.fail("it did not finish a large frame, and other callers need the memory")
+
     def caller_left(self, connection: AcceptedConnection, reason: str) -> None:
         """Forget a connection, and log why it ended, unless it was to end."""
+        self._large_frames.pop(connection, None)
         greeting = connection.greeting
         if connection in self._served:
             self._served.discard(connection)

@@ -32,6 +32,9 @@ TWO_UP = replace(ALL, reachable=frozenset({0, 1}))
         (THREE, Change(Action.ADD, 3, "x", "x:2"), ALL, "client endpoint 'x'"),
         (THREE, Change(Action.ADD, 3, "x:1", "x:0"), ALL, "the port must be between"),
         (THREE, Change(Action.ADD, 3, "two..dots:1", "x:2"), ALL, "neither a name nor an address"),
+        (THREE, Change(Action.ADD, 3, "x:1", "127.0.0.1\0x:2"), ALL, "neither a name nor an address"),
+        (THREE, Change(Action.ADD, 2**31, "x:1", "x:2"), ALL, "too large"),
+        (Configuration.of([Member(2**31 - 1, "n:1", "n:2")]), Change(Action.ADD, None, "x:1", "x:2"), ALL, "too large"),
         (THREE, Change(Action.PROMOTE, 9), ALL, "node 9 is no member of this cluster; the members are 0, 1, 2"),
         (THREE, Change(Action.PROMOTE), ALL, "names no node"),
         (FOUR, Change(Action.PROMOTE, 3), replace(ALL, matches={3: 3999}), "1001 entries behind"),
@@ -111,3 +114,10 @@ def test_membership_frames_come_back_and_damage_is_refused():
     for damaged in (encoded[:-1], encoded[:9], b"\x02" + encoded[1:]):
         with pytest.raises(RemoteError):
             frames.decode_members(damaged)
+
+
+def test_endpoints_enter_the_log_as_every_node_and_client_can_read_them():
+    """Spaces around them are removed, and text that cannot be sent to the leader is refused."""
+    assert Change.of_json({"action": "add", "client": " x:1", "peer": "x:2 "}) == Change("add", None, "x:1", "x:2")
+    with pytest.raises(ValueError, match="printable"):
+        Change.of_json({"action": "add", "client": "x:1", "peer": "\ud800:2"})

@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, cast
 import pytest
 from structlog.testing import capture_logs
 
+from kvorum.config.endpoints import split_endpoint
 from kvorum.core.errors import StartupError
 from kvorum.core.limits import PEER_FRAME_BYTES_MAX
 from kvorum.core.ports import Greeting
 from kvorum.peers import frames
 from kvorum.peers.connection import AcceptedConnection, DialledConnection
 from kvorum.peers.limits import PING_TICKS_MAX, QUIET_TICKS_MAX
-from kvorum.peers.link import split_endpoint
 from kvorum.peers.quiet_log import QuietLog
 from kvorum.peers.tcp import TcpPeerLinks
 from kvorum_client import KvorumClient, WrongPortError
@@ -63,7 +63,7 @@ class Owner:
     def caller_came(self, connection: AcceptedConnection) -> None:
         """Not needed here."""
 
-    caller_admitted = caller_left = established = lambda *_: None
+    caller_admitted = caller_needs = caller_left = established = lambda *_: None
     broken = writing_paused = writing_resumed = lambda _: None
 
     def answered(self, sent_at: float) -> None:
@@ -312,10 +312,12 @@ def test_split_endpoint_takes_names_and_addresses(endpoint: str, expected: tuple
     assert expected == split_endpoint(endpoint)
 
 
-@pytest.mark.parametrize("endpoint", ["", "host", ":1", "host:", "host:0", "host:65536", "host:x"])
+@pytest.mark.parametrize(
+    "endpoint", ["", "host", ":1", "host:", "host:0", "host:65536", "host:x", "127.0.0.1\0x:1", "a b:1"]
+)
 def test_split_endpoint_refuses_what_is_none(endpoint: str) -> None:
-    """An endpoint without host or usable port is named in the error."""
-    with pytest.raises(ValueError, match="is not host:port"):
+    """The TLS library raises TypeError for a name with a zero byte, which ended every node that dialled it."""
+    with pytest.raises(ValueError, match=r"host|port"):
         split_endpoint(endpoint)
 
 
@@ -409,3 +411,23 @@ async def test_links_name_nobody_knows_is_counted_as_such() -> None:
 
     assert sum(failures[1].values()) >= 1
     assert sum(failures[2].values()) == 0
+
+
+async def test_links_unfinished_large_frames_share_one_budget() -> None:
+    """A header alone reserves a buffer. The oldest caller is cut off, and the newest one is served."""
+    owner = Owner(0)
+    listening = links(0)
+    listening.start(owner)
+    large = frame(16, bytes(PEER_FRAME_BYTES_MAX))
+    callers = []
+    for node_id in range(1, 5):
+        reader, writer = await asyncio.open_connection("localhost", listening.port)
+        writer.write(hello(greeting_of(node_id)) + large[:100])
+        assert await reader.read(1000)
+        callers.append((reader, writer))
+    callers[-1][1].write(large[100:])
+    await until(lambda: len(owner.frames) == 1)
+    assert [reader.at_eof() for reader, _ in callers] == [True, False, False, False]
+    for _, writer in callers:
+        writer.close()
+    await listening.stop()
