@@ -15,7 +15,7 @@ from kvorum.core.operations import DEFAULT_FAMILY, DEFAULT_FAMILY_NAME
 from kvorum.security.accounts import ANONYMOUS, Right
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Iterator
 
     from kvorum.security.accounts import Grant
 
@@ -49,9 +49,13 @@ class Spans:
         last = self.ends[place]
         return last is None or (end is not None and end <= last)
 
-    def hold_all_of(self, others: Spans) -> bool:
-        """Whether every key of the other ranges lies in these."""
-        return all(map(self.hold, others.begins, others.ends))
+    def touching(self, *keys: bytes | None) -> Iterator[tuple[bytes, bytes | None]]:
+        """The ranges that contain one of these keys, or end there."""
+        for key in keys:
+            if key is not None and (place := bisect_right(self.begins, key) - 1) >= 0:
+                end = self.ends[place]
+                if end is None or key <= end:
+                    yield self.begins[place], end
 
 
 NOTHING: Final = Spans(())
@@ -78,36 +82,43 @@ class Rights:
         """Whether nobody knows who this is, and nothing is allowed to everybody."""
         if blocked is not None:
             grants = ()
+        self._everywhere: dict[str, Spans] = {}
+        """By right: what is granted in all families."""
         self._spans: dict[str, dict[bytes, Spans]] = {}
-        self._elsewhere: dict[str, Spans] = {}
-        """In families that no grant names."""
+        """
+        By right and family: what is granted there, joined with the ranges of `_everywhere` that touch it.
+
+        So an allowed range lies wholly in one of the two, and no family needs a copy of all of `_everywhere`.
+        """
         for right in (Right.READ, Right.WRITE):
             mine = [grant for grant in grants if grant.right == right]
-            everywhere = [(grant.begin, grant.end) for grant in mine if grant.family is None]
-            self._elsewhere[right] = Spans(everywhere)
-            families = {grant.family for grant in mine if grant.family is not None}
-            self._spans[right] = {
-                family: Spans([*everywhere, *((g.begin, g.end) for g in mine if g.family == family)])
-                for family in families | {DEFAULT_FAMILY}
-            }
+            common = [(grant.begin, grant.end) for grant in mine if grant.family is None]
+            everywhere = self._everywhere[right] = Spans(common)
+            ranges = {DEFAULT_FAMILY: common}  # most requests name this family, and need one lookup only
+            for grant in mine:
+                if grant.family is not None:
+                    own = grant.begin, grant.end
+                    ranges.setdefault(grant.family, []).extend((own, *everywhere.touching(*own)))
+            self._spans[right] = {family: Spans(each) for family, each in ranges.items()}
             self._spans[right][DEFAULT_FAMILY_NAME] = self._spans[right][DEFAULT_FAMILY]
 
     def key(self, right: str, family: bytes, key: bytes) -> Refusal | None:
         """Why a key may not be read or written; None if it may."""
-        spans = self._spans[right].get(family) or self._elsewhere[right]
+        spans = self._spans[right].get(family) or self._everywhere[right]
         place = bisect_right(spans.begins, key) - 1
         if place >= 0 and ((end := spans.ends[place]) is None or key < end):
             return None
-        return self._refusal(right, family)
+        return self.range(right, family, key, key + b"\0")
 
     def range(self, right: str, family: bytes, begin: bytes, end: bytes | None) -> Refusal | None:
         """Why begin <= key < end may not be read or written as a whole; None if it may."""
-        spans = self._spans[right].get(family) or self._elsewhere[right]
-        return None if spans.hold(begin, end) else self._refusal(right, family)
+        if self._spans[right].get(family, NOTHING).hold(begin, end) or self._everywhere[right].hold(begin, end):
+            return None
+        return self._refusal(right, family)
 
     def some(self, *rights: str) -> Refusal | None:
         """Why something is refused that needs one of these rights, anywhere."""
-        if any(spans.begins for right in rights for spans in (*self._spans[right].values(), self._elsewhere[right])):
+        if any(spans.begins for right in rights for spans in self._spans[right].values()):
             return None
         return self._refusal(rights[0])
 
@@ -124,11 +135,12 @@ class Rights:
 
     def _holds_all_of(self, other: Rights) -> bool:
         for right, known in other._spans.items():
-            mine, elsewhere = self._spans[right], self._elsewhere[right]
-            if not elsewhere.hold_all_of(other._elsewhere[right]):
+            common = other._everywhere[right]
+            if not all(map(self._everywhere[right].hold, common.begins, common.ends)):
                 return False
-            if not all((mine.get(family) or elsewhere).hold_all_of(spans) for family, spans in known.items()):
-                return False
+            for family, spans in known.items():
+                if any(self.range(right, family, *each) for each in zip(spans.begins, spans.ends, strict=True)):
+                    return False
         return True
 
     def _refusal(self, right: str, family: bytes | None = None) -> Refusal:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import tracemalloc
+
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -70,3 +72,15 @@ def test_refusal_names_the_right_and_the_command() -> None:
     assert "secret" not in refusal.text
     stranger = Rights(ANONYMOUS, []).admin()
     assert (stranger.code, "kvorum user add" in stranger.text) == (ErrorCode.UNAUTHENTICATED, True)
+
+
+def test_memory_grows_with_the_grants_and_not_with_their_square() -> None:
+    """Each family used to get a copy of all that is granted in every family: 16 MB here."""
+    given_ = [Grant(Right.READ, b"f%d" % number, b"z", None) for number in range(1000)]
+    given_ += [Grant(Right.READ, None, b"%04d" % number, b"%04d!" % number) for number in range(1000)]
+    tracemalloc.start()
+    rights = Rights("ana", given_)
+    _, peak = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    assert rights.key(Right.READ, b"f7", b"0042") is None
+    assert peak < 4_000_000
