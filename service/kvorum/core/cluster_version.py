@@ -29,7 +29,10 @@ EXTENDED_OPERATIONS: Final = 3
 ACCESS_CONTROL: Final = 4
 """Users, roles and leases that belong to somebody. Older members would let everybody in (docs/decisions/0032)."""
 
-NEWEST: Final = ACCESS_CONTROL
+BOUNDED_KEY_BYTES: Final = 5
+"""The keys that a clear, a lease or a deadline deletes in one entry have a bound in bytes, beside their number."""
+
+NEWEST: Final = BOUNDED_KEY_BYTES
 """The highest one that this release can apply."""
 
 _PAYLOAD: Final = struct.Struct(">I")

@@ -11,8 +11,10 @@ the commit's own writes in the order of their keys: each key and row is touched 
 from __future__ import annotations
 
 from bisect import bisect_left, bisect_right, insort
+from math import inf
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from kvorum.core.cluster_version import BOUNDED_KEY_BYTES
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.limits import KEY_BYTES_CEILING
 from kvorum.statemachine.clears import CLEARS_BYTES_MAX, CLEARS_MAX
@@ -28,13 +30,16 @@ if TYPE_CHECKING:
     from kvorum.statemachine.families import FamilyEntry
 
 TOMBSTONES_MAX: Final = 1000
-"""Keys of one clear that get a tombstone each (contract section 3.5). Part of the format, as the next two are."""
+"""Keys of one clear that get a tombstone each (contract section 3.5). Part of the format, as the next three are."""
 
 TOMBSTONES_PASSED_MAX: Final = 1000
 """Keys in its range that were deleted above the watermark: with more of them it is one clear for all too."""
 
 TOMBSTONES_OF_COMMIT_MAX: Final = 65_536
 """The same two together for all clears of a commit: as much work as that many deletes."""
+
+TOMBSTONE_BYTES_MAX: Final = 10 * 1024 * 1024
+"""Bytes of those keys, from cluster version `BOUNDED_KEY_BYTES` on: as many as the largest commit of deletes has."""
 
 GARBAGE_PASSED_MAX: Final = 1000
 """With more tombstones below the watermark in its way, a clear removes them, lest the next one meets them again."""
@@ -96,7 +101,7 @@ class Swept(NamedTuple):
 class CommitClears:
     """The clears of one commit, which must be the first entry of its group: it looks at the store as it is."""
 
-    def __init__(self, view: View, known: Clears, low_watermark: Index) -> None:
+    def __init__(self, view: View, known: Clears, low_watermark: Index, cluster_version: int) -> None:
         self._view = view
         self._low_watermark = low_watermark
         live = known.above(low_watermark)
@@ -107,6 +112,7 @@ class CommitClears:
         self._order: list[tuple[bytes, bytes]] = []
         self._deleted: dict[tuple[bytes, bytes], None] = {}
         self._passed = 0
+        self._key_bytes_left = TOMBSTONE_BYTES_MAX if cluster_version >= BOUNDED_KEY_BYTES else inf
         self._looked_through = Spans()
         """Of the store: all keys there are deleted, or cleared at once."""
         self._cleared = Spans()
@@ -191,10 +197,13 @@ class CommitClears:
                     self._passed += 1
                 else:
                     garbage += 1
+                    continue  # Safety: other replicas may have swept this row, so it must decide nothing.
+                self._key_bytes_left -= len(key)
                 if (
                     len(found) > TOMBSTONES_MAX
                     or passed > TOMBSTONES_PASSED_MAX
                     or len(found) + len(self._deleted) + self._passed > TOMBSTONES_OF_COMMIT_MAX
+                    or self._key_bytes_left < 0
                 ):
                     return None
             if garbage > GARBAGE_PASSED_MAX:

@@ -9,6 +9,7 @@ The rows, all in the space of `layout.META`::
 
     00 "clock"                                             -> clock of the cluster in ms u64, keys with a deadline u64
     00 "lease" 00 lease id u64                             -> time to live in ms u64, its keys u32, where to look next
+    00 "lease-long" 00 lease id u64                        -> bytes of its long keys u32; without the row 0
     00 "lease-owner" 00 lease id u64                       -> name of the user it belongs to; without the row nobody
     00 "leased" 00 lease id u64, family id u32, key        -> version u64
     00 "deadline" 00 deadline u64, family id u32, key      -> version u64
@@ -55,7 +56,7 @@ LEASES_MAX: Final = 200_000
 """Leases at a time: some 60 MB on every node, and as much again on the leader. Part of the format."""
 
 LEASE_KEYS_MAX: Final = 10_000
-"""Keys of one lease, which end in one commit. Part of the format, as are the next three."""
+"""Keys of one lease, which end in one commit. Part of the format, as are the limits below."""
 
 LOOKED_AT_ABOVE: Final = 8_000
 """With more keys than this, a lease looks with each new one whether others were set free."""
@@ -66,9 +67,23 @@ LOOKED_AT_PER_KEY: Final = 16
 DUE_KEYS_MAX: Final = 1000
 """Keys whose deadlines one entry looks at: 20 ms; the leader proposes another one if there are more."""
 
+DUE_BYTES_MAX: Final = 1024 * 1024
+"""The same in bytes. This limit and the next three hold from cluster version `BOUNDED_KEY_BYTES` on."""
+
+SHORT_KEY_BYTES_MAX: Final = 256
+"""Longer keys count as long. Short ones cost no further row, and `LEASE_KEYS_MAX` limits their bytes."""
+
+LONG_KEYS_BYTES_MAX: Final = 4 * 1024 * 1024
+"""Long keys of one lease together: ending them takes twelve times as much memory."""
+
+LOOKED_AT_BYTES: Final = 1024
+"""A lease that has half of them looks at `LOOKED_AT_PER_KEY` more keys for so many new bytes: at all within 625 KiB."""
+
 CLOCK_KEY: Final = META + b"clock"
 LEASE_PREFIX: Final = META + b"lease\x00"
 LEASE_PREFIX_END: Final = META + b"lease\x01"
+LONG_PREFIX: Final = META + b"lease-long\x00"
+LONG_PREFIX_END: Final = META + b"lease-long\x01"
 OWNER_PREFIX: Final = META + b"lease-owner\x00"
 OWNER_PREFIX_END: Final = META + b"lease-owner\x01"
 LEASED_PREFIX: Final = META + b"leased\x00"
@@ -82,6 +97,7 @@ ROWS: Final = (
     (DEADLINE_PREFIX, DEADLINE_PREFIX_END),
     (EXPIRES_PREFIX, EXPIRES_PREFIX_END),
     (LEASE_PREFIX, LEASE_PREFIX_END),
+    (LONG_PREFIX, LONG_PREFIX_END),
     (OWNER_PREFIX, OWNER_PREFIX_END),
     (LEASED_PREFIX, LEASED_PREFIX_END),
 )
@@ -207,6 +223,10 @@ class StagedLifetimes:
         self._leases_ended = 0
         self.keys_expired = 0
         """Keys that the group has ended so far."""
+        self.ended_bytes = 0
+        """Of the rows that it has removed for this, also for keys that were set free."""
+        self.counts_bytes = False
+        """Whether the entry at hand is of cluster version `BOUNDED_KEY_BYTES` or later."""
 
     def _lease(self, lease_id: Index) -> Lease | None:
         return self._leases[lease_id] if lease_id in self._leases else self._known.leases.get(lease_id)
@@ -214,6 +234,19 @@ class StagedLifetimes:
     def _put_lease(self, lease_id: Index, lease: Lease, look: bytes = b"") -> None:
         self._leases[lease_id] = lease
         self._rows.put(LEASE_PREFIX + pack_u64(lease_id), _LEASE.pack(*lease) + look)
+
+    def _long_bytes(self, lease_id: Index) -> int:
+        return int.from_bytes(self._rows.get(LONG_PREFIX + pack_u64(lease_id)) or b"", "big")
+
+    def _add_long_bytes(self, lease_id: Index, more: int) -> None:
+        if more:
+            # The sum can fall below 0, because keys that were bound at an earlier cluster version were not added.
+            size = self._long_bytes(lease_id) + more
+            self._rows.put(LONG_PREFIX + pack_u64(lease_id), pack_u32(size) if size > 0 else None)
+
+    def _counted(self, key_bytes: int) -> int:
+        """What a key of this length adds to the long keys of its lease."""
+        return key_bytes if self.counts_bytes and key_bytes > SHORT_KEY_BYTES_MAX else 0
 
     # --- what clients ask for -----------------------------------------------------------------------------------------
 
@@ -246,34 +279,52 @@ class StagedLifetimes:
         yield from self._end_keys(ending, version)
         return None
 
-    def refusal(self, bindings: Sequence[tuple[bytes, Binding]]) -> Generator[None, None, Refusal | None]:
+    def refusal(self, bindings: Sequence[tuple[bytes | None, bytes, Binding]]) -> Generator[None, None, Refusal | None]:
         """
-        Why a commit may not bind its keys; each key as it lies in `current`, empty if its family is new.
+        Why a commit may not bind its keys. Before each key stands its family's prefix in `current`; None if it is new.
 
         Run it before anything of the commit is staged.
         """
-        rows: dict[Index, list[bytes]] = {}
-        for key, (kind, number) in bindings:
+        rows: dict[Index, list[tuple[bytes | None, int]]] = {}
+        for family, key, (kind, number) in bindings:
             if kind == MutationKind.LEASED:
-                rows.setdefault(number, []).append(key and LEASED_PREFIX + pack_u64(number) + key[1:])
+                row = family and LEASED_PREFIX + pack_u64(number) + family[1:] + key
+                rows.setdefault(number, []).append((row, self._counted(len(key))))
         for lease_id, wanted in rows.items():
+            if refusal := (yield from self._lease_refusal(lease_id, wanted)):
+                return refusal
+        return None
+
+    def _lease_refusal(
+        self, lease_id: Index, wanted: Sequence[tuple[bytes | None, int]]
+    ) -> Generator[None, None, Refusal | None]:
+        """Why one lease cannot take more keys; for each its row, and what it adds to the long keys."""
+        lease = self._lease(lease_id)
+        if lease is None:
+            return lease_not_found(lease_id)
+        long_bytes = sum(size for _, size in wanted)
+        half_full = long_bytes and self._long_bytes(lease_id) + long_bytes > LONG_KEYS_BYTES_MAX // 2
+        if lease.keys + len(wanted) <= LOOKED_AT_ABOVE and not half_full:
+            return None
+        fresh = []
+        for position, (row, size) in enumerate(wanted, 1):
+            if not row or self._rows.get(row) is None:
+                fresh.append(size)
+            if position % SLICE_ROWS == 0:
+                yield
+        if fresh:
+            yield from self._look(lease_id, LOOKED_AT_PER_KEY * (len(fresh) + sum(fresh) // LOOKED_AT_BYTES))
             lease = self._lease(lease_id)
-            if lease is None:
-                return lease_not_found(lease_id)
-            if lease.keys + len(wanted) <= LOOKED_AT_ABOVE:
-                continue
-            fresh = 0
-            for position, row in enumerate(wanted, 1):
-                fresh += not row or self._rows.get(row) is None
-                if position % SLICE_ROWS == 0:
-                    yield
-            if fresh:
-                yield from self._look(lease_id, LOOKED_AT_PER_KEY * fresh)
-                lease = self._lease(lease_id)
-                assert lease is not None
-            if lease.keys + fresh > LEASE_KEYS_MAX:
-                text = f"lease {lease_id} has {lease.keys} keys, and {LEASE_KEYS_MAX} is the most; grant another one"
-                return Refusal(ErrorCode.TOO_LARGE, text)
+            assert lease is not None
+        if lease.keys + len(fresh) > LEASE_KEYS_MAX:
+            text = f"lease {lease_id} has {lease.keys} keys, and {LEASE_KEYS_MAX} is the most; grant another one"
+            return Refusal(ErrorCode.TOO_LARGE, text)
+        if any(fresh) and self._long_bytes(lease_id) + sum(fresh) > LONG_KEYS_BYTES_MAX:
+            text = (
+                f"the keys of lease {lease_id} that are longer than {SHORT_KEY_BYTES_MAX} bytes may have "
+                f"{LONG_KEYS_BYTES_MAX} bytes together; use shorter keys, or grant another lease"
+            )
+            return Refusal(ErrorCode.TOO_LARGE, text)
         return None
 
     def bind(self, key: bytes, version: bytes, binding: Binding) -> None:
@@ -286,6 +337,7 @@ class StagedLifetimes:
                 assert lease is not None, "`refusal` has seen it"
                 look = (self._rows.get(LEASE_PREFIX + pack_u64(binding.number)) or b"")[_LEASE.size :]
                 self._put_lease(binding.number, lease._replace(keys=lease.keys + 1), look)
+                self._add_long_bytes(binding.number, self._counted(len(key) - FAMILY_ID_BYTES))
             self._rows.put(row, version)
             return
         # The clock in the log is late by up to a step; who wrote just before the next one must not lose by it.
@@ -313,6 +365,7 @@ class StagedLifetimes:
             for row, _ in some:
                 if row[_LEASED_KEY_AT:] not in bound:
                     self._rows.put(row, None)
+                    self._add_long_bytes(lease_id, -self._counted(len(row) - _LEASED_KEY_AT - FAMILY_ID_BYTES))
                     free += 1
             yield
         self._put_lease(lease_id, lease._replace(keys=lease.keys - free), look)
@@ -328,13 +381,24 @@ class StagedLifetimes:
         self.clock_ms = max(self.clock_ms, expiry.clock_ms)
         if self._deadlines:
             end = DEADLINE_PREFIX + pack_u64(self.clock_ms + 1)
-            due = list(islice(self._rows.iterate(self._looked_to, end), DUE_KEYS_MAX))
+            due = self._take_due(end)
             self._deadlines -= len(due)
-            self._looked_to = due[-1][0] if len(due) == DUE_KEYS_MAX else end
             ending += [_Ending(row, row[_DEADLINE_KEY_AT:], bound_at) for row, bound_at in due]
             for _, key, _ in ending[len(ending) - len(due) :]:
                 self._rows.put(EXPIRES_PREFIX + key, None)
         yield from self._end_keys(ending, version)
+
+    def _take_due(self, end: bytes) -> list[tuple[bytes, bytes]]:
+        """The rows of deadlines below ``end``, as many as one entry may end."""
+        due, size = [], 0
+        for row, bound_at in self._rows.iterate(self._looked_to, end):
+            due.append((row, bound_at))
+            size += len(row)
+            if len(due) == DUE_KEYS_MAX or (self.counts_bytes and size >= DUE_BYTES_MAX):
+                self._looked_to = row
+                return due
+        self._looked_to = end
+        return due
 
     def _end_lease(self, lease_id: Index, ending: list[_Ending]) -> Generator[None, None, None]:
         """Forget a lease, and add its keys to those that end."""
@@ -342,6 +406,7 @@ class StagedLifetimes:
         self._count -= 1
         self._leases_ended += 1
         self._rows.put(LEASE_PREFIX + pack_u64(lease_id), None)
+        self._add_long_bytes(lease_id, -self._long_bytes(lease_id))
         if lease_id in self._owners or lease_id in self._known.owners:
             self._rows.put(OWNER_PREFIX + pack_u64(lease_id), None)
         prefix = LEASED_PREFIX + pack_u64(lease_id)
@@ -356,6 +421,7 @@ class StagedLifetimes:
             some = ending[start : start + SLICE_ROWS]
             for row, _, _ in some:
                 self._rows.put(row, None)
+                self.ended_bytes += len(row)
             for key in self._still_bound([(key, bound_at) for _, key, bound_at in some]):
                 family, name = key[:FAMILY_ID_BYTES], key[FAMILY_ID_BYTES:]
                 self._put(CURRENT + key, TOMBSTONE + version[1:])

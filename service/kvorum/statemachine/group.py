@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 from kvorum.core.cluster_version import (
     ACCESS_CONTROL,
     BASE,
+    BOUNDED_KEY_BYTES,
     BOUNDED_WORK,
     EXTENDED_OPERATIONS,
     decode_version,
@@ -92,6 +93,9 @@ OTHER_WORK: Final = 4
 
 RANGE_WORK: Final = 16
 """Work of checking a short conflict range: two iterators."""
+
+ENDED_BYTES_MAX: Final = 256 * 1024
+"""A group ends once leases and deadlines have ended rows of more bytes: each small entry can end 10,000 keys."""
 
 _OPCODE_AT: Final = HEADER_BYTES + TAG_BYTES
 _KEY_LENGTH_AT: Final = _OPCODE_AT + 2
@@ -394,6 +398,7 @@ class ApplyGroup:
             self._lifetimes = StagedLifetimes(
                 self._known_lifetimes, self._engine, self._put, self._changes, self._conflict_check().versions
             )
+        self._lifetimes.counts_bytes = self.cluster_version >= BOUNDED_KEY_BYTES
         return self._lifetimes
 
     def _refuse_bindings(
@@ -403,7 +408,7 @@ class ApplyGroup:
         keys = []
         for (name, key), binding in bindings.items():
             family = self.family_of(name)
-            keys.append((family.current + key if family is not None else b"", binding))
+            keys.append((None if family is None else family.current, key, binding))
         return (yield from self._staged_lifetimes().refusal(keys))
 
     def _bind(self, bindings: Mapping[tuple[bytes, bytes], Binding], version: bytes) -> Generator[None, None, None]:
@@ -438,6 +443,7 @@ class ApplyGroup:
     def _count_ended(self, keys: int) -> None:
         self.mutations += keys
         self.work += OTHER_WORK + keys
+        self.full = self.full or self._staged_lifetimes().ended_bytes > ENDED_BYTES_MAX
 
     def finish(self, applied_index: Index) -> StateRow:
         """
@@ -524,7 +530,9 @@ class ApplyGroup:
             elif kind == MutationKind.CLEAR_RANGE:
                 if self.cluster_version < EXTENDED_OPERATIONS:
                     return _TOO_EARLY
-                effect.clears = effect.clears or CommitClears(self._engine, self._clears, self._low_watermark)
+                effect.clears = effect.clears or CommitClears(
+                    self._engine, self._clears, self._low_watermark, self.cluster_version
+                )
                 cleared = family, key, value
                 refusal = yield from effect.clears.stage(position - 1, cleared, self.family_of(family), net, bindings)
                 if refusal is not None:

@@ -26,6 +26,7 @@ from kvorum.statemachine.layout import (
     ROW_HEAD_BYTES,
     read_changes,
 )
+from kvorum.statemachine.sweep import sweep
 from kvorum_sim.memory_engine import MemoryEngine
 
 
@@ -219,3 +220,29 @@ def test_spans_join_what_touches_and_say_what_was_missing():
     assert [(b"a", b"b"), (b"c", b"e"), (b"g", b"h")] == spans.add(b"a", b"h")
     assert [] == spans.add(b"a", b"h")
     assert [True, True, False] == [key in spans for key in (b"a", b"d", b"h")]
+
+
+def test_long_keys_of_all_clears_have_a_bound_in_bytes(store):
+    """The longest keys that one clear deletes one by one still fit; with more, a small request took a gigabyte."""
+    long = b"k" * 10_233
+    fill(store, TOMBSTONES_MAX, b"a" + long)
+    fill(store, 100, b"b" + long)
+    store.one(store.commit(0, clear(b"a", b"b"), clear(b"b", b"c")))
+    kinds = changed(store)
+    assert (kinds.count(KIND_DELETE), kinds.count(KIND_CLEAR)) == (TOMBSTONES_MAX, 1)
+
+
+def test_garbage_decides_nothing_after_the_bound_of_a_commit(make_store, monkeypatch):
+    """One replica has swept an old tombstone and the other has not; both must clear its range in the same way."""
+    monkeypatch.setattr("kvorum.statemachine.clearing.TOMBSTONES_OF_COMMIT_MAX", 2)
+    hashes = set()
+    for sweeps in (False, True):
+        store = make_store()
+        store.group(store.RISE, store.delete(b"old"))
+        store.executor.apply_group([Entry.create(3, 1, EntryKind.MAINTENANCE, 0, Maintenance(2, 0, 1000).encode())])
+        if sweeps:
+            list(sweep(store.engine, 2, 100))
+        store.group(*[store.delete(b"k%d" % number) for number in range(3)])
+        store.one(store.commit(0, clear(b"k", b"l"), clear(b"o", b"p")))
+        hashes.add(store.hash())
+    assert len(hashes) == 1

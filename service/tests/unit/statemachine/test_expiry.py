@@ -226,13 +226,16 @@ def test_replicas_agree_however_they_group_the_log(make_store, monkeypatch, seed
     monkeypatch.setattr(expiry, "LEASE_KEYS_MAX", 6)
     monkeypatch.setattr(expiry, "LOOKED_AT_ABOVE", 4)
     monkeypatch.setattr(expiry, "LOOKED_AT_PER_KEY", 2)
+    monkeypatch.setattr(expiry, "SHORT_KEY_BYTES_MAX", 2)
+    monkeypatch.setattr(expiry, "LONG_KEYS_BYTES_MAX", 6)
+    monkeypatch.setattr(expiry, "DUE_BYTES_MAX", 49)
     monkeypatch.setattr(clearing, "TOMBSTONES_MAX", seed % 2)
     rng = random.Random(seed)
     one, other = make_store(), make_store()
     risen = Entry.create(1, 1, EntryKind.CLUSTER_VERSION, 0, encode_version(EXTENDED_OPERATIONS))
     log, outcomes = [risen], one.executor.apply_group([risen])
-    for _ in range(600):
-        log += one.entries(random_operation(one, rng))
+    for step in range(600):
+        log += one.entries(one.RISE if step == 300 else random_operation(one, rng))
         outcomes += one.executor.apply_group(log[-1:])
     assert {getattr(each, "code", None) for each in outcomes} >= {None, "LEASE_NOT_FOUND", "TOO_LARGE"}
     grouped = []
@@ -298,3 +301,45 @@ def test_leases_have_a_byte_form():
     for flawed in (b"", bytes(7), bytes(9), b"\x01" + bytes(7)):
         with pytest.raises(LocalError):
             Expiry.decode(flawed)
+
+
+def long_key(number):
+    """A key of the greatest length."""
+    return (b"%06d" % number).ljust(10_240, b"k")
+
+
+def test_long_keys_of_a_lease_have_a_bound_in_bytes(store):
+    """From the cluster version that brought it. Deleted keys make room, and nothing is left of the count."""
+
+    def bind(number):
+        return store.code(bound(store.set(long_key(number), b""), lease_id=lease))
+
+    lease = grant(store)
+    assert {bind(number) for number in range(420)} == {None}
+    store.group(RevokeLease(lease), store.RISE)
+    lease = grant(store)
+    assert [bind(number) for number in range(410)] == [None] * 409 + [ErrorCode.TOO_LARGE]
+    store.reopen()
+    assert (bind(410), bind(0)) == (ErrorCode.TOO_LARGE, None)
+    assert store.code(bound(store.set(b"short", b""), lease_id=lease)) is None
+    store.group(*[store.delete(long_key(number)) for number in range(0, 409, 2)])
+    assert {bind(number) for number in range(500, 600)} == {None}
+    store.one(RevokeLease(lease))
+    assert not list(store.engine.iterate(expiry.LONG_PREFIX, expiry.LONG_PREFIX_END))
+
+
+def test_deadlines_of_long_keys_end_in_several_entries(store):
+    """Each entry ends a MiB of them."""
+    store.one(store.RISE)
+    store.group(*[bound(store.set(long_key(number), b""), ttl_ms=1000) for number in range(150)])
+    store.one(Expiry(9999))
+    assert store.executor.lifetimes.keys_expired_total == 103
+    store.one(Expiry(9999))
+    assert store.executor.lifetimes.keys_expired_total == 150
+
+
+def test_group_ends_after_a_large_lease(store):
+    """Else the keys of hundreds of leases that are revoked together would be in memory at once."""
+    leases = [grant(store), grant(store)]
+    store.group(*[bound(store.set(long_key(number), b""), lease_id=leases[number % 2]) for number in range(60)])
+    assert len(store.executor.apply_group(store.entries(*map(RevokeLease, leases)))) == 1
