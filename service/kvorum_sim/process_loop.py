@@ -64,7 +64,11 @@ class ProcessLoop(BareLoop):
         self, coro: Coroutine[Any, Any, T], *, name: str | None = None, context: Context | None = None
     ) -> asyncio.Task[T]:
         """Create a task that ends with the process and waits while it is paused."""
-        task = self._loop.create_task(self._steps(coro), name=name, context=context)
+
+        async def run() -> T:  # from Python 3.12 on, a task takes no generator
+            return await self._steps(coro)
+
+        task = self._loop.create_task(run(), name=name, context=context)
         self._tasks[task] = None
         task.add_done_callback(self._tasks.pop)
         return task

@@ -482,6 +482,10 @@ async def test_block_that_outlived_its_lease_unnoticed_says_so_at_its_end(tmp_pa
             await work()
 
 
+MAY_FORK = "-Wignore:This process:DeprecationWarning"
+"""From 3.12 on, Python warns if a process with threads forks."""
+
+
 def test_directory_belongs_to_one_process(tmp_path: Path) -> None:
     """A second one is told who has it and what to do; a forked child touches nothing, and ends as it wants to."""
     with kvorum.connect(f"file:{tmp_path}/data") as db:
@@ -504,7 +508,9 @@ if not os.fork():
     sys.exit(7)
 print(os.waitstatus_to_exitcode(os.wait()[1]), db.get("x"))
 """
-    ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=120, check=False)
+    ended = subprocess.run(
+        [sys.executable, MAY_FORK, "-c", program], capture_output=True, text=True, timeout=120, check=False
+    )
     assert ended.stdout.splitlines()[-1] == "7 1", ended.stderr
     assert "connect again after the fork" in ended.stdout
     assert "RocksDB does not survive that" in ended.stdout
@@ -527,7 +533,7 @@ if child:
     print(os.waitstatus_to_exitcode(os.wait()[1]), db.get("pushed"))
 """
     ended = subprocess.run(
-        [sys.executable, "-c", program, f"kvorum://{cluster.nodes[0].endpoint}/app?timeout=60"],
+        [sys.executable, MAY_FORK, "-c", program, f"kvorum://{cluster.nodes[0].endpoint}/app?timeout=60"],
         capture_output=True, text=True, timeout=120, check=False,
     )  # fmt: skip
     assert (ended.returncode, ended.stdout, ended.stderr) == (0, "0 2\n", "")
