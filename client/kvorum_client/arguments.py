@@ -64,7 +64,7 @@ def milliseconds(name: str, seconds: object) -> int:
         text = f"{name} must be a number of seconds, not {type(seconds).__name__}"
         raise TypeError(text)
     if not 0 < seconds < SECONDS_MAX:
-        text = f"{name} is {seconds}; it must be a number of seconds above 0"
+        text = f"{name} is {seconds}; it must be a number of seconds above 0, and at most a year"
         raise InvalidRequestError(text)
     return math.ceil(seconds * 1000)
 

@@ -71,6 +71,8 @@ def test_url_says_where_and_what(url: str, address: Address) -> None:
         ("localhost:9090", "write kvorum://"),
         ("redis://a", "write kvorum://"),
         ("kvorum:///app", "names no host"),
+        ("kvorum://a/app,b/app", "Hosts stand before the path"),
+        ("kvorum://a/app&timeout=1", "write %26"),
         ("kvorum://me:secret@a", "put a token into a file"),
         ("file:", "names no directory"),
         ("memory:x", "write kvorum://"),

@@ -127,9 +127,7 @@ class AsyncDatabase:
             ttl: Seconds after which the key is deleted, unless it was written again.
             lease: Delete the key when this ends, unless it was written again.
         """
-        await self.client.set(
-            self.space.pack(key), self.codec.encode(value), ttl_s=ttl, lease=None if lease is None else lease.id
-        )
+        await self.client.set(self.space.pack(key), self.codec.encode(value), ttl_s=ttl, lease=_id_of(lease))
 
     async def delete(self, key: Key) -> None:
         """Remove a key; a missing one is no error."""
@@ -289,7 +287,7 @@ class AsyncTransaction:
     def set(self, key: Key, value: Any, *, ttl: float | None = None, lease: AsyncLease | None = None) -> None:
         """Write a key; see `AsyncDatabase.set`."""
         packed, encoded = self.space.pack(key), self.codec.encode(value)
-        self.client.set(packed, encoded, ttl_s=ttl, lease=None if lease is None else lease.id)
+        self.client.set(packed, encoded, ttl_s=ttl, lease=_id_of(lease))
 
     def delete(self, key: Key) -> None:
         """Remove a key; a missing one is no error."""
@@ -329,3 +327,10 @@ class AsyncTransaction:
     def cancel(self) -> None:
         """Write nothing."""
         self.client.cancel()
+
+
+def _id_of(lease: AsyncLease | None) -> int | None:
+    if lease is not None and not hasattr(lease, "id"):
+        msg = f"lease must be what db.lease(...) gives, not {type(lease).__name__}"
+        raise TypeError(msg)
+    return None if lease is None else lease.id

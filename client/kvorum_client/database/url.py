@@ -6,7 +6,7 @@ import os
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
-from urllib.parse import SplitResult, parse_qsl, unquote, urlsplit
+from urllib.parse import SplitResult, parse_qsl, quote, unquote, urlsplit
 
 from kvorum_client.tls import Tls
 
@@ -47,10 +47,7 @@ def parse(url: str | None = None) -> Address:
     Raises:
         ValueError: It cannot be understood; the text says which part, and what is allowed.
     """
-    url = url or os.environ.get(VARIABLE)
-    if not url:
-        msg = f"no URL: pass one, or set {VARIABLE}, to {FORMS}"
-        raise ValueError(msg)
+    url = _text(url or os.environ.get(VARIABLE))
     parts = split(url)
     if "@" in parts.netloc:
         # The URL itself may hold a secret, so it is not shown.
@@ -87,9 +84,8 @@ def parse(url: str | None = None) -> Address:
         msg = f"{url!r}: key_file belongs to a certificate; name that as cert_file"
         raise ValueError(msg)
     if parts.scheme in ("kvorum", "kvorums"):
-        path = tuple(unquote(part) for part in parts.path.split("/") if part)
         tls = Tls(**files) if parts.scheme == "kvorums" else None
-        return replace(common, endpoints=_endpoints(parts.netloc, url), path=path, tls=tls)
+        return replace(common, endpoints=_endpoints(parts.netloc, url), path=_path(parts.path), tls=tls)
     if parts.scheme == "file":
         directory = unquote(parts.netloc + parts.path)
         if not directory:
@@ -105,6 +101,28 @@ def parse(url: str | None = None) -> Address:
 def split(url: str) -> SplitResult:
     """The parts of a URL, not yet unquoted. Brackets are quoted too: `urlsplit` refuses more than one IPv6 address."""
     return urlsplit(url.replace("[", "%5B").replace("]", "%5D"))
+
+
+def _text(url: object) -> str:
+    if not url:
+        msg = f"no URL: pass one, or set {VARIABLE}, to {FORMS}"
+        raise ValueError(msg)
+    if not isinstance(url, str):
+        msg = f"the URL must be a str, not {type(url).__name__}: write {FORMS}"
+        raise TypeError(msg)
+    return url
+
+
+def _path(text: str) -> tuple[str, ...]:
+    """The parts of a path. A host or an option in the wrong place would name another, empty part of the database."""
+    for sign in ",&=":
+        if sign in text:
+            msg = (
+                f"the path of the URL has a {sign!r}. Hosts stand before the path, and options after a '?': "
+                f"kvorum://host1,host2/app?timeout=5. If it belongs to the name, write {quote(sign)}"
+            )
+            raise ValueError(msg)
+    return tuple(unquote(part) for part in text.split("/") if part)
 
 
 def _seconds(url: str, name: str, text: str) -> float:
