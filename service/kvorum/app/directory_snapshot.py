@@ -58,8 +58,11 @@ def directory_snapshot(path: Path, up_to: Index | None = None) -> Generator[byte
             directory.log_path, run_on_loop=lambda _: None, fail=lambda _: None, installed=directory.installed
         )
         stack.callback(log.close)
-        if directory.cluster_id is None or not log.recovered.configurations:
+        if directory.cluster_id is None:
             msg = f"{path} holds no data: its node never was a member of a cluster"
+            raise StartupError(msg)
+        if not log.recovered.configurations:
+            msg = f"{path} belongs to a cluster, but its log is empty; copy the whole data directory again"
             raise StartupError(msg)
         copy = directory.new_store_path()
         stack.callback(directory.remove_other_stores)

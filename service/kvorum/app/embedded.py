@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import atexit
+import contextlib
 import ctypes
 import logging
 import os
@@ -55,6 +56,8 @@ class EmbeddedNode:
         self._loop = uvloop.new_event_loop()
         self._failure: BaseException | None = None
         self._node: Node | None = None
+        self._ended: Future[None] = Future()
+        """Done when the thread ends."""
         self.users = 0
         opened: Future[None] = Future()
         threading.Thread(target=self._run, args=(opened,), name="kvorum", daemon=True).start()
@@ -79,7 +82,13 @@ class EmbeddedNode:
             return
         opened.set_result(None)
         self._loop.run_forever()
-        self._loop.close()
+        try:
+            if self._failure is not None:
+                with contextlib.suppress(KvorumError):  # the first failure was reported
+                    self._node.halt()  # so that the directory can be opened again
+            self._loop.close()
+        finally:
+            self._ended.set_result(None)
 
     def _fail(self, error: BaseException) -> None:
         """What ends a server must not end somebody's program: every later call fails with the reason."""
@@ -117,10 +126,18 @@ class EmbeddedNode:
                 return
             del _nodes[self.directory]
         if self._failure is None:
-            assert self._node is not None, "it was opened"
-            await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(self._node.stop(), self._loop))
-            self._loop.call_soon_threadsafe(self._loop.stop)
+            asyncio.run_coroutine_threadsafe(self._stop(), self._loop)
+        await asyncio.shield(asyncio.wrap_future(self._ended))
         self._remove()
+
+    async def _stop(self) -> None:
+        assert self._node is not None, "it was opened"
+        try:
+            await self._node.stop()
+        except Exception as error:  # noqa: BLE001 - it is logged, and the files are closed all the same
+            self._fail(error)
+        else:
+            self._loop.stop()
 
     def halt(self) -> None:
         """Stop at the end of the program: the log has everything that was acknowledged."""

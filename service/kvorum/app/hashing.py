@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final
 
+from kvorum.core.errors import StorageFailedError
+
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from kvorum.consensus.applier import Applier
     from kvorum.consensus.scheduler import Scheduler
@@ -15,6 +17,9 @@ if TYPE_CHECKING:
 
 WAIT_S: Final = 5.0
 """How long a request waits for this node to apply the index it asks for."""
+
+ANSWER_S: Final = 0.1
+"""Time to tell the caller that the store is damaged, before the process ends."""
 
 ASKED_MAX: Final = 8
 """Requests at one time, including the one in progress."""
@@ -27,7 +32,11 @@ class StateHasher:
     Writes go on meanwhile: the applier stops at the wanted index only to take a view, from which the hash is computed.
     """
 
-    def __init__(self, executor: KvStoreExecutor, applier: Applier, scheduler: Scheduler) -> None:
+    def __init__(
+        self, executor: KvStoreExecutor, applier: Applier, scheduler: Scheduler, fail: Callable[[BaseException], None]
+    ) -> None:
+        """``fail`` ends the process, as after any other read that finds the store damaged."""
+        self._fail = fail
         self._executor = executor
         self._applier = applier
         self._scheduler = scheduler
@@ -41,6 +50,9 @@ class StateHasher:
         Returns:
             The applied index and the hash. None if the node did not reach that index in time, is past it, or is busy
             with other requests.
+
+        Raises:
+            StorageFailedError: The store is damaged.
         """
         if self._asked >= ASKED_MAX:
             return None
@@ -48,6 +60,9 @@ class StateHasher:
         try:
             async with self._busy:
                 return await self._hash(wanted)
+        except StorageFailedError as error:
+            asyncio.get_running_loop().call_later(ANSWER_S, self._fail, error)
+            raise
         finally:
             self._asked -= 1
 

@@ -264,7 +264,7 @@ class Node:
                 ready=self.consensus.status.readiness,
                 started=lambda: self.started,
                 status=self.status,
-                state_hash=StateHasher(self.executor, self.consensus.applier, self.scheduler).at,
+                state_hash=StateHasher(self.executor, self.consensus.applier, self.scheduler, self._fail).at,
                 admin=Administration(
                     self.cluster, self.consensus, access, self._wanted, self.settings.consensus.algorithm
                 ),
@@ -330,8 +330,10 @@ class Node:
     def halt(self) -> None:
         """Close the files at once, as the process is about to end: what was acknowledged is in the log."""
         self.consensus.applier.halt()
-        self.stores.close()
-        self.directory.close()
+        try:
+            self.stores.close()
+        finally:
+            self.directory.close()
 
     def metrics(self) -> bytes:
         """What `GET /metrics` answers, in Prometheus text format (docs/operations/metrics.md)."""
@@ -413,7 +415,8 @@ class Node:
         self._flushing.add_done_callback(finished)
 
     def _watch_space(self) -> None:
-        """Report whether the disk reserve is intact; end the process if the store stays stopped after a full disk."""
+        """Report whether the disk reserve is intact; end the process if the log is gone or the store stays stopped."""
+        self.log.check_file()
         enough = self.space.look()
         self.consensus.manager.space_changed(Silence.RESERVE_USED, enough)
         if self.quota.on:

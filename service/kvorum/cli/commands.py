@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
+from typer.core import TyperGroup
 
 from kvorum.cli.access_commands import access, grant, revoke, role, user
 from kvorum.cli.lease_commands import lease
@@ -19,7 +20,22 @@ if TYPE_CHECKING:
     from kvorum.cli.keys import KeyCommand
     from kvorum.cli.program_keys import ProgramKeyCommand
 
+
+class _Commands(TyperGroup):
+    """Tells a user who wrote a TLS option after the command where it belongs."""
+
+    def invoke(self, ctx: Any) -> Any:
+        try:
+            return super().invoke(ctx)
+        except typer.TyperException as problem:
+            option = getattr(problem, "option_name", None)
+            if option in {"--ca-file", "--cert-file", "--key-file"}:
+                usage_error(f"write {option} before the command: kvorum {option} FILE {ctx.invoked_subcommand} ...")
+            raise
+
+
 app = typer.Typer(
+    cls=_Commands,
     help="kvorum: a transactional key-value store kept by Raft consensus.",
     no_args_is_help=True,
     add_completion=False,
@@ -183,7 +199,7 @@ def status(
     """
     Show the role, term and progress of all members; one endpoint is enough to find them.
 
-    Exit code 4 if there is no leader, 1 if the nodes belong to different clusters.
+    Exit code 4 if there is no leader or its disk is full, 1 if the nodes belong to different clusters.
     """
     from kvorum.cli.status import show_status
 

@@ -8,10 +8,10 @@ from typing import TYPE_CHECKING, Final
 from kvorum.cli.admin_client import HTTP_PORT_DISTANCE
 from kvorum.cli.encryption import tls
 from kvorum.cli.output import read_endpoints, usage_error
-from kvorum_client import KvorumClient, NodeStatus, split_endpoint
+from kvorum_client import KvorumClient, NodeStatus, PermissionDeniedError, split_endpoint
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Iterable, Sequence
 
     from kvorum_client import KvorumError
 
@@ -87,7 +87,10 @@ def newest_view(answers: Iterable[NodeStatus | KvorumError]) -> NodeStatus | Non
     )
 
 
-def without_leader(nodes: Iterable[Node]) -> str:
+def without_leader(nodes: Sequence[Node]) -> str:
     """The message if none of these nodes knows a leader."""
+    for node in nodes:
+        if isinstance(node.answer, PermissionDeniedError):
+            return f"the leader is not known, because {node.endpoint} refuses to answer: {node.answer}"
     answered = [isinstance(node.answer, NodeStatus) for node in nodes]
     return f"no leader: {sum(answered)} of {len(answered)} nodes {'answers' if sum(answered) == 1 else 'answer'}"

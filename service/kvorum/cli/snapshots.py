@@ -140,7 +140,8 @@ def restore(
             engine = settings.database.engine
             manifest = fill(chunks, directory, configuration, settings.node_id, algorithm, engine)
     except (KvorumError, OSError) as problem:
-        fail(f"{problem}; {directory} is not usable as it is: remove what is in it before you try again")
+        left = f"; {directory} is not usable as it is: remove what is in it before you try again"
+        fail(f"{problem}{left if directory.exists() else ''}")
     except KeyboardInterrupt:
         fail(f"interrupted; remove what is in {directory} before you try again", ExitCode.INTERRUPTED)
     document = {

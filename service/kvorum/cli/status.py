@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.cli.nodes import Asked, without_leader
 from kvorum.cli.output import OutputFormat, console, print_json, run_async, show_behind
-from kvorum.cli.status_pages import cluster_version, different_clusters, read_pages, reasons
+from kvorum.cli.status_pages import cluster_version, different_clusters, is_full, read_pages, reasons
 from kvorum.core.exit_codes import ExitCode
-from kvorum_client import NodeStatus
+from kvorum_client import NodeStatus, PermissionDeniedError
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -45,7 +45,7 @@ def leader_of(answers: Mapping[str, NodeStatus | KvorumError]) -> NodeStatus | N
 
 
 def two_leaders(answers: Answers) -> str | None:
-    """A message if two nodes lead in the same term, or two leaders have no member in common."""
+    """A message if two nodes lead in the same term, have no member in common, or one of them runs alone."""
     leaders = [status for status in answers.values() if isinstance(status, NodeStatus) and status.role == "leader"]
     for one, other in combinations(leaders, 2):
         both = f"these nodes belong to different clusters: {one.endpoint} and {other.endpoint} both lead"
@@ -54,6 +54,9 @@ def two_leaders(answers: Answers) -> str | None:
         places, others = ({(m.node_id, m.kv_endpoint) for m in status.members} for status in (one, other))
         if places.isdisjoint(others):
             return f"{both}, and have no member in common"
+        for alone, members in ((one, others), (other, places)):
+            if len(alone.members) == 1 < len(members):
+                return f"{both}, and {alone.endpoint} runs alone. Was it started without --config?"
     return None
 
 
@@ -78,7 +81,8 @@ def show_status(endpoints: str, https: str | None, output: OutputFormat) -> NoRe
                 console().print(problem, style="red", markup=False)
         if problem is not None:
             return ExitCode.FAILED
-        return ExitCode.NO_CLUSTER if leader is None else ExitCode.DONE
+        serves = leader is not None and not is_full(pages.get(leader.endpoint, {}))
+        return ExitCode.DONE if serves else ExitCode.NO_CLUSTER
 
     run_async(work())
 
@@ -107,7 +111,8 @@ def _print_table(nodes: Sequence[Node], pages: Pages) -> None:
     for node in nodes:
         answer, number = node.answer, "" if node.node_id is None else str(node.node_id)
         if not isinstance(answer, NodeStatus):
-            table.add_row(node.endpoint, number, "[red]unreachable[/red]", *[""] * 7)
+            state = "refuses" if isinstance(answer, PermissionDeniedError) else "unreachable"
+            table.add_row(node.endpoint, number, f"[red]{state}[/red]", *[""] * 7)
             problems.append(f"{node.endpoint}: {answer}")
             continue
         role = f"[green]{answer.role}[/green]" if answer.role == "leader" else answer.role

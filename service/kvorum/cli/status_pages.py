@@ -104,10 +104,17 @@ def cluster_version(pages: Mapping[str, Mapping[str, Any]], leader: str | None) 
     return [f"cluster version {telling[0]['cluster_version']}", *lines, *running]
 
 
+def is_full(page: Mapping[str, Any]) -> bool:
+    """Whether a node says that its disk is full."""
+    return page.get("checks", {}).get("disk_space") is False
+
+
 def reasons(endpoint: str, page: Mapping[str, Any]) -> list[str]:
     """Why the node at this endpoint takes no part in its cluster; empty if it does."""
     found = [f"{endpoint}: {page['advice']}"] if page.get("advice") else []
     found += [f"{endpoint} waits for {page['waits_for']}"] if page.get("waits_for") else []
+    if is_full(page):
+        found.append(f"{endpoint}: its disk is full; it goes on by itself when there is space")
     if page.get("called_from_cluster"):
         other = page["called_from_cluster"]
         found.append(f"{endpoint} is listed in cluster {other} too: clients of one may write to the other")

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 from kvorum.cli.admin_client import HTTP_HINT, AdminError
 from kvorum.cli.nodes import Asked
 from kvorum.cli.output import OutputFormat, console, print_json, run_async
+from kvorum.cli.status import two_leaders
 from kvorum.cli.status_pages import must_be_one_cluster, visit
 from kvorum.core.exit_codes import ExitCode
 from kvorum_client import KvorumError, UnavailableError
@@ -32,6 +33,7 @@ ROUND_PAUSE_S: Final = 0.25
 PAGE_TIMEOUT_S: Final = 10.0
 HASH_TIMEOUT_S: Final = 60.0
 _MOVED_ON: Final = 409
+_FAILED: Final = 500
 _HTTP_HELP: Final = f"Hashes come over HTTP: name the endpoints with --http-endpoints if they differ; {HTTP_HINT}"
 
 
@@ -74,6 +76,9 @@ def _hash_at(node: Node, index: int) -> str | AdminError | None:
         body = response.read()
         if response.status == _MOVED_ON:
             return None
+        if response.status == _FAILED:
+            text = f"{node.endpoint} cannot compute its hash: {body.decode(errors='replace').strip()}"
+            raise KvorumError(text)
         answer = json.loads(body)
         return str(answer["hash"]) if answer["applied_index"] == index else None
     except (OSError, HTTPException, ValueError, KeyError, TypeError) as problem:
@@ -136,7 +141,10 @@ def verify(endpoints: str, http_endpoints: str | None, output: OutputFormat) -> 
     asked = Asked(endpoints, http_endpoints)
 
     async def work() -> int:
-        verdict = await compare(await asked.find_nodes())
+        nodes = await asked.find_nodes()
+        if problem := two_leaders({node.endpoint: node.answer for node in nodes}):
+            raise KvorumError(problem)
+        verdict = await compare(nodes)
         if output is OutputFormat.JSON:
             print_json(
                 {

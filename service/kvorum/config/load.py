@@ -78,6 +78,10 @@ class _Resolver:
         return said.source if said else "defaults"
 
     def resolve(self) -> Settings:
+        base_path = self._given.database.base_path
+        if base_path.startswith("~/") and not Path(base_path).exists():  # one that exists may hold data
+            source = self._source("database", "base_path")
+            raise bad_value(source, "database", "base_path", base_path, "a path without ~, which only a shell expands")
         if self._given.discovery.method == "kubernetes":
             return self._resolved_pod()
         parsed = self._parsed("deployment", "replica_endpoints", self._endpoints)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, cast
 from kvorum.consensus.applier import STALL_RETRY_S
 from kvorum.consensus.standing import Silence
 from kvorum.core.entries import Entry, EntryKind, HardState
-from kvorum.core.errors import StartupError, WriteStalledError
+from kvorum.core.errors import REBUILD, StartupError, WriteStalledError
 from kvorum.core.life import BIRTH_TERM, first_index_of, is_formed_closed
 from kvorum.core.ports import RecoveredLog
 from kvorum.core.snapshot import Manifest
@@ -55,14 +55,21 @@ class Entrance:
         Take part at once if this directory belongs to a cluster.
 
         Raises:
-            StartupError: It does, and its log is empty.
+            StartupError: It does, and its log is empty or does not fit its store.
         """
         if self._recovered.configurations:
+            base, applied, last = self._recovered.base_index, self._state.applied_index, self._recovered.last_index
+            if not base <= applied <= last:
+                msg = (
+                    f"the store ends at index {applied} and the log holds entries {base + 1} to {last}: files of the "
+                    f"data directory were deleted or replaced; give the node its files back, or {REBUILD}"
+                )
+                raise StartupError(msg)
             self._manager.start_machine(self._recovered)
         elif self._standing.cluster_id is not None:
             msg = (
                 "the data directory belongs to a cluster but its log is empty: it was damaged or cleared by hand; "
-                "give the node its files back, or remove the whole directory: it then comes back as a learner"
+                f"give the node its files back, or {REBUILD}"
             )
             raise StartupError(msg)
 

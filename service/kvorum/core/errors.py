@@ -10,7 +10,8 @@ from __future__ import annotations
 from typing import Final, NamedTuple
 
 REBUILD: Final = (
-    "rebuild this member from its peers: move its data directory away and start it again, and they fill an empty one"
+    "rebuild this member from its peers: move its data directory away and start it again, and they fill an empty one. "
+    "A node without peers needs a backup (kvorum snapshot restore); keep its directory, which is the only copy"
 )
 """What to do about damaged data; neither the log nor the store can be made from the other alone."""
 

@@ -16,7 +16,7 @@ import json
 import logging
 from typing import TYPE_CHECKING, Any
 
-from kvorum.core.errors import StartupError
+from kvorum.core.errors import StartupError, StorageFailedError
 from kvorum.observe.admin import AdminRoutes
 from kvorum.observe.callers import Callers
 from kvorum.observe.crowding import least_needed, noting
@@ -215,7 +215,10 @@ class ObserveServer:
         asked = request.query.get("at")
         if asked is not None and not (asked.isascii() and asked.isdigit() and len(asked) <= _INDEX_DIGITS_MAX):
             return _text("at must be the index of a log entry\n", 400)
-        found = await self._state_hash(None if asked is None else int(asked))
+        try:
+            found = await self._state_hash(None if asked is None else int(asked))
+        except StorageFailedError:
+            return _text("its store is damaged, so it stops; its log says what to do\n", 500)
         if found is None:
             return _text(
                 "this node is not at that index, or busy with other hashes; ask again with a later index\n", 409

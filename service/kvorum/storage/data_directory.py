@@ -27,7 +27,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.core.algorithms import DEFAULT
 from kvorum.core.engines import DEFAULT as DEFAULT_ENGINE
-from kvorum.core.errors import KvorumError, LocalError, OutOfSpaceError, StartupError, StorageFailedError
+from kvorum.core.errors import REBUILD, KvorumError, LocalError, OutOfSpaceError, StartupError, StorageFailedError
 from kvorum.core.snapshot import Manifest
 
 if TYPE_CHECKING:
@@ -52,9 +52,6 @@ _DOUBTED: Final = "doubted"
 _STORE_NAME: Final = re.compile(r"state(?:\.([1-9][0-9]*))?")
 _HALF_MADE: Final = frozenset({_IDENTITY_DRAFT, _LOCK, "lost+found"})
 """Files that an interrupted creation, or mkfs, may have left in an otherwise empty directory."""
-_WAY_OUT: Final = (
-    "remove the whole directory and start the node again: it then comes back as a learner, filled by its peers"
-)
 
 
 class DirectoryInUseError(StartupError):
@@ -368,8 +365,10 @@ class DataDirectory:
         return (path / _IDENTITY).is_file()
 
     def close(self) -> None:
-        """Release the lock; the object must not be used afterwards."""
-        os.close(self._lock)
+        """Release the lock; the object must not be used afterwards, except to close it again."""
+        lock, self._lock = self._lock, -1
+        if lock >= 0:
+            os.close(lock)
 
 
 def refuse_algorithm(path: Path, recorded: str, wanted: str) -> None:
@@ -400,7 +399,7 @@ def check_engine(path: Path, wanted: str) -> None:
         return
     msg = (
         f"the store in data directory {path} was written by {engine}, and [database] engine is {wanted}, which cannot "
-        f"read it: set it to {engine}. To change the engine of this node, {_WAY_OUT}"
+        f"read it: set it to {engine}. To change the engine of this node, {REBUILD}"
     )
     raise StartupError(msg)
 
@@ -515,7 +514,7 @@ def _read_identity(path: Path) -> tuple[Incarnation, bytes | None, frozenset[str
             raise ValueError(msg)
         return int(incarnation, 16), bytes.fromhex(cluster_id) if cluster_id is not None else None, marks, algorithm
     except (ValueError, KeyError, TypeError) as error:
-        msg = f"identity file {file} is damaged ({error}); {_WAY_OUT}"
+        msg = f"identity file {file} is damaged ({error}); {REBUILD}"
         raise StartupError(msg) from error
 
 
@@ -562,5 +561,5 @@ def _read_store(path: Path) -> tuple[str, Manifest | None, str]:
     except StartupError:
         raise
     except (ValueError, KeyError, TypeError, KvorumError) as error:
-        msg = f"{file}, which names the store, is damaged ({error}); {_WAY_OUT}"
+        msg = f"{file}, which names the store, is damaged ({error}); {REBUILD}"
         raise StartupError(msg) from error

@@ -111,6 +111,10 @@ async def test_client_and_commands_connect_with_tls(make_cluster: Callable[..., 
     for command in (("get", "a"), ("verify",)):
         refused = await asyncio.to_thread(kvorum_command, *command, "--endpoints", node.endpoint)
         assert "add --ca-file" in refused.stderr, refused
+    plain = await asyncio.to_thread(kvorum_command, "status", "--endpoints", node.endpoint)
+    assert ("refuses" in plain.stdout, "unreachable" in plain.stdout) == (True, False), plain
+    late = await asyncio.to_thread(kvorum_command, "member", "list", *flags)
+    assert (late.returncode, "write --ca-file before the command" in late.stderr) == (2, True), late
     assert (await asyncio.to_thread(node.http, "/status")) == (403, "this node takes HTTPS only: write https://\n")
 
 

@@ -16,6 +16,7 @@ from kvorum.core.entries import EntryKind
 from kvorum.core.errors import REBUILD, StorageFailedError
 from kvorum.storage.wal.layout import (
     FILE_HEADER_BYTES,
+    FRAME_BYTES,
     VERSION,
     FileHeader,
     Flaw,
@@ -85,7 +86,7 @@ def corrupt(path: Path, offset: int, reason: str, last_resort: str = "") -> Stor
 
 LAST_RESORT: Final = (
     ". Only if no majority is left to fill it: `kvorum wal repair --drop-last-group`, with the directory of this log, "
-    "gives up the damaged group, which may hold a vote or acknowledged writes"
+    "gives up the log from this place on, which may hold a vote or acknowledged writes"
 )
 
 
@@ -254,6 +255,12 @@ class _Reader:
             if flaw and later.claimed_sequence > self._expected:
                 raise corrupt(file.path, flaw.offset, f"{flaw.reason}, and a later segment was begun")
             self._cut(later, content, FILE_HEADER_BYTES, "head cut short")
+        # Zeros follow the last group of a log. They are cut off only once a newer segment is durable.
+        if len(data) - file.kept_end < FRAME_BYTES:
+            reason = "the log went on after this place, but a newer file is lost or this one was cut short"
+            if not self._drop_last_group:
+                raise corrupt(file.path, file.kept_end, reason, LAST_RESORT)
+            self._recovery.notes.append(f"gave up all that followed {file.path} at {file.kept_end}: {reason}")
 
     def _cut(self, file: SegmentFile, data: bytes, offset: int, reason: str) -> None:
         """Leave out what stands after the last good group, if nobody was told that it is durable."""
@@ -265,7 +272,7 @@ class _Reader:
             if not self._drop_last_group:
                 reason = f"the last group, {torn_bytes} bytes, is damaged, and not by a crash: {damage}"
                 raise corrupt(file.path, offset, reason, LAST_RESORT)
-            kind = "a damaged"
+            kind, reason = "a damaged", f"{reason}; {damage}"
         self._recovery.torn_bytes += torn_bytes
         self._recovery.notes.append(f"cut {kind} group of {torn_bytes} bytes: {file.path} at {offset}: {reason}")
 

@@ -69,8 +69,10 @@ def why_not_torn(data: bytes, offset: int, salt: int, sequence: int) -> str:
     body_bytes = int.from_bytes(data[offset : offset + 4], "big")
     end = offset + FRAME_BYTES + body_bytes
     framed = salt.to_bytes(4, "big").startswith(data[offset + 4 : min(offset + 8, second)])
-    if not body_bytes or end > len(data) or not framed:
+    if not body_bytes or not framed:
         return "its first sector holds no beginning of a group"
+    if end > len(data):
+        return "the file ends inside it; if the file was cut short, any number of later groups is lost too"
     for at in range(second, end, SECTOR_BYTES):
         if not any(data[at : min(at + SECTOR_BYTES, end)]):
             return ""

@@ -18,7 +18,7 @@ from time import perf_counter
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from kvorum.core.entries import EntryKind, HardState
-from kvorum.core.errors import OutOfSpaceError, StorageFailedError
+from kvorum.core.errors import REBUILD, OutOfSpaceError, StorageFailedError
 from kvorum.observe.histogram import LatencyHistogram
 from kvorum.storage.wal.layout import FILE_HEADER_BYTES, SEGMENT_BYTES, base_record, hard_state_record
 from kvorum.storage.wal.recovery import list_segments, recover
@@ -161,7 +161,8 @@ class SegmentedLog:
         except OSError as error:
             # A start on a full disk is tried again and again: nothing may stay open.
             writer.close()
-            msg = f"cannot begin a log segment in {directory}: {error}; free space or make it writable, and start again"
+            needs = f"it needs {segment_bytes} bytes of free space ([wal] segment_bytes) in a writable directory"
+            msg = f"cannot begin a log segment in {directory}: {error}; {needs}"
             raise (OutOfSpaceError if error.errno in _FULL else StorageFailedError)(msg) from error
         return cls(directory, recovery, writer, run_on_loop=run_on_loop, fail=fail, system=system)
 
@@ -224,6 +225,16 @@ class SegmentedLog:
         """Close the files of a log that was not started, or has stopped."""
         self._writer.close()
         self._index.close()
+
+    def check_file(self) -> None:
+        """End the process if the newest file was deleted: writes to it would succeed, and be lost with the process."""
+        path = self._index.segments[-1].path
+        try:
+            self._system.file_size(path)
+        except OSError as error:
+            if self._error is None:
+                text = f"the log's file {path} was deleted or moved while the node ran ({error.strerror})"
+                self._end(StorageFailedError(f"{text}; put it back, or {REBUILD}"))
 
     def statistics(self) -> dict[str, float]:
         """Figures for metrics."""

@@ -40,6 +40,8 @@ with three nodes on one disk, the mean of write + fdatasync falls from 360 to 26
 _ZEROS: Final = memoryview(bytes(ZEROED_BYTES))
 CLOSING_BYTES_MAX: Final = 3 * 33
 """Most bytes that are added to a group until it may end where it does: that many records of a vote."""
+_OVERHEAD_BYTES: Final = FRAME_BYTES + CLOSING_BYTES_MAX + FRAME_BYTES
+"""Room that a group needs beside its body. Zeros for one more frame stay after it: they mark the end of the log."""
 
 
 @contextmanager
@@ -68,10 +70,12 @@ class SegmentWriter:
         self._sequence = sequence
         self._position = 0
         self.segment: Segment | None = None
+        self._previous: Segment | None = None
+        """The segment before the active one, until that has a durable group."""
 
     def has_room(self, body_bytes: int) -> bool:
         """True if a group with this body fits into the active segment."""
-        return self._position + FRAME_BYTES + body_bytes + CLOSING_BYTES_MAX <= self._allocated
+        return self._position + body_bytes + _OVERHEAD_BYTES <= self._allocated
 
     @property
     def fresh(self) -> bool:
@@ -86,7 +90,7 @@ class SegmentWriter:
             The file's name, size and header, before any group is written into it.
         """
         path = self._directory / segment_name(number)
-        size = max(self._segment_bytes, FILE_HEADER_BYTES + FRAME_BYTES + body_bytes + CLOSING_BYTES_MAX)
+        size = max(self._segment_bytes, FILE_HEADER_BYTES + body_bytes + _OVERHEAD_BYTES)
         salt = self._system.draw_salt()
         descriptor = self._system.create(path)
         try:
@@ -100,6 +104,8 @@ class SegmentWriter:
             self._system.unlink(path)
             raise
         self.close()
+        if not self.fresh:
+            self._previous = self.segment
         self._descriptor = descriptor
         self._allocated = size
         self._position = self._zeroed = FILE_HEADER_BYTES
@@ -167,6 +173,18 @@ class SegmentWriter:
         assert self.segment is not None
         self._position = self.segment.end = end
         self._sequence += 1
+        if self._previous is not None:
+            self._seal(self._previous)
+            self._previous = None
+
+    def _seal(self, segment: Segment) -> None:
+        """Cut off its zeros, so that it cannot be taken for the end of the log if the newer file gets lost."""
+        try:
+            self._system.truncate(segment.path, segment.end)
+        except OSError as error:
+            if error.errno not in {errno.ENOSPC, errno.EDQUOT}:  # else the next start does it
+                msg = f"cannot truncate {segment.path}: {error}; check the disk, then start the node again"
+                raise StorageFailedError(msg) from error
 
     def close(self) -> None:
         """Close the active segment."""

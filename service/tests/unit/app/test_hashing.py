@@ -26,7 +26,7 @@ async def test_hashes_of_states_that_never_come_are_few_and_leave_nothing_behind
     monkeypatch.setattr(hashing, "WAIT_S", 0.02)
     loop, executor = asyncio.get_running_loop(), KvStoreExecutor(MemoryEngine())
     applier = Applier(executor, loop, time.monotonic, on_applied=lambda *_: None, flush=lambda _: None)
-    hasher = StateHasher(executor, applier, Scheduler(time.monotonic, loop.call_soon))
+    hasher = StateHasher(executor, applier, Scheduler(time.monotonic, loop.call_soon), print)
 
     asked = [asyncio.create_task(hasher.at(10**15 + number)) for number in range(3 * ASKED_MAX)]
     await asyncio.sleep(0)
@@ -47,7 +47,7 @@ async def test_hash_that_waits_for_its_turn_holds_no_view_of_the_store() -> None
 
     loop, executor = asyncio.get_running_loop(), Watched(MemoryEngine())
     applier = Applier(executor, loop, time.monotonic, on_applied=lambda *_: None, flush=lambda _: None)
-    hasher = StateHasher(executor, applier, Scheduler(time.monotonic, loop.call_soon))
+    hasher = StateHasher(executor, applier, Scheduler(time.monotonic, loop.call_soon), print)
 
     asked = [asyncio.create_task(hasher.at(None)) for _ in range(ASKED_MAX)]
     await asyncio.sleep(0)

@@ -20,3 +20,5 @@ def test_node_that_runs_alone_behind_the_endpoint_of_a_member_is_told_from_a_dep
     assert two_leaders({"a:1": new, "b:1": old}) is None
     assert "a:1 and b:1 both lead, and have no member in common" in (two_leaders({"a:1": new, "b:1": alone}) or "")
     assert "both lead in term 7" in (two_leaders({"a:1": new, "b:1": leader("b:1", 1, 7, three)}) or "")
+    first = leader("a:1", 0, 2, {0: "a:1"})
+    assert "a:1 runs alone" in (two_leaders({"a:1": first, "b:1": old}) or "")

@@ -27,7 +27,7 @@ def test_engine_is_fixed_while_the_store_holds_data(tmp_path):
         directory.use_engine("rocksdict")
     directory.use_engine("other")
     directory.close()
-    with pytest.raises(StartupError, match="remove the whole directory"):
+    with pytest.raises(StartupError, match="move its data directory away"):
         check_engine(path, "rocksdict")
     check_engine(path, "other")
 

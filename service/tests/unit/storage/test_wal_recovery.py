@@ -235,6 +235,7 @@ def test_recovery_torn_head_of_the_newest_segment_is_cut(rolled: Path, tmp_path:
     head = groups_of(file)[0]
     previous = inspect_log(rolled).segments[-2].last_index
     assert head.end > SECTOR_BYTES
+    os.truncate(sorted(rolled.glob("*.log"))[-2], SEGMENT_BYTES)  # it keeps its zeros until that head is durable
     for cut in (0, 5, FILE_HEADER_BYTES, SECTOR_BYTES):
         file.write_bytes(data[:cut] + bytes(SEGMENT_BYTES - cut))
         log = reopened(rolled, tmp_path / "copy")
@@ -243,6 +244,24 @@ def test_recovery_torn_head_of_the_newest_segment_is_cut(rolled: Path, tmp_path:
 
         assert log.recovered.last_index == previous
         assert recover(log.path).state.terms[-1] == (previous + 1, 7)
+
+
+@pytest.mark.parametrize("restarted", [False, True])
+@pytest.mark.parametrize("loss", ["deleted", "emptied", "cut between groups", "cut inside a group"])
+def test_recovery_lost_end_is_refused(rolled: Path, loss: str, *, restarted: bool) -> None:
+    """What is left looks like a whole log, but for the zeros after it. An operator can give up the rest."""
+    if restarted:
+        LogUnderTest(rolled).stop()
+    file = max(rolled.glob("*.log"))
+    end = groups_of(file)[0].end
+    if loss == "deleted":
+        file.unlink()
+    else:
+        os.truncate(file, {"emptied": 0, "cut between groups": end, "cut inside a group": end - 9}[loss])
+
+    with pytest.raises(StorageFailedError, match="was cut short"):
+        recover(rolled)
+    assert "was cut short" in recover(rolled, drop_last_group=True).notes[0]
 
 
 def test_recovery_damaged_head_with_groups_behind_it_is_refused(rolled: Path) -> None:
