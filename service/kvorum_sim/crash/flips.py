@@ -35,8 +35,7 @@ if TYPE_CHECKING:
 
     from kvorum.core.ports import RecoveredLog
 
-SEGMENT_BYTES: Final = 1024 + FRAME_BYTES
-"""Room for 1 KiB of groups, and for the zeros after them."""
+SEGMENT_BYTES: Final = 1280
 _HEADER: Final = (("magic", 7), ("version", 1), ("number", 8), ("salt", 4), ("checksum", 4))
 _FRAME: Final = (("length", 4), ("salt", 4), ("sequence", 8), ("checksum", 4))
 _RECORD: Final = (("length", 4), ("kind", 1), ("term", 8), ("index", 8), ("time", 8))
