@@ -89,7 +89,7 @@ teeth: $(READY) ## put known bugs into kvorum, one at a time, and check that the
 
 # How many logs to crash, to flip bits in, and to let calls fail for; how often to kill a store; a file for the report.
 CRASH_SEEDS ?= 20
-CRASH_FLIPS ?= 1
+CRASH_FLIPS ?= 3
 CRASH_FAULTS ?= 1
 CRASH_CYCLES ?= 200
 CRASH_JSON ?=

@@ -84,6 +84,7 @@ class EmbeddedNode:
         self._loop.run_forever()
         try:
             if self._failure is not None:
+                self._node.log.halt()
                 with contextlib.suppress(KvorumError):  # the first failure was reported
                     self._node.halt()  # so that the directory can be opened again
             self._loop.close()

@@ -112,6 +112,7 @@ class CommitClears:
         self._order: list[tuple[bytes, bytes]] = []
         self._deleted: dict[tuple[bytes, bytes], None] = {}
         self._passed = 0
+        self._cluster_version = cluster_version
         self._key_bytes_left = TOMBSTONE_BYTES_MAX if cluster_version >= BOUNDED_KEY_BYTES else inf
         self._looked_through = Spans()
         """Of the store: all keys there are deleted, or cleared at once."""
@@ -197,7 +198,10 @@ class CommitClears:
                     self._passed += 1
                 else:
                     garbage += 1
-                    continue  # Safety: other replicas may have swept this row, so it must decide nothing.
+                    # Safety: other replicas may have swept this row, so it must decide nothing. At earlier cluster
+                    # versions it did if the commit was past its bound, and members of earlier releases still do so.
+                    if self._cluster_version >= BOUNDED_KEY_BYTES:
+                        continue
                 self._key_bytes_left -= len(key)
                 if (
                     len(found) > TOMBSTONES_MAX

@@ -306,14 +306,11 @@ class StagedLifetimes:
         half_full = long_bytes and self._long_bytes(lease_id) + long_bytes > LONG_KEYS_BYTES_MAX // 2
         if lease.keys + len(wanted) <= LOOKED_AT_ABOVE and not half_full:
             return None
-        fresh = []
-        for position, (row, size) in enumerate(wanted, 1):
-            if not row or self._rows.get(row) is None:
-                fresh.append(size)
-            if position % SLICE_ROWS == 0:
-                yield
+        fresh = yield from self._fresh(wanted)
         if fresh:
             yield from self._look(lease_id, LOOKED_AT_PER_KEY * (len(fresh) + sum(fresh) // LOOKED_AT_BYTES))
+            if self.counts_bytes:  # the lease may just have forgotten keys that this commit binds again
+                fresh = yield from self._fresh(wanted)
             lease = self._lease(lease_id)
             assert lease is not None
         if lease.keys + len(fresh) > LEASE_KEYS_MAX:
@@ -326,6 +323,16 @@ class StagedLifetimes:
             )
             return Refusal(ErrorCode.TOO_LARGE, text)
         return None
+
+    def _fresh(self, wanted: Sequence[tuple[bytes | None, int]]) -> Generator[None, None, list[int]]:
+        """For each of these keys that its lease does not have: what it adds to the long keys."""
+        fresh = []
+        for position, (row, size) in enumerate(wanted, 1):
+            if not row or self._rows.get(row) is None:
+                fresh.append(size)
+            if position % SLICE_ROWS == 0:
+                yield
+        return fresh
 
     def bind(self, key: bytes, version: bytes, binding: Binding) -> None:
         """Have a key, as it lies in `current`, end with a lease or a deadline unless it is written once more."""

@@ -66,7 +66,7 @@ async def test_verify_says_that_a_store_is_damaged(make_cluster: Callable[..., C
 def test_embedded_database_whose_directory_is_deleted_fails_and_can_be_opened_again(tmp_path: Path) -> None:
     """The program goes on."""
     program = """
-import shutil, sys, kvorum
+import shutil, sys, threading, kvorum
 db = kvorum.connect(f"file:{sys.argv[1]}?timeout=2")
 shutil.rmtree(sys.argv[1])
 try:
@@ -74,6 +74,7 @@ try:
         db.set("x", 1)
 except kvorum.KvorumError:
     db.close()
+assert "kvorum-log" not in [thread.name for thread in threading.enumerate()]
 print(kvorum.connect(f"file:{sys.argv[1]}").get("x"))
 """
     command = [sys.executable, "-c", program, str(tmp_path / "data")]

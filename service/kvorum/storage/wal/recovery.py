@@ -256,11 +256,21 @@ class _Reader:
                 raise corrupt(file.path, flaw.offset, f"{flaw.reason}, and a later segment was begun")
             self._cut(later, content, FILE_HEADER_BYTES, "head cut short")
         # Zeros follow the last group of a log. They are cut off only once a newer segment is durable.
-        if len(data) - file.kept_end < FRAME_BYTES:
+        if len(data) - file.kept_end < FRAME_BYTES and not self._may_fill_its_file():
             reason = "the log went on after this place, but a newer file is lost or this one was cut short"
             if not self._drop_last_group:
                 raise corrupt(file.path, file.kept_end, reason, LAST_RESORT)
             self._recovery.notes.append(f"gave up all that followed {file.path} at {file.kept_end}: {reason}")
+
+    def _may_fill_its_file(self) -> bool:
+        """Whether the last good group ends with three votes: after those, earlier releases could leave no zeros."""
+        assert self._held is not None
+        file, data, group = self._held
+        try:
+            kinds = [record.kind for record in records_in(data, group.body, group.end)[-3:]]
+        except ValueError as error:
+            raise corrupt(file.path, group.offset, str(error)) from error
+        return kinds == [EntryKind.HARD_STATE] * 3
 
     def _cut(self, file: SegmentFile, data: bytes, offset: int, reason: str) -> None:
         """Leave out what stands after the last good group, if nobody was told that it is durable."""

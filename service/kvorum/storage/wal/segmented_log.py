@@ -221,6 +221,14 @@ class SegmentedLog:
             self._report()
         self.close()
 
+    def halt(self) -> None:
+        """Do what `stop` does when the loop runs no more; blocks, and reports nothing."""
+        if self._thread is not None:
+            self._stopping.set()
+            self._queue.put(None)
+            self._thread.join()
+        self.close()
+
     def close(self) -> None:
         """Close the files of a log that was not started, or has stopped."""
         self._writer.close()

@@ -323,6 +323,8 @@ def test_long_keys_of_a_lease_have_a_bound_in_bytes(store):
     assert (bind(410), bind(0)) == (ErrorCode.TOO_LARGE, None)
     assert store.code(bound(store.set(b"short", b""), lease_id=lease)) is None
     store.group(*[store.delete(long_key(number)) for number in range(0, 409, 2)])
+    again = [bound(store.set(long_key(number), b""), lease_id=lease) for number in range(500)]
+    assert store.code(store.commit(0, *again)) == ErrorCode.TOO_LARGE
     assert {bind(number) for number in range(500, 600)} == {None}
     store.one(RevokeLease(lease))
     assert not list(store.engine.iterate(expiry.LONG_PREFIX, expiry.LONG_PREFIX_END))

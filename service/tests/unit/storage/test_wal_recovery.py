@@ -264,6 +264,18 @@ def test_recovery_lost_end_is_refused(rolled: Path, loss: str, *, restarted: boo
     assert "was cut short" in recover(rolled, drop_last_group=True).notes[0]
 
 
+def test_recovery_takes_a_file_that_an_earlier_release_has_filled(rolled: Path) -> None:
+    """It kept room for three closing votes after a group, and for nothing more."""
+    file = max(rolled.glob("*.log"))
+    data, last = file.read_bytes(), groups_of(file)[-1]
+    header = decode_file_header(data[:FILE_HEADER_BYTES])
+    assert header is not None
+    body = 3 * hard_state_record(recover(rolled).state.hard_state)
+    file.write_bytes(data[: last.end] + encode_frame(len(body), header.salt, last.sequence + 1, [body]) + body)
+
+    assert recover(rolled).last_sequence == last.sequence + 1
+
+
 def test_recovery_damaged_head_with_groups_behind_it_is_refused(rolled: Path) -> None:
     """The newest segment's head is no torn write if a later group is intact."""
     log = LogUnderTest(rolled)
