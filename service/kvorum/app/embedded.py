@@ -126,16 +126,19 @@ class EmbeddedNode:
             if self.users or _nodes.get(self.directory) is not self:
                 return
             del _nodes[self.directory]
-        if self._failure is None:
+        was_healthy = self._failure is None
+        if was_healthy:
             asyncio.run_coroutine_threadsafe(self._stop(), self._loop)
         await asyncio.shield(asyncio.wrap_future(self._ended))
         self._remove()
+        if was_healthy and self._failure is not None:
+            raise self._failure
 
     async def _stop(self) -> None:
         assert self._node is not None, "it was opened"
         try:
             await self._node.stop()
-        except Exception as error:  # noqa: BLE001 - it is logged, and the files are closed all the same
+        except Exception as error:  # noqa: BLE001 - `close` raises it, once the files are closed
             self._fail(error)
         else:
             self._loop.stop()

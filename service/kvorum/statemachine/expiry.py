@@ -77,7 +77,11 @@ LONG_KEYS_BYTES_MAX: Final = 4 * 1024 * 1024
 """Long keys of one lease together: ending them takes twelve times as much memory."""
 
 LOOKED_AT_BYTES: Final = 1024
-"""A lease that has half of them looks at `LOOKED_AT_PER_KEY` more keys for so many new bytes: at all within 625 KiB."""
+"""
+A lease that is half full of long keys looks for keys that were set free. So many new bytes count as one more new key.
+
+It has then looked at all its keys before 625 KiB more are bound.
+"""
 
 CLOCK_KEY: Final = META + b"clock"
 LEASE_PREFIX: Final = META + b"lease\x00"

@@ -7,6 +7,10 @@ import subprocess
 import sys
 from typing import TYPE_CHECKING
 
+import pytest
+
+from kvorum.core.errors import StorageFailedError
+from kvorum_client.database import connect_async
 from tests.process.harness import kvorum, write
 
 if TYPE_CHECKING:
@@ -81,3 +85,15 @@ print(kvorum.connect(f"file:{sys.argv[1]}").get("x"))
     ended = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
     assert (ended.returncode, ended.stdout) == (0, "None\n"), ended.stderr
     assert "was deleted or moved" in ended.stderr
+
+
+async def test_embedded_database_that_fails_while_it_is_closed_raises_the_reason(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The store cannot be flushed, and the node has not noticed anything before."""
+    monkeypatch.setattr("kvorum.storage.wal.segmented_log.SegmentedLog.check_file", lambda _: None)
+    db = connect_async(f"file:{tmp_path}/data")
+    await db.set("x", 1)
+    shutil.rmtree(tmp_path / "data")
+    with pytest.raises(StorageFailedError):
+        await db.close()
