@@ -2,7 +2,7 @@
 ``make abuse``: hostile bytes by the million, and every attack that once worked, against real nodes.
 
 The last line is the summary. The run fails for any input that is not borne, for a node that ends or elects, and for an
-attack that makes a healthy client wait or takes too much memory. Inputs that failed are named by seed and block:
+attack that makes a healthy client fail or takes too much memory. Inputs that failed are named by seed and block:
 ``python -m abuse.parser`` and ``python -m abuse.flood`` send a block again.
 """
 
@@ -47,9 +47,6 @@ OPENINGS_MIB_MAX: Final = 40
 
 SENDERS: Final = 16
 """Processes that send over sockets: most of their time they wait for disks."""
-
-ATTEMPTS: Final = 3
-"""An attack fails if so many attempts in a row do: a single one also fails when the machine is busy with other work."""
 
 SHOWN: Final = 20
 """Failures that are printed in full."""
@@ -127,13 +124,10 @@ def _joined(way: str, inputs: int, began: float, found: Iterable[list[str]]) -> 
 
 
 def play(attack: Attack, seconds: float) -> list[str]:
-    """Play an attack until it is borne, a few times at most; what was wrong in the last attempt."""
-    for _ in range(ATTEMPTS):
-        verdict = judge(attack, seconds)
-        say(verdict)
-        if not verdict.problems:
-            return []
-    return [f"{attack.name}: {'; '.join(verdict.problems)}"]
+    """Play an attack once; what went wrong."""
+    verdict = judge(attack, seconds)
+    say(verdict)
+    return [f"{attack.name}: {problem}" for problem in verdict.problems]
 
 
 def main() -> None:
@@ -143,7 +137,7 @@ def main() -> None:
     options.add_argument("--seed", type=int, help="of the inputs; by default a new one")
     options.add_argument("--seconds", type=float, default=4.0, help="length of each attack")
     options.add_argument("--only", default="", help="parts whose names hold this: parser, sockets, or an attack's name")
-    options.add_argument("--json", type=Path, help="where a report for the ledger goes")
+    options.add_argument("--json", type=Path, help="write a report here")
     taken = options.parse_args()
     seed = taken.seed if taken.seed is not None else int.from_bytes(os.urandom(4))
     parser_inputs, socket_inputs = int(PARSER_INPUTS * taken.scale), int(SOCKET_INPUTS * taken.scale)
@@ -155,10 +149,12 @@ def main() -> None:
         f"{opened} openings of a closed cluster": partial(through_closed_doors, seed, opened),
     }
     if taken.only in (name := f"{parser_inputs} inputs through the parser"):
-        # It runs beside the two parts above, which often wait. It ends before the attacks, whose times are judged.
+        # It runs beside the two parts above, which often wait. It ends before the attacks, whose times are reported.
         parts[name] = through_the_parser(seed, parser_inputs)
     parts |= {attack.name: partial(play, attack, taken.seconds) for attack in ATTACKS}
     chosen = {name: part for name, part in parts.items() if taken.only in name}
+    if not chosen:
+        options.error(f"no part's name contains {taken.only!r}")
     problems = [problem for part in chosen.values() for problem in part()]
     for problem in problems[:SHOWN]:
         say(f"FAILED  {problem}")

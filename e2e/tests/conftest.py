@@ -6,7 +6,6 @@ import os
 import shlex
 import shutil
 import uuid
-from functools import cache
 from typing import TYPE_CHECKING
 
 import pytest
@@ -30,30 +29,26 @@ SCENARIO_S = 900
 PROFILES = {"restricted": {"pod-security.kubernetes.io/enforce": "restricted"}, "unlabelled": {}}
 
 
-@cache
-def why_not() -> str | None:
-    """Why scenarios cannot run, or None."""
-    if os.environ.get("KVORUM_E2E") != "1":
-        return "scenarios break things on a cluster, so they run only when asked for: make e2e"
+def require_cluster() -> None:
+    """End a run that asks for scenarios and cannot have them: skipped, they would look like a success."""
     for program in ("kubectl", "helm"):
         if shutil.which(program) is None:
-            return f"{program} is not on PATH"
+            pytest.exit(f"{program} is not on PATH", 1)
     try:
-        Kubectl()("get", "--raw", "/readyz", "--request-timeout", "5s", timeout_s=10)
+        Kubectl()("get", "--raw", "/readyz", "--request-timeout", "30s", timeout_s=40)
     except CommandError as problem:
-        return f"no Kubernetes cluster answers (KUBECONFIG says which one is asked): {problem}"
-    return None
+        pytest.exit(f"no Kubernetes cluster answers (KUBECONFIG says which one is asked): {problem}", 1)
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """Skip every scenario for one reason, or give each its time limit."""
+    """Skip the scenarios unless they are asked for; give each its time limit."""
     scenarios = [item for item in items if item.get_closest_marker("cluster")]
-    if not scenarios:
-        return
-    reason = why_not()
+    asked = os.environ.get("KVORUM_E2E") == "1"
+    if scenarios and asked:
+        require_cluster()
     for item in scenarios:
-        if reason is not None:
-            item.add_marker(pytest.mark.skip(reason=reason))
+        if not asked:
+            item.add_marker(pytest.mark.skip(reason="scenarios break things on a cluster; make e2e runs them"))
         elif item.get_closest_marker("timeout") is None:
             item.add_marker(pytest.mark.timeout(SCENARIO_S))
 
