@@ -4,13 +4,14 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo test coverage e2e e2e-kind check fix bench strategies calls endurance restart sim crash teeth abuse ledger lock docs aiorocksdb raftos clean
+.PHONY: help install demo quick test coverage e2e e2e-kind check fix bench strategies calls endurance restart sim crash teeth abuse lock docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
 
-BIN := .venv/bin
-READY := .venv/.ready
+VENV := .venv
+BIN := $(VENV)/bin
+READY := $(VENV)/.ready
 LOCK := .ci/requirements-dev.lock
 # The Python that builds .venv: `make demo PYTHON=/path/to/python` uses this one.
 PYTHON ?= $(shell command -v python3.11 || command -v python3)
@@ -24,6 +25,11 @@ install: $(READY) ## install everything into .venv
 
 demo: $(READY) ## start three nodes, write, kill the leader, and read everything back
 	@$(BIN)/kvorum demo
+
+QUICK := client/tests service/tests/unit service/tests/scripts
+
+quick: $(READY) ## run the unit tests, the protocol transcripts and the tests of the client
+	@$(BIN)/pytest --numprocesses=3 --dist=loadfile $(QUICK) $(TESTS)
 
 # Three processes share the tests, because those of real nodes often wait. They are shared by whole files, so at most
 # three clusters run at once.
@@ -53,7 +59,7 @@ bench: $(READY) ## measure the speed of three nodes, and of etcd if it is instal
 	@$(BIN)/python e2e/bench/bench.py $(BENCH)
 
 strategies: $(READY) ## read with every strategy and consistency level, on 1, 3 and 5 nodes
-	@$(BIN)/python e2e/bench/strategies.py --page docs/reliability/strategies.md $(STRATEGIES)
+	@$(BIN)/python e2e/bench/strategies.py $(STRATEGIES)
 
 calls: $(READY) ## count the Python calls of one write and one read; CALLS=--all lists them
 	@PYTHONPATH=service:client $(BIN)/python e2e/bench/calls.py $(CALLS)
@@ -81,10 +87,11 @@ sim: $(READY) ## simulate clusters with random faults and check everything
 
 # Files for the report and the page, and further options: TEETH="--only quorum --all-layers".
 TEETH_JSON ?=
-TEETH_PAGE ?=
+TEETH_PAGE ?= build/seeded-bugs.md
 TEETH ?=
 
 teeth: $(READY) ## put known bugs into kvorum, one at a time, and check that the tests notice them
+	@mkdir -p build
 	@PYTHONPATH=service:client $(BIN)/python -m kvorum_sim.seeded_bugs.campaign $(if $(TEETH_JSON),--json $(TEETH_JSON)) $(if $(TEETH_PAGE),--page $(TEETH_PAGE)) $(TEETH)
 
 # How many logs to crash, to flip bits in, and to let calls fail for; how often to kill a store; a file for the report.
@@ -104,9 +111,6 @@ ABUSE ?=
 
 abuse: $(READY) ## send malformed and expensive requests to real nodes
 	@PYTHONPATH=service:client:e2e $(BIN)/python -m abuse.campaign --scale $(ABUSE_SCALE) $(if $(ABUSE_JSON),--json $(ABUSE_JSON)) $(ABUSE)
-
-ledger: $(READY) ## add reports to docs/reliability: make ledger REPORTS="sim.json teeth.json"
-	@PYTHONPATH=service:client $(BIN)/python -m kvorum_sim.ledger docs/reliability $(REPORTS)
 
 # Run some of them: make e2e E2E="-m smoke", make e2e E2E="-k rollout". e2e/README.md lists the environment variables.
 E2E ?=
@@ -146,7 +150,7 @@ $(READY): pyproject.toml $(LOCK)
 	@test -n "$(PYTHON)" || { echo "kvorum needs Python 3.11 or newer: install it (Debian: apt install python3 python3-venv) or call make PYTHON=/path/to/python3.11" >&2; exit 1; }
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || { echo "$(PYTHON) is $$($(PYTHON) -V 2>&1); kvorum needs Python 3.11 or newer: call make PYTHON=/path/to/python3.11" >&2; exit 1; }
 	@$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || { echo "$(PYTHON) has no venv module (Debian: apt install python3-venv)" >&2; exit 1; }
-	@test -x $(BIN)/python || { echo "building .venv with $(PYTHON)"; $(PYTHON) -m venv .venv; }
+	@test -x $(BIN)/python || { echo "building $(VENV) with $(PYTHON)"; $(PYTHON) -m venv $(VENV); }
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --requirement $(LOCK)
 	@$(BIN)/python -m pip install --quiet --disable-pip-version-check --no-deps --editable .
 	@touch $@
