@@ -1,35 +1,28 @@
-"""Nodes that are there but cannot be heard (SIGSTOP), and clusters that have lost their quorum."""
+"""
+Nodes that are there but cannot be heard (SIGSTOP), and clusters that have lost their quorum.
+
+How soon they answer is judged in sim/test_time_bounds.py.
+"""
 
 from __future__ import annotations
 
 import asyncio
-import time
 from typing import TYPE_CHECKING
 
 import pytest
 
 from kvorum_client import KvorumClient, UnavailableError
-from tests.process.harness import Cluster, Writers, eventually
+from tests.process.harness import PATIENCE_S, Cluster, Writers, eventually
 from tests.process.wire import delete_key, get, get_cluster_health, get_read_version, get_status, ping, set_key
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Callable
 
     from tests.process.harness import Node
-    from tests.process.wire import Call, Reply
+    from tests.process.wire import Call
 
 LEADER_WAIT_S = 4.0
-DEADLINE_S = 10.0
-SLACK_S = 3.0
-"""What a busy machine may add; with it each wait below still ends before the next longer one."""
 PATIENT = "[reads]\nmax_staleness_ms = 60000\n"
-
-
-async def timed(call: Awaitable[Reply]) -> tuple[Reply, float]:
-    """A reply and the seconds it took."""
-    began = time.monotonic()
-    reply = await call
-    return reply, time.monotonic() - began
 
 
 async def test_paused_follower_catches_up_without_an_election(make_cluster: Callable[..., Cluster]) -> None:
@@ -72,8 +65,8 @@ async def test_paused_leader_is_replaced_and_serves_nothing_stale_afterwards(
         sleeping_write = connection.submit(set_key(b"asleep", b"1"))
         await eventually(lambda: _acknowledges(others, set_key(b"k", b"new")), "a write through the others")
         leader.resume()
-        read = await asyncio.wait_for(sleeping_read, DEADLINE_S + SLACK_S)
-        write = await asyncio.wait_for(sleeping_write, DEADLINE_S + SLACK_S)
+        read = await asyncio.wait_for(sleeping_read, PATIENCE_S)
+        write = await asyncio.wait_for(sleeping_write, PATIENCE_S)
 
     # The read arrived at a socket before the write was acknowledged, but was received after it: only `new` is right
     # if it is answered at all, since the leader's round cannot be confirmed in its old term.
@@ -94,13 +87,13 @@ async def _acknowledges(nodes: list[Node], call: Call) -> bool:
 
 
 @pytest.mark.parametrize("survivor", ["leader", "follower"])
-async def test_two_nodes_down_refuse_writes_in_time_and_serve_local_reads(
+async def test_two_nodes_down_refuse_writes_and_serve_local_reads(
     make_cluster: Callable[..., Cluster], survivor: str
 ) -> None:
     """
-    The last node answers every write with UNAVAILABLE, or TIMEOUT if it was proposed, within the deadline.
+    The last node answers every write with UNAVAILABLE, or TIMEOUT if it was proposed.
 
-    Local reads, diagnostics and pings go on at once; a linearizable read is refused in time; and once one more node is
+    Local reads, diagnostics and pings go on; a linearizable read is refused; and once one more node is
     back everything works again, refused writes are absent and unknown ones were decided equally everywhere.
     """
     cluster = make_cluster(settings=PATIENT)
@@ -114,8 +107,8 @@ async def test_two_nodes_down_refuse_writes_in_time_and_serve_local_reads(
 
     # Some while the leader still believes it leads, the others when it has noticed; each on a connection of its own.
     calls = [set_key(b"down%d" % i, b"x") for i in range(10)] + [delete_key(b"k-never")]
-    first = asyncio.gather(*(timed(last.call(call)) for call in calls))
-    local, local_s = await timed(last.call(get(b"k", "local")))
+    first = asyncio.gather(*(last.call(call) for call in calls))
+    local = await last.call(get(b"k", "local"))
     await asyncio.sleep(3)
     await eventually(lambda: _does_not_lead(last), "it has noticed that it does not lead")
     # kvorum_client says what is wrong, early and at the end, while another write waits.
@@ -123,27 +116,23 @@ async def test_two_nodes_down_refuse_writes_in_time_and_serve_local_reads(
     everybody = [node.endpoint for node in cluster.nodes]
     async with KvorumClient(everybody, timeout_s=LEADER_WAIT_S, on_wait=told.append) as client:
         waiting = asyncio.create_task(client.set(b"late", b"x"))
-        late, late_s = await timed(last.call(set_key(b"late", b"x")))
+        late = await last.call(set_key(b"late", b"x"))
         with pytest.raises(UnavailableError, match="^no quorum: 1 of 3 nodes answers; ") as caught:
             await waiting
     assert all(node.endpoint in str(caught.value) for node in down)
     assert told[-1].startswith("no quorum: 1 of 3 nodes answers; ")
-    read, read_s = await timed(last.call(get(b"k")))
-    local_late, local_late_s = await timed(last.call(get(b"k", "local")))
-    echo, echo_s = await timed(last.call(ping(b"hello")))
+    read = await last.call(get(b"k"))
+    local_late = await last.call(get(b"k", "local"))
+    echo = await last.call(ping(b"hello"))
     health = await last.call(get_cluster_health())
     status = await last.call(get_status())
 
     writes = await first
-    for reply, seconds in writes:
+    for reply in writes:
         assert reply.code in {"UNAVAILABLE", "TIMEOUT"}, f"{reply}"
-        assert seconds < DEADLINE_S + SLACK_S
     assert late.code == "UNAVAILABLE"
-    assert late_s < LEADER_WAIT_S + SLACK_S
     assert read.code in {"UNAVAILABLE", "TIMEOUT"}
-    assert read_s < LEADER_WAIT_S + SLACK_S
     assert (local.value, local_late.value) == (b"v", b"v")
-    assert max(local_s, local_late_s, echo_s) < SLACK_S
     assert echo.fields[1] == b"hello"
     assert health.ok
     assert status.ok
@@ -152,7 +141,7 @@ async def test_two_nodes_down_refuse_writes_in_time_and_serve_local_reads(
     await eventually(lambda: _acknowledges([last, down[0]], set_key(b"again", b"1")), "writes with two of three")
     down[1].start()
     await cluster.same_state()
-    for number, (reply, _) in enumerate(writes[:10]):
+    for number, reply in enumerate(writes[:10]):
         there = (await last.call(get(b"down%d" % number))).value
         assert there is None or reply.code == "TIMEOUT", f"write {number} was {reply.code}, yet it took effect"
     assert (await last.call(get(b"late"))).value is None
@@ -184,18 +173,18 @@ async def test_local_read_without_contact_becomes_stale(make_cluster: Callable[.
 
 
 async def test_short_deadline_is_kept_without_a_quorum(make_cluster: Callable[..., Cluster]) -> None:
-    """A request's own deadline_ms shortens every wait."""
-    cluster = make_cluster()
+    """A request's own deadline_ms shortens every wait: those of the nodes would outlast the test."""
+    endless = "[limits]\nrequest_timeout_ms = 600000\n[cluster]\nleader_discovery_timeout_ms = 600000\n"
+    cluster = make_cluster(settings=endless)
     cluster.start()
     leader = await cluster.ready()
     for node in cluster.nodes:
         if node is not leader:
             node.pause()
 
-    reply, seconds = await timed(leader.call(set_key(b"k", b"v", deadline_ms=700)))
+    reply = await leader.call(set_key(b"k", b"v", deadline_ms=700))
 
     assert reply.code in {"UNAVAILABLE", "TIMEOUT"}
-    assert seconds < 0.7 + SLACK_S
     for node in cluster.nodes:
         node.resume()
     await eventually(lambda: _has_quorum(cluster), "a leader again")

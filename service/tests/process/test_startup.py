@@ -78,26 +78,19 @@ async def test_fresh_cluster_takes_its_first_write_without_an_election_timeout_t
     await eventually(written, "the first write")
 
 
-async def test_long_election_timeout_delays_failover_by_no_more_than_itself(
-    make_cluster: Callable[..., Cluster],
-) -> None:
-    """With the 5,000 ms of existing files a failover takes less than 12 s; a busy machine gets two more to show it."""
+async def test_cluster_with_a_long_election_timeout_fails_over(make_cluster: Callable[..., Cluster]) -> None:
+    """With the 5,000 ms of existing files; sim/test_time_bounds.py says how soon."""
     cluster = make_cluster(settings=FILE_OF_THE_PREDECESSOR)
     cluster.start()
-    await cluster.ready()
-    times: list[float] = []
-    while not times or (min(times) >= 12 and len(times) < 3):
-        cluster.start()
-        leader = await cluster.leader()
-        survivors = await cluster.followers()
-        leader.kill()
+    leader = await cluster.ready()
+    await cluster.all_vote()
+    survivor, _ = await cluster.followers()
+    leader.kill()
 
-        async def written(survivor: Node = survivors[0]) -> bool:
-            return (await survivor.call(set_key(b"after", b"failover"))).ok
+    async def written() -> bool:
+        return (await survivor.call(set_key(b"after", b"failover"))).ok
 
-        times.append(await eventually(written, "a write through a survivor"))
-
-    assert min(times) < 12
+    await eventually(written, "a write through a survivor")
 
 
 async def test_late_third_node_is_admitted(make_cluster: Callable[..., Cluster]) -> None:
@@ -133,6 +126,7 @@ async def test_connect_and_close_probes_during_start_do_no_harm(make_cluster: Ca
     assert all('"level": "error"' not in node.text for node in cluster.nodes)
 
 
+@pytest.mark.fresh_interpreter
 async def test_standalone_node_needs_nothing_but_a_port(tmp_path: Path, alone: Callable[..., Node]) -> None:
     """THRIFT_PORT alone, in an empty directory, several at once: each serves, with its data below that directory."""
     nodes = []
@@ -177,6 +171,7 @@ async def test_localhost_works_in_both_address_families(alone: Callable[..., Nod
 # --- stop ----------------------------------------------------------------------------------------------------------
 
 
+@pytest.mark.fresh_interpreter
 async def test_sigterm_ends_every_node_cleanly(make_cluster: Callable[..., Cluster]) -> None:
     """Exit status 0 within the grace time, ports free at once, and a restart has everything."""
     cluster = make_cluster()

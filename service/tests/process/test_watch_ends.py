@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from typing import TYPE_CHECKING
 
 import pytest
@@ -45,10 +44,8 @@ async def test_watch_ends_where_no_leader_is_heard_and_where_the_node_was_remove
         assert "STALE" == (await asyncio.wait_for(waiting, 30)).code
         waiting = connection.submit(watch(version + 1000, timeout_ms=60_000))
         await asyncio.sleep(0.2)
-        begun = time.monotonic()
-        await asyncio.to_thread(last.stop)
-        assert (await waiting).code in {"UNAVAILABLE", "STALE"}
-        assert time.monotonic() - begun < 30
+        assert await asyncio.to_thread(last.stop) == 0
+        assert (await waiting).code in {"UNAVAILABLE", "STALE"}, "a watch that runs out has no error code"
 
 
 async def test_watch_from_a_version_of_the_cluster_before_a_restore_is_told_that_history_is_gone(
