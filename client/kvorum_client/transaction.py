@@ -77,6 +77,9 @@ class Transaction:
         self._read_version: int | None = None
         self._failure: KvorumError | None = None
         """Why this transaction cannot commit any more, or did not."""
+        self._required: dict[tuple[bytes, str | None], KvorumError] = {}
+        """Keys of `require` that were not read yet."""
+        self._unmet: KvorumError | None = None
         self._contender = contender
         self._first_reads: list[Read] = []
         self._asking = 0
@@ -163,6 +166,9 @@ class Transaction:
         self._must_be_open()
         check_bytes("key", key)
         check_family(family)
+        return await self._stored(key, family)
+
+    async def _stored(self, key: bytes, family: str | None) -> bytes | None:
         fields = {"key": key, "read_version": await self._fix_read_version(), "column_family": family}
         reply = await self._ask("snapshotGet", fields, family)
         return reply.value if reply is not None and reply.found else None
@@ -383,6 +389,20 @@ class Transaction:
             raise InvalidRequestError(text)
         self._conflicts.add_range(family_name(family), begin, end)
 
+    def require(self, key: bytes, *, family: str | None = None, otherwise: KvorumError) -> None:
+        """Write only if this key is stored, and stays unchanged until the commit; which raises ``otherwise`` if not."""
+        self.add_read_conflict_key(key, family=family)
+        self._required[key, family] = otherwise
+
+    async def check_required(self) -> None:
+        """Read the keys of `require` now. If one is missing nothing is written, also if its error is caught."""
+        for place, problem in [*self._required.items()]:
+            found = await self._stored(*place)
+            self._required.pop(place, None)
+            if found is None:
+                self._unmet = problem
+                raise problem
+
     # --- the end ------------------------------------------------------------------------------------------------------
 
     async def commit(self) -> int:
@@ -417,8 +437,12 @@ class Transaction:
             await self._all_read
         if self._failure is not None:
             raise self._failure
+        if self._required:
+            await self.check_required()
         if not self._operations:
             return self._read_version or 0
+        if self._unmet is not None:
+            raise self._unmet
         # Without a read the conflict set, if any, counts from now.
         version = await self._fix_read_version() if self._conflicts else 0
         keys, ranges = self._conflicts.normalised()
