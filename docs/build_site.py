@@ -23,11 +23,12 @@ ELSEWHERE = {
     "README.md": "start.md",
     "CHANGELOG.md": "changes.md",
     "helm/kvorum/README.md": "operations/chart.md",
-    "e2e/bench/README.md": "reliability/benchmark.md",
+    "e2e/bench/README.md": "benchmark.md",
+    "CONTRIBUTING.md": "contributing.md",
 }
 """Pages of the repository outside of docs/, and where they are on the site."""
 
-FIRST = {"README.md", "install.md"}
+FIRST = {"install.md"}
 """Pages that come before the others of their folder."""
 
 LINK = re.compile(r"\[([^\]\n]+)\]\(([^)#\s]*)(#[^)\s]*)?\)")
@@ -40,13 +41,10 @@ site_dir = "site"
 extra_css = ["site.css"]
 nav = [
   { "Start" = ["index.md", { "First steps" = "start.md" }] },
-  { "Use it" = ["client.md", "data-modelling.md", "migrate.md", "reference.md", "contract.md"] },
-  { "Operate it" = ["security.md", { "Operations" = OPERATIONS }, { "Alerts" = RUNBOOKS }] },
-  { "Trust it" = ["guarantees.md", { "Reliability" = RELIABILITY }] },
-  { "Change it" = [
-    "architecture.md", "algorithms.md", "glossary.md", "changes.md",
-    { "Decisions" = DECISIONS }, { "Formats" = FORMATS }
-  ] },
+  { "Use" = ["client.md", "data-modelling.md", "migrate.md", "reference.md", "contract.md"] },
+  { "Operate" = [OPERATIONS, "security.md"] },
+  { "Evaluate" = ["guarantees.md", "performance.md", "benchmark.md", "testing.md", "changes.md"] },
+  { "Develop" = ["contributing.md", "architecture.md", "design.md", "glossary.md", { "Formats" = [FORMATS] }] },
 ]
 
 [project.theme]
@@ -64,9 +62,9 @@ scheme = "slate"
 
 
 def site_pages() -> dict[Path, Path]:
-    """Every page and picture: its file in the repository, and its path on the site."""
+    """Every page, and the style sheet: its file in the repository, and its path on the site."""
     docs = ROOT / "docs"
-    files = sorted([*docs.rglob("*.md"), *docs.rglob("*.svg"), docs / "site.css"])
+    files = sorted([*docs.rglob("*.md"), docs / "site.css"])
     return {path: path.relative_to(docs) for path in files} | {
         ROOT / name: Path(place) for name, place in ELSEWHERE.items()
     }
@@ -90,7 +88,7 @@ def with_site_links(text: str, page: Path, pages: dict[Path, Path]) -> str:
 def listed(pages: dict[Path, Path], folder: str) -> str:
     """The pages of one folder of the site, as TOML."""
     names = [place for place in pages.values() if place.parent.name == folder and place.suffix == ".md"]
-    return str([place.as_posix() for place in sorted(names, key=lambda place: (place.name not in FIRST, place))])
+    return ", ".join(f'"{place}"' for place in sorted(names, key=lambda place: (place.name not in FIRST, place)))
 
 
 def main() -> int:
@@ -103,7 +101,7 @@ def main() -> int:
         (PAGES / place).write_text(with_site_links(page.read_text(encoding="utf-8"), page, pages), encoding="utf-8")
     (PAGES / "reference.md").write_text(reference(), encoding="utf-8")
     settings = SETTINGS
-    for folder in ("operations", "runbooks", "reliability", "decisions", "formats"):
+    for folder in ("operations", "formats"):
         settings = settings.replace(folder.upper(), listed(pages, folder))
     (ROOT / "build" / "zensical.toml").write_text(settings, encoding="utf-8")
     built = subprocess.run(

@@ -2,8 +2,7 @@
 Compare every consensus algorithm and storage engine with the default ones.
 
 Each runs `kvorum demo`, which kills the leader under writes and counts what is lost, and then a load in alternation
-with the default. With --page, the table of docs/operations/engines.md is written again. It takes the options of
-`bench.py`::
+with the default. It takes the options of `bench.py`::
 
     .venv/bin/python e2e/bench/engines.py --connections 64 --rounds 9 --seconds 3
 """
@@ -13,9 +12,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import importlib
-import json
 import os
-import re
 import sys
 import tempfile
 from dataclasses import dataclass
@@ -31,14 +28,7 @@ from kvorum.cli.demo import Demo, DemoFailedError
 from kvorum.cli.local_cluster import LocalCluster
 from kvorum.core import algorithms, engines
 
-ROOT: Final = Path(__file__).parents[2]
-PAGE: Final = ROOT / "docs/operations/engines.md"
-LEDGER: Final = ROOT / "docs/reliability/ledger.json"
-TABLE: Final = re.compile(r"(?<=<!-- written by e2e/bench/engines.py -->\n).*?(?=\n\n|\Z)", re.DOTALL)
-HEAD: Final = (
-    "| engine | [guarantees](../guarantees.md) | acknowledged writes lost with a leader | data equal on all nodes "
-    "| simulated clusters (failed) | writes | linearizable reads |\n|---|---|---|---|---|---|---|"
-)
+HEAD: Final = "| engine | acknowledged writes lost | data equal on all nodes | writes | reads |\n|---|---|---|---|---|"
 DEMO_WRITES: Final = 1000
 
 
@@ -85,22 +75,8 @@ def demonstrate(folder: Path, variant: Variant) -> tuple[str, str]:
     return f"{max(findings.lost.values(), default=0):,} of {len(findings.acknowledged):,}", "yes" if equal else "**no**"
 
 
-def simulated(name: str) -> str:
-    """What the ledger says of the last long run with this algorithm."""
-    if name not in algorithms.ALGORITHMS:
-        return "as the default"
-    runs = [entry["report"] for entry in json.loads(LEDGER.read_text()) if entry["report"].get("tool") == "make sim"]
-    runs = [run for run in runs if run.get("algorithm", algorithms.DEFAULT) == name]
-    if not runs:
-        return "none"
-    histories = runs[-1]["histories"]
-    return f"{histories.get('counted', 0):,} ({histories.get('failed', 0)})"
-
-
 def main() -> int:
     """Run everything; 1 if something could not be carried out."""
-    page = "--page" in sys.argv
-    sys.argv = [word for word in sys.argv if word != "--page"]
     options = parse_options()
     lines = [HEAD]
     try:
@@ -109,7 +85,7 @@ def main() -> int:
             default, *others = variants()
             usual = stack.enter_context(Nodes(folder, default))
             generator = Generator(folder)
-            lines.append(_line(default.name, demonstrate(folder, default), algorithms.DEFAULT, ["1", "1"]))
+            lines.append(_line(default.name, demonstrate(folder, default), ["1", "1"]))
             for variant in others:
                 try:
                     importlib.import_module(variant.module)
@@ -119,13 +95,11 @@ def main() -> int:
                 outcome = demonstrate(folder, variant)
                 with Nodes(folder, variant) as nodes:
                     speeds = _speeds(Bench(generator, [nodes, usual], options), options, (variant.name, default.name))
-                lines.append(_line(variant.name, outcome, variant.name, speeds))
+                lines.append(_line(variant.name, outcome, speeds))
     except (BenchError, ClusterError) as error:
         print(f"bench: {error}", file=sys.stderr)
         return 1
     print("\n".join(lines))
-    if page:
-        PAGE.write_text(TABLE.sub(lambda _: "\n".join(lines), PAGE.read_text()))
     return 0
 
 
@@ -141,10 +115,8 @@ def _speeds(bench: Bench, options: Any, names: tuple[str, str]) -> list[str]:
     return shares
 
 
-def _line(name: str, outcome: tuple[str, str], algorithm: str, speeds: list[str]) -> str:
-    known = algorithms.ALGORITHMS.get(algorithm)
-    promised = "none" if known and known.warning else "all"
-    return f"| {' | '.join((f'`{name}`', promised, *outcome, simulated(algorithm), *speeds))} |"
+def _line(name: str, outcome: tuple[str, str], speeds: list[str]) -> str:
+    return f"| {' | '.join((f'`{name}`', *outcome, *speeds))} |"
 
 
 if __name__ == "__main__":

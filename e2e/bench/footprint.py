@@ -1,17 +1,10 @@
-"""
-Measure how much memory and disk a node needs for keys, connections and leases.
-
-With --page, the table of docs/operations/capacity.md is written again::
-
-    .venv/bin/python e2e/bench/footprint.py --page
-"""
+"""Measure how much memory and disk a node needs for keys, connections and leases."""
 
 from __future__ import annotations
 
 import argparse
 import asyncio
 import contextlib
-import re
 import resource
 import socket
 import sys
@@ -29,8 +22,6 @@ from kvorum_client import KvorumClient
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-PAGE: Final = Path(__file__).parents[2] / "docs/operations/capacity.md"
-TABLE: Final = re.compile(r"(?<=<!-- written by e2e/bench/footprint.py -->\n).*?(?=\n\n|\Z)", re.DOTALL)
 SETTLE_S: Final = 15.0
 """For flushes and compactions that follow a load."""
 
@@ -98,7 +89,6 @@ def main() -> int:
     parser.add_argument("--connections", type=int, default=5000)
     parser.add_argument("--leases", type=int, default=20_000)
     parser.add_argument("--dir", help="parent of the data folders (default: the system's temporary folder)")
-    parser.add_argument("--page", action="store_true", help="write docs/operations/capacity.md as well")
     options = parser.parse_args()
     _, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (min(hard, options.connections + OWN_FILES), hard))
@@ -108,8 +98,6 @@ def main() -> int:
         print(f"footprint: {error}", file=sys.stderr)
         return 1
     print("\n".join(rows))
-    if options.page:
-        PAGE.write_text(TABLE.sub(lambda _: "\n".join(rows), PAGE.read_text()))
     return 0
 
 

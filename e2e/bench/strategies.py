@@ -2,7 +2,7 @@
 Read through the Python client with every strategy and consistency level, on one, three and five nodes.
 
 The CPU time that a read costs the busiest node tells whether reads scale: on a machine with few cores all nodes and the
-client share them, so the rate cannot grow with the nodes. `--page FILE` writes table and picture for the docs.
+client share them, so the rate cannot grow with the nodes.
 """
 
 from __future__ import annotations
@@ -20,7 +20,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from clusters import ClusterError, Kvorum
-from strategies_page import Cell, row, write_page
 
 from kvorum_client import KvorumClient
 
@@ -80,9 +79,8 @@ async def writing(client: KvorumClient) -> AsyncIterator[list[float]]:
         await writer
 
 
-async def measure(cluster: Kvorum, seconds: float) -> list[Cell]:
+async def measure(cluster: Kvorum, seconds: float) -> None:
     """Every strategy at every level; one node has a single strategy."""
-    cells = []
     async with KvorumClient(cluster.endpoints) as other:
         for number in range(KEYS):
             await other.set(b"key %d" % number, b"v" * 100)
@@ -98,18 +96,14 @@ async def measure(cluster: Kvorum, seconds: float) -> list[Cell]:
                     cpu_s - rest_s * usage.seconds / idle.seconds
                     for cpu_s, rest_s in zip(usage.cpu_s, idle.cpu_s, strict=True)
                 )
-                cell = Cell(
-                    nodes=len(cluster.endpoints),
-                    strategy=strategy,
-                    level=level,
-                    reads_per_s=len(latencies) / usage.seconds,
-                    p99_ms=statistics.quantiles(latencies, n=100)[-1] * 1e3,
-                    busiest_us=max(0.0, busiest_s) / len(latencies) * 1e6,
-                    write_ms=statistics.median(writes) * 1e3,
+                print(
+                    f"{len(cluster.endpoints)} nodes, {strategy}, {level}: "
+                    f"{max(0.0, busiest_s) / len(latencies) * 1e6:.0f} µs per read on the busiest node, "
+                    f"{len(latencies) / usage.seconds:,.0f} reads/s, "
+                    f"p99 {statistics.quantiles(latencies, n=100)[-1] * 1e3:.1f} ms, "
+                    f"median write {statistics.median(writes) * 1e3:.1f} ms",
+                    flush=True,
                 )
-                print(f"{cell.nodes} {row(cell)}", flush=True)
-                cells.append(cell)
-    return cells
 
 
 async def read(client: KvorumClient, seconds: float) -> list[float]:
@@ -137,22 +131,18 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--nodes", default="1,3,5", help="sizes of the clusters (default %(default)s)")
     parser.add_argument("--seconds", type=float, default=9.0, help="of reading for each line (default %(default)s)")
-    parser.add_argument("--page", type=Path, metavar="FILE", help="write the page of the docs, and its picture")
     options = parser.parse_args()
-    cells: list[Cell] = []
-    load = os.getloadavg()[0]
+    print(f"load average {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores")
     try:
         for nodes in map(int, options.nodes.split(",")):
             with (
                 tempfile.TemporaryDirectory(prefix="kvorum-strategies-") as folder,
                 Kvorum(Path(folder), nodes=nodes) as cluster,
             ):
-                cells += asyncio.run(measure(cluster, options.seconds))
+                asyncio.run(measure(cluster, options.seconds))
     except ClusterError as error:
         print(f"strategies: {error}", file=sys.stderr)
         return 1
-    if options.page:
-        write_page(options.page, cells, readers=READERS, seconds=options.seconds, load=load)
     return 0
 
 

@@ -271,6 +271,8 @@ metrics:
     enabled: false
     # -- Its labels, by which your Prometheus finds it.
     labels: {}
+    # -- URL of your copy of docs/operations/runbooks.md, for the alerts to link to. Empty: they name that path.
+    runbookUrl: ""
     # -- Names of alerts to leave out.
     disabled: []
     # -- Further rules, in a group of their own.

@@ -537,12 +537,15 @@ def test_chart_alerts_and_dashboard_are_those_of_the_files():
         "metrics.prometheusRule.disabled[0]=KvorumRpcSlow",
         "metrics.prometheusRule.labels.release=prometheus",
         "metrics.prometheusRule.extra[0].alert=Mine",
+        "metrics.prometheusRule.runbookUrl=https://docs.example/runbooks/",
         "metrics.dashboard.enabled=true",
     )
 
     rule = found["PrometheusRule", "kvorum"]
     alerts = {rule["alert"] for group in rule["spec"]["groups"] for rule in group["rules"] if "alert" in rule}
     assert alerts == expected - {"KvorumRpcSlow"} | {"Mine"}
+    first = rule["spec"]["groups"][0]["rules"][0]
+    assert first["annotations"]["runbook_url"] == "https://docs.example/runbooks/#kvorumnoleader"
     assert rule["metadata"]["labels"]["release"] == "prometheus"
     dashboard = found["ConfigMap", "kvorum-dashboard"]
     assert dashboard["metadata"]["labels"]["grafana_dashboard"] == "1"

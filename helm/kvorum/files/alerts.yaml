@@ -1,6 +1,6 @@
 # Alerts on a kvorum cluster, as a plain Prometheus rule file: load it as it is, or let the chart make a PrometheusRule.
-# A cluster is identified by (namespace, job), a node by its pod. Every alert has a test in tests/alerts_test.yaml, a page
-# in docs/operations/runbooks, and uses only metrics of docs/operations/metrics.md.
+# A cluster is identified by (namespace, job), a node by its pod. Every alert has a test in tests/alerts_test.yaml, a
+# section in docs/operations/runbooks.md, and uses only metrics of docs/operations/metrics.md.
 groups:
   - name: kvorum-cluster
     rules:
@@ -12,7 +12,7 @@ groups:
         annotations:
           summary: kvorum has no leader
           description: No node of {{ $labels.namespace }}/{{ $labels.job }} knows a leader; it takes no write and no linearizable read.
-          runbook_url: docs/operations/runbooks/KvorumNoLeader.md
+          runbook_url: docs/operations/runbooks.md#kvorumnoleader
 
       # Fewer nodes than a majority answer, or none answers, or Prometheus has no targets any more.
       - alert: KvorumInsufficientMembers
@@ -26,7 +26,7 @@ groups:
         annotations:
           summary: fewer kvorum nodes are up than a majority
           description: Fewer nodes of {{ $labels.namespace }}/{{ $labels.job }} than a majority answer, so the cluster cannot serve.
-          runbook_url: docs/operations/runbooks/KvorumInsufficientMembers.md
+          runbook_url: docs/operations/runbooks.md#kvoruminsufficientmembers
 
       - alert: KvorumMembersDown
         expr: >-
@@ -38,7 +38,7 @@ groups:
         annotations:
           summary: a kvorum member is down
           description: "{{ $value }} of the members of {{ $labels.namespace }}/{{ $labels.job }} do not answer."
-          runbook_url: docs/operations/runbooks/KvorumMembersDown.md
+          runbook_url: docs/operations/runbooks.md#kvorummembersdown
 
       # Only the leader's view counts. A cluster of one never tolerates a failure.
       - alert: KvorumNoFaultTolerance
@@ -53,7 +53,7 @@ groups:
         annotations:
           summary: kvorum does not survive another failure
           description: The leader of {{ $labels.namespace }}/{{ $labels.job }} reaches {{ $value }} voters, itself included, and needs all of them.
-          runbook_url: docs/operations/runbooks/KvorumNoFaultTolerance.md
+          runbook_url: docs/operations/runbooks.md#kvorumnofaulttolerance
 
       - alert: KvorumNodeNotReady
         expr: min by (namespace, job, pod) (kvorum_health_check{type="readyz"}) == 0
@@ -63,7 +63,7 @@ groups:
         annotations:
           summary: a kvorum node runs but is not ready
           description: Node {{ $labels.pod }} of {{ $labels.namespace }}/{{ $labels.job }} answers, but a check of /readyz fails.
-          runbook_url: docs/operations/runbooks/KvorumNodeNotReady.md
+          runbook_url: docs/operations/runbooks.md#kvorumnodenotready
 
       - alert: KvorumHighLeaderChanges
         expr: max by (namespace, job) (increase(kvorum_raft_leader_changes_total[15m])) >= 4
@@ -72,7 +72,7 @@ groups:
         annotations:
           summary: the leader of kvorum changes often
           description: "{{ $labels.namespace }}/{{ $labels.job }} changed its leader {{ $value | humanize }} times in 15 minutes."
-          runbook_url: docs/operations/runbooks/KvorumHighLeaderChanges.md
+          runbook_url: docs/operations/runbooks.md#kvorumhighleaderchanges
 
       - alert: KvorumVersionSkew
         expr: count by (namespace, job) (group by (namespace, job, version) (kvorum_build_info)) > 1
@@ -82,7 +82,7 @@ groups:
         annotations:
           summary: kvorum nodes run different versions
           description: "{{ $value }} versions run in {{ $labels.namespace }}/{{ $labels.job }}: an upgrade stopped half way."
-          runbook_url: docs/operations/runbooks/KvorumVersionSkew.md
+          runbook_url: docs/operations/runbooks.md#kvorumversionskew
 
       - alert: KvorumFlapping
         expr: >-
@@ -93,7 +93,7 @@ groups:
         annotations:
           summary: a kvorum node restarts again and again
           description: Node {{ $labels.pod }} of {{ $labels.namespace }}/{{ $labels.job }} restarted {{ $value }} times in 10 minutes.
-          runbook_url: docs/operations/runbooks/KvorumFlapping.md
+          runbook_url: docs/operations/runbooks.md#kvorumflapping
 
   - name: kvorum-membership
     rules:
@@ -107,7 +107,7 @@ groups:
         annotations:
           summary: the number of kvorum voters differs from the replicas of the StatefulSet
           description: "{{ $labels.namespace }}/{{ $labels.job }} has {{ $value }} voters, which is not the number of replicas of the StatefulSet."
-          runbook_url: docs/operations/runbooks/KvorumMembershipDrift.md
+          runbook_url: docs/operations/runbooks.md#kvorummembershipdrift
 
       - alert: KvorumScaleBlocked
         expr: max by (namespace, job, state) (kvorum_scale_state{state=~"blocked|no_quorum|unknown"}) == 1
@@ -117,7 +117,7 @@ groups:
         annotations:
           summary: kvorum cannot follow the number of replicas
           description: Scaling of {{ $labels.namespace }}/{{ $labels.job }} is blocked; its state is {{ $labels.state }}.
-          runbook_url: docs/operations/runbooks/KvorumScaleBlocked.md
+          runbook_url: docs/operations/runbooks.md#kvorumscaleblocked
 
       - alert: KvorumLearnerStuck
         expr: >-
@@ -129,7 +129,7 @@ groups:
         annotations:
           summary: a kvorum learner does not become a voter
           description: "{{ $labels.namespace }}/{{ $labels.job }} has {{ $value }} learners that have not caught up."
-          runbook_url: docs/operations/runbooks/KvorumLearnerStuck.md
+          runbook_url: docs/operations/runbooks.md#kvorumlearnerstuck
 
   - name: kvorum-service
     rules:
@@ -141,7 +141,7 @@ groups:
         annotations:
           summary: writes to kvorum fail
           description: "{{ $labels.namespace }}/{{ $labels.job }} refuses or times out {{ $value | humanize }} writes per second."
-          runbook_url: docs/operations/runbooks/KvorumFailedProposals.md
+          runbook_url: docs/operations/runbooks.md#kvorumfailedproposals
 
       # Conflicts and mistakes of clients do not count as errors.
       - alert: KvorumRpcErrors
@@ -154,7 +154,7 @@ groups:
         annotations:
           summary: kvorum answers calls with errors
           description: "{{ $value | humanizePercentage }} of the calls to {{ $labels.namespace }}/{{ $labels.job }} fail."
-          runbook_url: docs/operations/runbooks/KvorumRpcErrors.md
+          runbook_url: docs/operations/runbooks.md#kvorumrpcerrors
 
       - alert: KvorumRpcErrors
         expr: >-
@@ -166,7 +166,7 @@ groups:
         annotations:
           summary: kvorum answers many calls with errors
           description: "{{ $value | humanizePercentage }} of the calls to {{ $labels.namespace }}/{{ $labels.job }} fail."
-          runbook_url: docs/operations/runbooks/KvorumRpcErrors.md
+          runbook_url: docs/operations/runbooks.md#kvorumrpcerrors
 
       # Ranges are left out, because large ones take longer.
       - alert: KvorumRpcSlow
@@ -179,7 +179,7 @@ groups:
         annotations:
           summary: kvorum answers slowly
           description: One in a hundred calls of {{ $labels.method }} to {{ $labels.namespace }}/{{ $labels.job }} takes {{ $value | humanizeDuration }} or more.
-          runbook_url: docs/operations/runbooks/KvorumRpcSlow.md
+          runbook_url: docs/operations/runbooks.md#kvorumrpcslow
 
       - alert: KvorumConflictRateHigh
         expr: >-
@@ -191,7 +191,7 @@ groups:
         annotations:
           summary: most kvorum transactions conflict
           description: "{{ $value | humanizePercentage }} of the commits to {{ $labels.namespace }}/{{ $labels.job }} end in a conflict."
-          runbook_url: docs/operations/runbooks/KvorumConflictRateHigh.md
+          runbook_url: docs/operations/runbooks.md#kvorumconflictratehigh
 
   - name: kvorum-node
     rules:
@@ -203,7 +203,7 @@ groups:
         annotations:
           summary: a kvorum node is far behind the leader
           description: Node {{ $labels.pod }} of {{ $labels.namespace }}/{{ $labels.job }} has {{ $value | humanize }} committed entries still to apply.
-          runbook_url: docs/operations/runbooks/KvorumApplyLag.md
+          runbook_url: docs/operations/runbooks.md#kvorumapplylag
 
       - alert: KvorumHighFsync
         expr: >-
@@ -215,7 +215,7 @@ groups:
         annotations:
           summary: the disk of a kvorum node is slow
           description: One in a hundred syncs of the log of {{ $labels.pod }} in {{ $labels.namespace }}/{{ $labels.job }} takes {{ $value | humanizeDuration }} or more.
-          runbook_url: docs/operations/runbooks/KvorumHighFsync.md
+          runbook_url: docs/operations/runbooks.md#kvorumhighfsync
 
       - alert: KvorumHighFsync
         expr: >-
@@ -227,7 +227,7 @@ groups:
         annotations:
           summary: the disk of a kvorum node is very slow
           description: One in a hundred syncs of the log of {{ $labels.pod }} in {{ $labels.namespace }}/{{ $labels.job }} takes {{ $value | humanizeDuration }} or more.
-          runbook_url: docs/operations/runbooks/KvorumHighFsync.md
+          runbook_url: docs/operations/runbooks.md#kvorumhighfsync
 
       - alert: KvorumSlowApply
         expr: >-
@@ -239,7 +239,7 @@ groups:
         annotations:
           summary: a kvorum node applies slowly
           description: One in a hundred groups of entries takes {{ $labels.pod }} in {{ $labels.namespace }}/{{ $labels.job }} {{ $value | humanizeDuration }} or more.
-          runbook_url: docs/operations/runbooks/KvorumSlowApply.md
+          runbook_url: docs/operations/runbooks.md#kvorumslowapply
 
       - alert: KvorumPeerSlow
         expr: >-
@@ -251,7 +251,7 @@ groups:
         annotations:
           summary: the network between two kvorum nodes is slow
           description: One in a hundred round trips from {{ $labels.pod }} to node {{ $labels.peer }} in {{ $labels.namespace }}/{{ $labels.job }} takes {{ $value | humanizeDuration }} or more.
-          runbook_url: docs/operations/runbooks/KvorumPeerSlow.md
+          runbook_url: docs/operations/runbooks.md#kvorumpeerslow
 
       - alert: KvorumVolumeLow
         expr: kvorum_volume_free_bytes / kvorum_volume_size_bytes < 0.15
@@ -261,7 +261,7 @@ groups:
         annotations:
           summary: the volume of a kvorum node fills up
           description: "{{ $value | humanizePercentage }} of the volume of {{ $labels.pod }} in {{ $labels.namespace }}/{{ $labels.job }} are free."
-          runbook_url: docs/operations/runbooks/KvorumVolumeLow.md
+          runbook_url: docs/operations/runbooks.md#kvorumvolumelow
 
       - alert: KvorumVolumeLow
         expr: kvorum_volume_free_bytes / kvorum_volume_size_bytes < 0.05
@@ -271,7 +271,7 @@ groups:
         annotations:
           summary: the volume of a kvorum node is almost full
           description: "{{ $value | humanizePercentage }} of the volume of {{ $labels.pod }} in {{ $labels.namespace }}/{{ $labels.job }} are free."
-          runbook_url: docs/operations/runbooks/KvorumVolumeLow.md
+          runbook_url: docs/operations/runbooks.md#kvorumvolumelow
 
       - alert: KvorumQuotaLow
         expr: kvorum_backend_size_bytes / (kvorum_backend_quota_bytes > 0) > 0.8
@@ -281,7 +281,7 @@ groups:
         annotations:
           summary: the store of a kvorum node has nearly reached its quota
           description: "The store of {{ $labels.pod }} in {{ $labels.namespace }}/{{ $labels.job }} uses {{ $value | humanizePercentage }} of its quota; at 100% only deletes are taken."
-          runbook_url: docs/operations/runbooks/KvorumQuotaLow.md
+          runbook_url: docs/operations/runbooks.md#kvorumquotalow
 
       - alert: KvorumCertificateExpires
         expr: min by (namespace, job, pod, file) (kvorum_tls_certificate_expiry_timestamp_seconds) - time() < 14 * 86400
@@ -291,7 +291,7 @@ groups:
         annotations:
           summary: a certificate of kvorum expires soon
           description: "The {{ $labels.file }} of {{ $labels.pod }} in {{ $labels.namespace }}/{{ $labels.job }} expires in {{ $value | humanizeDuration }}; then nobody can connect to it."
-          runbook_url: docs/operations/runbooks/KvorumCertificateExpires.md
+          runbook_url: docs/operations/runbooks.md#kvorumcertificateexpires
 
       - alert: KvorumLimitNear
         expr: max by (namespace, job, limit) (kvorum_limit_used_ratio) > 0.8
@@ -301,7 +301,7 @@ groups:
         annotations:
           summary: clients of kvorum have nearly used up a limit that they share
           description: "{{ $labels.namespace }}/{{ $labels.job }} uses {{ $value | humanizePercentage }} of its {{ $labels.limit }}; at 100% it refuses more of them from every client."
-          runbook_url: docs/operations/runbooks/KvorumLimitNear.md
+          runbook_url: docs/operations/runbooks.md#kvorumlimitnear
 
       - alert: KvorumAlarm
         expr: max by (namespace, job, pod, type) (kvorum_alarm_active) == 1
@@ -311,7 +311,7 @@ groups:
         annotations:
           summary: a kvorum node has stopped serving because of its disk
           description: Node {{ $labels.pod }} of {{ $labels.namespace }}/{{ $labels.job }} neither votes nor takes writes ({{ $labels.type }}).
-          runbook_url: docs/operations/runbooks/KvorumAlarm.md
+          runbook_url: docs/operations/runbooks.md#kvorumalarm
 
       - alert: KvorumSnapshotFailing
         expr: sum by (namespace, job, pod) (increase(kvorum_snapshots_total{action="failed"}[30m])) >= 3
@@ -320,7 +320,7 @@ groups:
         annotations:
           summary: a kvorum node cannot install a snapshot
           description: Node {{ $labels.pod }} of {{ $labels.namespace }}/{{ $labels.job }} failed {{ $value | humanize }} times in 30 minutes to install a snapshot.
-          runbook_url: docs/operations/runbooks/KvorumSnapshotFailing.md
+          runbook_url: docs/operations/runbooks.md#kvorumsnapshotfailing
 
       # A node with a slow event loop sends heartbeats late, and may look like a dead leader.
       - alert: KvorumEventLoopStalled
@@ -333,4 +333,4 @@ groups:
         annotations:
           summary: the event loop of a kvorum node stalls
           description: One in a hundred timers of {{ $labels.pod }} in {{ $labels.namespace }}/{{ $labels.job }} is {{ $value | humanizeDuration }} late or more.
-          runbook_url: docs/operations/runbooks/KvorumEventLoopStalled.md
+          runbook_url: docs/operations/runbooks.md#kvorumeventloopstalled

@@ -50,6 +50,9 @@ spec:
 {{- if not $text }}
 {{- fail "metrics.prometheusRule.enabled: this chart has no files/alerts.yaml; package it whole" }}
 {{- end }}
+{{- with .runbookUrl }}
+{{- $text = replace "docs/operations/runbooks.md" . $text }}
+{{- end }}
 {{- $known := list }}
 {{- $disabled := .disabled }}
 ---

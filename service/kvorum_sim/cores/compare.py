@@ -3,9 +3,9 @@ Compares the consensus algorithms by what their cores send, without disks, proce
 
 ::
 
-    PYTHONPATH=service:client python -m kvorum_sim.cores.compare docs/algorithms.md
+    PYTHONPATH=service:client python -m kvorum_sim.cores.compare
 
-writes the figures at the end of that page. A message takes one step of virtual time, and so does a sync.
+prints the figures for docs/performance.md. A message takes one step of virtual time, and so does a sync.
 """
 
 from __future__ import annotations
@@ -13,10 +13,8 @@ from __future__ import annotations
 import random
 import statistics
 import sys
-from pathlib import Path
 from typing import Final, NamedTuple
 
-import kvorum
 from kvorum.core.machine import Proposed
 from kvorum_sim.cores.world import MACHINES, World
 
@@ -24,10 +22,6 @@ STEP_S: Final = 0.005
 STEPS_MAX: Final = 4000
 WRITES: Final = 100
 RUNS: Final = 300
-WRITTEN: Final = f"""\
-Written by `python -m kvorum_sim.cores.compare docs/algorithms.md`. Three simulated nodes; a message takes \
-{STEP_S * 1000:.0f} ms, and so does a write to disk; {RUNS} elections each, with the default timeouts.
-"""
 
 
 class Failover(NamedTuple):
@@ -37,20 +31,6 @@ class Failover(NamedTuple):
     """Until the next one had committed its first entry."""
     messages: int
     """Sent by both other nodes until then."""
-
-
-def lines(algorithm: str) -> int:
-    """Lines in the folder of an algorithm that are neither empty nor comments nor documentation."""
-    count = 0
-    for path in sorted((Path(kvorum.__file__).parent / algorithm).glob("*.py")):
-        in_text = False
-        for line in path.read_text().splitlines():
-            text = line.strip()
-            marks = text.count('"""')
-            if not in_text and not marks and text and not text.startswith("#"):
-                count += 1
-            in_text ^= marks == 1
-    return count
 
 
 class Trial:
@@ -142,17 +122,9 @@ def table() -> str:
             rows.setdefault(f"{what}: slowest of a hundred", []).append(f"{times[-RUNS // 100]:.0f} ms")
             messages = statistics.median(each.messages for each in found)
             rows.setdefault(f"{what}: messages until then", []).append(f"{messages:.0f}")
-        rows.setdefault("lines of code of its own (Paxos also uses most of Raft's)", []).append(str(lines(algorithm)))
     head = f"| | {' | '.join(MACHINES)} |\n|---|{'---|' * len(MACHINES)}\n"
     return head + "".join(f"| {name} | {' | '.join(cells)} |\n" for name, cells in rows.items())
 
 
-def main(page: Path) -> None:
-    """Replace what stands under the heading of the figures."""
-    text, heading, _ = page.read_text().partition("## Figures\n")
-    assert heading, f"{page} has no section for figures"
-    page.write_text(f"{text}{heading}\n{WRITTEN}\n{table()}")
-
-
 if __name__ == "__main__":
-    main(Path(sys.argv[1]))
+    sys.stdout.write(table())

@@ -10,8 +10,8 @@ HEAD: Final = """# Seeded bugs{where}
 
 Written by `make teeth{options}`.
 Each row is a known bug that was put into the running product, and the first test that noticed it. The numbers are
-those of the catalogue of classical Raft bugs; "past" marks a bug that kvorum had (see the
-[track record](track-record.md)). Transcripts are the recorded protocol traces in `service/tests/scripts`; cores are
+those of the catalogue of classical Raft bugs; "past" marks a bug that kvorum had.
+Transcripts are the recorded protocol traces in `service/tests/scripts`; cores are
 simulated nodes without a network; stories are simulated clusters (`make sim`); tests are files in
 `service/tests`.
 

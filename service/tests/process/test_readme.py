@@ -1,6 +1,7 @@
 """
 The README and the page for operators work as they stand: their commands, files and Python, in order, in one shell.
 
+The README's programs also run on a directory and on three nodes, whichever of them they name.
 Afterwards, two more pages save the data of the nodes that were stopped, and create new clusters from it.
 """
 
@@ -21,8 +22,7 @@ if TYPE_CHECKING:
 
 README = Path(__file__).parents[3] / "README.md"
 OPERATIONS = README.parent / "docs" / "operations"
-IN_ORDER = [README, OPERATIONS / "operate.md"]
-PAGES = [OPERATIONS / name for name in ("recover-from-quorum-loss.md", "scale.md")]
+PAGES = [OPERATIONS / name for name in ("recover.md", "scale.md")]
 BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$|((?:^ {4}[^\n]*\n|^\n(?= {4}))+)", re.MULTILINE | re.DOTALL)
 ELSEWHERE = re.compile(r"\s*(make|docker|kubectl|helm|export PATH=)")
 """Blocks that need Kubernetes, call this very test, or say where the commands are."""
@@ -35,6 +35,9 @@ started() {
 }
 """
 """A reader is slower than any node; a busy machine is not."""
+
+URL = re.compile(r'(?<=connect\(")[^"]+')
+PRINTS = re.compile(r"^ *print\(.*\)  # (.+)", re.MULTILINE)
 
 COMMANDS_MIN = 20
 """The pages have at least so many commands: a change of their form must not empty this test."""
@@ -51,6 +54,19 @@ def blocks(text: str) -> Iterator[str]:
             yield re.sub("^ {4}", "", found[3], flags=re.MULTILINE)
 
 
+def programs_on(url: str) -> str:
+    """Every program of the README with another URL; each must print exactly what its comments say."""
+    programs = [found[2] for found in BLOCK.finditer(README.read_text(encoding="utf-8")) if found[1] == "python"]
+    assert programs
+    script = ""
+    for program in programs:
+        moved, urls = URL.subn(url, program)
+        assert urls == 1
+        expected = "\n".join(PRINTS.findall(program))
+        script += f"python - >printed <<'END'\n{moved}END\ndiff - printed <<'END'\n{expected}\nEND\n"
+    return script
+
+
 def on_what_is_left(page: Path) -> str:
     """The block of a page that saves a stopped node, once all are stopped; whether the new cluster has the data."""
     (block,) = (block for block in blocks(page.read_text(encoding="utf-8")) if "--from-directory data" in block)
@@ -59,7 +75,9 @@ def on_what_is_left(page: Path) -> str:
 
 def test_readme_blocks_run_as_they_stand(tmp_path: Path) -> None:
     """Only the ports differ, because those of the README may be in use here. The first command that fails ends it."""
-    script = "".join(block for page in IN_ORDER for block in blocks(page.read_text(encoding="utf-8")))
+    script = "".join(blocks(README.read_text(encoding="utf-8")))
+    script += programs_on("file:./again") + programs_on("kvorum://localhost:9090,localhost:9091,localhost:9092/again")
+    script += "".join(blocks((OPERATIONS / "operate.md").read_text(encoding="utf-8")))
     script += "".join(map(on_what_is_left, PAGES))
     assert script.count("\nkvorum ") >= COMMANDS_MIN
     named = sorted(set(PORT.findall(script)))

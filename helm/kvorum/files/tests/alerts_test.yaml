@@ -23,7 +23,7 @@ tests:
             exp_annotations:
               summary: kvorum has no leader
               description: No node of db/bad knows a leader; it takes no write and no linearizable read.
-              runbook_url: docs/operations/runbooks/KvorumNoLeader.md
+              runbook_url: docs/operations/runbooks.md#kvorumnoleader
 
   # KvorumInsufficientMembers: One of three answers; two of three do.
   - interval: 1m
@@ -57,7 +57,7 @@ tests:
             exp_annotations:
               summary: fewer kvorum nodes are up than a majority
               description: Fewer nodes of db/bad than a majority answer, so the cluster cannot serve.
-              runbook_url: docs/operations/runbooks/KvorumInsufficientMembers.md
+              runbook_url: docs/operations/runbooks.md#kvoruminsufficientmembers
 
   # KvorumInsufficientMembers: None answers, or none is looked for any more; a job that is no kvorum may do as it likes.
   - interval: 1m
@@ -94,12 +94,12 @@ tests:
             exp_annotations:
               summary: fewer kvorum nodes are up than a majority
               description: Fewer nodes of db/bad than a majority answer, so the cluster cannot serve.
-              runbook_url: docs/operations/runbooks/KvorumInsufficientMembers.md
+              runbook_url: docs/operations/runbooks.md#kvoruminsufficientmembers
           - exp_labels: {severity: critical, namespace: db, job: gone}
             exp_annotations:
               summary: fewer kvorum nodes are up than a majority
               description: Fewer nodes of db/gone than a majority answer, so the cluster cannot serve.
-              runbook_url: docs/operations/runbooks/KvorumInsufficientMembers.md
+              runbook_url: docs/operations/runbooks.md#kvoruminsufficientmembers
 
   # KvorumMembersDown: One of three members is down, by its target or without any; all three are up. A learner is a member.
   - interval: 1m
@@ -142,7 +142,7 @@ tests:
             exp_annotations:
               summary: a kvorum member is down
               description: "1 of the members of db/bad do not answer."
-              runbook_url: docs/operations/runbooks/KvorumMembersDown.md
+              runbook_url: docs/operations/runbooks.md#kvorummembersdown
       - eval_time: 20m
         alertname: KvorumMembersDown
         exp_alerts:
@@ -150,12 +150,12 @@ tests:
             exp_annotations:
               summary: a kvorum member is down
               description: "1 of the members of db/bad do not answer."
-              runbook_url: docs/operations/runbooks/KvorumMembersDown.md
+              runbook_url: docs/operations/runbooks.md#kvorummembersdown
           - exp_labels: {severity: warning, namespace: db, job: lost}
             exp_annotations:
               summary: a kvorum member is down
               description: "1 of the members of db/lost do not answer."
-              runbook_url: docs/operations/runbooks/KvorumMembersDown.md
+              runbook_url: docs/operations/runbooks.md#kvorummembersdown
 
   # KvorumNoFaultTolerance: The leader reaches two of three; a follower that reaches fewer and a cluster of one are not this alert.
   - interval: 1m
@@ -207,7 +207,7 @@ tests:
             exp_annotations:
               summary: kvorum does not survive another failure
               description: The leader of db/bad reaches 2 voters, itself included, and needs all of them.
-              runbook_url: docs/operations/runbooks/KvorumNoFaultTolerance.md
+              runbook_url: docs/operations/runbooks.md#kvorumnofaulttolerance
 
   # KvorumNodeNotReady: One check of one node fails for long; another's for a moment.
   - interval: 1m
@@ -235,7 +235,7 @@ tests:
             exp_annotations:
               summary: a kvorum node runs but is not ready
               description: Node k-1 of db/bad answers, but a check of /readyz fails.
-              runbook_url: docs/operations/runbooks/KvorumNodeNotReady.md
+              runbook_url: docs/operations/runbooks.md#kvorumnodenotready
 
   # KvorumHighLeaderChanges: Four changes within a quarter of an hour; three.
   - interval: 1m
@@ -257,7 +257,7 @@ tests:
             exp_annotations:
               summary: the leader of kvorum changes often
               description: db/bad changed its leader 4 times in 15 minutes.
-              runbook_url: docs/operations/runbooks/KvorumHighLeaderChanges.md
+              runbook_url: docs/operations/runbooks.md#kvorumhighleaderchanges
       - eval_time: 40m
         alertname: KvorumHighLeaderChanges
         exp_alerts: []
@@ -281,7 +281,7 @@ tests:
             exp_annotations:
               summary: kvorum nodes run different versions
               description: "2 versions run in db/bad: an upgrade stopped half way."
-              runbook_url: docs/operations/runbooks/KvorumVersionSkew.md
+              runbook_url: docs/operations/runbooks.md#kvorumversionskew
 
   # KvorumFlapping: Three restarts in ten minutes; two; and a job that is no kvorum.
   - interval: 1m
@@ -312,7 +312,7 @@ tests:
             exp_annotations:
               summary: a kvorum node restarts again and again
               description: Node k-0 of db/bad restarted 3 times in 10 minutes.
-              runbook_url: docs/operations/runbooks/KvorumFlapping.md
+              runbook_url: docs/operations/runbooks.md#kvorumflapping
       - eval_time: 40m
         alertname: KvorumFlapping
         exp_alerts: []
@@ -355,7 +355,7 @@ tests:
             exp_annotations:
               summary: the number of kvorum voters differs from the replicas of the StatefulSet
               description: db/bad has 3 voters, which is not the number of replicas of the StatefulSet.
-              runbook_url: docs/operations/runbooks/KvorumMembershipDrift.md
+              runbook_url: docs/operations/runbooks.md#kvorummembershipdrift
 
   # KvorumScaleBlocked: Blocked for long, or the size cannot be read; blocked for a moment, and growing for as long as it takes.
   - interval: 1m
@@ -383,7 +383,7 @@ tests:
             exp_annotations:
               summary: kvorum cannot follow the number of replicas
               description: Scaling of db/bad is blocked; its state is blocked.
-              runbook_url: docs/operations/runbooks/KvorumScaleBlocked.md
+              runbook_url: docs/operations/runbooks.md#kvorumscaleblocked
       - eval_time: 21m
         alertname: KvorumScaleBlocked
         exp_alerts:
@@ -391,12 +391,12 @@ tests:
             exp_annotations:
               summary: kvorum cannot follow the number of replicas
               description: Scaling of db/bad is blocked; its state is blocked.
-              runbook_url: docs/operations/runbooks/KvorumScaleBlocked.md
+              runbook_url: docs/operations/runbooks.md#kvorumscaleblocked
           - exp_labels: {severity: warning, namespace: db, job: blind, state: unknown}
             exp_annotations:
               summary: kvorum cannot follow the number of replicas
               description: Scaling of db/blind is blocked; its state is unknown.
-              runbook_url: docs/operations/runbooks/KvorumScaleBlocked.md
+              runbook_url: docs/operations/runbooks.md#kvorumscaleblocked
 
   # KvorumLearnerStuck: A learner for long; for a moment, or only in the eyes of a follower that is behind.
   - interval: 1m
@@ -424,7 +424,7 @@ tests:
             exp_annotations:
               summary: a kvorum learner does not become a voter
               description: db/bad has 1 learners that have not caught up.
-              runbook_url: docs/operations/runbooks/KvorumLearnerStuck.md
+              runbook_url: docs/operations/runbooks.md#kvorumlearnerstuck
 
   # KvorumFailedProposals: Six a second fail, together; four do. Committed ones do not count.
   - interval: 1m
@@ -458,7 +458,7 @@ tests:
             exp_annotations:
               summary: writes to kvorum fail
               description: db/bad refuses or times out 6 writes per second.
-              runbook_url: docs/operations/runbooks/KvorumFailedProposals.md
+              runbook_url: docs/operations/runbooks.md#kvorumfailedproposals
 
   # KvorumRpcErrors: Two in a hundred fail: a warning; one in two hundred; many conflicts; nobody calls.
   - interval: 1m
@@ -482,7 +482,7 @@ tests:
             exp_annotations:
               summary: kvorum answers calls with errors
               description: "2% of the calls to db/bad fail."
-              runbook_url: docs/operations/runbooks/KvorumRpcErrors.md
+              runbook_url: docs/operations/runbooks.md#kvorumrpcerrors
 
   # KvorumRpcErrors: One in ten fails: critical, and sooner.
   - interval: 1m
@@ -502,7 +502,7 @@ tests:
             exp_annotations:
               summary: kvorum answers many calls with errors
               description: "10% of the calls to db/bad fail."
-              runbook_url: docs/operations/runbooks/KvorumRpcErrors.md
+              runbook_url: docs/operations/runbooks.md#kvorumrpcerrors
       - eval_time: 16m
         alertname: KvorumRpcErrors
         exp_alerts:
@@ -510,12 +510,12 @@ tests:
             exp_annotations:
               summary: kvorum answers many calls with errors
               description: "10% of the calls to db/bad fail."
-              runbook_url: docs/operations/runbooks/KvorumRpcErrors.md
+              runbook_url: docs/operations/runbooks.md#kvorumrpcerrors
           - exp_labels: {severity: warning, namespace: db, job: bad}
             exp_annotations:
               summary: kvorum answers calls with errors
               description: "10% of the calls to db/bad fail."
-              runbook_url: docs/operations/runbooks/KvorumRpcErrors.md
+              runbook_url: docs/operations/runbooks.md#kvorumrpcerrors
 
   # KvorumRpcSlow: Two in a hundred calls take up to 0.4 s; one in a thousand does; ranges may.
   - interval: 1m
@@ -540,7 +540,7 @@ tests:
             exp_annotations:
               summary: kvorum answers slowly
               description: One in a hundred calls of get to db/bad takes 250ms or more.
-              runbook_url: docs/operations/runbooks/KvorumRpcSlow.md
+              runbook_url: docs/operations/runbooks.md#kvorumrpcslow
 
   # KvorumConflictRateHigh: Two of three commits conflict; two of five; all of very few.
   - interval: 1m
@@ -562,7 +562,7 @@ tests:
             exp_annotations:
               summary: most kvorum transactions conflict
               description: "66.67% of the commits to db/bad end in a conflict."
-              runbook_url: docs/operations/runbooks/KvorumConflictRateHigh.md
+              runbook_url: docs/operations/runbooks.md#kvorumconflictratehigh
 
   # KvorumApplyLag: A node is 6,000 entries behind; 5,000.
   - interval: 1m
@@ -584,7 +584,7 @@ tests:
             exp_annotations:
               summary: a kvorum node is far behind the leader
               description: Node k-1 of db/bad has 6k committed entries still to apply.
-              runbook_url: docs/operations/runbooks/KvorumApplyLag.md
+              runbook_url: docs/operations/runbooks.md#kvorumapplylag
 
   # KvorumHighFsync: Up to 0.8 s: a warning; up to 3 s: both; one in a thousand.
   - interval: 1m
@@ -609,17 +609,17 @@ tests:
             exp_annotations:
               summary: the disk of a kvorum node is slow
               description: One in a hundred syncs of the log of k-0 in db/bad takes 760ms or more.
-              runbook_url: docs/operations/runbooks/KvorumHighFsync.md
+              runbook_url: docs/operations/runbooks.md#kvorumhighfsync
           - exp_labels: {severity: warning, namespace: db, job: worse, pod: k-0}
             exp_annotations:
               summary: the disk of a kvorum node is slow
               description: One in a hundred syncs of the log of k-0 in db/worse takes 2.92s or more.
-              runbook_url: docs/operations/runbooks/KvorumHighFsync.md
+              runbook_url: docs/operations/runbooks.md#kvorumhighfsync
           - exp_labels: {severity: critical, namespace: db, job: worse, pod: k-0}
             exp_annotations:
               summary: the disk of a kvorum node is very slow
               description: One in a hundred syncs of the log of k-0 in db/worse takes 2.92s or more.
-              runbook_url: docs/operations/runbooks/KvorumHighFsync.md
+              runbook_url: docs/operations/runbooks.md#kvorumhighfsync
 
   # KvorumSlowApply: One in ten groups takes up to 0.8 s; one in a thousand.
   - interval: 1m
@@ -641,7 +641,7 @@ tests:
             exp_annotations:
               summary: a kvorum node applies slowly
               description: One in a hundred groups of entries takes k-0 in db/bad 740ms or more.
-              runbook_url: docs/operations/runbooks/KvorumSlowApply.md
+              runbook_url: docs/operations/runbooks.md#kvorumslowapply
 
   # KvorumPeerSlow: One way of two is slow; one ping in a thousand.
   - interval: 1m
@@ -666,7 +666,7 @@ tests:
             exp_annotations:
               summary: the network between two kvorum nodes is slow
               description: One in a hundred round trips from k-0 to node 1 in db/bad takes 370ms or more.
-              runbook_url: docs/operations/runbooks/KvorumPeerSlow.md
+              runbook_url: docs/operations/runbooks.md#kvorumpeerslow
 
   # KvorumVolumeLow: A tenth is free: a warning; 3 in 100: critical, sooner; a fifth.
   - interval: 1m
@@ -688,7 +688,7 @@ tests:
             exp_annotations:
               summary: the volume of a kvorum node fills up
               description: "10% of the volume of k-0 in db/bad are free."
-              runbook_url: docs/operations/runbooks/KvorumVolumeLow.md
+              runbook_url: docs/operations/runbooks.md#kvorumvolumelow
       - eval_time: 7m
         alertname: KvorumVolumeLow
         exp_alerts:
@@ -696,12 +696,12 @@ tests:
             exp_annotations:
               summary: the volume of a kvorum node fills up
               description: "10% of the volume of k-0 in db/bad are free."
-              runbook_url: docs/operations/runbooks/KvorumVolumeLow.md
+              runbook_url: docs/operations/runbooks.md#kvorumvolumelow
           - exp_labels: {severity: critical, namespace: db, job: worse, pod: k-0}
             exp_annotations:
               summary: the volume of a kvorum node is almost full
               description: "3% of the volume of k-0 in db/worse are free."
-              runbook_url: docs/operations/runbooks/KvorumVolumeLow.md
+              runbook_url: docs/operations/runbooks.md#kvorumvolumelow
       - eval_time: 12m
         alertname: KvorumVolumeLow
         exp_alerts:
@@ -709,17 +709,17 @@ tests:
             exp_annotations:
               summary: the volume of a kvorum node fills up
               description: "10% of the volume of k-0 in db/bad are free."
-              runbook_url: docs/operations/runbooks/KvorumVolumeLow.md
+              runbook_url: docs/operations/runbooks.md#kvorumvolumelow
           - exp_labels: {severity: critical, namespace: db, job: worse, pod: k-0}
             exp_annotations:
               summary: the volume of a kvorum node is almost full
               description: "3% of the volume of k-0 in db/worse are free."
-              runbook_url: docs/operations/runbooks/KvorumVolumeLow.md
+              runbook_url: docs/operations/runbooks.md#kvorumvolumelow
           - exp_labels: {severity: warning, namespace: db, job: worse, pod: k-0}
             exp_annotations:
               summary: the volume of a kvorum node fills up
               description: "3% of the volume of k-0 in db/worse are free."
-              runbook_url: docs/operations/runbooks/KvorumVolumeLow.md
+              runbook_url: docs/operations/runbooks.md#kvorumvolumelow
 
   # KvorumQuotaLow: More than 80 % of the quota; exactly 80 %; a large store without a quota.
   - interval: 1m
@@ -741,7 +741,7 @@ tests:
             exp_annotations:
               summary: the store of a kvorum node has nearly reached its quota
               description: "The store of k-0 in db/bad uses 81% of its quota; at 100% only deletes are taken."
-              runbook_url: docs/operations/runbooks/KvorumQuotaLow.md
+              runbook_url: docs/operations/runbooks.md#kvorumquotalow
 
   # KvorumCertificateExpires: In two weeks without an hour; in two weeks and an hour.
   - interval: 1m
@@ -759,7 +759,7 @@ tests:
             exp_annotations:
               summary: a certificate of kvorum expires soon
               description: "The certificate of k-0 in db/bad expires in 13d 22h 50m 0s; then nobody can connect to it."
-              runbook_url: docs/operations/runbooks/KvorumCertificateExpires.md
+              runbook_url: docs/operations/runbooks.md#kvorumcertificateexpires
 
   # KvorumLimitNear: More than 80 % of the leases, on all nodes; exactly 80 %; many for a moment.
   - interval: 1m
@@ -779,7 +779,7 @@ tests:
             exp_annotations:
               summary: clients of kvorum have nearly used up a limit that they share
               description: "db/bad uses 81% of its leases; at 100% it refuses more of them from every client."
-              runbook_url: docs/operations/runbooks/KvorumLimitNear.md
+              runbook_url: docs/operations/runbooks.md#kvorumlimitnear
 
   # KvorumAlarm: A disk is full, another hangs; one hung for a moment.
   - interval: 1m
@@ -804,7 +804,7 @@ tests:
             exp_annotations:
               summary: a kvorum node has stopped serving because of its disk
               description: Node k-1 of db/bad neither votes nor takes writes (nospace).
-              runbook_url: docs/operations/runbooks/KvorumAlarm.md
+              runbook_url: docs/operations/runbooks.md#kvorumalarm
       - eval_time: 12m
         alertname: KvorumAlarm
         exp_alerts:
@@ -812,12 +812,12 @@ tests:
             exp_annotations:
               summary: a kvorum node has stopped serving because of its disk
               description: Node k-1 of db/bad neither votes nor takes writes (nospace).
-              runbook_url: docs/operations/runbooks/KvorumAlarm.md
+              runbook_url: docs/operations/runbooks.md#kvorumalarm
           - exp_labels: {severity: critical, namespace: db, job: bad, pod: k-1, type: log_hangs}
             exp_annotations:
               summary: a kvorum node has stopped serving because of its disk
               description: Node k-1 of db/bad neither votes nor takes writes (log_hangs).
-              runbook_url: docs/operations/runbooks/KvorumAlarm.md
+              runbook_url: docs/operations/runbooks.md#kvorumalarm
 
   # KvorumSnapshotFailing: Four failures within half an hour; two; many that succeeded.
   - interval: 1m
@@ -842,7 +842,7 @@ tests:
             exp_annotations:
               summary: a kvorum node cannot install a snapshot
               description: Node k-1 of db/bad failed 4 times in 30 minutes to install a snapshot.
-              runbook_url: docs/operations/runbooks/KvorumSnapshotFailing.md
+              runbook_url: docs/operations/runbooks.md#kvorumsnapshotfailing
       - eval_time: 50m
         alertname: KvorumSnapshotFailing
         exp_alerts: []
@@ -867,4 +867,4 @@ tests:
             exp_annotations:
               summary: the event loop of a kvorum node stalls
               description: One in a hundred timers of k-0 in db/bad is 236.8ms late or more.
-              runbook_url: docs/operations/runbooks/KvorumEventLoopStalled.md
+              runbook_url: docs/operations/runbooks.md#kvorumeventloopstalled

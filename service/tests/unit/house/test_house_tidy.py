@@ -174,16 +174,22 @@ def test_house_test_files_have_names_of_their_own() -> None:
     assert "__init__.py" not in names
 
 
-def test_house_decisions_are_listed() -> None:
-    """Every page of docs/decisions is linked from its index, no number is there twice, and each has the five parts."""
-    pages = [path for path in _files(".md") if re.match(r"docs/decisions/\d{4}-", path)]
-    index = _text("docs/decisions/README.md")
-    parts = ("## Context", "## Decision", "## Consequences", "## What would change our mind", "## Tests that guard it")
+def test_house_pages_are_listed() -> None:
+    """Every page of the manual is linked from its index and from the README."""
+    pages = [path for path in _files(".md") if path.startswith("docs/") and path != "docs/index.md"]
 
-    assert [path for path in pages if f"({Path(path).name})" not in index] == []
-    numbers = [Path(path).name[:4] for path in pages]
-    assert len(set(numbers)) == len(numbers)
-    assert [(path, part) for path in pages for part in parts if part not in _text(path)] == []
+    assert [page for page in pages if f"({page.removeprefix('docs/')})" not in _text("docs/index.md")] == []
+    assert [page for page in pages if f"({page})" not in _text("README.md")] == []
+
+
+def test_house_guarantees_name_tests_that_exist() -> None:
+    """A promise whose test was renamed or deleted is no longer checked."""
+    cells = re.findall(r"\| ([^|]*) \|$", _text("docs/guarantees.md"), re.MULTILINE)
+    named = {name for cell in cells for name in re.findall(r"`([\w/.]+)`", cell)}
+    files = [f"/{path}/" for path in _files(".py", ".txt")]
+
+    assert named
+    assert [name for name in named if not any(f"/{name}/" in path for path in files)] == []
 
 
 def _anchors(page: str) -> set[str]:
@@ -210,7 +216,7 @@ def test_house_links_between_pages_lead_somewhere() -> None:
 
 def test_house_numbers_of_bugs_are_in_the_catalogue() -> None:
     """A comment that says "catalogue bug 18" leads to a row of the page."""
-    page = _text("docs/reliability/bug-catalogue.md")
+    page = _text("service/tests/bug-catalogue.md")
     known = {int(number) for number in re.findall(r"^\| (\d+) \|", page, re.MULTILINE)}
     named = re.compile(r"[Cc]atalogue(?:\s+#?\s*)bugs?\s+(\d+)(?:(?:\s+#?\s*|,\s)(?:and\s+)?(\d+))*")
     unknown = [

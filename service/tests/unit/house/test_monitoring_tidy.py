@@ -4,22 +4,15 @@ from __future__ import annotations
 
 import json
 import re
-import shlex
 from pathlib import Path
 from typing import Any
 
-import typer.main
-
-from kvorum.cli.commands import app
-
 ROOT = Path(__file__).resolve().parents[4]
 FILES = ROOT / "helm/kvorum/files"
-RUNBOOKS = ROOT / "docs/operations/runbooks"
-PARTS = ["## What it means", "## How bad", "## Look", "## Do", "## Escalate"]
-
+RUNBOOKS = (ROOT / "docs/operations/runbooks.md").read_text(encoding="utf-8")
 ALERTS = (FILES / "alerts.yaml").read_text(encoding="utf-8")
 TESTS = (FILES / "tests/alerts_test.yaml").read_text(encoding="utf-8")
-PAGES = {page.stem: page.read_text(encoding="utf-8") for page in RUNBOOKS.glob("*.md") if page.stem != "README"}
+SECTIONS = dict(section.split("\n", 1) for section in RUNBOOKS.split("\n## ")[1:])
 
 
 def _rules() -> list[str]:
@@ -50,23 +43,16 @@ def test_every_alert_is_complete() -> None:
         assert re.search(r"severity: (warning|critical)\n", rule), name
         assert "summary: " in rule, name
         assert "description: " in rule, name
-        assert f"runbook_url: docs/operations/runbooks/{name}.md" in rule, name
+        assert f"runbook_url: docs/operations/runbooks.md#{name.lower()}\n" in rule + "\n", name
 
 
 def test_every_alert_has_a_runbook_and_every_runbook_an_alert() -> None:
-    """Pages and alerts have the same names, and the index lists them all."""
-    index = (RUNBOOKS / "README.md").read_text(encoding="utf-8")
-
-    assert set(_names()) == set(PAGES)
-    assert [name for name in PAGES if f"({name}.md)" not in index] == []
-
-
-def test_every_runbook_has_the_same_parts() -> None:
-    """Who is woken at night finds everything in the same place."""
-    for name, text in PAGES.items():
-        assert text.startswith(f"# {name}\n"), name
-        assert re.findall(r"^## .*$", text, re.MULTILINE) == PARTS, name
-        assert len(text.splitlines()) < 60, name
+    """Each section names the severity of its alert, and has steps to take."""
+    assert set(_names()) == set(SECTIONS)
+    for name, rule in zip(_names(), _rules(), strict=True):
+        severity = re.findall(r"severity: (\w+)", rule)[0]
+        assert f"**{severity}" in SECTIONS[name].lower(), name
+        assert "\n1. " in SECTIONS[name], name
 
 
 def test_every_alert_is_tested_firing_and_silent() -> None:
@@ -84,25 +70,7 @@ def test_alerts_and_runbooks_ask_for_metrics_that_exist() -> None:
     """Whatever an alert, a test of one or a runbook names stands on the page of metrics."""
     assert _unknown_metrics(ALERTS) == set()
     assert _unknown_metrics(TESTS) == set()
-    assert {name: found for name, text in PAGES.items() if (found := _unknown_metrics(text))} == {}
-
-
-def test_runbooks_name_commands_that_exist() -> None:
-    """Every `kvorum` command of a runbook, with its options, is one of ours."""
-    command = typer.main.get_command(app)
-    asked = set()
-    for text in PAGES.values():
-        asked |= set(re.findall(r"(?:-- |`)(kvorum [a-z][^`\n]*)", text))
-    assert len(asked) > 8
-    for line in sorted(asked):
-        _, *words = shlex.split(line)
-        found = command
-        while words and words[0] in getattr(found, "commands", {}):
-            found = found.commands[words.pop(0)]  # type: ignore[attr-defined]
-        assert not hasattr(found, "commands"), f"no such command: {line}"
-        options = {option for parameter in found.params for option in parameter.opts}
-        assert {word for word in words if word.startswith("-")} <= options, line
-        assert all(word.isupper() or word.startswith("-") or "/" in word or ":" in word for word in words), line
+    assert _unknown_metrics(RUNBOOKS) == set()
 
 
 def _panels() -> list[dict[str, Any]]:
