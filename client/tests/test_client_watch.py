@@ -199,7 +199,7 @@ async def test_watch_leaves_a_node_that_does_not_answer(nodes, changes, everybod
 async def test_watch_finds_the_cluster_after_all_nodes_it_was_given_are_replaced(
     nodes, changes, everybody, make_node, status_of
 ) -> None:
-    """Seed 426 of `make sim`: a client that only watched never asked who the members are."""
+    """A client that only watches also keeps its list of members current."""
     tracker = everybody._caller.nodes
     later = make_node()
     await later.start()

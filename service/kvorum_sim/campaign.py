@@ -1,5 +1,5 @@
 """
-``make sim``: plays many seeds on all processor cores, prints a summary line and writes a report for the ledger.
+``make sim``: plays many seeds on all processor cores, prints a summary line and writes a JSON report.
 
 Each seed runs in its own process. One in a hundred runs again in another process and must give exactly the same trace.
 The run ends when enough histories are counted or the time is up. It fails if a history failed, a trace differed, too
@@ -103,7 +103,7 @@ class Campaign:
         return found
 
     def report(self, first_seed: int) -> dict[str, Any]:
-        """The report for the ledger."""
+        """The JSON report."""
         return {
             "tool": "make sim",
             "algorithm": self.algorithm,

@@ -105,7 +105,7 @@ async def _restored_disk(world: World) -> bool:
     Restart one node on an older copy of its disk, and wait until it votes again.
 
     Its peers remember how much it had acknowledged, but only in memory, and most of them only up to its last report. So
-    the copy is older than that report, and there is no other fault until the node has caught up (docs/decisions/0024).
+    the copy is older than that report, and there is no other fault until the node has caught up (docs/design.md).
     """
     process = victim(world)
     if (

@@ -1,5 +1,5 @@
 # The genesis record. The chart renders it without data, and must not look the data up: Helm removes only what an earlier
-# revision has rendered, so upgrades, rollbacks and new installations keep what the first pod has written (decision 0019).
+# revision has rendered, so upgrades, rollbacks and new installations keep what the first pod has written (docs/design.md).
 # Uninstalling keeps it if the volumes are kept.
 {{- $policy := ternary (dict "helm.sh/resource-policy" "keep") dict (eq (include "kvorum.keepsVolumes" .) "true") }}
 apiVersion: v1

@@ -1,5 +1,5 @@
 """
-Forms a cluster: the rule, and the empty node that follows it (docs/decisions/0023).
+Forms a cluster: the rule, and the empty node that follows it (docs/design.md#bootstrap).
 
 The first listed node forms the cluster once every listed node has answered and none holds data. The first configuration
 lists those that answered, each with its data directory, as voters. So every cluster that can elect a leader is known to
@@ -90,7 +90,7 @@ def obstacle(
         return (
             f"the leader of cluster {next(iter(held.values())).hex()} to add this node. If the node is new: kvorum "
             "member add. If kvorum member list shows it at another endpoint: correct its entry in replica_endpoints. "
-            "If most disks are lost for good: docs/operations/recover-from-quorum-loss.md"
+            "If most disks are lost for good: docs/operations/recover.md"
         )
     if caller is not None:
         return (

@@ -45,7 +45,7 @@ def head_start(node_id: NodeId) -> float:
     """
     Share of the entries between two flushes by which a node is ahead of node 0.
 
-    All nodes apply the same entries: without it they would all flush and compact in the same moment (decision 0022).
+    All nodes apply the same entries: without it they would all flush and compact at once (storage/DESIGN.md).
     """
     return node_id * _GOLDEN_RATIO % 1
 

@@ -73,7 +73,7 @@ class Standing:
         self.successor: Member | None = None
         """Of a node that is `removed`: the seat that its node id has all the same, for another data directory."""
         self.doubted = dependencies.doubted
-        """This directory holds less than it has promised: it does not vote (docs/decisions/0024)."""
+        """This directory holds less than it has promised: it does not vote (docs/design.md#copied-volumes)."""
         self.advice = ""
         """What an operator has to do so that this node, which knows no leader, can take part; empty if unknown."""
         self.listens = False
@@ -169,7 +169,7 @@ class Standing:
         """
         Whether this node could be any empty one: it voted for nobody and followed nobody in the cluster it may be in.
 
-        That cluster then counts for nothing here, and another one may take its place (docs/decisions/0023).
+        That cluster then counts for nothing here, and another one may take its place (docs/design.md#bootstrap).
         """
         machine = self.machine
         return machine is None or (machine.term <= BIRTH_TERM and machine.last_index == machine.base_index)

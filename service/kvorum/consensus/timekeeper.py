@@ -1,5 +1,5 @@
 """
-On the leader: counts the time of leases and keys, and proposes what has run out (docs/decisions/0026).
+On the leader: counts the time of leases and keys, and proposes what has run out (docs/design.md#expiry).
 
 What is counted here is lost with the leadership, and the next leader begins anew: that can lengthen a life, never
 shorten it. An EXPIRY entry is proposed once, in the term in which it was made; if it gets lost, so does what it knew.

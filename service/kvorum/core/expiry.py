@@ -2,7 +2,7 @@
 The EXPIRY entry: how the passing of time ends keys, on every replica at the same version.
 
 No node ends anything by its own clock. The leader counts time (`consensus.timekeeper`) and proposes what has run out:
-leases by name, and with the clock of the cluster every key whose deadline it has reached (docs/decisions/0026).
+leases by name, and with the clock of the cluster every key whose deadline it has reached (docs/design.md#expiry).
 """
 
 from __future__ import annotations

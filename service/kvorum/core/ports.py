@@ -247,7 +247,7 @@ class Greeting:
 
     @property
     def holds_nothing(self) -> bool:
-        """It belongs to no cluster, or to one in which it never voted or followed anybody (docs/decisions/0023)."""
+        """It belongs to no cluster, or to one in which it never voted or followed anybody (docs/design.md)."""
         if self.position is None:
             return not any(self.cluster_id)
         return self.position[0] <= BIRTH_TERM and self.position[1] in (0, first_index_of(self.cluster_id))

@@ -1,5 +1,5 @@
 """
-Runs a node as a pod of a StatefulSet: the members follow ``kubectl scale`` (docs/decisions/0016, 0018).
+Runs a node as a pod of a StatefulSet: the members follow ``kubectl scale`` (docs/design.md#kubernetes).
 
 Begin with `decision`, which decides who joins and leaves. `scaler` carries it out; `api` talks to the API server.
 """

@@ -39,7 +39,7 @@ class KubernetesApi(Client):
 
     async def claim_record(self, name: str, cluster_id: bytes, recorder: str) -> bytes | Failure:
         """
-        Write the id of a cluster into the genesis record, unless it names another cluster (docs/decisions/0016).
+        Write the id of a cluster into the genesis record, unless it names another cluster (docs/design.md#bootstrap).
 
         An id that the same data directory has claimed before is replaced. The write fails if somebody else changes the
         record at the same time.

@@ -282,7 +282,7 @@ class CrashCampaign:
         )
 
     def report(self) -> dict[str, Any]:
-        """The report for the ledger."""
+        """The JSON report."""
         return {
             "tool": "make crash",
             "commit": self.commit,

@@ -201,7 +201,7 @@ def processor_minutes() -> float:
 
 
 def report(results: list[Result], alarms: list[Catch], checked: int, trial: raftos.Trial | None) -> dict[str, Any]:
-    """The report for the page and the ledger."""
+    """The report for the page and the JSON file."""
     caught = sum(result.caught for result in results)
     survivors = [result for result in results if not result.caught]
     summary = (

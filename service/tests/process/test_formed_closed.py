@@ -1,4 +1,4 @@
-"""A cluster that is formed closed lets nobody in, from its first moment on (docs/decisions/0034)."""
+"""A cluster that is formed closed lets nobody in, from its first moment on (docs/design.md#authentication)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Time on the leader: when leases and keys end, and what a renewal is worth (docs/decisions/0026)."""
+"""Time on the leader: when leases and keys end, and what a renewal is worth (docs/design.md#expiry)."""
 
 from __future__ import annotations
 

@@ -75,7 +75,7 @@ def test_refusal_names_the_right_and_the_command() -> None:
 
 
 def test_memory_grows_with_the_grants_and_not_with_their_square() -> None:
-    """Each family used to get a copy of all that is granted in every family: 16 MB here."""
+    """A grant for all families is stored once, not once per family."""
     given_ = [Grant(Right.READ, b"f%d" % number, b"z", None) for number in range(1000)]
     given_ += [Grant(Right.READ, None, b"%04d" % number, b"%04d!" % number) for number in range(1000)]
     tracemalloc.start()
