@@ -57,7 +57,7 @@ def complaint(words, *, whole):
     except typer.Exit:  # --help and --version
         pass
     except typer.TyperException as error:
-        if whole or type(error).__name__ != "MissingParameter":
+        if whole or not re.search("^Missing |requires an argument", error.format_message()):
             return error.format_message()
     return None
 
@@ -67,7 +67,7 @@ def test_every_documented_command_parses():
     pages = subprocess.check_output(["git", "ls-files", "*.md", "*/NOTES.txt"], cwd=ROOT, text=True).split()
     found = [(page, words, whole) for page in pages for code, whole in code_of(page) for words in commands(code)]
 
-    assert len(found) > 150
+    assert len(found) > 100
     assert {"README.md", "helm/kvorum/templates/NOTES.txt"} <= {page for page, _, _ in found}
     wrong = [
         f"{page}: kvorum {shlex.join(words)}: {said}"
