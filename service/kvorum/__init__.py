@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from kvorum_client.database import *  # noqa: F403
 
-__version__ = "0.1.0"
+__version__ = "0.3.0"
 _FUNCTIONS = ("connect", "connect_async", "transactional")
 
 
