@@ -256,6 +256,14 @@ class Mvcc(Section):
     future_version_wait_ms: Annotated[int, Field(ge=0, le=_DAY_MS)] = 2000
 
 
+class Expiry(Section):
+    """Which time counts for the TTLs of keys and for retention."""
+
+    count_downtime: bool = True
+    """Time in which the cluster was down or had no leader counts, as far as the wall clocks of a majority agree. False:
+    only time under a leader counts."""
+
+
 class Sessions(Section):
     """How long, and for how many clients, the outcomes of writes with a `client_id` are kept."""
 
@@ -299,6 +307,7 @@ class Settings(BaseModel):
     quota: Quota = Quota()
     limits: Limits = Limits()
     mvcc: Mvcc = Mvcc()
+    expiry: Expiry = Expiry()
     sessions: Sessions = Sessions()
 
     node_id: int = 0
