@@ -34,6 +34,9 @@ TRAP_S: Final = 3.0
 EIO_WAIT_S: Final = 3.0
 """How long to wait until a node uses the disk that was told to fail."""
 
+JUMPS_MS: Final = (-3_600_000, -5_000, 0, 5_000, 3_600_000)
+"""How far a wrong wall clock is ahead."""
+
 
 async def _crash(world: World) -> bool:
     """Kill one node or cut its power, and start it again."""
@@ -262,11 +265,14 @@ async def _damage(world: World) -> bool:
 
 
 async def _clock_jump(world: World) -> bool:
-    """Move the wall clock of one node by up to an hour, forward or back."""
-    process = victim(world)
-    if process is None:
-        return False
-    process.wall_jump_ms += world.chance.choice((-3_600_000, -5_000, 5_000, 3_600_000))
+    """Set the wall clock of one node, always the same, up to an hour ahead or behind, or right again."""
+    if world.wrong_clock is None:
+        process = victim(world)
+        if process is None:
+            return False
+        world.wrong_clock = process.node_id
+    disk = world.disk(world.wrong_clock)
+    disk.wall_jump_ms = world.chance.choice([ms for ms in JUMPS_MS if ms != disk.wall_jump_ms])
     await asyncio.sleep(0)
     return True
 

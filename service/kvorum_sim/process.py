@@ -52,6 +52,9 @@ if TYPE_CHECKING:
 WALL_START_MS = 1_700_000_000_000
 """The wall clock at the start of a simulation."""
 
+WALL_SKEW_MS: Final = 50
+"""A wall clock that is right may be off by this much."""
+
 STOP_GRACE_S: Final = 5.0
 """As `app.node`'s."""
 
@@ -226,6 +229,8 @@ class Disk:
     doubted: bool = False
     installed: Manifest | None = None
     """The snapshot that its store was installed from, as long as the log may not have been reset to it."""
+    wall_jump_ms: int = 0
+    """How far the wall clock of its machine is ahead; a restart doesn't correct that."""
 
     def copy(self) -> Copy:
         """Copy the directory of a node that is down."""
@@ -257,9 +262,6 @@ class Bounds:
 
 class Process:
     """One process of one node, from start to crash."""
-
-    wall_jump_ms = 0
-    """How far the wall clock was moved forward."""
 
     def __init__(
         self,
@@ -330,7 +332,7 @@ class Process:
 
     def _dependencies(self, chance: random.Random) -> Dependencies:
         disk = self.disk
-        self._wall_offset_ms = chance.randrange(-50, 50)
+        self._wall_offset_ms = chance.randrange(-WALL_SKEW_MS, WALL_SKEW_MS)
         return Dependencies(
             loop=self.loop,
             clock=self.clock,
@@ -370,7 +372,7 @@ class Process:
 
     def wall_ms(self) -> int:
         """The wall clock of this machine."""
-        return WALL_START_MS + int(self.loop.time() * 1000) + self._wall_offset_ms + self.wall_jump_ms
+        return WALL_START_MS + int(self.loop.time() * 1000) + self._wall_offset_ms + self.disk.wall_jump_ms
 
     def start(self) -> None:
         """Join the cluster and accept clients."""

@@ -70,6 +70,8 @@ class World:
 
     sparing = False
     """While this is true, no other fault may begin."""
+    wrong_clock: NodeId | None = None
+    """The one node whose wall clock jumps: kvorum believes a time that a majority attests."""
 
     def __init__(
         self, seed: int, *, nodes: int = 3, bounds: Bounds | None = None, pods: bool = False, edge: bool = False
