@@ -1,20 +1,75 @@
 """
 Checks of what callers pass in, made before anything is sent or kept.
 
-Keys and values are ``bytes`` and nothing else. To Python a ``str`` is another key than its bytes, to the cluster it
-would be the same one; a ``bytearray`` or ``memoryview`` may still change after the call.
+Keys and values become ``bytes`` first. To Python a ``str`` is another key than its bytes, to the cluster it is the same
+one; a ``bytearray`` or ``memoryview`` may still change after the call.
 """
 
 from __future__ import annotations
 
 import math
-from typing import Final
+from numbers import Real
+from typing import Final, TypeAlias
 
 from kvorum_client.errors import InvalidRequestError
+
+Data: TypeAlias = bytes | bytearray | memoryview | str
+"""A key, a value or a bound. Text is written as UTF-8; results are always ``bytes``."""
 
 FAMILY_BYTES_MAX: Final = 255
 SECONDS_MAX: Final = 1e12
 """Whatever is above has no place in the request; the cluster's own bound is a year."""
+
+
+def as_bytes(name: str, value: object) -> bytes:
+    """
+    A key, a value or a bound as the cluster takes it; a buffer is copied.
+
+    Raises:
+        TypeError: It is no `Data`.
+        InvalidRequestError: It is text that UTF-8 cannot hold.
+    """
+    if isinstance(value, bytes):
+        return value
+    if isinstance(value, bytearray | memoryview):
+        return bytes(value)
+    if not isinstance(value, str):
+        text = f"{name} must be bytes, bytearray, memoryview or str, not {type(value).__name__}"
+        raise TypeError(text)
+    try:
+        return value.encode()
+    except UnicodeEncodeError as problem:
+        text = f"{name} cannot be written as UTF-8: {problem}"
+        raise InvalidRequestError(text) from problem
+
+
+def as_range(begin: object, end: object, limit: object = None) -> tuple[bytes, bytes | None]:
+    """
+    The bounds of a range, of which the upper one may be None; also checks how many pairs are wanted.
+
+    Raises:
+        TypeError: A bound is no `Data`, or the limit is no integer.
+        InvalidRequestError: The limit is negative.
+    """
+    if limit is not None and not isinstance(limit, int):
+        text = f"limit must be int or None, not {type(limit).__name__}"
+        raise TypeError(text)
+    if limit is not None and limit < 0:
+        text = "limit must not be negative; None means no limit"
+        raise InvalidRequestError(text)
+    return as_bytes("begin", begin), None if end is None else as_bytes("end", end)
+
+
+def check_seconds(name: str, seconds: object) -> None:
+    """
+    Check a timeout or an age.
+
+    Raises:
+        TypeError: It is no number.
+    """
+    if not isinstance(seconds, Real):
+        text = f"{name} must be a number of seconds, not {type(seconds).__name__}"
+        raise TypeError(text)
 
 
 def check_bytes(name: str, value: object) -> None:

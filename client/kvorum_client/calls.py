@@ -109,7 +109,8 @@ class _Forks:
         cls.count += 1
 
 
-os.register_at_fork(after_in_child=_Forks.add)
+if hasattr(os, "register_at_fork"):  # Windows does not fork
+    os.register_at_fork(after_in_child=_Forks.add)
 
 
 class Caller:
@@ -186,12 +187,21 @@ class Caller:
         self._closed = True
         if self._loop is not None and self._loop.is_closed():
             return  # nothing runs any more, and the sockets are closed with the client's memory
+        if ending := self._abort():
+            await asyncio.wait(ending)
+
+    def abandon(self) -> None:
+        """Close without waiting for it. Any thread may call this, also the garbage collector's."""
+        if self._forks == _Forks.count and self._loop is not None:
+            with contextlib.suppress(RuntimeError):  # the loop is closed
+                self._loop.call_soon_threadsafe(self._abort)
+
+    def _abort(self) -> list[asyncio.Future[Any]]:
+        """End all tasks and connections; gives what is done when they are gone."""
+        self._closed = True
         for start in self._starts:
             start.cancel()
-        await asyncio.gather(*self._starts, return_exceptions=True)
-        if self._waiting is not None:
-            await self._waiting.close()
-        await self.nodes.close()
+        return [*self._starts, *(() if self._waiting is None else self._waiting.abort()), *self.nodes.abort()]
 
     def check_process(self) -> None:
         """Refuse to work in a child process: it would write with the numbers and on the sockets of its parent."""
@@ -398,7 +408,7 @@ class Caller:
             self.nodes.doubt(pool.endpoint)
             if write and not problem.outcome_known:
                 return Retry.UNKNOWN
-            if self._closed or not isinstance(problem, UnavailableError | ConnectionLostError):
+            if self._closed or not (problem.retryable or isinstance(problem, ConnectionLostError)):
                 return Retry.FAIL
             return Retry.ELSEWHERE
         rule = rule_of(problem.code)

@@ -8,7 +8,7 @@ import math
 from random import Random
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar, cast
 
-from kvorum_client.arguments import binding, check_bytes, check_family, check_range, milliseconds
+from kvorum_client.arguments import as_bytes, as_range, binding, check_family, check_seconds, milliseconds
 from kvorum_client.attempts import Attempts
 from kvorum_client.calls import Caller, Settings
 from kvorum_client.connection import REQUEST_BYTES_MAX
@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
     from types import TracebackType
 
+    from kvorum_client.arguments import Data
     from kvorum_client.observer import Observer
     from kvorum_client.pool import Connector
     from kvorum_client.results import NodeStatus
@@ -51,6 +52,8 @@ class KvorumClient:
 
         async with KvorumClient(["10.0.0.1:9090", "10.0.0.2:9090"]) as client:
             await client.set(b"key", b"value")
+
+    Keys and values may also be ``str`` (written as UTF-8), ``bytearray`` or ``memoryview``; results are ``bytes``.
 
     Args:
         endpoints: ``host:port`` of one or more nodes; the others are found through them.
@@ -109,6 +112,9 @@ class KvorumClient:
         if consistency is not None and max_age_s is not None:
             text = "consistency and max_age_s exclude each other"
             raise ValueError(text)
+        check_seconds("timeout_s", timeout_s)
+        check_seconds("attempt_timeout_s", attempt_timeout_s)
+        check_seconds("connect_timeout_s", connect_timeout_s)
         self._consistency = consistency
         self._max_age_s = _checked_age(max_age_s)
         self._settings = Settings(
@@ -157,7 +163,7 @@ class KvorumClient:
 
     async def get(
         self,
-        key: bytes,
+        key: Data,
         *,
         family: str | None = None,
         consistency: str | None = None,
@@ -176,7 +182,7 @@ class KvorumClient:
                 node gives it, and most answers need only that one node.
             timeout_s: Time budget instead of the client's.
         """
-        check_bytes("key", key)
+        key = as_bytes("key", key)
         check_family(family)
         age_s = self._age(consistency, max_age_s)
         if age_s is not None:
@@ -211,8 +217,8 @@ class KvorumClient:
 
     async def set(
         self,
-        key: bytes,
-        value: bytes,
+        key: Data,
+        value: Data,
         *,
         family: str | None = None,
         lease: int | None = None,
@@ -238,38 +244,38 @@ class KvorumClient:
                 still be, once.
             LeaseNotFoundError: The lease has ended; nothing was written.
         """
-        check_bytes("key", key)
-        check_bytes("value", value)
+        key = as_bytes("key", key)
+        value = as_bytes("value", value)
         check_family(family)
         fields: dict[str, object] = {"key": key, "value": value, "column_family": family, **binding(lease, ttl_s)}
         await self._caller.call("setKey", fields, timeout_s=timeout_s, retry_unknown=retry_unknown)
 
     async def delete(
-        self, key: bytes, *, family: str | None = None, retry_unknown: bool = False, timeout_s: float | None = None
+        self, key: Data, *, family: str | None = None, retry_unknown: bool = False, timeout_s: float | None = None
     ) -> None:
         """Remove a key; a missing key is no error. ``retry_unknown`` and errors as for `set`."""
-        check_bytes("key", key)
+        key = as_bytes("key", key)
         check_family(family)
         fields: dict[str, object] = {"key": key, "column_family": family}
         await self._caller.call("deleteKey", fields, timeout_s=timeout_s, retry_unknown=retry_unknown)
 
     async def set_versionstamped_key(
-        self, key_buffer: bytes, value: bytes, *, family: str | None = None, timeout_s: float | None = None
+        self, key_buffer: Data, value: Data, *, family: str | None = None, timeout_s: float | None = None
     ) -> bytes:
         """Write under a key whose last 10 bytes the server replaces by the versionstamp; returns the final key."""
-        check_bytes("key_buffer", key_buffer)
-        check_bytes("value", value)
+        key_buffer = as_bytes("key_buffer", key_buffer)
+        value = as_bytes("value", value)
         check_family(family)
         fields: dict[str, object] = {"key_prefix": key_buffer, "value": value, "column_family": family}
         reply = await self._caller.call("setVersionstampedKey", fields, timeout_s=timeout_s)
         return _bytes(reply.generated_key)
 
     async def set_versionstamped_value(
-        self, key: bytes, value_buffer: bytes, *, family: str | None = None, timeout_s: float | None = None
+        self, key: Data, value_buffer: Data, *, family: str | None = None, timeout_s: float | None = None
     ) -> bytes:
         """Write a value whose last 10 bytes the server replaces by the versionstamp; returns the final value."""
-        check_bytes("key", key)
-        check_bytes("value_buffer", value_buffer)
+        key = as_bytes("key", key)
+        value_buffer = as_bytes("value_buffer", value_buffer)
         check_family(family)
         fields: dict[str, object] = {"key": key, "value_prefix": value_buffer, "column_family": family}
         reply = await self._caller.call("setVersionstampedValue", fields, timeout_s=timeout_s)
@@ -279,8 +285,8 @@ class KvorumClient:
 
     async def get_range(
         self,
-        begin: bytes = b"",
-        end: bytes | None = None,
+        begin: Data = b"",
+        end: Data | None = None,
         *,
         limit: int | None = None,
         reverse: bool = False,
@@ -302,8 +308,8 @@ class KvorumClient:
 
     def scan(
         self,
-        begin: bytes = b"",
-        end: bytes | None = None,
+        begin: Data = b"",
+        end: Data | None = None,
         *,
         limit: int | None = None,
         reverse: bool = False,
@@ -319,8 +325,8 @@ class KvorumClient:
 
     def _range_request(
         self,
-        begin: bytes,
-        end: bytes | None,
+        begin: Data,
+        end: Data | None,
         limit: int | None,
         *,
         reverse: bool,
@@ -328,7 +334,7 @@ class KvorumClient:
         consistency: str | None,
     ) -> dict[str, object]:
         """Check the arguments and give the fields of the request for the first page, but for its limit."""
-        check_range(begin, end, limit)
+        begin, end = as_range(begin, end, limit)
         check_family(family)
         return {
             "begin_key": begin,
@@ -377,7 +383,7 @@ class KvorumClient:
 
     def watch(
         self,
-        prefix: bytes = b"",
+        prefix: Data = b"",
         *,
         family: str | None = None,
         ranges: Sequence[WatchRange] | None = None,
@@ -401,14 +407,17 @@ class KvorumClient:
                 changes from now on; the watch starts before any later call of this client.
         """
         if ranges is None:
-            check_bytes("prefix", prefix)
+            prefix = as_bytes("prefix", prefix)
             ranges = (WatchRange(prefix, end_of_prefix(prefix), family),)
         elif prefix or family is not None:
             text = "give a prefix and its family, or ranges"
             raise InvalidRequestError(text)
-        for begin, end, name in ranges:
-            check_range(begin, end)
-            check_family(name)
+        ranges = [WatchRange(*as_range(begin, end), name) for begin, end, name in ranges]
+        for each in ranges:
+            check_family(each.family)
+        if not isinstance(from_version, int | None):
+            text = f"from_version must be int or None, not {type(from_version).__name__}"
+            raise TypeError(text)
         self._caller.check_process()
         return Watch(self._caller, ranges, from_version)
 
@@ -436,6 +445,7 @@ class KvorumClient:
         Raises:
             LeaseNotFoundError: It has ended.
         """
+        check_seconds("attempt_s", attempt_s)
         reply = await self._caller.call("renewLease", {"lease_id": lease}, timeout_s=timeout_s, attempt_s=attempt_s)
         return int(reply.ttl_ms) / 1000
 
@@ -594,7 +604,10 @@ def _strategy(name: str) -> Strategy:
 
 
 def _checked_age(max_age_s: float | None) -> float | None:
-    if max_age_s is not None and not 0 <= max_age_s <= AGE_MAX_S:
+    if max_age_s is None:
+        return None
+    check_seconds("max_age_s", max_age_s)
+    if not 0 <= max_age_s <= AGE_MAX_S:
         text = f"max_age_s must be 0 to {AGE_MAX_S:g} seconds, not {max_age_s}"
         raise InvalidRequestError(text)
     return max_age_s

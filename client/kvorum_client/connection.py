@@ -39,10 +39,15 @@ SHOW_AGAIN_S: Final = 20.0
 
 _AUTHENTICATE: Final = Method("authenticate", "Authenticate")
 _SEQUENCE_MAX: Final = 2**31 - 1
-_KEEPALIVE_IDLE_S: Final = 5
-_KEEPALIVE_INTERVAL_S: Final = 2
-_KEEPALIVE_PROBES: Final = 3
-_UNACKNOWLEDGED_MS: Final = 10_000
+_TCP_OPTIONS: Final = {
+    "TCP_NODELAY": 1,
+    "TCP_KEEPIDLE": 5,
+    "TCP_KEEPALIVE": 5,  # the same on macOS
+    "TCP_KEEPINTVL": 2,
+    "TCP_KEEPCNT": 3,
+    "TCP_USER_TIMEOUT": 10_000,
+}
+"""By name, because no system has all of them."""
 
 
 class ConnectionLostError(KvorumError):
@@ -108,7 +113,8 @@ class Connection(asyncio.Protocol):
         self._sequence = 0
         self._buffer = bytearray()
         self._scanner = MessageScanner()
-        self._closed: asyncio.Future[None] = self._loop.create_future()
+        self.closed: asyncio.Future[None] = self._loop.create_future()
+        """Done when the transport is gone."""
         self.failure: ProtocolViolationError | None = None
         """What the peer sent that is no reply."""
         self.retired = False
@@ -234,11 +240,6 @@ class Connection(asyncio.Protocol):
         if self._transport is not None:
             self._transport.abort()
 
-    async def wait_closed(self) -> None:
-        """Wait until the transport is gone."""
-        if self._transport is not None:
-            await asyncio.shield(self._closed)
-
     # --- for asyncio --------------------------------------------------------------------------------------------
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -248,12 +249,10 @@ class Connection(asyncio.Protocol):
         raw = transport.get_extra_info("socket")
         if raw is not None and raw.family in {socket.AF_INET, socket.AF_INET6}:
             with contextlib.suppress(OSError):
-                raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
                 raw.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-                raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, _KEEPALIVE_IDLE_S)
-                raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, _KEEPALIVE_INTERVAL_S)
-                raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPCNT, _KEEPALIVE_PROBES)
-                raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _UNACKNOWLEDGED_MS)
+            for name, value in _TCP_OPTIONS.items():
+                with contextlib.suppress(AttributeError, OSError):
+                    raw.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
 
     def data_received(self, data: bytes) -> None:
         """Cut the stream into replies and hand each to its call."""
@@ -311,8 +310,8 @@ class Connection(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         """Fail what is in flight; what was sent to its end may have been done."""
         self.retired = True
-        if not self._closed.done():
-            self._closed.set_result(None)
+        if not self.closed.done():
+            self.closed.set_result(None)
         calls, self._calls = self._calls, deque()
         self.in_flight = 0
         self._wake_at(math.inf)

@@ -11,7 +11,6 @@ after the other.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from enum import StrEnum
 from typing import TYPE_CHECKING, Final
 
@@ -302,11 +301,7 @@ class LeaderTracker:
         except KvorumError:
             return None
 
-    async def close(self) -> None:
-        """End the discovery and close every connection."""
-        if self._discovery is not None:
-            self._discovery.cancel()
-            with contextlib.suppress(asyncio.CancelledError):
-                await asyncio.wait((self._discovery,))
-        for pool in self.pools.values():
-            await pool.close()
+    def abort(self) -> list[asyncio.Future[None]]:
+        """End the discovery and every connection; gives what is done when they are gone."""
+        ending = [each for pool in self.pools.values() for each in pool.abort()]
+        return [*ending, self._discovery] if self._discovery is not None and self._discovery.cancel() else ending

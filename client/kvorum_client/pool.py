@@ -302,15 +302,12 @@ class NodePool:
         self._forgotten = not (self._connections or self._private or self._dialling or self._growth)
         return self._forgotten
 
-    async def close(self) -> None:
-        """Abort every connection and wait until the sockets are gone."""
+    def abort(self) -> list[asyncio.Future[None]]:
+        """End every connection, for good; gives what is done when the sockets are gone."""
         self._closed = True
         self._wake()
-        if self._growth is not None:
-            self._growth.cancel()
-            await asyncio.wait((self._growth,))
         connections = [*self._connections, *self._private]
         for connection in connections:
             connection.abort()
-        for connection in connections:
-            await connection.wait_closed()
+        ending = [connection.closed for connection in connections]
+        return [*ending, self._growth] if self._growth is not None and self._growth.cancel() else ending

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from enum import Enum
 from typing import TYPE_CHECKING, Final
 
+from kvorum_client.arguments import check_seconds
 from kvorum_client.errors import (
     ConflictError,
     FutureVersionError,
@@ -118,7 +119,11 @@ class Deadline:
         """How long one node may take to answer, if that is less than usual."""
         self.loop = asyncio.get_running_loop()
         self.begun = self.loop.time()
-        self.at = self.begun + seconds
+        try:
+            self.at = self.begun + seconds
+        except TypeError:  # checked only now, because every call comes here
+            check_seconds("the timeout", seconds)
+            raise
 
     @property
     def remaining(self) -> float:

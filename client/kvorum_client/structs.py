@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 from typing import Any, Final
 
 from thriftpy2.protocol.cybin import TCyBinaryProtocol  # type: ignore[attr-defined]
@@ -72,8 +73,8 @@ class Codec:
         return result.success
 
 
-class _Encoder:
-    """One reused output buffer: growing a fresh one costs more than the call itself."""
+class _Encoder(threading.local):
+    """One reused output buffer for each thread: growing a fresh one costs more than the call itself."""
 
     def __init__(self) -> None:
         self._renew()
@@ -84,12 +85,15 @@ class _Encoder:
 
     def encode(self, name: str, kind: int, sequence: int, body: object) -> bytes:
         """Bytes of one message; nothing is left in the buffer, also after a failure."""
-        self._protocol.write_message_begin(name, kind, sequence)
+        protocol, buffer = self._protocol, self._buffer
         try:
-            self._protocol.write_struct(body)
-            message: bytes = self._buffer.getvalue()
-        finally:
-            self._buffer.clean()
+            protocol.write_message_begin(name, kind, sequence)
+            protocol.write_struct(body)
+            message: bytes = buffer.getvalue()
+        except BaseException:
+            self._renew()
+            raise
+        buffer.clean()
         if len(message) > _ENCODER_BYTES_KEPT:
             self._renew()
         return message

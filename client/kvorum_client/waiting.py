@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from typing import TYPE_CHECKING, Final, Self
 
 if TYPE_CHECKING:
@@ -58,9 +57,6 @@ class Waiting:
                 told = survey.fault
                 self._tell(told)
 
-    async def close(self) -> None:
-        """End the watch."""
-        if self._watch is not None:
-            self._watch.cancel()
-            with contextlib.suppress(asyncio.CancelledError):
-                await asyncio.wait((self._watch,))
+    def abort(self) -> list[asyncio.Task[None]]:
+        """End the watch; gives the task that is still to end."""
+        return [self._watch] if self._watch is not None and self._watch.cancel() else []

@@ -261,7 +261,9 @@ def _end(connection: Connection | None, reply: asyncio.Future[Any] | None) -> No
 
 def _is_final(problem: KvorumError) -> bool:
     """Whether every node would answer the same."""
-    return problem.code is not None and rule_of(problem.code).read is Retry.FAIL
+    if problem.code is None:
+        return isinstance(problem, UnavailableError) and not problem.retryable
+    return rule_of(problem.code).read is Retry.FAIL
 
 
 def _final(problem: KvorumError) -> KvorumError:

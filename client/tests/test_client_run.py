@@ -17,6 +17,7 @@ from kvorum_client import (
 )
 
 COUNTER = b"counter"
+DATA = ("Data", "Data | None", "bytes", "bytes | None")
 
 
 async def increment(transaction):
@@ -24,7 +25,7 @@ async def increment(transaction):
     transaction.set(COUNTER, b"%d" % (int(await transaction.get(COUNTER) or b"0") + 1))
 
 
-# --- bytes and nothing else ---
+# --- what is no key or value ---
 
 
 async def outcome(call, arguments):
@@ -33,8 +34,8 @@ async def outcome(call, arguments):
     return await result if inspect.isawaitable(result) else result
 
 
-@pytest.mark.parametrize("wrong", ["text", bytearray(b"0123456789"), memoryview(b"0123456789"), 5])
-async def test_calls_anything_but_bytes_is_a_type_error_before_anything_is_sent(client, store, nodes, wrong):
+@pytest.mark.parametrize("wrong", [5, [48, 49]])
+async def test_calls_anything_but_bytes_or_text_is_a_type_error_before_anything_is_sent(client, store, nodes, wrong):
     """Each parameter that is declared as bytes, of each public call, is tried; and each family."""
     tried = 0
     for make in (lambda: client, client.transaction, lambda: client.transaction().snapshot):
@@ -43,13 +44,13 @@ async def test_calls_anything_but_bytes_is_a_type_error_before_anything_is_sent(
             if name.startswith("_"):
                 continue
             for bad, declared in parameters.items():
-                if declared.annotation not in ("bytes", "bytes | None") and bad != "family":
+                if declared.annotation not in DATA and bad != "family":
                     continue
                 value = b"family" if bad == "family" else wrong
                 good = {
                     other: b"0123456789"
                     for other, its in parameters.items()
-                    if "bytes" in str(its.annotation) and its.default is its.empty
+                    if other != "self" and its.default is its.empty
                 }
                 with pytest.raises(TypeError, match=f"{bad} must be"):
                     await outcome(getattr(make(), name), {**good, bad: value})

@@ -255,10 +255,10 @@ def test_end_of_a_prefix_is_the_next_key_that_does_not_begin_with_it() -> None:
 
 
 async def test_watch_takes_a_prefix_or_ranges(everybody) -> None:
-    """Both at once is a mistake, and so is text."""
+    """Both at once is a mistake, and so is a number."""
     with pytest.raises(InvalidRequestError):
         everybody.watch(b"a", ranges=[WatchRange()])
     with pytest.raises(TypeError):
-        everybody.watch("a")
+        everybody.watch(5)
     with pytest.raises(TypeError):
-        everybody.watch(ranges=[WatchRange("a")])
+        everybody.watch(ranges=[WatchRange(5)])

@@ -49,3 +49,5 @@ class NodeReport:
     low_watermark: Index
     uptime_s: float
     members: tuple[MemberStatus, ...]
+    cluster_id: bytes | None = None
+    """None while it belongs to no cluster."""
