@@ -16,7 +16,7 @@ class KvorumError(Exception):
 
     retryable: ClassVar[bool] = False
     """The same call may be repeated, later or elsewhere, and cannot apply twice."""
-    outcome_known: ClassVar[bool] = True
+    outcome_known: bool = True
     """It is certain that the call changed nothing."""
     retry_transaction: ClassVar[bool] = False
     """The whole transaction may be started again at a new read version; `KvorumClient.run` does."""
@@ -110,6 +110,12 @@ class StaleReadError(UnavailableError):
     """A local read was refused: not allowed, or the node lost touch with its leader."""
 
 
+class DatabaseFailedError(UnavailableError):
+    """The database in this process has stopped, for example on a broken disk; mend the cause and connect again."""
+
+    retryable = False
+
+
 class QuotaExceededError(KvorumError):
     """The disk is above its soft limit: only deletes pass until there is space again."""
 
@@ -129,7 +135,12 @@ class OutcomeUnknownError(KvorumError):
 
 
 class LeaseLostError(KvorumError):
-    """A lease or a lock ended while its holder still worked: others may hold it now."""
+    """
+    A lease or a lock ended while its holder still worked: others may hold it now.
+
+    From ``confirm`` it means that the transaction wrote nothing. From the block it has ``outcome_known`` False: a write
+    that was under way may still take effect.
+    """
 
 
 class DatabaseInUseError(KvorumError):

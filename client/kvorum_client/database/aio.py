@@ -249,7 +249,8 @@ class AsyncDatabase:
         Args:
             name: Which lock.
             ttl: Seconds.
-            timeout: How long to wait for it; after that a TimeoutError is raised. 0: only if it is free.
+            timeout: How long to wait for it, also in an outage; after that a TimeoutError is raised. 0: only if it is
+                free. None: for ever.
         """
         return AsyncLock(self.client, self.space / name, ttl, timeout)
 

@@ -387,6 +387,6 @@ class Lock(_Held):
         return self.lock.token
 
     def confirm(self, tr: Transaction) -> None:
-        """Have a transaction commit only if this program still holds the lock; raises LeaseLostError if it does not."""
+        """Have a transaction commit only if this program holds the lock; raises LeaseLostError if it does not."""
         must_be_transaction(tr, Transaction)
         self._thread.call(self.lock.confirm(tr.transaction))

@@ -5,31 +5,32 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import logging
 import os
 import socket
-from typing import TYPE_CHECKING, Final, Protocol, Self
+from typing import TYPE_CHECKING, Any, Final, Protocol, Self
 
+from kvorum_client.database.pending import MayBeAwaited
+from kvorum_client.database.renewal import PAUSE_S, Renewal, is_transient
 from kvorum_client.errors import KvorumError, LeaseLostError, LeaseNotFoundError, UnavailableError
 from kvorum_client.results import WatchRange
 from kvorum_client.subspace import Subspace
 from kvorum_client.transaction import Transaction
 
 if TYPE_CHECKING:
+    from collections.abc import Coroutine
     from types import TracebackType
 
     from kvorum_client.client import KvorumClient
 
-RENEWALS: Final = 3
-"""How often a lease is renewed within its time. If that fails, it is tried on and on until the time is over."""
-
-PAUSE_S: Final = 0.1
-"""Between two renewals if the first one has failed."""
-
-DRIFT: Final = 0.01
-"""By how much a lease ends earlier here than in the cluster, as a share of its time: clocks run unequally."""
-
 LOOK_S: Final = 2.0
 """How often a program that waits for a lock asks the leader too: the node at which it watches may hang."""
+
+ASK_S: Final = 1.0
+"""Time for finding out whether a lock is free, however short its timeout is."""
+
+LEAVE_S: Final = 0.5
+"""How long a program that gives up waits to be out of the queue; after that it goes on in the background."""
 
 ENTERED_BEFORE: Final = "a lock or lease can be entered once: call db.lock() or db.lease() for each block"
 
@@ -46,83 +47,39 @@ class AsyncLease:
         self._client = client
         self.ttl = ttl
         """Seconds that the cluster waits for a renewal."""
-        self._id = 0
         self._entered = False
-        self._alarm: asyncio.Timeout | None = None
-        self._renewing: asyncio.Task[None] | None = None
+        self._lease: Renewal | None = None
 
     @property
     def id(self) -> int:
         """Its name in the cluster; raises RuntimeError before the block has begun."""
-        if not self._id:
+        if self._lease is None:
             msg = "the lease has not begun: use it inside of `with db.lease() as lease`, or `async with`"
             raise RuntimeError(msg)
-        return self._id
+        return self._lease.id
 
     @property
     def lost(self) -> bool:
         """Whether it may have ended in the cluster. Any thread may ask, also while the event loop is blocked."""
-        if self._alarm is None or self._renewing is None:
-            return False
-        return self._renewing.done() or self._renewing.get_loop().time() >= (self._alarm.when() or 0.0)
+        return self._lease is not None and self._lease.lost
 
     async def __aenter__(self) -> Self:
         if self._entered:
             raise RuntimeError(ENTERED_BEFORE)
         self._entered = True
-        clock = asyncio.get_running_loop().time
-        sent = clock()
-        self._id = await self._client.grant_lease(self.ttl)
-        if clock() > sent + self.ttl / RENEWALS:
-            # The grant had to wait, perhaps for an election, so little of its time is certain. It ends by itself.
-            sent = clock()
-            self._id = await self._client.grant_lease(self.ttl)
-        self._alarm = asyncio.timeout_at(self._end(sent))
-        await self._alarm.__aenter__()
-        self._renewing = asyncio.create_task(self._renew(self._alarm, sent))
+        lease = await Renewal.grant(self._client, self.ttl)
+        if lease.is_late:  # the grant had to wait, perhaps for an election, so little of its time is certain
+            lease.give_up()
+            lease = await Renewal.grant(self._client, self.ttl)
+        await lease.begin_block()
+        self._lease = lease
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, problem: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        assert self._alarm is not None
-        assert self._renewing is not None
-        self._renewing.cancel()
-        try:
-            await self._alarm.__aexit__(kind, problem, traceback)
-        except TimeoutError:
-            msg = f"the lease was not renewed within {self.ttl:g} s: the cluster could not be reached, or has ended it"
-            raise LeaseLostError(msg) from problem
-        try:
-            await self._client.revoke_lease(self.id, timeout_s=self.ttl)
-        except LeaseNotFoundError:
-            if problem is None:
-                msg = "the lease had ended in the cluster before its block did"
-                raise LeaseLostError(msg) from None
-        except KvorumError:
-            if problem is None:
-                raise
-
-    def _end(self, sent: float) -> float:
-        """When the lease may end, counted from when a request for it was sent."""
-        return sent + self.ttl * (1 - DRIFT)
-
-    async def _renew(self, alarm: asyncio.Timeout, sent: float) -> None:
-        loop = asyncio.get_running_loop()
-        while True:
-            await asyncio.sleep(max(PAUSE_S, sent + self.ttl / RENEWALS - loop.time()))
-            sent, end = loop.time(), alarm.when() or 0.0
-            try:
-                # Half of the time between two renewals for one node: another one takes over if the leader hangs.
-                attempt_s = self.ttl / RENEWALS / 2
-                await self._client.renew_lease(self.id, timeout_s=max(attempt_s, end - sent), attempt_s=attempt_s)
-            except LeaseNotFoundError:
-                alarm.reschedule(loop.time())
-                return
-            except KvorumError:
-                sent -= self.ttl  # try again at once; the alarm ends it if this lasts too long
-                continue
-            alarm.reschedule(self._end(sent))
+        assert self._lease is not None
+        await self._lease.end_block(kind, problem, traceback)
 
 
 LOCKS: Final = "kvorum.locks"
@@ -162,78 +119,126 @@ class AsyncLock:
     def __init__(self, client: KvorumClient, name: Subspace, ttl: float, timeout: float | None) -> None:
         self._client = client
         self._queue = Subspace(prefix=name.prefix + END_OF_NAME)
+        self._ttl = ttl
         self._timeout = timeout
-        self._lease = AsyncLease(client, ttl)
+        self._entered = False
+        self._lease: Renewal | None = None
+        """Keeps its place in the queue; None while it has none."""
+        self._number = 0
+        """Of that place."""
+        self._obstacle = "the cluster did not say in time whether the lock is free"
         self.token = 0
         """Larger for every later holder, from when the lock is held: other systems can refuse a smaller one."""
 
     @property
     def lost(self) -> bool:
         """Whether somebody else may hold it by now; see `AsyncLease.lost`."""
-        return self._lease.lost
+        lease = self._lease
+        return lease is not None and lease.lost
 
     async def __aenter__(self) -> Self:
-        await self._lease.__aenter__()
+        if self._entered:
+            raise RuntimeError(ENTERED_BEFORE)
+        self._entered = True
+        # The client's own timeout ends a single try: an outage must not look as if somebody else did the work.
+        limit = asyncio.timeout(max(self._timeout, ASK_S) if self._timeout else None)
         try:
-            self.token = await self._client.run(self._stand_behind)
-            ahead = await self._client.run(self._ahead)
-            if ahead is not None and self._timeout == 0:
-                raise TimeoutError(HELD)
-            await self._wait(ahead)
-        except BaseException as problem:
-            await self._lease.__aexit__(type(problem), problem, problem.__traceback__)
+            async with limit:
+                lease = await self._acquire(limit)
+        except (Exception, asyncio.CancelledError) as problem:
+            if self._lease is not None:
+                await asyncio.wait((self._lease.give_up(),), timeout=LEAVE_S)
+            if isinstance(problem, TimeoutError):
+                raise TimeoutError(self._obstacle) from None
             raise
+        await lease.begin_block()
+        self.token = self._number
         return self
 
     async def __aexit__(
         self, kind: type[BaseException] | None, problem: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        await self._lease.__aexit__(kind, problem, traceback)
+        assert self._lease is not None
+        await self._lease.end_block(kind, problem, traceback)
 
-    async def confirm(self, tr: HasTransaction) -> None:
-        """Have a transaction commit only if this program still holds the lock; raises LeaseLostError if it does not."""
+    def confirm(self, tr: HasTransaction) -> Coroutine[Any, Any, None]:
+        """
+        Have a transaction commit only if this program holds the lock; raises LeaseLostError if it does not.
+
+        With ``await`` that is raised at once, without it by the commit.
+        """
         must_be_transaction(tr.client, Transaction)
-        if await tr.client.get(self._queue.pack(self.token), family=LOCKS) is None:
-            msg = "the lock was lost: its lease has ended"
-            raise LeaseLostError(msg)
+        # A program that only waits has the token 0, which is no place in any queue.
+        text = "the lock was lost: its lease has ended" if self.token else "this program does not hold the lock"
+        tr.client.require(self._queue.pack(self.token), family=LOCKS, otherwise=LeaseLostError(text))
+        return MayBeAwaited(tr.client.check_required())
 
-    async def _stand_behind(self, tr: Transaction) -> int:
-        """Join the queue after everybody who waits. Read versions grow, so they number those who come."""
-        # Of two that join at once, one has to begin again because of this read.
-        await tr.get_range(*self._queue.range(), limit=1, reverse=True, family=LOCKS)
-        number = await tr.get_read_version()
-        holder = json.dumps(f"{socket.gethostname()}, process {os.getpid()}").encode()
-        tr.set(self._queue.pack(number), holder, lease=self._lease.id, family=LOCKS)
-        return number
+    async def _acquire(self, limit: asyncio.Timeout) -> Renewal:
+        """Wait until it is the first in the queue, through any outage. Whoever loses its place joins again."""
+        due = None if self._timeout is None else asyncio.get_running_loop().time() + self._timeout
+        warned = False
+        while True:
+            try:
+                lease = self._lease = self._lease or await self._join()
+                while (ahead := await self._client.run(self._ahead)) is not None:
+                    self._obstacle = HELD
+                    if self._timeout == 0:
+                        raise TimeoutError
+                    limit.reschedule(due)
+                    await self._deleted(*ahead, lease)
+                if lease.is_late:
+                    await lease.renew()
+            except LeaseNotFoundError:
+                if self._lease is not None:
+                    self._lease.give_up()
+                    self._lease = None
+            except KvorumError as problem:
+                if self._timeout == 0 or not is_transient(problem):
+                    raise
+                if not warned and isinstance(problem, UnavailableError):
+                    warned = True  # else a wrong URL would look like a lock that is never free
+                    logging.getLogger("kvorum").warning("a lock waits until the cluster answers: %s", problem)
+            else:
+                return lease
+            await asyncio.sleep(PAUSE_S)
+
+    async def _join(self) -> Renewal:
+        """Get a lease, and with it the last place in the queue."""
+        lease = self._lease = await Renewal.grant(self._client, self._ttl)
+
+        async def stand_behind(tr: Transaction) -> int:
+            # Of two that join at once, one has to begin again because of this read.
+            await tr.get_range(*self._queue.range(), limit=1, reverse=True, family=LOCKS)
+            number = await tr.get_read_version()  # these grow, so they number those who come
+            holder = json.dumps(f"{socket.gethostname()}, process {os.getpid()}").encode()
+            tr.set(self._queue.pack(number), holder, lease=lease.id, family=LOCKS)
+            return number
+
+        try:
+            self._number = await self._client.run(stand_behind)
+        except KvorumError:
+            lease.give_up()  # the commit may still take effect, and this program would wait behind itself
+            self._lease = None
+            raise
+        return lease
 
     async def _ahead(self, tr: Transaction) -> tuple[bytes, int] | None:
-        """The key directly before this one in the queue, if any, and the version at which it was there."""
-        begin, _ = self._queue.range()
-        found = await tr.get_range(begin, self._queue.pack(self.token), limit=1, reverse=True, family=LOCKS)
-        return (found[0].key, await tr.get_read_version()) if found else None
+        """The key directly before its own in the queue, if any, and the version at which it was there."""
+        begin, own = self._queue.range()[0], self._queue.pack(self._number)
+        found = await tr.get_range(begin, own + b"\x00", limit=2, reverse=True, family=LOCKS)
+        if not found or found[0].key != own:
+            msg = "the lease has ended while it waited"
+            raise LeaseNotFoundError(msg)
+        return (found[1].key, await tr.get_read_version()) if len(found) > 1 else None
 
-    async def _wait(self, ahead: tuple[bytes, int] | None) -> None:
-        """Wait until nobody stands before this one."""
-        waiting = asyncio.timeout(self._timeout)
-        try:
-            async with waiting:
-                while ahead is not None:
-                    await self._deleted(*ahead)
-                    ahead = await self._client.run(self._ahead)
-        except TimeoutError:
-            if not waiting.expired():
-                raise
-            raise TimeoutError(HELD) from None
-
-    async def _deleted(self, key: bytes, version: int) -> None:
-        """Wait until somebody has left the queue."""
+    async def _deleted(self, key: bytes, version: int, lease: Renewal) -> None:
+        """Wait until somebody has left the queue, or this program has lost its place."""
         own = WatchRange(key, key + b"\x00", LOCKS)
         async with self._client.watch(ranges=[own], from_version=version) as watch:
-            while True:
+            while not lease.ended:
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(LOOK_S):
                         await anext(watch)  # nothing but its deletion happens to such a key
                         return
-                with contextlib.suppress(UnavailableError):  # the lease decides how long that may last
-                    if await self._client.get(key, family=LOCKS, consistency="read_index") is None:
-                        return
+                if await self._client.get(key, family=LOCKS, consistency="read_index") is None:
+                    return

@@ -1,4 +1,4 @@
-"""Reads of a transaction that complain if they are used before they were awaited."""
+"""Calls in a transaction that do no harm if ``await`` is forgotten."""
 
 from __future__ import annotations
 
@@ -43,6 +43,18 @@ class Pending(Coroutine[Any, Any, T]):
 
     def close(self) -> None:
         """End it."""
+        self._work.close()
+
+
+class MayBeAwaited(Pending[T]):
+    """A check that the commit makes anyway, so Python need not warn if nobody awaits it."""
+
+    __slots__ = ()
+
+    def __await__(self) -> Generator[Any, Any, T]:
+        return (yield from self._work.__await__())  # a generator, to keep this object alive meanwhile
+
+    def __del__(self) -> None:
         self._work.close()
 
 
