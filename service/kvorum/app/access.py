@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum.consensus.reads import confirm
 from kvorum.core.cluster_version import ACCESS_CONTROL
 from kvorum.core.codec import encode_operation
 from kvorum.core.errors import ErrorCode, Refusal
@@ -26,6 +27,16 @@ if TYPE_CHECKING:
 
 ATTEMPTS: Final = 5
 """How often a change is made anew because another one came first."""
+
+
+CATCH_UP_S: Final = 10.0
+"""How long a request without a token waits until this node knows whether the cluster is closed."""
+
+_UNSURE: Final = Refusal(
+    ErrorCode.UNAVAILABLE,
+    "this node hears no leader, so it cannot tell whether the cluster is closed; ask another node, or run the kvorum "
+    "command on the machine of this one (in Kubernetes: kubectl exec POD -c kvorum -- kvorum ...)",
+)
 
 
 class _Decision:
@@ -52,8 +63,21 @@ class AccessAdministration:
         self._catching_up = routing.catching_up
 
     def closed(self) -> bool:
-        """Whether rights are enforced, or may be: this node does not know yet."""
-        return self._access.closed or not self._catching_up.is_over
+        """Whether rights are enforced, as far as this node has applied the log."""
+        return self._executor.access.closed
+
+    async def catch_up(self, *, stale: bool) -> Refusal | None:
+        """
+        Wait until `closed` can be trusted; else say why it cannot.
+
+        Args:
+            stale: The request concerns only what this node holds. It is enough that the node has applied the log with
+                which it started: then it knows as much as it ever did.
+        """
+        consensus, standing = self._consensus, self._consensus.standing
+        if self._catching_up.is_over or (stale and standing.applied_index >= standing.replay[1]):
+            return None
+        return None if await confirm(consensus.reads, consensus.clock, CATCH_UP_S) is None else _UNSURE
 
     def administrator(self, token: str) -> str | None:
         """Whom a token belongs to, if they have the right to admin, now and as far as this node knows."""

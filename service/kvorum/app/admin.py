@@ -51,6 +51,7 @@ def http_callers(settings: Settings, access: AccessAdministration) -> Callers:
         settings.http.admin,
         [split_endpoint(settings.advertise_endpoint)[0], socket.gethostname()],
         closed=access.closed,
+        catch_up=access.catch_up,
         administrator=access.administrator,
     )
 

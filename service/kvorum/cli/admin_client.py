@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import json
-from http.client import HTTPConnection, HTTPException, HTTPResponse
+from http.client import HTTPException, HTTPResponse
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
-from kvorum.cli.encryption import authorization, http_connection
+from kvorum.cli.encryption import NodeConnection, authorization
 from kvorum.cli.output import fail, read_endpoints, usage_error
 from kvorum.core.exit_codes import ExitCode
 from kvorum_client import KvorumError, split_endpoint
@@ -106,7 +106,7 @@ class AdminClient:
                 problems.append(f"{http}: {problem.strerror or problem}")
                 continue
             try:
-                response = self._ask(http, connection, method, path, body)
+                response = self._ask_as_needed(http, connection, method, path, body)
             except AdminError as problem:
                 if method != "GET" and problem.code not in _NOTHING_DONE:
                     raise
@@ -119,18 +119,35 @@ class AdminClient:
         text = "no node answers over HTTP (" + "; ".join(problems) + "); are the nodes running, and is this their "
         raise AdminError(text + f"HTTP port? Name others with --http-endpoints; {HTTP_HINT}")
 
-    def _connect(self, http: str) -> HTTPConnection:
-        connection = http_connection(http, CONNECT_TIMEOUT_S)
+    def _connect(self, http: str) -> NodeConnection:
+        connection = NodeConnection(http, CONNECT_TIMEOUT_S)
         connection.connect()
         assert connection.sock is not None
         connection.sock.settimeout(self._timeout_s)
         return connection
 
-    def _ask(self, http: str, connection: HTTPConnection, method: str, path: str, body: bytes | None) -> HTTPResponse:
+    def _ask_as_needed(
+        self, http: str, connection: NodeConnection, method: str, path: str, body: bytes | None
+    ) -> HTTPResponse:
+        """
+        Show the token to other machines over TLS, and at a loopback address only when it is asked for.
+
+        A node on this machine needs none, and would refuse that of a user who is no administrator.
+        """
+        token = _token() if connection.files is not None and not connection.is_loopback else {}
         try:
-            headers = {"Connection": "close"} | authorization(connection)
-        except KvorumError as problem:
-            raise AdminError(str(problem), "UNAUTHENTICATED") from problem
+            return self._ask(http, connection, method, path, body, token)
+        except AdminError as problem:
+            if problem.code != "UNAUTHENTICATED" or not connection.is_loopback or not (token := _token()):
+                raise
+        # The connection has ended with the refusal, and opens again by itself.
+        connection.timeout = self._timeout_s
+        return self._ask(http, connection, method, path, body, token)
+
+    def _ask(
+        self, http: str, connection: NodeConnection, method: str, path: str, body: bytes | None, token: dict[str, str]
+    ) -> HTTPResponse:
+        headers = {"Connection": "close"} | token
         if body is not None:
             headers["Content-Type"] = "application/json"
         try:
@@ -146,6 +163,13 @@ class AdminClient:
             message = f"{http} broke off: {str(problem) or type(problem).__name__}; check with kvorum member list"
             raise AdminError(message, "TIMEOUT") from problem
         raise _refusal(http, response.status, text)
+
+
+def _token() -> dict[str, str]:
+    try:
+        return authorization()
+    except KvorumError as problem:
+        raise AdminError(str(problem), "UNAUTHENTICATED") from problem
 
 
 def _refusal(http: str, status: int, body: bytes) -> AdminError:

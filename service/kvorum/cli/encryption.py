@@ -1,23 +1,25 @@
 """
 How commands connect: with TLS if a CA is named, by a flag or by the variable that nodes read too.
 
-Over TLS they also say who asks.
+They say who asks only where nobody else can listen. A node on this machine is reached through its Unix socket.
 """
 
 from __future__ import annotations
 
 import os
-from http.client import HTTPConnection, HTTPSConnection
+import socket
+import sys
+from http.client import HTTPConnection
+from ipaddress import ip_address
 from typing import TYPE_CHECKING, Final
 
+from kvorum.config.endpoints import local_socket
 from kvorum_client import Tls, Token, split_endpoint
 
 if TYPE_CHECKING:
     from pathlib import Path
 
 VARIABLES: Final = {name: f"KVORUM_TLS__{name.upper()}" for name in ("ca_file", "cert_file", "key_file")}
-
-LOOPBACK: Final = ("127.0.0.1", "::1", "::ffff:127.0.0.1")
 
 
 def use_files(**given: Path | None) -> None:
@@ -42,28 +44,48 @@ def for_url(url: Tls | None) -> Tls | None:
     return Tls(url.ca_file or found["ca_file"], own.cert_file, own.key_file)
 
 
-def http_connection(http: str, timeout_s: float) -> HTTPConnection:
+class NodeConnection(HTTPConnection):
     """A connection to the HTTP port of a node, not opened yet."""
-    host, port = split_endpoint(http)
-    files = tls()
-    if files is None:
-        return HTTPConnection(host, port, timeout=timeout_s)
-    return HTTPSConnection(host, port, timeout=timeout_s, context=files.context())
+
+    is_loopback = False
+    """Whether it was made to a loopback address. Behind that may be a node, or a tunnel to one."""
+
+    def __init__(self, http: str, timeout_s: float) -> None:
+        super().__init__(*split_endpoint(http), timeout=timeout_s)
+        self.files = tls()
+
+    def connect(self) -> None:
+        """
+        Connect; if the port is that of a node on this machine, go on through its Unix socket.
+
+        That proves to the node where the command runs, and nothing is sent that another listener could pass on.
+        """
+        context = None if self.files is None else self.files.context()
+        super().connect()
+        peer = self.sock.getpeername()[0]
+        self.is_loopback = ip_address(peer.removeprefix("::ffff:") if "." in peer else peer).is_loopback
+        if sys.platform == "linux" and (self.is_loopback or peer == self.sock.getsockname()[0]):
+            self._use_socket()
+        if context is not None:
+            self.sock = context.wrap_socket(self.sock, server_hostname=self.host)
+
+    def _use_socket(self) -> None:
+        local = socket.socket(socket.AF_UNIX)
+        local.settimeout(self.timeout)
+        if local.connect_ex(local_socket(self.port)) == 0:
+            self.sock, local = local, self.sock
+        local.close()
 
 
-def authorization(connection: HTTPConnection) -> dict[str, str]:
+def authorization() -> dict[str, str]:
     """
-    The header that says who asks, if the environment has a token and only the node can read it.
-
-    The machine itself needs none, and is refused if it shows that of a user who is no administrator.
+    The header that says who asks; none without a token.
 
     Raises:
         PermissionDeniedError: The file with the token cannot be read.
     """
-    if not isinstance(connection, HTTPSConnection) or connection.sock.getpeername()[0] in LOOPBACK:
+    found = Token.of_environment()
+    if found is None:
         return {}
-    token = Token.of_environment()
-    if token is None:
-        return {}
-    token.check()
-    return {"Authorization": f"Bearer {token.current()}"}
+    found.check()
+    return {"Authorization": f"Bearer {found.current()}"}

@@ -8,7 +8,7 @@ from http.client import HTTPConnection, HTTPException
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.cli.admin_client import CONNECT_TIMEOUT_S, HTTPS_ONLY, AdminError
-from kvorum.cli.encryption import http_connection
+from kvorum.cli.encryption import NodeConnection
 from kvorum_client import KvorumError
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ def visit(node: Node, timeout_s: float = PAGE_TIMEOUT_S) -> tuple[HTTPConnection
     """
     problems = []
     for http in node.https:
-        connection = http_connection(http, CONNECT_TIMEOUT_S)
+        connection = NodeConnection(http, CONNECT_TIMEOUT_S)
         try:
             connection.connect()
             connection.sock.settimeout(timeout_s)

@@ -47,6 +47,16 @@ def join_endpoint(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
+def local_socket(http_port: int) -> str:
+    """
+    Address of the Unix socket on which a node serves the same as on this HTTP port.
+
+    It is in Linux's abstract namespace, of which each machine or pod has its own, as it has its own ports. So it needs
+    no directory on which node and command agree, and it ends with its process.
+    """
+    return f"\0kvorum-http-{http_port}"
+
+
 def same_endpoint(one: str, other: str) -> bool:
     """
     Whether two endpoints mean the same place.

@@ -127,30 +127,30 @@ class AdminRoutes:
         return _answered(self._operations.members())
 
     async def _answer_accounts(self, request: web.Request) -> web.Response:
-        forbidden = self._forbidden(request)
+        forbidden = await self._forbidden(request, stale=True)
         return _refused(forbidden) if forbidden is not None else _answered(self._operations.accounts())
 
     async def _answer_action(self, request: web.Request) -> web.Response:
-        forbidden = self._forbidden(request)
+        action = ACTIONS[request.path]
+        forbidden = await self._forbidden(request, stale=action == "log-compact")
         if forbidden is not None:
             return _refused(forbidden)
         arguments = await _arguments(request)
         if isinstance(arguments, Refusal):
             return _refused(arguments)
-        action = ACTIONS[request.path]
         user = self._callers.name_of(request)  # the action may remove it
         outcome = await self._operations.perform(action, arguments)
         _note(request, user, action, outcome, arguments)
         return _answered(outcome)
 
-    def _forbidden(self, request: web.Request) -> Refusal | None:
+    async def _forbidden(self, request: web.Request, *, stale: bool) -> Refusal | None:
         """Why the caller may not ask this; that is logged, but not so often that callers could fill the disk."""
-        refusal = self._callers.refusal(request)
+        refusal = await self._callers.refusal(request, stale=stale)
         if refusal is not None:
             now = asyncio.get_running_loop().time()
             if now - self._refusal_logged >= REFUSAL_LOG_S:
                 self._refusal_logged = now
-                log.warning("refused", peer=request.remote, path=request.path, code=refusal.code, more=self._unlogged)
+                log.warning("refused", peer=_peer(request), path=request.path, code=refusal.code, more=self._unlogged)
                 self._unlogged = 0
             else:
                 self._unlogged += 1
@@ -159,10 +159,10 @@ class AdminRoutes:
     async def _answer_snapshot(self, request: web.Request) -> web.StreamResponse:
         from aiohttp import web  # noqa: PLC0415  # already loaded by the server
 
-        forbidden = self._forbidden(request)
+        asked = request.query.get("stale", "false")
+        forbidden = await self._forbidden(request, stale=asked == "true")
         if forbidden is not None:
             return _refused(forbidden)
-        asked = request.query.get("stale", "false")
         if asked not in {"true", "false"}:
             return _refused(Refusal(ErrorCode.INVALID_ARGUMENT, f"stale is true or false, not {asked[:100]!r}"))
         user = self._callers.name_of(request)
@@ -207,7 +207,11 @@ def _note(
         for name, value in list((arguments or {}).items())[:10]
     }
     code = outcome.code if isinstance(outcome, Refusal) else "OK"
-    log.info("administration", action=action, user=user, peer=request.remote, code=code, **said)
+    log.info("administration", action=action, user=user, peer=_peer(request), code=code, **said)
+
+
+def _peer(request: web.Request) -> str:
+    return request.remote or "local"  # the Unix socket has no addresses
 
 
 def _without_tokens(text: str) -> str:

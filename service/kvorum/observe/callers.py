@@ -1,15 +1,18 @@
 """
 Decides who may change something or read the data over HTTP. By default only the machine itself may.
 
-Whoever has a shell on the node's machine, or may use `kubectl exec` or `kubectl port-forward`, has been authorised
-elsewhere: that is the way back in for an operator who has lost all tokens. From anywhere else an administrator of a
-closed cluster shows a token. Some requests from the machine itself are refused too: those that a proxy
-or service mesh forwards, and those that a foreign web page makes through a browser, even by a host name that it has
-pointed to this machine (DNS rebinding).
+Whoever may run a program on the node's machine, or use `kubectl exec`, has been authorised elsewhere: that is the way
+back in for an operator who has lost all tokens. Such a program comes through the node's Unix socket. An address proves
+nothing, because a port-forward or a TCP sidecar lends that of the machine to anybody: over TCP, an administrator of a
+closed cluster shows a token.
+
+An open cluster goes by the address. It refuses what a proxy or service mesh is seen to forward, and what a foreign web
+page asks through a browser, even by a host name that it has pointed to this machine (DNS rebinding).
 """
 
 from __future__ import annotations
 
+import socket
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
@@ -17,7 +20,7 @@ from urllib.parse import urlsplit
 from kvorum.core.errors import ErrorCode, Refusal
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Awaitable, Callable, Iterable
 
     from aiohttp import web
 
@@ -31,6 +34,10 @@ _PROXY_HEADERS: Final = ("forwarded", "via", "x-forwarded-", "x-real-ip", "x-env
 _OTHER_SITES: Final = frozenset({"cross-site", "same-site"})
 
 
+async def _up_to_date(*, stale: bool) -> None:
+    """For a server without a cluster."""
+
+
 class Callers:
     """Allows or refuses requests by where they come from."""
 
@@ -40,6 +47,7 @@ class Callers:
         names: Iterable[str] = (),
         *,
         closed: Callable[[], bool] = lambda: False,
+        catch_up: Callable[..., Awaitable[Refusal | None]] = _up_to_date,
         administrator: Callable[[str], str | None] = lambda _token: None,
     ) -> None:
         """
@@ -48,16 +56,24 @@ class Callers:
         Args:
             allowed: ``[http] admin``.
             names: Names of this machine, besides localhost.
-            closed: Whether the cluster enforces rights: then `ANYONE` is not enough.
+            closed: Whether the cluster enforces rights: then neither an address nor `ANYONE` is enough.
+            catch_up: Waits until ``closed`` can be trusted, or says why it cannot; takes ``stale`` of `refusal`.
             administrator: Whom a token belongs to, if they have the right to admin.
         """
         self._closed = closed
+        self._catch_up = catch_up
         self._administrator = administrator
         self._allowed = allowed
         self._names = frozenset({"localhost", *(name.lower().removesuffix(".") for name in names)})
 
-    def refusal(self, request: web.Request) -> Refusal | None:
-        """Why a request may neither change anything nor take the data; None if it may."""
+    async def refusal(self, request: web.Request, *, stale: bool = False) -> Refusal | None:
+        """
+        Why a request may neither change anything nor take the data; None if it may.
+
+        Args:
+            request: What is asked.
+            stale: It concerns only what this node holds, and is served without a leader too.
+        """
         if self._allowed == NOBODY:
             text = f'changes and snapshots over HTTP are switched off on this node ([http] admin = "{NOBODY}")'
             return Refusal(ErrorCode.PERMISSION_DENIED, f"{text}; ask a node where they are on")
@@ -69,15 +85,21 @@ class Callers:
                 return None
             text = "the token in the request belongs to no administrator of this cluster"
             return Refusal(ErrorCode.PERMISSION_DENIED, text)
-        why = self._not_local(request) if self._allowed == LOCAL or self._closed() else None
-        if why is None:
-            return None
+        return None if _is_on_socket(request) else await self._refusal_by_address(request, stale=stale)
+
+    async def _refusal_by_address(self, request: web.Request, *, stale: bool) -> Refusal | None:
+        why = self._not_local(request) if self._allowed == LOCAL else None
+        if why is None and not self._closed() and (unsure := await self._catch_up(stale=stale)) is not None:
+            return unsure
         if self._closed():
             text = (
-                f"this request {why}, and carries no token of an administrator. Run the command on the machine of a "
-                "node, with --endpoints localhost:PORT (in Kubernetes: kubectl exec POD -c kvorum -- kvorum ...)"
+                "the cluster is closed, and this request carries no token of an administrator. Name one with "
+                "KVORUM_TOKEN_FILE, or run the kvorum command of this release on the machine of a node, with "
+                "--endpoints localhost:PORT (in Kubernetes: kubectl exec POD -c kvorum -- kvorum ...)"
             )
             return Refusal(ErrorCode.UNAUTHENTICATED, text)
+        if why is None:
+            return None
         text = (
             f"changes and snapshots are served to the machine of the node itself only, and this request {why}. Run the "
             "command on that machine, with --endpoints localhost:PORT (in Kubernetes: kubectl exec POD -c kvorum -- "
@@ -113,6 +135,11 @@ class Callers:
         except ValueError:
             return False
         return True
+
+
+def _is_on_socket(request: web.Request) -> bool:
+    raw = request.get_extra_info("socket")
+    return raw is not None and raw.family == socket.AF_UNIX
 
 
 def _token(request: web.Request) -> str | None:

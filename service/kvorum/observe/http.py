@@ -4,7 +4,7 @@ Serves metrics, health and status over HTTP, on a port of its own, so that they 
 ``/livez``: the event loop runs. It checks nothing else, because a restart would repair nothing else. ``/readyz``: every
 named check holds; ``?verbose`` lists them. ``/metrics``: Prometheus text. ``/status``: JSON. ``/``: the status as a
 page. ``/state-hash``: hash of the data at an applied index, to compare replicas. ``/admin/...`` and ``/snapshot``: see
-`admin`.
+`admin`. A Unix socket serves the same, for callers that must prove to be on this machine: see `callers`.
 """
 
 from __future__ import annotations
@@ -16,6 +16,9 @@ import json
 import logging
 from typing import TYPE_CHECKING, Any
 
+import structlog
+
+from kvorum.config.endpoints import local_socket
 from kvorum.core.errors import StartupError, StorageFailedError
 from kvorum.observe.admin import AdminRoutes
 from kvorum.observe.callers import Callers
@@ -110,7 +113,7 @@ class ObserveServer:
         self._busy: set[web.RequestHandler] = set()
         self._entrance = entrance
         self._runner: web.AppRunner | None = None
-        self._listener: asyncio.Server | None = None
+        self._listeners: list[asyncio.Server] = []
 
     async def start(self) -> None:
         """
@@ -137,17 +140,34 @@ class ObserveServer:
             self._admin.add_to(application)
         runner = web.AppRunner(application, handle_signals=False, shutdown_timeout=_STOP_SECONDS)
         await runner.setup()
+        self._runner = runner
         try:
-            self._listener = await self._listen(runner)
+            await self._listen(self._entrance(self._acceptor(runner)))
         except OSError as error:
-            await runner.cleanup()
+            await self.stop()
             reason = "is taken by another process" if error.errno == errno.EADDRINUSE else f"cannot be opened: {error}"
             msg = f"HTTP port {self.port} {reason}; give another one with --http-port or [http] port"
             raise StartupError(msg) from error
-        self._runner = runner
-        self.port = self._listener.sockets[0].getsockname()[1]
 
-    async def _listen(self, runner: web.AppRunner) -> asyncio.Server:
+    async def _listen(self, accept: Accept) -> None:
+        loop = asyncio.get_running_loop()
+        try:
+            listener = await loop.create_server(accept, self._host, self.port, backlog=_BACKLOG)
+        except OSError as error:
+            if self._host is not None or error.errno not in _NO_IPV6:
+                raise
+            listener = await loop.create_server(accept, "0.0.0.0", self.port, backlog=_BACKLOG)
+        self._listeners.append(listener)
+        self.port = listener.sockets[0].getsockname()[1]
+        try:
+            self._listeners.append(await loop.create_unix_server(accept, local_socket(self.port), backlog=_BACKLOG))
+        except OSError as error:
+            if error.errno == errno.EADDRINUSE:
+                raise  # commands would talk to whoever has it
+            text = "no Unix socket: on a closed cluster, commands on this machine need a token too"
+            structlog.get_logger("kvorum.app").warning(text, reason=str(error))
+
+    def _acceptor(self, runner: web.AppRunner) -> Accept:
         from kvorum.observe.metering import HEADERS_MAX, MeteredConnection  # noqa: PLC0415  # it imports aiohttp
 
         loop, logger = asyncio.get_running_loop(), _quiet_logger()
@@ -173,17 +193,12 @@ class ObserveServer:
                 auto_decompress=False,
             )
 
-        try:
-            return await loop.create_server(self._entrance(accept), self._host, self.port, backlog=_BACKLOG)
-        except OSError as error:
-            if self._host is not None or error.errno not in _NO_IPV6:
-                raise
-            return await loop.create_server(self._entrance(accept), "0.0.0.0", self.port, backlog=_BACKLOG)
+        return accept
 
     async def stop(self) -> None:
         """Close the port; requests in progress get a second."""
-        if self._listener is not None:
-            self._listener.close()
+        while self._listeners:
+            self._listeners.pop().close()
         if self._runner is not None:
             runner, self._runner = self._runner, None
             await runner.cleanup()

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import socket
 from typing import TYPE_CHECKING, Any
 
 import aiohttp
 import pytest
 
+from kvorum.config.endpoints import local_socket
+from kvorum.core.errors import StartupError
 from kvorum.observe.admin import ACTIONS
 from kvorum.observe.callers import Callers
 from kvorum.observe.http import ObserveServer
@@ -106,3 +109,15 @@ async def test_callers_web_pages_change_nothing_even_where_anyone_may() -> None:
     """Whoever opened the port opened it to programs, not to every page that a colleague looks at."""
     headers = {"Origin": "http://elsewhere.example"}
     assert (await ask(Callers("anyone"), "POST", "/admin/leader/move", headers))[0] == 403
+
+
+async def test_callers_socket_that_somebody_else_holds_stops_the_start() -> None:
+    """Commands on this machine would talk to its owner."""
+    with socket.socket() as free, socket.socket(socket.AF_UNIX) as held:
+        free.bind(("127.0.0.1", 0))
+        port = free.getsockname()[1]
+        held.bind(local_socket(port))
+        free.close()
+        server = ObserveServer("127.0.0.1", port, metrics=lambda: b"", live=lambda: True, ready=list, status=dict)
+        with pytest.raises(StartupError, match=f"HTTP port {port} is taken"):
+            await server.start()

@@ -1,0 +1,146 @@
+"""Who administers without a token: a command on the node's machine, and on a closed cluster nobody else."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import select
+import socket
+import socketserver
+import threading
+from contextlib import closing, contextmanager, suppress
+from http.client import HTTPConnection
+
+import pytest
+from typer.testing import CliRunner
+
+from kvorum.cli.commands import app
+from kvorum.observe.admin import ACTIONS
+from tests.process.certificates import Authority
+from tests.process.harness import Cluster, eventually
+
+GUARDED = [
+    ("GET", "/snapshot"),
+    ("GET", "/snapshot?stale=true"),
+    ("GET", "/admin/accounts"),
+    *(("POST", path) for path in ACTIONS),
+]
+
+
+def run(*arguments, **environment):
+    return CliRunner().invoke(app, [*map(str, arguments)], env={"KVORUM_TLS__CA_FILE": None} | environment)
+
+
+def ask(port, method, path):
+    """Status of a request from a loopback address, without a token."""
+    with closing(HTTPConnection("127.0.0.1", port, timeout=60)) as connection:
+        connection.request(method, path, "{}" if method == "POST" else None, {"Content-Type": "application/json"})
+        response = connection.getresponse()
+        response.read()
+        return response.status
+
+
+@contextmanager
+def tunnel(port):
+    """Passes bytes on to a port, as a port-forward does; gives its own port, and all that callers have sent."""
+    heard = bytearray()
+
+    class Relay(socketserver.BaseRequestHandler):
+        def handle(self):
+            outer = self.request
+            with socket.create_connection(("127.0.0.1", port)) as inner, suppress(OSError):
+                while data := (side := select.select([outer, inner], [], [])[0][0]).recv(65536):
+                    heard.extend(data if side is outer else b"")
+                    (inner if side is outer else outer).sendall(data)
+
+    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Relay) as server:
+        thread = threading.Thread(target=server.serve_forever, args=(0.01,))
+        thread.start()
+        try:
+            yield server.server_address[1], heard
+        finally:
+            server.shutdown()
+            thread.join()
+
+
+@pytest.fixture(scope="module")
+def closed(tmp_path_factory):
+    """A node that was formed closed, its CA file, and the token of an administrator made as the manual says."""
+    folder = tmp_path_factory.mktemp("closed")
+    authority = Authority(folder / "tls")
+    cluster = Cluster(folder, 1, "[cluster]\nform_closed = true\n" + authority.settings("127.0.0.1"))
+    node = cluster.nodes[0]
+    try:
+        cluster.start()
+        assert run("check", "-e", node.endpoint, "--timeout", 120).exit_code == 1  # it leads, and refuses the write
+        token = run("user", "add", "ops", "-e", node.endpoint).stdout.strip()
+        assert run("grant", "ops", "admin", "-e", node.endpoint).stdout == "OK\n"
+        yield node, authority.file, token
+    finally:
+        cluster.end()
+
+
+def test_address_makes_no_administrator(closed):
+    """Every guarded path wants a token, although the request comes from the node's own address."""
+    node, _, _ = closed
+    assert {request: ask(node.port - 1000, *request) for request in GUARDED} == dict.fromkeys(GUARDED, 401)
+
+
+@pytest.mark.parametrize("encrypted", [False, True])
+def test_command_on_the_machine_needs_no_token(closed, tmp_path, encrypted):
+    """Nor does a token without rights in its environment get in the way."""
+    node, ca_file, _ = closed
+    before = ["--ca-file", ca_file] if encrypted else []
+    done = run(*before, "snapshot", "save", tmp_path / "all", "-e", node.endpoint, KVORUM_TOKEN="kvorum_of_nobody")
+
+    assert done.exit_code == 0, done.stderr
+    assert run("snapshot", "status", tmp_path / "all").exit_code == 0
+
+
+@pytest.mark.parametrize("encrypted", [False, True])
+def test_command_behind_a_tunnel_needs_a_token(closed, encrypted):
+    """The tunnel learns nothing that would help, though the command runs on the node's machine."""
+    node, ca_file, token = closed
+    with tunnel(node.port - 1000) as (port, heard):
+        command = [*(["--ca-file", ca_file] if encrypted else []), "access", "show", "-o", "json"]
+        command += ["-e", node.endpoint, "--http-endpoints", f"127.0.0.1:{port}"]
+        refused = run(*command)
+        if not encrypted:
+            names = [line.partition(b":")[0] for line in heard.splitlines()[1:] if line]
+            assert names == [b"Host", b"Accept-Encoding", b"Connection"]
+        served = run(*command, KVORUM_TOKEN=token)
+
+    assert refused.exit_code == 1
+    assert "KVORUM_TOKEN_FILE" in refused.stderr
+    assert json.loads(served.stdout)["closed"] is True
+
+
+async def test_node_that_may_have_missed_the_closing_serves_no_address(make_cluster, tmp_path):
+    """While the cluster is open, addresses count: on a follower that no client has asked, and on one left alone."""
+    cluster = make_cluster(3, "[consensus]\nelection_timeout_ms = 500\n[cluster]\nleader_discovery_timeout_ms = 2000")
+    cluster.start()
+    leader = await cluster.leader()
+    left, other = await cluster.followers()
+
+    async def status(method, path):
+        return await asyncio.to_thread(ask, left.port - 1000, method, path)
+
+    async def compacts():
+        return await status("POST", "/admin/log/compact") == 200
+
+    await eventually(compacts, "the follower has its log")
+    assert await status("GET", "/snapshot") == 200
+    other.pause()
+    leader.pause()
+    assert await status("GET", "/snapshot?stale=true") == 200
+    leader.resume()
+    other.resume()
+    await cluster.ready()
+
+    assert (await asyncio.to_thread(run, "access", "close", "-e", left.endpoint)).exit_code == 0
+    cluster.kill()
+    left.start()
+    await eventually(left.accepts, "it listens")
+    assert await status("GET", "/snapshot?stale=true") in {401, 503}
+    saved = await asyncio.to_thread(run, "snapshot", "save", tmp_path / "all", "--stale", "-e", left.endpoint)
+    assert saved.exit_code == 0, saved.stderr
