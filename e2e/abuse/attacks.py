@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import kvorum_idl
 from abuse.harness import READ_VERSION, Attack, Target, commit, connect, get, get_range, put
-from kvorum.cli.local_cluster import HTTP_PORT_DISTANCE
+from kvorum.testing import HTTP_PORT_DISTANCE
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable

@@ -19,7 +19,6 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from abuse.inputs import BLOCK, client_inputs, http_inputs, peer_inputs, streams
-from kvorum.cli.local_cluster import HTTP_PORT_DISTANCE, PEER_PORT_DISTANCE
 from kvorum.core.cluster_version import NEWEST
 from kvorum.core.ports import Greeting
 from kvorum.peers.frames import (
@@ -30,6 +29,7 @@ from kvorum.peers.frames import (
     encode_handshake,
     handshake_bytes,
 )
+from kvorum.testing import HTTP_PORT_DISTANCE, PEER_PORT_DISTANCE
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence

@@ -10,17 +10,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import http.client
-import json
 import multiprocessing
 import tempfile
 import time
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import TYPE_CHECKING, Final, Self
 
 import kvorum_idl
-from kvorum.cli.local_cluster import LocalCluster, LocalNode
+from kvorum.testing import LocalCluster, LocalNode, wait_for
 from kvorum_client.wire import MessageScanner, Method
 
 if TYPE_CHECKING:
@@ -44,8 +42,6 @@ WARM_S: Final = 1.0
 
 DIGEST_S: Final = 4.0
 """Before that, if much was written: it still costs the nodes work, which would count as the attack's."""
-
-START_S_MAX: Final = 60.0
 
 SETTLED_S: Final = 0.1
 SETTLE_S_MAX: Final = 30.0
@@ -162,20 +158,12 @@ class Cluster:
     def target(self) -> Target:
         """Where clients go, once every node is ready."""
         nodes = self._nodes.nodes
-        end = time.monotonic() + START_S_MAX
-        while time.monotonic() < end:
-            with contextlib.suppress(OSError):
-                pages = [_status(node) for node in nodes]
-                leaders = [node.port for node, page in zip(nodes, pages, strict=True) if page["role"] == "leader"]
-                if leaders and all(all(page["checks"].values()) for page in pages):
-                    return Target([node.port for node in nodes], leaders[0])
-            time.sleep(0.1)
-        message = f"no leader within {START_S_MAX:g} s; node 0 says:\n{nodes[0].tail()}"
-        raise TimeoutError(message)
+        wait_for(lambda: all(node.ready() for node in nodes), "cluster that is ready", nodes)
+        return Target([node.port for node in nodes], self._nodes.leader().port)
 
     def mark(self) -> None:
         """From now on memory and elections count."""
-        self._term = _status(self._nodes.nodes[0])["term"]
+        self._term = self._nodes.nodes[0].status()["term"]
         self._memory = [_resident_mib(node) for node in self._nodes.nodes]
         self._files = [_open_files(node) for node in self._nodes.nodes]
 
@@ -200,28 +188,19 @@ class Cluster:
         for node in self._nodes.nodes:
             if not node.running:
                 found.append(f"node {node.node_id} ended:\n{node.tail()}")
-            elif "Traceback" in (text := node.output.read_text(errors="replace")):
+            elif "Traceback" in (text := node.text):
                 found.append(f"node {node.node_id} found a defect:\n{text[text.index('Traceback') :][:2000]}")
-        if not found and (elections := _status(self._nodes.nodes[0])["term"] - self._term):
+        if not found and (elections := self._nodes.nodes[0].status()["term"] - self._term):
             found.append(f"{elections} elections")
         if max(self.growth_mib) > GROWTH_MIB_MAX:
             found.append(f"more than {GROWTH_MIB_MAX:g} MiB of memory")
         return found
 
 
-def _status(node: LocalNode) -> dict[str, Any]:
-    connection = http.client.HTTPConnection(node.http_endpoint, timeout=30)
-    with contextlib.closing(connection):
-        connection.request("GET", "/status")
-        page: dict[str, Any] = json.loads(connection.getresponse().read())
-        return page
-
-
 def _resident_mib(node: LocalNode) -> float:
     """Of a process that ended: nothing."""
     with contextlib.suppress(OSError):
-        lines = Path(f"/proc/{node.pid}/status").read_text(encoding="ascii").splitlines()
-        return next((int(line.split()[1]) for line in lines if line.startswith("VmRSS:")), 0) / 1024
+        return node.resident_mib()
     return 0.0
 
 

@@ -19,8 +19,8 @@ from typing import TYPE_CHECKING, Final
 from abuse.flood import ANSWER_S
 from abuse.harness import AUTHENTICATE
 from abuse.inputs import BLOCK, client_inputs
-from kvorum.cli.local_cluster import HTTP_PORT_DISTANCE, PEER_PORT_DISTANCE
 from kvorum.security.authority import AUTHORITY, CERTIFICATE, KEY, keep_authority, keep_certificate
+from kvorum.testing import HTTP_PORT_DISTANCE, PEER_PORT_DISTANCE
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

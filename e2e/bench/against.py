@@ -37,10 +37,8 @@ class Earlier(Kvorum):
         pack, unpack = ["git", "archive", commit, *PACKAGES], ["tar", "--extract"]
         archive = subprocess.run(pack, cwd=ROOT, stdout=subprocess.PIPE, check=True).stdout
         subprocess.run(unpack, cwd=self.folder, input=archive, check=True)
-
-    def _serve(self, number: int) -> tuple[list[str], dict[str, str]]:
-        command, environment = super()._serve(number)
-        return command, {**environment, "PYTHONPATH": ":".join(str(self.folder / name) for name in PACKAGES)}
+        for node in self.nodes:
+            node.environment["PYTHONPATH"] = ":".join(str(self.folder / name) for name in PACKAGES)
 
 
 def main() -> int:

@@ -1,4 +1,4 @@
-"""Coverage is measured where it is cheap."""
+"""Nodes are forked, each worker has its own ports, and coverage is measured where it is cheap."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import structlog
 from coverage import Coverage
 from hypothesis import HealthCheck, settings
 
-from kvorum.cli import local_cluster
+from kvorum.testing import Process, ports
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -22,7 +22,9 @@ if "PYTEST_XDIST_WORKER" in os.environ:
     # ports of a node are a thousand and two thousand below its client port, so the last three digits decide.
     workers = int(os.environ["PYTEST_XDIST_WORKER_COUNT"])
     worker = int(os.environ["PYTEST_XDIST_WORKER"].removeprefix("gw"))
-    local_cluster.PORTS = [port for port in local_cluster.PORTS if port % 1000 % workers == worker]
+    ports.PORTS = [port for port in ports.PORTS if port % 1000 % workers == worker]
+
+from tests import fork_server
 
 # A busy machine is no defect of a test. This holds for the tests of other folders in the same run, too.
 settings.register_profile("busy machine", deadline=None, suppress_health_check=[HealthCheck.too_slow])
@@ -36,6 +38,20 @@ SEEDED = ("tests/sim/", "tests/crash/", "tests/unit/raft/test_raft_simulation.py
 def _log_as_at_start() -> None:
     """An embedded database of an earlier test has told this process to log warnings only."""
     structlog.reset_defaults()
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _nodes_are_forked() -> Iterator[None]:
+    def spawn(process, command, environment, output):
+        return fork_server.spawn(command, environment, output, output, process.cwd)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Process, "_spawn", spawn)
+        yield
+
+
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    fork_server.enabled = not item.get_closest_marker("fresh_interpreter")
 
 
 def is_measured(item: pytest.Item) -> bool:

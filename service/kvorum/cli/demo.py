@@ -13,7 +13,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NoReturn
 
-from kvorum.cli.local_cluster import LocalCluster
 from kvorum.cli.nodes import Asked
 from kvorum.cli.output import console, fail
 from kvorum.cli.status import leader_of
@@ -21,6 +20,7 @@ from kvorum.cli.verify import Verdict, compare
 from kvorum.core.algorithms import ALGORITHMS
 from kvorum.core.engines import ENGINES
 from kvorum.core.exit_codes import ExitCode
+from kvorum.testing import LocalCluster
 from kvorum_client import KvorumClient, KvorumError, NodeStatus, OutcomeUnknownError
 
 if TYPE_CHECKING:
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
     from rich.console import Console
 
-    from kvorum.cli.local_cluster import LocalNode
+    from kvorum.testing import LocalNode
 
 PREFIX: Final = b"demo/"
 AFTER_PREFIX: Final = b"demo0"

@@ -9,17 +9,18 @@ import json
 import os
 import signal
 import subprocess
-import sys
+import tempfile
 import time
 from dataclasses import dataclass
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Self
 
-from kvorum.cli.local_cluster import find_free_ports
+from kvorum.testing import LocalCluster, NodeProcess
+from tests.fork_server import KVORUM, spawn
 from tests.process.wire import Connection, ConnectionLost, get, get_status, set_key
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
+    from pathlib import Path
 
     from tests.process.wire import Call, Reply
 
@@ -30,12 +31,18 @@ How long anything that must happen is waited for.
 It only ends what hangs: on a busy machine, or one whose disk answers late, everything may take many times as long.
 """
 
-KVORUM = [sys.executable, "-m", "kvorum"]
-
 
 def kvorum(*arguments: str) -> subprocess.CompletedProcess[str]:
     """Run one command to its end."""
-    return subprocess.run([*KVORUM, *arguments], capture_output=True, text=True, timeout=240, check=False)
+    with tempfile.TemporaryFile("w+") as stdout, tempfile.TemporaryFile("w+") as stderr:
+        process = spawn([*KVORUM, *arguments], dict(os.environ), stdout, stderr)
+        try:
+            code = process.wait(240)
+        finally:
+            process.kill()
+        stdout.seek(0)
+        stderr.seek(0)
+        return subprocess.CompletedProcess(process.args, code, stdout.read(), stderr.read())
 
 
 async def save(file: Path, *flags: str) -> int:
@@ -54,117 +61,37 @@ async def restore(file: Path, cluster: Cluster, number: int = 0) -> Node:
     return await cluster.ready()
 
 
-class Node:
-    """One `kvorum serve` process, its files and its ports; it may be started any number of times."""
+class Node(NodeProcess):
+    """A node with any arguments, which is asked over Thrift by a client that owes nothing to kvorum's own."""
 
     def __init__(
         self, folder: Path, port: int, arguments: Sequence[str], environment: dict[str, str] | None = None
     ) -> None:
-        self.folder = folder
-        self.port = port
-        self.endpoint = f"127.0.0.1:{port}"
-        self.arguments = [*arguments]
+        super().__init__(port, arguments, folder / f"out-{port}.log")
+        self.folder = self.cwd = folder
         self.environment = environment or {}
         self.program = KVORUM
-        """What is started; tests may put a `kvorum` with a seeded bug here."""
-        self.process: subprocess.Popen[bytes] | None = None
-        self.started_at = 0.0
-        self.output = folder / f"out-{port}.log"
-
-    # --- life ---
+        self._start_of_output = 0
 
     def start(self, *flags: str) -> None:
-        """Start the process; it will be ready later. The flags hold for this time only."""
-        assert not self.running, f"{self} runs already"
-        inherited = {name: v for name, v in os.environ.items() if not name.startswith(("KVORUM_", "THRIFT_", "COV_"))}
-        self.started_at = time.monotonic()
-        with self.output.open("ab") as output:
-            output.write(f"--- start at {time.time():.3f}\n".encode())
-            output.flush()
-            self.process = subprocess.Popen(
-                [*self.program, "serve", *self.arguments, *flags], cwd=self.folder,
-                stdin=subprocess.DEVNULL, stdout=output, stderr=output, env={**inherited, **self.environment},
-            )  # fmt: skip
-
-    @property
-    def running(self) -> bool:
-        """Whether the process exists."""
-        return self.process is not None and self.process.poll() is None
-
-    @property
-    def pid(self) -> int:
-        """Process id."""
-        assert self.process is not None
-        return self.process.pid
-
-    def signal(self, number: signal.Signals) -> None:
-        """Send a signal."""
-        assert self.process is not None
-        self.process.send_signal(number)
-
-    def kill(self) -> None:
-        """SIGKILL and wait for the end."""
-        self.signal(signal.SIGKILL)
-        assert self.process is not None
-        self.process.wait(PATIENCE_S)
+        self._start_of_output = len(self.text)
+        super().start(*flags)
 
     def stop(self, seconds: float = PATIENCE_S) -> int:
-        """SIGTERM and wait for the end; the exit status."""
-        self.signal(signal.SIGTERM)
+        """SIGTERM and wait for the end, which must come; the exit status."""
+        self.terminate()
         return self.wait(seconds)
 
     def wait(self, seconds: float = PATIENCE_S) -> int:
-        """Wait for the end; the exit status."""
-        assert self.process is not None
-        return self.process.wait(seconds)
+        return super().wait(seconds)
 
-    def pause(self) -> None:
-        """SIGSTOP: the node is isolated without knowing it."""
-        self.signal(signal.SIGSTOP)
-
-    def resume(self) -> None:
-        """SIGCONT."""
-        self.signal(signal.SIGCONT)
-
-    def end(self) -> None:
-        """Whatever state it is in, the process is gone afterwards."""
-        if self.running:
-            self.resume()
-            self.kill()
-
-    # --- sight ---
-
-    @property
-    def text(self) -> str:
-        """Everything the process has printed since its first start."""
-        return self.output.read_text(errors="replace") if self.output.exists() else ""
+    end = NodeProcess.kill
+    page = NodeProcess.status
 
     @property
     def last_words(self) -> str:
         """What it has printed since its latest start."""
-        return self.text.rpartition("--- start at")[2]
-
-    def http(self, path: str, seconds: float = 30.0) -> tuple[int, str]:
-        """Status and body of one page of the node's HTTP port."""
-        connection = http.client.HTTPConnection("127.0.0.1", self.port - 1000, timeout=seconds)
-        try:
-            connection.request("GET", path)
-            response = connection.getresponse()
-            return response.status, response.read().decode()
-        finally:
-            connection.close()
-
-    def page(self) -> dict[str, Any]:
-        """Its status page."""
-        found: dict[str, Any] = json.loads(self.http("/status")[1])
-        return found
-
-    def metrics(self) -> dict[str, float]:
-        """Samples of /metrics by name and labels as they are printed."""
-        status, body = self.http("/metrics")
-        assert status == 200, body
-        lines = (line for line in body.splitlines() if line and not line.startswith("#"))
-        return {name: float(value) for name, _, value in (line.rpartition(" ") for line in lines)}
+        return self.text[self._start_of_output :]
 
     def state_hash(self) -> tuple[int, str]:
         """Applied index and hash of the logical state there."""
@@ -172,11 +99,6 @@ class Node:
         assert status == 200, body
         found = json.loads(body)
         return found["applied_index"], found["hash"]
-
-    def resident_mib(self) -> float:
-        """Resident memory now."""
-        lines = Path(f"/proc/{self.pid}/status").read_text().splitlines()
-        return next(int(line.split()[1]) for line in lines if line.startswith("VmRSS:")) / 1024
 
     async def connect(self) -> Connection:
         """A new client connection."""
@@ -206,47 +128,28 @@ class Node:
         return f"node {self.endpoint}"
 
 
-class Cluster:
-    """Nodes that share one configuration file."""
+class Cluster(LocalCluster):
+    """Nodes that find their data by the configuration file, and what must become true of them."""
 
     def __init__(self, folder: Path, nodes: int = 3, settings: str = "") -> None:
         self.folder = folder
-        ports = find_free_ports(nodes)
-        endpoints = json.dumps([f"127.0.0.1:{port}" for port in ports])
-        self.config = folder / "kvorum.toml"
-        self.config.write_text(
-            f"[deployment]\nreplica_endpoints = {endpoints}\n\n"
-            f"[database]\nbase_path = {json.dumps(str(folder / 'data'))}\n\n{settings}\n"
-        )
-        self.nodes = [self.make_node(number, port) for number, port in enumerate(ports)]
+        super().__init__(folder, size=nodes, settings=f"\n{settings}\n")
 
     def make_node(self, number: int, port: int) -> Node:
-        """A node of this cluster, not started."""
         arguments = ["--config", str(self.config), "--node-id", str(number)]
         return Node(self.folder, port, [*arguments, "--log-dir", str(self.folder / f"logs{number}")])
 
     def data_directory(self, number: int) -> Path:
-        """Where a node keeps its data."""
         return self.folder / "data" / f"node_{number}"
-
-    def start(self) -> None:
-        """Start every node that does not run."""
-        for node in self.nodes:
-            if not node.running:
-                node.start()
 
     def kill(self) -> None:
         """SIGKILL all of them at one moment."""
-        running = self.running
-        for node in running:
-            node.signal(signal.SIGKILL)
-        for node in running:
-            node.wait(PATIENCE_S)
-
-    def end(self) -> None:
-        """Nothing of this cluster runs afterwards."""
         for node in self.nodes:
-            node.end()
+            node.signal(signal.SIGKILL)
+        for node in self.nodes:
+            node.wait()
+
+    end = kill
 
     @property
     def running(self) -> list[Node]:

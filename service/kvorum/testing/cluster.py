@@ -1,0 +1,174 @@
+"""Nodes of one cluster as child processes: their configuration, and what their HTTP ports show."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import ssl
+import sys
+from http import HTTPStatus
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from typing import TYPE_CHECKING, Any, Self
+from urllib.parse import quote
+
+from kvorum.testing.ports import HTTP_PORT_DISTANCE, find_free_ports
+from kvorum.testing.process import START_S, Process, stop_all, wait_for
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from pathlib import Path
+
+
+class Certificates:
+    """A new CA and one certificate for this machine, as files in a directory."""
+
+    def __init__(self, directory: Path) -> None:
+        from kvorum.security import authority  # noqa: PLC0415 - slow to import, and part of the server only
+
+        made = authority.keep_certificate({}, authority.keep_authority({}, "local"), ["127.0.0.1", "localhost"])
+        for name, content in made.items():
+            (directory / name).write_bytes(content)
+        names = authority.CERTIFICATE, authority.KEY, authority.AUTHORITY
+        self.certificate, self.key, self.ca = (str(directory / name) for name in names)
+        self.context = ssl.create_default_context(cafile=self.ca)
+        """For clients."""
+
+
+class NodeProcess(Process):
+    """``kvorum serve`` with any arguments, which make it listen on this client port."""
+
+    def __init__(self, port: int, arguments: Sequence[str], output: Path) -> None:
+        super().__init__([sys.executable, "-m", "kvorum"], arguments, output)
+        self.port = port
+        self.endpoint = f"127.0.0.1:{port}"
+        self.http_endpoint = f"127.0.0.1:{port - HTTP_PORT_DISTANCE}"
+        self.tls: ssl.SSLContext | None = None
+        """With which the HTTP port is asked, if it needs TLS."""
+
+    def _command(self) -> list[str]:
+        return [*self.program, "serve", *self.arguments]
+
+    def http(self, path: str, timeout_s: float = 30.0) -> tuple[int, str]:
+        """Status and body of one page of the HTTP port. Raises OSError if the node does not answer."""
+        if self.tls is None:
+            connection = HTTPConnection(self.http_endpoint, timeout=timeout_s)
+        else:
+            connection = HTTPSConnection(self.http_endpoint, timeout=timeout_s, context=self.tls)
+        with contextlib.closing(connection):
+            connection.request("GET", path)
+            response = connection.getresponse()
+            return response.status, response.read().decode()
+
+    def _page(self, path: str, timeout_s: float = 30.0) -> str:
+        status, body = self.http(path, timeout_s)
+        if status != HTTPStatus.OK:
+            message = f"{self.http_endpoint}{path} answers {status}: {body}"
+            raise HTTPException(message)
+        return body
+
+    def status(self, timeout_s: float = 30.0) -> dict[str, Any]:
+        """Its page ``/status``."""
+        page: dict[str, Any] = json.loads(self._page("/status", timeout_s))
+        return page
+
+    def metrics(self) -> dict[str, float]:
+        """The samples of ``/metrics``, by name and labels as they are printed."""
+        lines = (line for line in self._page("/metrics").splitlines() if line and not line.startswith("#"))
+        return {name: float(value) for name, _, value in (line.rpartition(" ") for line in lines)}
+
+    def leads(self) -> bool:
+        """Whether it says so within a few seconds: a paused node does not."""
+        with contextlib.suppress(OSError, HTTPException):
+            return self.running and self.status(5.0)["role"] == "leader"
+        return False
+
+    def ready(self) -> bool:
+        """Whether ``/readyz`` says so. Raises OSError if the node does not answer."""
+        return self.http("/readyz")[0] == HTTPStatus.OK
+
+
+class LocalNode(NodeProcess):
+    """One node of a configuration file, with its data and logs below a directory."""
+
+    detached = True
+
+    def __init__(self, node_id: int, port: int, directory: Path, config: Path) -> None:
+        self.node_id = node_id
+        self.data_directory = directory / f"node_{node_id}"
+        self.log_directory = directory / "logs" / f"node_{node_id}"
+        arguments = ["--config", str(config), "--node-id", str(node_id), "--db-path", str(self.data_directory)]
+        output = directory / "logs" / f"node_{node_id}.out"
+        super().__init__(port, [*arguments, "--log-dir", str(self.log_directory)], output)
+
+
+class LocalCluster:
+    """Nodes of one cluster below one directory. As a context manager it stops what still runs."""
+
+    def __init__(
+        self, directory: Path, *, size: int = 3, settings: str = "", certificates: Certificates | None = None
+    ) -> None:
+        """
+        Choose ports and write the configuration file; nothing is started.
+
+        Args:
+            directory: Directory for all files; created if missing.
+            size: Number of nodes.
+            settings: More TOML, appended to the configuration file, whose last table is ``[database]``.
+            certificates: With them, all ports require TLS.
+        """
+        directory.mkdir(parents=True, exist_ok=True)
+        self.directory = directory
+        self.config = directory / "kvorum.toml"
+        self.certificates = certificates
+        self.nodes = [self.make_node(node_id, port) for node_id, port in enumerate(find_free_ports(size))]
+        text = f"[deployment]\nreplica_endpoints = {_toml(self.endpoints)}\n\n"
+        if certificates is not None:
+            text += f"[tls]\ncert_file = {_toml(certificates.certificate)}\nkey_file = {_toml(certificates.key)}\n"
+            text += f'ca_file = {_toml(certificates.ca)}\npeers = "require"\nrequired = true\n\n'
+        text += f"[database]\nbase_path = {_toml(str(self.data_directory(0).parent))}\n{settings}"
+        self.config.write_text(text, encoding="utf-8")
+
+    def make_node(self, node_id: int, port: int) -> LocalNode:
+        """A node of this cluster, not started."""
+        node = LocalNode(node_id, port, self.directory, self.config)
+        node.tls = self.certificates.context if self.certificates else None
+        return node
+
+    def data_directory(self, node_id: int) -> Path:
+        """Where a node keeps its data."""
+        return self.directory / f"node_{node_id}"
+
+    @property
+    def endpoints(self) -> list[str]:
+        """Client endpoints in node-id order."""
+        return [node.endpoint for node in self.nodes]
+
+    @property
+    def url(self) -> str:
+        """For `kvorum.connect`."""
+        hosts = ",".join(self.endpoints)
+        return f"kvorums://{hosts}?ca_file={quote(self.certificates.ca)}" if self.certificates else f"kvorum://{hosts}"
+
+    def start(self) -> None:
+        """Start every node that does not run."""
+        for node in self.nodes:
+            if not node.running:
+                node.start()
+
+    def leader(self, timeout_s: float = START_S) -> LocalNode:
+        """The node that leads; waits while there is none, as `wait_for` does."""
+        return wait_for(lambda: next(filter(LocalNode.leads, self.nodes), None), "leader", self.nodes, timeout_s)
+
+    def stop(self) -> None:
+        """Stop every node, all at the same time."""
+        stop_all(self.nodes)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+
+def _toml(value: str | list[str]) -> str:
+    return json.dumps(value, ensure_ascii=False)
