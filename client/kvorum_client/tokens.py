@@ -111,7 +111,7 @@ def is_private(transport: asyncio.BaseTransport) -> bool:
     if tls is not None:
         return bool(tls.context.verify_mode == ssl.CERT_REQUIRED and tls.context.check_hostname)
     raw, peer = transport.get_extra_info("socket"), transport.get_extra_info("peername")
-    if raw is not None and raw.family == socket.AF_UNIX:
+    if raw is not None and raw.family == getattr(socket, "AF_UNIX", None):  # Windows has none
         return True
     try:
         return ipaddress.ip_address(str(peer[0]).partition("%")[0]).is_loopback

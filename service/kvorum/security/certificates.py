@@ -168,6 +168,7 @@ def _context(side: ssl._SSLMethod, files: Files) -> ssl.SSLContext:
     context.load_cert_chain(files.certificate, files.key, password="")  # or OpenSSL would ask the terminal for one
     if files.authority is not None:
         context.load_verify_locations(files.authority)
+        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # an intermediate CA is trusted without its root
     return context
 
 
