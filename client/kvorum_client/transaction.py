@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any, Final, Self
 
-from kvorum_client.arguments import binding, check_bytes, check_family, check_range
+from kvorum_client.arguments import as_bytes, as_range, binding, check_family
 from kvorum_client.errors import InvalidRequestError, KvorumError, OutcomeUnknownError, TransactionClosedError
 from kvorum_client.overlay import (
     DEFAULT_END,
@@ -26,6 +26,7 @@ from kvorum_client.wire import new_struct
 if TYPE_CHECKING:
     from types import TracebackType
 
+    from kvorum_client.arguments import Data
     from kvorum_client.calls import Caller
     from kvorum_client.contention import Contender
     from kvorum_client.overlay import Read
@@ -63,9 +64,9 @@ class Transaction:
     - It commits once. A second `commit`, also at the same time, raises `TransactionClosedError` and changes nothing.
     - Without writes nothing is sent at the commit: what was read is right as it stands.
 
-    A write that is refused at the call, such as a key that is not bytes, is not part of the transaction; the rest is.
+    A write that is refused at the call, such as a key that is a number, is not part of the transaction; the rest is.
     As a context manager it commits at the end of the block, unless the block raised, committed or cancelled. Keys and
-    values are ``bytes``, anything else is a `TypeError`.
+    values are as for `KvorumClient`.
     """
 
     def __init__(self, caller: Caller, *, timeout_s: float | None, contender: Contender | None = None) -> None:
@@ -140,14 +141,14 @@ class Transaction:
             if not self._asking and self._all_read is not None and not self._all_read.done():
                 self._all_read.set_result(None)
 
-    async def get(self, key: bytes, *, family: str | None = None) -> bytes | None:
+    async def get(self, key: Data, *, family: str | None = None) -> bytes | None:
         """Value of a key, or None; the transaction will depend on it unless it wrote the key itself."""
         return await self._get(key, family, conflict=True)
 
     async def get_range(
         self,
-        begin: bytes = b"",
-        end: bytes | None = None,
+        begin: Data = b"",
+        end: Data | None = None,
         *,
         limit: int | None = None,
         reverse: bool = False,
@@ -161,10 +162,10 @@ class Transaction:
         """
         return await self._get_range(begin, end, limit, family, reverse=reverse, conflict=True)
 
-    async def stored(self, key: bytes, *, family: str | None = None) -> bytes | None:
+    async def stored(self, key: Data, *, family: str | None = None) -> bytes | None:
         """Value of a key at the read version, without own writes; the transaction does not depend on it."""
         self._must_be_open()
-        check_bytes("key", key)
+        key = as_bytes("key", key)
         check_family(family)
         return await self._stored(key, family)
 
@@ -173,15 +174,15 @@ class Transaction:
         reply = await self._ask("snapshotGet", fields, family)
         return reply.value if reply is not None and reply.found else None
 
-    def written(self, key: bytes, *, family: str | None = None) -> tuple[bool, bytes | None]:
+    def written(self, key: Data, *, family: str | None = None) -> tuple[bool, bytes | None]:
         """Whether the writes of this transaction alone decide the value of a key, and then that value."""
-        check_bytes("key", key)
+        key = as_bytes("key", key)
         check_family(family)
         return self._overlay.lookup(family_name(family), key)
 
-    async def _get(self, key: bytes, family: str | None, *, conflict: bool) -> bytes | None:
+    async def _get(self, key: Data, family: str | None, *, conflict: bool) -> bytes | None:
         self._must_be_open()
-        check_bytes("key", key)
+        key = as_bytes("key", key)
         check_family(family)
         name = family_name(family)
         decided, value = self._overlay.lookup(name, key)
@@ -200,10 +201,10 @@ class Transaction:
         return self._overlay.over(name, key, reply.value if reply is not None and reply.found else None)
 
     async def _get_range(
-        self, begin: bytes, end: bytes | None, limit: int | None, family: str | None, *, reverse: bool, conflict: bool
+        self, begin: Data, end: Data | None, limit: int | None, family: str | None, *, reverse: bool, conflict: bool
     ) -> list[KeyValue]:
         self._must_be_open()
-        check_range(begin, end, limit)
+        begin, end = as_range(begin, end, limit)
         check_family(family)
         name = family_name(family)
         stop = DEFAULT_END if end is None else end
@@ -256,8 +257,8 @@ class Transaction:
 
     def set(
         self,
-        key: bytes,
-        value: bytes,
+        key: Data,
+        value: Data,
         *,
         family: str | None = None,
         lease: int | None = None,
@@ -265,36 +266,36 @@ class Transaction:
     ) -> None:
         """Write a key at commit; own reads see it at once. ``lease`` and ``ttl_s`` are as for `KvorumClient.set`."""
         self._must_be_open()
-        check_bytes("key", key)
-        check_bytes("value", value)
+        key = as_bytes("key", key)
+        value = as_bytes("value", value)
         check_family(family)
         ends = binding(lease, ttl_s)
         self._overlay.write(family_name(family), key, value)
         self._operations.append(_operation("set", key, value, family, **ends))
 
-    def delete(self, key: bytes, *, family: str | None = None) -> None:
+    def delete(self, key: Data, *, family: str | None = None) -> None:
         """Remove a key at commit; own reads see it at once."""
         self._must_be_open()
-        check_bytes("key", key)
+        key = as_bytes("key", key)
         check_family(family)
         self._overlay.write(family_name(family), key, None)
         self._operations.append(_operation("delete", key, None, family))
 
-    def clear_range(self, begin: bytes, end: bytes | None, *, family: str | None = None) -> None:
+    def clear_range(self, begin: Data, end: Data | None, *, family: str | None = None) -> None:
         """
         Delete every key with begin <= key < end at commit, however many there are; own reads see it at once.
 
         ``end`` None reaches to the end of the family, keys that begin with ``ff`` included.
         """
         self._must_be_open()
-        check_range(begin, end)
+        begin, end = as_range(begin, end)
         check_family(family)
         if end is not None and begin >= end:
             return
         self._overlay.clear(family_name(family), begin, end)
         self._operations.append(_operation("CLEAR_RANGE", begin, end or b"", family))
 
-    def add(self, key: bytes, amount: int | bytes, *, family: str | None = None) -> None:
+    def add(self, key: Data, amount: int | bytes, *, family: str | None = None) -> None:
         """
         Add to a number at commit, without reading it: two transactions that add to one key do not conflict.
 
@@ -304,93 +305,94 @@ class Transaction:
         """
         self._operate("ADD", key, _number("amount", amount), family)
 
-    def min(self, key: bytes, number: int | bytes, *, family: str | None = None) -> None:
+    def min(self, key: Data, number: int | bytes, *, family: str | None = None) -> None:
         """Keep the smaller of two numbers without a sign at commit; a missing key gets this one."""
         self._operate("MIN", key, _number("number", number), family)
 
-    def max(self, key: bytes, number: int | bytes, *, family: str | None = None) -> None:
+    def max(self, key: Data, number: int | bytes, *, family: str | None = None) -> None:
         """Keep the larger of two numbers without a sign at commit; a missing key gets this one."""
         self._operate("MAX", key, _number("number", number), family)
 
-    def bit_and(self, key: bytes, operand: bytes, *, family: str | None = None) -> None:
+    def bit_and(self, key: Data, operand: Data, *, family: str | None = None) -> None:
         """Keep the bits that both have at commit; a missing key gets the operand."""
         self._operate("AND", key, operand, family)
 
-    def bit_or(self, key: bytes, operand: bytes, *, family: str | None = None) -> None:
+    def bit_or(self, key: Data, operand: Data, *, family: str | None = None) -> None:
         """Add bits at commit; a missing key gets the operand."""
         self._operate("OR", key, operand, family)
 
-    def bit_xor(self, key: bytes, operand: bytes, *, family: str | None = None) -> None:
+    def bit_xor(self, key: Data, operand: Data, *, family: str | None = None) -> None:
         """Turn bits over at commit; a missing key gets the operand."""
         self._operate("XOR", key, operand, family)
 
-    def byte_min(self, key: bytes, operand: bytes, *, family: str | None = None) -> None:
+    def byte_min(self, key: Data, operand: Data, *, family: str | None = None) -> None:
         """Keep the one that comes first in the order of bytes at commit; a missing key gets this one."""
         self._operate("BYTE_MIN", key, operand, family)
 
-    def byte_max(self, key: bytes, operand: bytes, *, family: str | None = None) -> None:
+    def byte_max(self, key: Data, operand: Data, *, family: str | None = None) -> None:
         """Keep the one that comes last in the order of bytes at commit; a missing key gets this one."""
         self._operate("BYTE_MAX", key, operand, family)
 
-    def append_if_fits(self, key: bytes, operand: bytes, *, family: str | None = None) -> None:
+    def append_if_fits(self, key: Data, operand: Data, *, family: str | None = None) -> None:
         """Append to the value at commit, unless it would have more than 100,000 bytes then."""
         self._operate("APPEND_IF_FITS", key, operand, family)
 
-    def compare_and_clear(self, key: bytes, operand: bytes, *, family: str | None = None) -> None:
+    def compare_and_clear(self, key: Data, operand: Data, *, family: str | None = None) -> None:
         """Delete the key at commit if it has this value."""
         self._operate("COMPARE_AND_CLEAR", key, operand, family)
 
-    def _operate(self, kind: str, key: bytes, operand: bytes, family: str | None) -> None:
+    def _operate(self, kind: str, key: Data, operand: Data, family: str | None) -> None:
         self._must_be_open()
-        check_bytes("key", key)
-        check_bytes("operand", operand)
+        key = as_bytes("key", key)
+        operand = as_bytes("operand", operand)
         check_family(family)
         self._overlay.operate(family_name(family), key, kind, operand)
         self._operations.append(_operation(kind, key, operand, family))
 
     def set_versionstamped_key(
-        self, key_buffer: bytes, value: bytes, *, family: str | None = None, lease: int | None = None
+        self, key_buffer: Data, value: Data, *, family: str | None = None, lease: int | None = None
     ) -> None:
         """Write under a key whose last 10 bytes become the versionstamp; see `generated_keys` after the commit."""
         self._must_be_open()
-        check_bytes("key_buffer", key_buffer)
-        check_bytes("value", value)
+        key_buffer = as_bytes("key_buffer", key_buffer)
+        value = as_bytes("value", value)
         check_family(family)
         must_be_stampable(key_buffer)
         ends = binding(lease, None)
         self._overlay.write_stamped_key(family_name(family), key_buffer)
         self._operations.append(_operation("SET_VERSIONSTAMPED_KEY", key_buffer, value, family, **ends))
 
-    def set_versionstamped_value(self, key: bytes, value_buffer: bytes, *, family: str | None = None) -> None:
+    def set_versionstamped_value(self, key: Data, value_buffer: Data, *, family: str | None = None) -> None:
         """Write a value whose last 10 bytes become the versionstamp; see `generated_values` after the commit."""
         self._must_be_open()
-        check_bytes("key", key)
-        check_bytes("value_buffer", value_buffer)
+        key = as_bytes("key", key)
+        value_buffer = as_bytes("value_buffer", value_buffer)
         check_family(family)
         must_be_stampable(value_buffer)
         self._overlay.write(family_name(family), key, UNDECIDED)
         self._operations.append(_operation("SET_VERSIONSTAMPED_VALUE", key, value_buffer, family))
 
-    def add_read_conflict_key(self, key: bytes, *, family: str | None = None) -> None:
+    def add_read_conflict_key(self, key: Data, *, family: str | None = None) -> None:
         """Depend on a key without reading it."""
         self._must_be_open()
-        check_bytes("key", key)
+        key = as_bytes("key", key)
         check_family(family)
         self._conflicts.add_key(family_name(family), key)
 
-    def add_read_conflict_range(self, begin: bytes, end: bytes, *, family: str | None = None) -> None:
+    def add_read_conflict_range(self, begin: Data, end: Data, *, family: str | None = None) -> None:
         """Depend on begin <= key < end without reading it."""
         self._must_be_open()
-        check_bytes("begin", begin)
-        check_bytes("end", end)
+        begin = as_bytes("begin", begin)
+        end = as_bytes("end", end)
         check_family(family)
         if begin >= end:
             text = "a conflict range must begin below its end"
             raise InvalidRequestError(text)
         self._conflicts.add_range(family_name(family), begin, end)
 
-    def require(self, key: bytes, *, family: str | None = None, otherwise: KvorumError) -> None:
+    def require(self, key: Data, *, family: str | None = None, otherwise: KvorumError) -> None:
         """Write only if this key is stored, and stays unchanged until the commit; which raises ``otherwise`` if not."""
+        key = as_bytes("key", key)
         self.add_read_conflict_key(key, family=family)
         self._required[key, family] = otherwise
 
@@ -516,14 +518,14 @@ class SnapshotReads:
     def __init__(self, transaction: Transaction) -> None:
         self._transaction = transaction
 
-    async def get(self, key: bytes, *, family: str | None = None) -> bytes | None:
+    async def get(self, key: Data, *, family: str | None = None) -> bytes | None:
         """Like `Transaction.get`, without entering the conflict set."""
         return await self._transaction._get(key, family, conflict=False)  # noqa: SLF001 - one class in two faces
 
     async def get_range(
         self,
-        begin: bytes = b"",
-        end: bytes | None = None,
+        begin: Data = b"",
+        end: Data | None = None,
         *,
         limit: int | None = None,
         reverse: bool = False,
@@ -548,7 +550,8 @@ def _number(name: str, number: object) -> bytes:
         TypeError: Neither int nor bytes.
         InvalidRequestError: It has no place in eight bytes, or the bytes are none or more than sixteen.
     """
-    if isinstance(number, bytes):
+    if isinstance(number, bytes | bytearray | memoryview):
+        number = bytes(number)
         if 0 < len(number) <= NUMBER_BYTES_MAX:
             return number
         text = f"{name} must have 1 to {NUMBER_BYTES_MAX} bytes, not {len(number)}"

@@ -335,6 +335,7 @@ class _Held:
     async def _begin(self) -> None:
         begun = asyncio.Event()
         self._task = asyncio.create_task(self._hold(begun))
+        self._task.add_done_callback(lambda task: task.cancelled() or task.exception())  # the block may never end
         waiting = asyncio.create_task(begun.wait())
         try:
             await asyncio.wait((waiting, self._task), return_when=asyncio.FIRST_COMPLETED)

@@ -95,6 +95,11 @@ HELD: Final = "somebody else holds the lock, or this program does: locks are not
 """Why a program did not get it in time."""
 
 
+def holder_name() -> str:
+    """What operators see of this program in a queue."""
+    return f"{socket.gethostname()}, process {os.getpid()}"
+
+
 class HasTransaction(Protocol):
     """An `AsyncTransaction`, as far as a lock needs it."""
 
@@ -210,7 +215,7 @@ class AsyncLock:
             # Of two that join at once, one has to begin again because of this read.
             await tr.get_range(*self._queue.range(), limit=1, reverse=True, family=LOCKS)
             number = await tr.get_read_version()  # these grow, so they number those who come
-            holder = json.dumps(f"{socket.gethostname()}, process {os.getpid()}").encode()
+            holder = json.dumps(holder_name()).encode()
             tr.set(self._queue.pack(number), holder, lease=lease.id, family=LOCKS)
             return number
 

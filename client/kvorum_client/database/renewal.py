@@ -7,6 +7,7 @@ import os
 from typing import TYPE_CHECKING, Final, Self
 
 from kvorum_client.errors import (
+    ClientClosedError,
     KvorumError,
     LeaseLostError,
     LeaseNotFoundError,
@@ -86,6 +87,8 @@ class Renewal:
                 await self.renew()
             except LeaseNotFoundError:
                 self._set_alarm(self._loop.time())
+                return
+            except ClientClosedError:
                 return
             except KvorumError:
                 continue  # the alarm ends the block if this lasts too long
