@@ -45,9 +45,10 @@ def allowed(field: FieldInfo) -> str:
         return " or ".join(f'"{choice}"' for choice in choices) if len(choices) < 3 else f"one of {', '.join(choices)}"
     if kind is bool:
         return "true or false"
-    if kind is int:
+    if kind in (int, float):
         low, high = _bounds(field)
-        return "a whole number" + (f" from {low}" if low is not None else "") + (f" to {high}" if high else "")
+        number = "a whole number" if kind is int else "a number"
+        return number + (f" from {low}" if low is not None else "") + (f" to {high}" if high else "")
     if get_origin(kind) is tuple:
         return 'a list of "host:port"'
     return "a text that is not empty"

@@ -10,6 +10,10 @@ LOOPBACK = frozenset({"localhost", "127.0.0.1", "::1"})
 _HOST = re.compile(rb"[\w.:%-]{1,254}")
 
 
+class HostError(ValueError):
+    """An endpoint has the right form, but nobody can reach such a host."""
+
+
 def split_endpoint(text: str) -> tuple[str, int]:
     """
     Cut ``host:port`` or ``[address]:port`` into its two parts.
@@ -31,7 +35,7 @@ def split_endpoint(text: str) -> tuple[str, int]:
         raise ValueError(msg)
     if not _is_host(host):
         msg = "its host is neither a name nor an address"
-        raise ValueError(msg)
+        raise HostError(msg)
     return host, int(port)
 
 

@@ -7,14 +7,18 @@ Flags win over the environment, the environment over the file, and the file over
 
 from __future__ import annotations
 
+import os
 from itertools import combinations
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum.config.endpoints import PORT_MAX, join_endpoint, same_endpoint, split_endpoint
+from kvorum.config.compat import like_first_release
+from kvorum.config.endpoints import LOOPBACK, PORT_MAX, HostError, join_endpoint, same_endpoint, split_endpoint
 from kvorum.config.environment import find_pod
-from kvorum.config.settings import Flags, Settings, Tls
-from kvorum.config.sources import Value, Values, bad_value, build_sections, read_environment, read_file
+from kvorum.config.names import Name
+from kvorum.config.settings import TRUE, Flags, Settings, Tls
+from kvorum.config.sources import Mistyped, Value, Values, bad_value, build_sections, read_environment, read_file
+from kvorum.config.text import clean
 from kvorum.core.algorithms import DEFAULT
 from kvorum.core.errors import StartupError
 
@@ -27,6 +31,9 @@ DEFAULT_PORT: Final = 9090
 PEER_PORT_DISTANCE: Final = 2000
 HTTP_PORT_DISTANCE: Final = 1000
 NO_LOG_FILES: Final = Path("-")
+
+_PEERS: Final = (Name("deployment", "replica_endpoints"), Name("discovery", "method"))
+_PROTECTIONS: Final = (Name("cluster", "form_closed"), *(Name("tls", key) for key in Tls.model_fields))
 
 
 def load_settings(
@@ -42,18 +49,59 @@ def load_settings(
         StartupError: A file that cannot be read, a known key with a bad value, or settings that contradict each other.
     """
     warnings: list[str] = []
-    values: Values = read_file(config_file, warnings) if config_file else {}
-    values.update(read_environment(environment, warnings))
+    mistyped: Mistyped = {}
+    values: Values = read_file(config_file, warnings, mistyped) if config_file else {}
+    values.update(read_environment(environment, warnings, mistyped))
     if flags.verbose:
         values["logging", "log_level"] = Value("debug", "flag --verbose")
     if flags.http_port is not None:
         values["http", "port"] = Value(flags.http_port, "flag --http-port")
         values["http", "enabled"] = Value(value=True, source="flag --http-port")
     sections: dict[str, Any] = dict(build_sections(values, warnings))
-    settings = _Resolver(Settings(**sections), values, environment, flags, warnings).resolve()
+    given = Settings(**sections)
+    base_path = _base_path(given.database.base_path, warnings)
+    given = given.model_copy(update={"database": given.database.model_copy(update={"base_path": base_path})})
+    if not like_first_release(environment):
+        _refuse_mistyped(mistyped, values, flags.db_path or Path(base_path, "node_0"))
+    _warn_of_admin(values, warnings)
+    settings = _Resolver(given, values, environment, flags, warnings).resolve()
     _check_limits(settings, values)
     _check_tls(settings.tls)
     return settings, warnings
+
+
+def _base_path(said: str, warnings: list[str]) -> str:
+    """Expand ``~``, unless an earlier release has made a directory of that name: it holds the data."""
+    if said != said.strip():
+        warnings.append(f"[database] base_path {said!r} begins or ends with white space, which is part of its name")
+    if not said.startswith("~"):
+        return said
+    if not os.path.isdir(said):  # noqa: PTH112 - never raises
+        return os.path.expanduser(said)  # noqa: PTH111 - nor does this
+    warnings.append(f'[database] base_path "{said}" is the existing {Path(said).absolute()}, not a home directory')
+    return said
+
+
+def _refuse_mistyped(mistyped: Mistyped, values: Values, data_if_alone: Path) -> None:
+    """A warning is too little if a node would run unprotected, or become a cluster of its own by mistake."""
+    for meant, warning in mistyped.items():
+        if meant in values:
+            continue
+        if meant in _PROTECTIONS:
+            msg = f"{warning} This node would run without that protection: correct it, or remove it"
+            raise StartupError(msg)
+        if meant in _PEERS and not any(name in values for name in _PEERS) and not data_if_alone.exists():
+            msg = f"{warning} This node would begin a cluster of its own: correct it, or remove it"
+            raise StartupError(msg)
+
+
+def _warn_of_admin(values: Values, warnings: list[str]) -> None:
+    said = values.get(("http", "admin"))
+    if said is not None and str(said.value).lower() in TRUE:
+        warnings.append(
+            f'{said.source}: [http] admin = true now means "local": other machines get no changes and no snapshots '
+            'without the token of an administrator. Write "local", or "anyone" to serve them as 0.1 did'
+        )
 
 
 class _Resolver:
@@ -78,10 +126,6 @@ class _Resolver:
         return said.source if said else "defaults"
 
     def resolve(self) -> Settings:
-        base_path = self._given.database.base_path
-        if base_path.startswith("~/") and not Path(base_path).exists():  # one that exists may hold data
-            source = self._source("database", "base_path")
-            raise bad_value(source, "database", "base_path", base_path, "a path without ~, which only a shell expands")
         if self._given.discovery.method == "kubernetes":
             return self._resolved_pod()
         parsed = self._parsed("deployment", "replica_endpoints", self._endpoints)
@@ -223,7 +267,7 @@ class _Resolver:
     def _client_port(self, own: int | None) -> int:
         said = self._environment.get("THRIFT_PORT")
         if said is not None:
-            word = said.strip()
+            word = clean(said)
             if not (word.isascii() and word.isdigit() and 1 <= int(word) <= PORT_MAX):
                 msg = f'environment variable THRIFT_PORT = "{said}" is not a port; it must be from 1 to {PORT_MAX}'
                 raise StartupError(msg)
@@ -243,9 +287,16 @@ class _Resolver:
         said = self._given.deployment.advertise_endpoint
         if said is None:
             return join_endpoint(host, port)
-        ((said_host, said_port),) = self._parsed("deployment", "advertise_endpoint", (said,))
+        source = self._source("deployment", "advertise_endpoint")
+        try:
+            said_host, said_port = split_endpoint(said)
+        except ValueError as error:
+            msg = f'{source}: [deployment] advertise_endpoint holds "{said}"; {error}'
+            if not isinstance(error, HostError):
+                raise StartupError(msg) from None
+            self._warnings.append(f"{msg}, so it is ignored")
+            return join_endpoint(host, port)
         if said_host in ("0.0.0.0", "::"):
-            source = self._source("deployment", "advertise_endpoint")
             raise bad_value(source, "deployment", "advertise_endpoint", said, "an address that clients can reach")
         return join_endpoint(said_host, said_port)
 
@@ -313,7 +364,10 @@ class _Resolver:
                     f"a port of its own (unless they are set, HTTP has the client port - {HTTP_PORT_DISTANCE}, peers "
                     f"- {PEER_PORT_DISTANCE})"
                 )
-                raise StartupError(msg)
+                # One name may stand for a load balancer, which passes on no HTTP.
+                if not other.startswith("the HTTP") or own_host.lower() in LOOPBACK:
+                    raise StartupError(msg)
+                self._warnings.append(msg)
 
 
 def _said(values: Values, section: str, key: str, value: object) -> str:

@@ -1,7 +1,7 @@
 """
 Lists all sections and keys, and guesses which one a mistyped name means.
 
-A mistyped name must not be ignored: the node would start with a default that nobody chose, for example alone.
+A mistyped name must not go unnoticed: the node starts with a default that nobody chose.
 """
 
 from __future__ import annotations
@@ -40,6 +40,11 @@ class Name(NamedTuple):
     def in_file(self) -> str:
         """The form used in errors about a file."""
         return f"[{self.section}] {self.key}".rstrip()
+
+    @property
+    def variable(self) -> str:
+        """The form used in errors about the environment."""
+        return f"KVORUM_{self.section}__{self.key}".upper()
 
 
 def intended_section(section: str) -> str | None:

@@ -32,6 +32,9 @@ else:
 _MIB = 1024 * 1024
 _DAY_MS = 86_400_000
 
+TRUE = frozenset(("true", "1", "yes", "on"))
+FALSE = frozenset(("false", "0", "no", "off"))
+
 
 def _lower(value: object) -> object:
     return value.lower() if isinstance(value, str) else value
@@ -51,7 +54,12 @@ def _log_level(value: object) -> object:
 def _callers(value: object) -> object:
     """Accept true and false, the values of earlier releases."""
     word = str(value).lower()
-    return {"true": "local", "false": "nobody"}.get(word, word)
+    return "local" if word in TRUE else "nobody" if word in FALSE else word
+
+
+def _engine(value: object) -> object:
+    """Every engine is RocksDB, and files of 0.1 may say so."""
+    return DEFAULT_ENGINE if _lower(value) == "rocksdb" else _lower(value)
 
 
 Milliseconds = Annotated[int, Field(ge=1, le=_DAY_MS)]
@@ -81,7 +89,7 @@ class Database(Section):
     """Where data is stored."""
 
     base_path: Annotated[str, Field(pattern=r"^[^\x00]+$")] = "./data/kvorum"
-    engine: Annotated[EngineName, BeforeValidator(_lower)] = DEFAULT_ENGINE
+    engine: Annotated[EngineName, BeforeValidator(_engine)] = DEFAULT_ENGINE
     """The package through which this node uses RocksDB. To change it, the node must start with an empty directory."""
     reserve_bytes: Annotated[int, Field(ge=0, le=1024 * 1024 * _MIB)] = 64 * _MIB
     """With less free space than this (5 % on a small volume) the node gives up leadership and takes no writes. The

@@ -1,12 +1,15 @@
 """
 Reads values from the TOML file and from ``KVORUM_SECTION__KEY`` variables, each with the name of its source.
 
-Bad values are errors, and so are unknown names that resemble a known one; other unknown names are warnings. `load`
-checks the values against each other.
+Bad values are errors. Unknown names are warnings, which say what was probably meant. `load` checks the values against
+each other, and whether a node may do without what was meant.
 """
 
 from __future__ import annotations
 
+import contextlib
+import os
+import re
 import tomllib
 from typing import TYPE_CHECKING, Final, NamedTuple, get_origin
 
@@ -14,6 +17,8 @@ from pydantic import ValidationError
 
 from kvorum.config.describe import allowed, base_type
 from kvorum.config.names import SECTIONS, TUNING_SECTIONS, Name, intended, intended_section
+from kvorum.config.settings import FALSE, TRUE
+from kvorum.config.text import clean, decode_text
 from kvorum.core.errors import StartupError
 
 if TYPE_CHECKING:
@@ -26,8 +31,7 @@ if TYPE_CHECKING:
 
 _PREFIX: Final = "KVORUM_"
 _SEPARATOR: Final = "__"
-_TRUE: Final = frozenset(("true", "1", "yes", "on"))
-_FALSE: Final = frozenset(("false", "0", "no", "off"))
+_LINE: Final = re.compile(r"at line (\d+)")
 
 
 class Value(NamedTuple):
@@ -38,6 +42,9 @@ class Value(NamedTuple):
 
 
 Values = dict[tuple[str, str], Value]
+
+Mistyped = dict[Name, str]
+"""Keys that were probably meant and are not set thereby, each with its warning."""
 
 
 def bad_value(source: str, section: str, key: str, value: object, must_be: str) -> StartupError:
@@ -53,52 +60,56 @@ def _shown(value: object) -> str:
     return f'"{value}"' if isinstance(value, str) else repr(value).replace("'", '"')
 
 
-def read_file(path: Path, warnings: list[str]) -> Values:
+def read_file(path: Path, warnings: list[str], mistyped: Mistyped) -> Values:
     """
     Read the known keys of a TOML file.
 
     Raises:
-        StartupError: The file cannot be read, is not TOML, a known section is not a table, or a name is mistyped.
+        StartupError: The file cannot be read, is not TOML, or a known section is not a table.
     """
-    try:
-        with path.open("rb") as file:
-            tables = tomllib.load(file)
-    except OSError as error:
-        msg = f"cannot read the configuration file {path}: {error.strerror}; check the path given with --config"
-        raise StartupError(msg) from error
-    except (tomllib.TOMLDecodeError, UnicodeDecodeError) as error:
-        msg = f"{path} is not valid TOML: {error}"
-        raise StartupError(msg) from error
     values: Values = {}
-    for section, table in tables.items():
+    for section, table in _tables(path).items():
         if section in TUNING_SECTIONS:
             keys = ", ".join(table) if isinstance(table, dict) else ""
             warnings.append(f"{path}: [{section}] is ignored, the storage engine has no such knobs: {keys}")
-        elif section not in SECTIONS:
-            _refuse_mistyped_section(path, section, table)
-            warnings.append(f"{path}: unknown section [{section}] is ignored")
-        elif not isinstance(table, dict):
+        elif not isinstance(table, dict) and section in SECTIONS:
             msg = f"{path}: {section} = {_shown(table)} is not allowed; it must be a table that begins with [{section}]"
             raise StartupError(msg)
+        elif not isinstance(table, dict):
+            problem = f"{path}: {section} stands outside of every section, and is ignored"
+            warnings.append(_guess(problem, intended("", section), mistyped))
+        elif section in SECTIONS:
+            values |= _read_table(path, section, table, warnings, mistyped)
         else:
-            _read_table(path, section, table, values, warnings)
+            problem, close = f"{path}: unknown section [{section}] is ignored", intended_section(section)
+            meant = [name for key in table if (name := intended(close or section, key))]
+            guesses = meant or [Name(close) if close else None]
+            warnings.extend(_guess(problem, name, mistyped) for name in guesses)
     return values
 
 
-def _refuse_mistyped_section(path: Path, section: str, table: object) -> None:
-    if not isinstance(table, dict):
-        _refuse_mistyped(f"{path}: {section} stands outside of every section", intended("", section))
-        return
-    close = intended_section(section)
-    _refuse_mistyped(f"{path}: there is no section [{section}]", Name(close) if close else None)
-    for key in table:
-        _refuse_mistyped(f"{path}: there is no section [{section}] for {key}", intended(section, key))
+def _tables(path: Path) -> dict[str, object]:
+    text = ""
+    try:
+        text = re.sub(r"\r+\n?", "\n", decode_text(path.read_bytes()))
+        return tomllib.loads(text)
+    except OSError as error:
+        msg = f"cannot read the configuration file {path}: {error.strerror}; check the path given with --config"
+        raise StartupError(msg) from error
+    except ValueError as error:
+        # In ASCII, the line shows what an editor hides: typographic quotes, spaces that do not break.
+        found = _LINE.search(str(error))
+        line = ": " + ascii(text.split("\n")[int(found[1]) - 1][:200]) if found else ""
+        msg = f"{path} is not valid TOML: {error}{line}"
+        raise StartupError(msg) from error
 
 
-def _refuse_mistyped(problem: str, meant: Name | None) -> None:
-    if meant is not None:
-        msg = f"{problem}; did you mean {meant.in_file}? Correct it, or remove it"
-        raise StartupError(msg)
+def _guess(problem: str, meant: Name | None, mistyped: Mistyped, *, variable: bool = False) -> str:
+    """The warning about an unknown name; notes what it probably means."""
+    if meant is None:
+        return problem
+    mistyped[meant] = f"{problem}; did you mean {meant.variable if variable else meant.in_file}?"
+    return mistyped[meant]
 
 
 def _refuse_ignorance(section: str, what: str) -> None:
@@ -107,51 +118,54 @@ def _refuse_ignorance(section: str, what: str) -> None:
         raise StartupError(msg)
 
 
-def _read_table(path: Path, section: str, table: dict[str, object], values: Values, warnings: list[str]) -> None:
+def _read_table(path: Path, section: str, table: dict[str, object], warnings: list[str], mistyped: Mistyped) -> Values:
     known = SECTIONS[section].model_fields
-    unknown = [key for key in table if key not in known]
-    for key in unknown:
-        _refuse_mistyped(f"{path}: there is no key {key} in [{section}]", intended(section, key))
-        _refuse_ignorance(section, f"{path}: key {key}")
-    if unknown and SECTIONS[section].tuning:
-        warnings.append(f"{path}: [{section}] is ignored in part, the engine has no such knobs: {', '.join(unknown)}")
-    else:
-        warnings.extend(f"{path}: unknown key {key} in [{section}] is ignored" for key in unknown)
-    for key in known:
-        if key in table:
-            value = table[key]
-            values[section, key] = Value(tuple(value) if isinstance(value, list) else value, str(path))
+    knobs = []
+    for key in (key for key in table if key not in known):
+        meant = intended(section, key)
+        if meant is None:
+            _refuse_ignorance(section, f"{path}: key {key}")
+        if meant is None and SECTIONS[section].tuning:
+            knobs.append(key)
+        else:
+            warnings.append(_guess(f"{path}: unknown key {key} in [{section}] is ignored", meant, mistyped))
+    if knobs:
+        warnings.append(f"{path}: [{section}] is ignored in part, the engine has no such knobs: {', '.join(knobs)}")
+    return {
+        (section, key): Value(tuple(value) if isinstance(value, list) else value, str(path))
+        for key, value in table.items()
+        if key in known
+    }
 
 
-def read_environment(environment: Mapping[str, str], warnings: list[str]) -> Values:
+def read_environment(environment: Mapping[str, str], warnings: list[str], mistyped: Mistyped) -> Values:
     """
     Read every ``KVORUM_SECTION__KEY``. Names without a double underscore are not kvorum's; Kubernetes makes some.
 
     Raises:
-        StartupError: A name is mistyped.
+        StartupError: A key of [tls] is not known.
     """
     values: Values = {}
-    for name in sorted(environment):
+    for name, text in sorted((clean(name), text) for name, text in environment.items()):
         if not name.startswith(_PREFIX):
             continue
         said = name.removeprefix(_PREFIX).lower()
-        if _SEPARATOR not in said:
+        section, separator, key = said.partition(_SEPARATOR)
+        if section in SECTIONS and (field := SECTIONS[section].model_fields.get(key)):
+            values[section, key] = Value(_from_text(text, field), f"environment variable {name}")
+            continue
+        if separator:
+            meant = intended(section if section in SECTIONS else intended_section(section) or section, key)
+        else:
             # For a Service called kvorum-http, Kubernetes sets KVORUM_HTTP_PORT=tcp://10.0.0.1:80.
-            _refuse_mistyped_variable(name, None if "://" in environment[name] else _without_separator(said))
-            continue
-        section, _, key = said.partition(_SEPARATOR)
-        field = SECTIONS[section].model_fields.get(key) if section in SECTIONS else None
-        if field is None:
-            _refuse_mistyped_variable(name, intended(section if section in SECTIONS else _section(section), key))
+            meant = None if "://" in text else _without_separator(said)
+        problem = f"unknown environment variable {name} is ignored"
+        if meant is not None:
+            warnings.append(_guess(problem, meant, mistyped, variable=True))
+        elif separator:
             _refuse_ignorance(section, f"environment variable {name}")
-            warnings.append(f"unknown environment variable {name} is ignored; the form is {_PREFIX}SECTION__KEY")
-            continue
-        values[section, key] = Value(_from_text(environment[name], field), f"environment variable {name}")
+            warnings.append(f"{problem}; the form is {_PREFIX}SECTION__KEY")
     return values
-
-
-def _section(said: str) -> str:
-    return intended_section(said) or said
 
 
 def _without_separator(said: str) -> Name | None:
@@ -163,13 +177,6 @@ def _without_separator(said: str) -> Name | None:
     return intended("", said)
 
 
-def _refuse_mistyped_variable(name: str, meant: Name | None) -> None:
-    if meant is not None:
-        variable = f"{_PREFIX}{meant.section}{_SEPARATOR}{meant.key}".upper()
-        msg = f"there is no environment variable {name}; did you mean {variable}? Correct it, or remove it"
-        raise StartupError(msg)
-
-
 def _from_text(text: str, field: FieldInfo) -> object:
     """
     Convert the text of a variable to the type of its key.
@@ -177,14 +184,19 @@ def _from_text(text: str, field: FieldInfo) -> object:
     Text that does not fit is left for validation to reject.
     """
     kind = base_type(field)
-    word = text.strip()
-    if kind is bool and word.lower() in _TRUE | _FALSE:
-        return word.lower() in _TRUE
+    word = clean(text)
+    if kind is bool and word.lower() in TRUE | FALSE:
+        return word.lower() in TRUE
     if kind is int and word.removeprefix("-").isdigit() and word.isascii():
         return int(word)
+    if kind is float:
+        with contextlib.suppress(ValueError):
+            return float(word)
     if get_origin(kind) is tuple:
-        return tuple(part.strip() for part in word.split(",") if part.strip())
-    return text
+        listed = word[1:-1] if re.fullmatch(r"\[\s*[\"'].*\]", word, re.DOTALL) else word  # as in the file
+        return tuple(filter(None, map(clean, listed.split(","))))
+    # Earlier releases took the text as it is, and may have put data into a directory of that name.
+    return text if kind is str and os.path.isdir(text) else word  # noqa: PTH112 - never raises
 
 
 def build_sections(values: Values, warnings: list[str]) -> dict[str, Section]:

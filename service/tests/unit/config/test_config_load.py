@@ -229,16 +229,17 @@ def test_load_path_that_no_system_takes_is_refused(load: Load) -> None:
     [
         ('[deployment]\nreplica_endpoint = ["a:9090"]', "replica_endpoint", "[deployment] replica_endpoints"),
         ('[deployment]\nendpoints = ["a:9090"]', "endpoints", "[deployment] replica_endpoints"),
-        ('[deploymnt]\nreplica_endpoints = ["a:9090"]', "[deploymnt]", "[deployment]"),
+        ('[deploymnt]\nreplica_endpoints = ["a:9090"]', "[deploymnt]", "[deployment] replica_endpoints"),
         ('[cluster]\nreplica_endpoints = ["a:9090"]', "[cluster]", "[deployment] replica_endpoints"),
         ('[server]\nreplica_endpoints = ["a:9090"]', "[server]", "[deployment] replica_endpoints"),
         ('replica_endpoints = ["a:9090"]', "outside of every section", "[deployment] replica_endpoints"),
-        ('[database]\nbase-path = "/data"', "base-path", "[database] base_path"),
-        ("[rocksdb]\nblockCacheSizeMb = 512", "blockCacheSizeMb", "[rocksdb] block_cache_size_mb"),
+        ("[cluster]\nform_close = true", "form_close", "[cluster] form_closed"),
+        ('[tsl]\ncert_file = "tls.crt"', "[tsl]", "[tls] cert_file"),
+        ("[tls]\nrequire = true", "require", "[tls] required"),
     ],
 )
 def test_load_mistyped_names_are_refused_with_the_right_one(load: Load, text: str, mistyped: str, meant: str) -> None:
-    """A node that ignored them would start with a default that nobody chose: without its peers, or without its data."""
+    """A node that ignored them would start with a default that nobody chose: without its peers, or unprotected."""
     with pytest.raises(StartupError) as caught:
         load(text)
 
@@ -254,12 +255,12 @@ def test_load_mistyped_names_are_refused_with_the_right_one(load: Load, text: st
         ("KVORUM_DEPLOYMNT__REPLICA_ENDPOINTS", "KVORUM_DEPLOYMENT__REPLICA_ENDPOINTS"),
         ("KVORUM_DEPLOYMENT_REPLICA_ENDPOINTS", "KVORUM_DEPLOYMENT__REPLICA_ENDPOINTS"),
         ("KVORUM_REPLICA_ENDPOINTS", "KVORUM_DEPLOYMENT__REPLICA_ENDPOINTS"),
-        ("KVORUM_HTTP_PORT", "KVORUM_HTTP__PORT"),
+        ("KVORUM_TLS_REQUIRED", "KVORUM_TLS__REQUIRED"),
     ],
 )
 def test_load_mistyped_variables_are_refused_with_the_right_one(load: Load, name: str, meant: str) -> None:
     """As in the file; one underscore instead of two is a mistake as well."""
-    with pytest.raises(StartupError, match=f"no environment variable {name}; did you mean {meant}\\?"):
+    with pytest.raises(StartupError, match=f"environment variable {name} is ignored; did you mean {meant}\\?"):
         load(environment={name: "8000"})
 
 

@@ -1,0 +1,36 @@
+"""Reads text as people save and paste it: with byte order marks, stray spaces, quotes and comments."""
+
+from __future__ import annotations
+
+import json
+import re
+from typing import Final
+
+_BLANK: Final = r"[\s\ufeff\u200b]*"
+_VALUE: Final = re.compile(
+    rf"""{_BLANK}(?:"([^"]*)"|'([^']*)'|“([^”]*)”|(.*?))(?:\s+\#.*)?{_BLANK}""",
+    re.DOTALL,
+)
+
+
+def clean(value: str) -> str:
+    """The value of a variable, without what files of variables leave around it where no shell reads them."""
+    found = _VALUE.fullmatch(value)
+    assert found is not None
+    assert found.lastindex is not None
+    return found[found.lastindex].strip()
+
+
+def decode_text(data: bytes) -> str:
+    """
+    The text of a file in UTF-8, UTF-16 or UTF-32, without its byte order mark.
+
+    Raises:
+        ValueError: It is none of them; the message names the line.
+    """
+    try:
+        return data.decode(json.detect_encoding(data)).lstrip("\ufeff")
+    except UnicodeDecodeError as error:
+        line = error.object.count(b"\n", 0, error.start) + 1
+        msg = f"line {line} is not {error.encoding.upper()} (byte 0x{error.object[error.start]:02x}); save it as UTF-8"
+        raise ValueError(msg) from None

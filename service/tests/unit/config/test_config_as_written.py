@@ -1,0 +1,124 @@
+"""Settings as people save them, and as they were written for release 0.1."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from kvorum.config.load import Flags, load_settings
+from kvorum.core.errors import StartupError
+
+FILE = '# für Ana\n[deployment]\nreplica_endpoints = ["a:9090"]\n[database]\nbase_path = "./größe"\n'
+
+
+@pytest.fixture(autouse=True)
+def _elsewhere(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HOME", str(tmp_path / "home"))
+
+
+def load(content="", **environment):
+    file = Path("kvorum.toml")
+    file.write_bytes(content.encode() if isinstance(content, str) else content)
+    return load_settings(config_file=file, environment=environment, flags=Flags())
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-be", "utf-32"])
+@pytest.mark.parametrize("newline", ["\n", "\r\n", "\r"])
+def test_file_means_the_same_from_any_editor(encoding, newline):
+    """Windows writes byte order marks, and PowerShell UTF-16."""
+    assert load(FILE.replace("\n", newline).encode(encoding)) == load(FILE)
+
+
+@pytest.mark.parametrize(
+    ("content", "cause"),
+    [
+        (FILE.encode("cp1252"), r"line 1 is not UTF-8 \(byte 0xfc\); save it as UTF-8"),
+        ("[database]\nbase_path = “data”", r"line 2.*base_path = \\u201cdata"),
+        ('[database]\nbase_path\xa0= "data"', r"line 2.*base_path\\xa0="),
+    ],
+)
+def test_file_that_cannot_be_read_shows_the_cause(content, cause):
+    """An editor shows nothing wrong in these."""
+    with pytest.raises(StartupError, match=cause):
+        load(content)
+
+
+@pytest.mark.parametrize(
+    "form", ["{} ", " {}\r", '"{}"', "'{}'\r\n", "{} # staging", '"{}"  # it\'s "new"', "\ufeff{}"]
+)
+def test_variables_mean_the_same_from_any_file(form):
+    """`docker --env-file` and Kubernetes pass on what a shell would drop."""
+    said = {
+        "KVORUM_DATABASE__BASE_PATH": "./my data#1",
+        "KVORUM_DEPLOYMENT__REPLICA_ENDPOINTS": "a:9090,[::1]:9091",
+        "KVORUM_DEPLOYMENT__INSTANCE_ID": "1",
+        "KVORUM_LOGGING__LOG_LEVEL": "debug",
+        "KVORUM_QUOTA__VOLUME_SHARE": "0.5",
+        "KVORUM_READS__ALLOW_STALE_READS": "no",
+        "THRIFT_PORT": "9091",
+    }
+    settings, warnings = load(**{name: form.format(value) for name, value in said.items()})
+
+    assert (settings, warnings) == load(**said)
+    assert (settings.data_directory, settings.quota.volume_share) == (Path("my data#1/node_1"), 0.5)
+
+
+@pytest.mark.parametrize("text", ['["a:9090", "b:9090"]', '"a:9090","b:9090"', "a:9090, b:9090,"])
+def test_list_in_a_variable_may_look_as_in_the_file(text):
+    """Brackets and quotes are no part of a host."""
+    settings, _ = load(KVORUM_DEPLOYMENT__REPLICA_ENDPOINTS=text, KVORUM_DEPLOYMENT__INSTANCE_ID="0")
+    assert settings.client_endpoints == ("a:9090", "b:9090")
+
+
+@pytest.mark.parametrize(("said", "meant"), [("~/data", "home/data"), ('"data"', "data"), ("data ", "data")])
+def test_directory_that_an_earlier_release_made_stays_in_use(said, meant, tmp_path):
+    """It took the text as it is. Without such a directory, the text means what it seems to."""
+    assert load(KVORUM_DATABASE__BASE_PATH=said)[0].data_directory.absolute() == tmp_path / meant / "node_0"
+    Path(said).mkdir(parents=True)
+    assert load(KVORUM_DATABASE__BASE_PATH=said)[0].data_directory == Path(said, "node_0")
+
+
+@pytest.mark.parametrize(
+    ("content", "environment", "warning"),
+    [
+        ('[logging]\nlevel = "debug"', {}, "did you mean [logging] log_level?"),
+        ('[database]\ndb_path = "/data"', {}, "did you mean [database] base_path?"),
+        ("[rocksdb]\nblockCacheSizeMb = 512", {}, "did you mean [rocksdb] block_cache_size_mb?"),
+        ('log_level = "debug"', {}, "did you mean [logging] log_level?"),
+        ("[tools]\nlint = true", {}, "unknown section [tools] is ignored"),
+        ('[deployment]\nadvertise_endpoint = "${HOST}:9090"', {}, "neither a name nor an address, so it is ignored"),
+        ("[http]\nadmin = true", {}, 'admin = true now means "local"'),
+        ("", {"KVORUM_HTTP__ADMIN": "1"}, 'admin = true now means "local"'),
+        ("", {"KVORUM_LOG_LEVEL": "debug"}, "did you mean KVORUM_LOGGING__LOG_LEVEL?"),
+        ("", {"KVORUM_HTTP_PORT": "8000"}, "did you mean KVORUM_HTTP__PORT?"),
+        ("[tsl]\nrequired = true", {"KVORUM_COMPAT": "0.1"}, "did you mean [tls] required?"),
+        ('[deployment]\nendpoints = ["a:9090"]', {"KVORUM_COMPAT": "0.1"}, "did you mean [deployment] replica_"),
+    ],
+)
+def test_what_the_first_release_accepted_is_one_warning(content, environment, warning):
+    """It has no effect now either: above all, the data is looked for where it was."""
+    settings, (said,) = load(content, **environment)
+
+    assert warning in said
+    assert (settings.data_directory, settings.advertise_endpoint) == (Path("data/kvorum/node_0"), "localhost:9090")
+    assert (settings.logging.log_level, settings.http.admin) == ("info", "local")
+
+
+def test_other_values_of_the_first_release_work():
+    """Any word for false, the name of the one engine that it had, and nodes behind one load balancer."""
+    assert load(KVORUM_HTTP__ADMIN="off")[0].http.admin == "nobody"
+    assert load('[database]\nengine = "RocksDB"') == load()
+    settings, (warning,) = load('[deployment]\ninstance_id = 0\nreplica_endpoints = ["lb:9290", "lb:8290"]')
+    assert settings.http_port == 8290
+    assert "the HTTP port of node 0" in warning
+
+
+def test_node_that_has_run_alone_starts_despite_mistyped_peers():
+    """Only a new one is stopped."""
+    content = '[deployment]\nendpoints = ["a:9090"]'
+    with pytest.raises(StartupError, match="would begin a cluster of its own"):
+        load(content)
+    Path("data/kvorum/node_0").mkdir(parents=True)
+    assert not load(content)[0].multi_node
