@@ -9,12 +9,14 @@ executors, signals.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import hashlib
 import heapq
 import random
 import struct
 import threading
 from asyncio import events
+from contextvars import copy_context
 from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar, TypeVarTuple
 
 from kvorum.core.errors import LocalError
@@ -56,8 +58,33 @@ class RunawayError(SimulationError):
 if TYPE_CHECKING:
     # A type checker doesn't see the methods that are added at the end of this module.
     BareLoop = asyncio.BaseEventLoop
+    _BareHandle = asyncio.TimerHandle
 else:
     BareLoop = asyncio.AbstractEventLoop
+    _BareHandle = object
+
+
+class _Handle(_BareHandle):
+    """A callback that is scheduled. The handles of asyncio cost a tenth of a history."""
+
+    __slots__ = ("args", "at", "callback", "context")
+
+    def __init__(
+        self, at: float, callback: Callable[..., object], args: tuple[object, ...], context: Context | None
+    ) -> None:
+        self.at = at
+        self.callback: Callable[..., object] | None = callback
+        self.args = args
+        self.context = copy_context() if context is None else context
+
+    def when(self) -> float:
+        return self.at
+
+    def cancel(self) -> None:
+        self.callback, self.args = None, ()
+
+    def cancelled(self) -> bool:
+        return self.callback is None
 
 
 class VirtualLoop(BareLoop):
@@ -71,8 +98,8 @@ class VirtualLoop(BareLoop):
 
     def __init__(self, seed: int = 0, *, shuffle: bool = True) -> None:
         self._now = START_S
-        self._ready: list[asyncio.Handle] = []
-        self._timers: list[tuple[float, float, int, asyncio.TimerHandle]] = []
+        self._ready: list[_Handle] = []
+        self._timers: list[tuple[float, float, int, _Handle]] = []
         self._chance = random.Random(f"loop {seed}")
         self._shuffle = shuffle
         self._numbers = 0
@@ -138,11 +165,14 @@ class VirtualLoop(BareLoop):
         ready, self._ready = self._ready, []
         self._trace.update(_TURN.pack(self._now, len(ready)))
         for position, handle in enumerate(ready):
-            if handle.cancelled():
+            if handle.callback is None:
                 continue
             self._steps += 1
             self._steps_at_time += 1
-            handle._run()  # noqa: SLF001 - what a loop is for
+            try:
+                handle.context.run(handle.callback, *handle.args)
+            except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - as asyncio does
+                self.call_exception_handler({"message": "Exception in a callback", "exception": error})
             if self._failure is not None or story.done():
                 # The rest stays ready for a later run on the same loop.
                 self._ready = ready[position + 1 :] + self._ready
@@ -155,7 +185,7 @@ class VirtualLoop(BareLoop):
 
     def _jump(self, story: asyncio.Future[Any]) -> None:
         timers = self._timers
-        while timers and timers[0][3].cancelled():
+        while timers and timers[0][3].callback is None:
             heapq.heappop(timers)
         if not timers:
             msg = f"nothing is ready and no timer is set at {self._now - START_S:.6f} s, but {story!r} is not done"
@@ -166,7 +196,7 @@ class VirtualLoop(BareLoop):
             self._steps_at_time = 0
         while timers and timers[0][0] <= self._now:
             handle = heapq.heappop(timers)[3]
-            if not handle.cancelled():
+            if handle.callback is not None:
                 self._ready.append(handle)
 
     def abandon(self) -> None:
@@ -182,8 +212,9 @@ class VirtualLoop(BareLoop):
                     task.cancel()
                 ready, self._ready = self._ready, []
                 for handle in ready:
-                    if not handle.cancelled():
-                        handle._run()  # noqa: SLF001
+                    if handle.callback is not None:
+                        with contextlib.suppress(Exception, asyncio.CancelledError):
+                            handle.context.run(handle.callback, *handle.args)
                 if not tasks:
                     break
         finally:
@@ -229,7 +260,7 @@ class VirtualLoop(BareLoop):
     ) -> asyncio.Handle:
         """Run a callback now, after those that are already ready."""
         self._check_open()
-        handle = asyncio.Handle(callback, args, self, context)
+        handle = _Handle(self._now, callback, args, context)
         self._ready.append(handle)
         return handle
 
@@ -243,21 +274,24 @@ class VirtualLoop(BareLoop):
         self, delay: float, callback: Callable[[*Ts], object], *args: *Ts, context: Context | None = None
     ) -> asyncio.TimerHandle:
         """Run a callback after ``delay`` seconds."""
-        return self.call_at(self._now + delay, callback, *args, context=context)
+        return self.schedule(self._now + delay, callback, args, context)
 
     def call_at(
         self, when: float, callback: Callable[[*Ts], object], *args: *Ts, context: Context | None = None
     ) -> asyncio.TimerHandle:
         """Run a callback at a given time, or now if that has passed."""
+        return self.schedule(when, callback, args, context)
+
+    def schedule(
+        self, when: float, callback: Callable[..., object], args: tuple[object, ...], context: Context | None
+    ) -> asyncio.TimerHandle:
+        """Like `call_at`, without the cost of packing arguments once more."""
         self._check_open()
-        handle = asyncio.TimerHandle(when, callback, args, self, context)
+        handle = _Handle(when, callback, args, context)
         self._numbers += 1
         order = self._chance.random() if self._shuffle else 0.0
-        heapq.heappush(self._timers, (max(when, self._now), order, self._numbers, handle))
+        heapq.heappush(self._timers, (when if when > self._now else self._now, order, self._numbers, handle))
         return handle
-
-    def _timer_handle_cancelled(self, handle: asyncio.TimerHandle) -> None:
-        """Called by asyncio; cancelled timers are skipped when their time comes."""
 
     # --- futures and tasks ---
 

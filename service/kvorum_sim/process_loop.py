@@ -28,15 +28,12 @@ class ProcessLoop(BareLoop):
 
     def __init__(self, loop: VirtualLoop) -> None:
         self._loop = loop
+        self.time = loop.time  # type: ignore[method-assign]
         self.alive = True
         self.paused = False
         self.resumed_at = 0.0
         self._tasks: dict[asyncio.Task[Any], None] = {}
         self._held: list[tuple[Callable[..., object], tuple[object, ...]]] = []
-
-    def time(self) -> float:
-        """Virtual seconds."""
-        return self._loop.time()
 
     def call_soon(
         self, callback: Callable[[*Ts], object], *args: *Ts, context: Context | None = None
@@ -48,13 +45,13 @@ class ProcessLoop(BareLoop):
         self, delay: float, callback: Callable[[*Ts], object], *args: *Ts, context: Context | None = None
     ) -> asyncio.TimerHandle:
         """As asyncio's."""
-        return self._loop.call_later(delay, self._run, callback, args, context=context)
+        return self._loop.schedule(self.time() + delay, self._run, (callback, args), context)
 
     def call_at(
         self, when: float, callback: Callable[[*Ts], object], *args: *Ts, context: Context | None = None
     ) -> asyncio.TimerHandle:
         """As asyncio's."""
-        return self._loop.call_at(when, self._run, callback, args, context=context)
+        return self._loop.schedule(when, self._run, (callback, args), context)
 
     def create_future(self) -> asyncio.Future[Any]:
         """As asyncio's."""

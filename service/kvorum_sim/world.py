@@ -8,6 +8,7 @@ During a run the world checks everything that must always hold (`inspector`). It
 from __future__ import annotations
 
 import asyncio
+import gc
 import math
 import random
 import zlib
@@ -138,9 +139,12 @@ class World:
 
     def run(self, story: Coroutine[object, object, T]) -> T:
         """Run a coroutine to its end, then end all tasks."""
+        # Little of a history is garbage before its end, and no finalizer may run at a moment that no seed decides.
+        gc.disable()
         try:
             return self.loop.run_until_complete(story)
         finally:
+            gc.enable()
             self.loop.abandon()
 
     def now(self) -> float:
