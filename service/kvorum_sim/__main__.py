@@ -10,6 +10,7 @@ from kvorum.core.algorithms import DEFAULT
 from kvorum_sim import births, nemesis
 from kvorum_sim.cores.world import MACHINES
 from kvorum_sim.loop import START_S
+from kvorum_sim.programs import story
 from kvorum_sim.scenario import Scenario, play_out
 from kvorum_sim.world import World
 
@@ -33,6 +34,10 @@ class _PrintingWorld(World):
         _print(f"{self.now() - START_S:10.6f}  {operation}")
         return super().note(operation)
 
+    def remark(self, text: str) -> None:
+        _print(f"{self.now() - START_S:10.6f}  {text}")
+        super().remark(text)
+
     def crash(self, node_id: int, *, power: bool = False) -> None:
         _print(f"{self.now() - START_S:10.6f}  crash of node {node_id}{', its power stays' if power else ''}")
         super().crash(node_id, power=power)
@@ -45,7 +50,7 @@ def main(arguments: list[str]) -> None:
     parser.add_argument(
         "--kind",
         action="append",
-        choices=sorted((*births.KINDS, *nemesis.ALL_KINDS)),
+        choices=sorted((*births.KINDS, *nemesis.ALL_KINDS, *story.KINDS)),
         help="instead of the seed's own mix",
     )
     parser.add_argument("--edge", action=argparse.BooleanOptionalAction, help="whether clients use kvorum_client")

@@ -30,7 +30,7 @@ from kvorum_sim.sockets import SERVICE
 from kvorum_sim.workload import ACCOUNT_NAMES, BALANCE, CLIENTS, SHARED_KEYS, Workload
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable
 
     from kvorum_client import KeyValue, Transaction
     from kvorum_sim.edge import Clients
@@ -118,20 +118,8 @@ class Applications(Workload):
         self, place: str, endpoints: list[str], seed: str, timeout_s: float = 15.0, attempt_timeout_s: float = 5.5
     ) -> KvorumClient:
         """Create a client on the simulated network, with random numbers from the seed."""
-        chance = random.Random(f"{self.world.seed} {seed}")
-
-        async def connect(
-            protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int
-        ) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
-            return await self._edge.sockets.connect(place, protocol_factory, host, port)
-
-        return KvorumClient(
-            endpoints,
-            timeout_s=timeout_s,
-            attempt_timeout_s=attempt_timeout_s,
-            connector=connect,
-            random=chance,
-            new_client_id=lambda: chance.randbytes(16),
+        return self._edge.new_client(
+            place, endpoints, f"{self.world.seed} {seed}", timeout_s=timeout_s, attempt_timeout_s=attempt_timeout_s
         )
 
     # --- called by the scenario ---

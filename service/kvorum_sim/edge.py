@@ -7,19 +7,22 @@ their retries are made for.
 
 from __future__ import annotations
 
+import random
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from kvorum.core.codec import IDENTIFIED, OPCODE_COMMIT, identity_of
 from kvorum.core.operations import Applied
 from kvorum.thrift.protocol.scanner import Malformed
 from kvorum.thrift.server import ThriftServer
 from kvorum.thrift.settings import ThriftSettings
+from kvorum_client import KvorumClient
 from kvorum_sim.calls import DEADLINE_SLACK_S, UNKNOWN_CODES
 from kvorum_sim.probes import Probe
 from kvorum_sim.sockets import SimulatedSockets
 
 if TYPE_CHECKING:
+    import asyncio
     from collections import Counter
     from collections.abc import Callable
 
@@ -58,6 +61,19 @@ class Clients:
         self.attempts: dict[tuple[bytes, int], list[Attempt]] = {}
         """Every attempt of every write that has an identity."""
         self.violated = violated
+
+    def new_client(self, place: str, endpoints: list[str], seed: str, **options: Any) -> KvorumClient:
+        """Create a client at a place in the network, with random numbers from the seed."""
+        chance = random.Random(seed)
+
+        async def connect(
+            protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int
+        ) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
+            return await self.sockets.connect(place, protocol_factory, host, port)
+
+        return KvorumClient(
+            endpoints, connector=connect, random=chance, new_client_id=lambda: chance.randbytes(16), **options
+        )
 
     def serve(self, process: Process) -> ThriftServer:
         """Accept clients at a process."""
@@ -174,7 +190,8 @@ class _WatchedRouting:
         identity = identity_of(body)
         if identity is not None:
             earlier = self._clients.attempts.setdefault(identity, [])
-            attempt = Attempt(self._process, deadline)
+            # It may have waited behind earlier requests of its connection, whose replies must leave first.
+            attempt = Attempt(self._process, max(deadline, self._process.clock()))
             is_commit = body[0] & ~IDENTIFIED == OPCODE_COMMIT
             pending = _WatchedWrite(pending, attempt, list(earlier), self._clients, is_commit=is_commit)
             earlier.append(attempt)

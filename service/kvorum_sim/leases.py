@@ -18,6 +18,7 @@ from kvorum.core.errors import ErrorCode
 from kvorum.core.operations import GrantLease, Mutation, MutationKind, RevokeLease, bound
 from kvorum_sim.linearizability import Outcome
 from kvorum_sim.probes import Probe
+from kvorum_sim.process import WALL_SKEW_MS
 
 if TYPE_CHECKING:
     from kvorum.core.ids import Index, NodeId
@@ -28,6 +29,9 @@ HOLDERS: Final = 2
 TTLS_S: Final = (1.0, 1.5, 3.0)
 NEAR_S: Final = 0.04
 """Sometimes a client renews its lease only this long before the end."""
+
+SKEW_S: Final = 2 * WALL_SKEW_MS / 1000
+"""Wall clocks measure the time without a leader, so a key may end as much too early as right ones differ."""
 
 ENDED_S: Final = 16.0
 """Without faults, everything that isn't renewed ends within this time: three seconds, and what a new leader adds."""
@@ -87,7 +91,7 @@ class Holders:
         write = bound(Mutation(MutationKind.SET, b"", key, b"%f" % sent), ttl_ms=int(1000 * ttl_s))
         version = await self._write(chance, f"set {key!r} for {ttl_s} s", write)
         if version:
-            self._keys[version] = _Promise(f"{key!r} of version {version}", sent + ttl_s)
+            self._keys[version] = _Promise(f"{key!r} of version {version}", sent + ttl_s - SKEW_S)
 
     async def _hold(self, chance: random.Random, key: bytes) -> None:
         ttl_s = chance.choice(TTLS_S)

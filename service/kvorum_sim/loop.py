@@ -290,7 +290,7 @@ class VirtualLoop(BareLoop):
         handle = _Handle(when, callback, args, context)
         self._numbers += 1
         order = self._chance.random() if self._shuffle else 0.0
-        heapq.heappush(self._timers, (when if when > self._now else self._now, order, self._numbers, handle))
+        heapq.heappush(self._timers, (max(self._now, when), order, self._numbers, handle))
         return handle
 
     # --- futures and tasks ---

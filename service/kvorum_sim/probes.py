@@ -59,6 +59,19 @@ class Probe:
     LEASE_OUTLIVED_LEADER: Final = "lease renewed by leaders of different terms"
     KEY_ENDED: Final = "key ended by its time"
     REPLY_TORN: Final = "connection of a client cut in the middle of a reply"
+    HOLDER_DIED: Final = "program died while it held a lock or a lease"
+    HOLDER_REVOKED: Final = "lease of a lock's holder revoked"
+    WAITER_REVOKED: Final = "lease of a lock's waiter revoked"
+    WAITER_CONFIRMED: Final = "confirm called for a lock that was not held"
+    WAITER_TIMED_OUT: Final = "waiter timed out while there was no leader"
+    WAITER_OUTLASTED: Final = "waiter got its lock after an outage longer than its lease"
+    LOST_BUT_COMMITTED: Final = "lock lost while a commit that took effect was under way"
+    KEY_RAN_OUT: Final = "key ran out during an outage"
+    WATCH_OUTLASTED: Final = "watch went on after all nodes were down"
+    WRONG_LEADER: Final = "outage of a leader with a wrong wall clock"
+    WRONG_FOLLOWER: Final = "outage while a follower's wall clock is wrong"
+    CLOCK_AHEAD: Final = "outage while a wall clock is ahead"
+    CLOCK_BEHIND: Final = "outage while a wall clock is behind"
 
 
 PROBES: Final = tuple(value for name, value in vars(Probe).items() if name.isupper())

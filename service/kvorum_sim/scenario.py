@@ -26,6 +26,7 @@ from kvorum_sim.members import settle_members
 from kvorum_sim.model import Reference, judge
 from kvorum_sim.probes import Probe
 from kvorum_sim.process import Bounds
+from kvorum_sim.programs import story
 from kvorum_sim.restarts import heal, is_upgraded, upgrade
 from kvorum_sim.workload import CLIENTS, SHARED_KEYS, Workload, counter
 from kvorum_sim.world import World
@@ -45,6 +46,8 @@ EDGE_EVERY: Final = 3
 """One seed in this many uses kvorum_client and the Thrift edge."""
 BIRTH_EVERY: Final = 4
 """One seed in this many begins with faults while the cluster forms."""
+PROGRAMS_EVERY: Final = 6
+"""One seed in this many runs programs with locks, leases and watches."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +66,8 @@ class Scenario:
     """Whether clients use kvorum_client and the Thrift edge; otherwise they call the routing of the nodes."""
     birth: str = ""
     """One of `births.KINDS` if there are faults while the cluster forms."""
+    programs: bool = False
+    """Whether the clients are those of `kvorum_sim.programs`."""
 
     @classmethod
     def drawn(
@@ -71,8 +76,11 @@ class Scenario:
         """Draw one to three kinds of fault, three or five nodes, and a speed."""
         chance = random.Random(f"scenario {seed}")
         drawn = _met_by_the_store(seed, chance.sample(_DRAWN, chance.choice((1, 2, 2, 3))))
+        programs = edge is not False and _has_programs(seed, kinds)
         edge = _has_edge(seed, kinds) if edge is None else edge
-        if edge and not kinds:
+        if programs:
+            drawn = _faults_of_programs(seed)
+        elif edge and not kinds:
             drawn = _with_client_faults(seed, drawn)
         birth = _birth(seed, kinds)
         kinds = tuple(kind for kind in kinds or drawn if kind not in births.KINDS)
@@ -80,7 +88,7 @@ class Scenario:
             retain_entries=chance.choice((5, 20, 100, 10_000)),
             flush_entries=chance.choice((10, 30, 100, 50_000)),
             algorithm=algorithm,
-            earlier=frozenset() if birth else _earlier(seed),
+            earlier=frozenset() if birth or programs else _earlier(seed),
         )
         return cls(
             seed,
@@ -92,12 +100,14 @@ class Scenario:
             bounds,
             edge,
             birth,
+            programs,
         )
 
     @property
     def composition(self) -> str:
         """The kinds of fault, for reports."""
-        return ("edge: " if self.edge else "") + " + ".join((self.birth, *self.kinds) if self.birth else self.kinds)
+        clients = "programs: " if self.programs else "edge: " if self.edge else ""
+        return clients + " + ".join((self.birth, *self.kinds) if self.birth else self.kinds)
 
 
 _DRAWN: Final = sorted(nemesis.KINDS.keys() - {"store full"})
@@ -118,7 +128,21 @@ def _earlier(seed: int) -> frozenset[int]:
 
 def _has_edge(seed: int, kinds: tuple[str, ...] | None) -> bool:
     """The default for ``edge``: by the seed's number, or for chosen kinds only if they need it."""
+    if _has_programs(seed, kinds):
+        return True
     return not seed % EDGE_EVERY if kinds is None else any(kind in nemesis.CLIENT_KINDS for kind in kinds)
+
+
+def _has_programs(seed: int, kinds: tuple[str, ...] | None) -> bool:
+    """By the seed's number, or for chosen kinds if one of them is a fault of programs."""
+    return seed < 0 if kinds is None else any(kind in story.KINDS for kind in kinds)
+
+
+def _faults_of_programs(seed: int) -> tuple[str, ...]:
+    """One kind of outage, one other kind, and in half of the histories each: revoked leases and a wrong clock."""
+    chance = random.Random(f"programs {seed}")
+    kinds = {chance.choice(story.OUTAGES), chance.choice(("downtime", *story.BORROWED))}
+    return tuple(sorted(kinds | {kind for kind in story.MEANWHILE if chance.random() < 0.5}))
 
 
 def _birth(seed: int, kinds: tuple[str, ...] | None) -> str:
@@ -199,7 +223,8 @@ def play_out(
     world = make_world(seed, nodes=scenario.nodes, bounds=scenario.bounds, pods=pods, edge=scenario.edge)
     replay = replay_command(seed, kinds, edge=edge, algorithm=algorithm)
     try:
-        return world, world.run(_story(world, scenario, begun))
+        told = story.Story(world, scenario.kinds).play() if scenario.programs else _story(world, scenario, begun)
+        return world, world.run(told)
     except Exception as error:
         error.add_note(f"at {world.now() - START_S:.6f} s; replay with: {replay}")
         raise

@@ -485,6 +485,10 @@ class World:
         self.history.append(operation)
         return operation
 
+    def remark(self, text: str) -> None:
+        """Add a line to the trace; a replay prints it."""
+        self.loop.trace(text)
+
     # --- process.Witness ---
 
     def shadows(self, member: Member) -> list[Shadow]:

@@ -14,6 +14,7 @@ from kvorum_sim.seeded_bugs import (
     membership,
     past,
     paxos,
+    programs,
     reads,
     snapshots,
     state,
@@ -40,6 +41,7 @@ BUGS: Final[tuple[Bug, ...]] = (
     *past.BUGS,
     *watches.BUGS,
     *leases.BUGS,
+    *programs.BUGS,
     *paxos.BUGS,
 )
 assert len({bug.name for bug in BUGS}) == len(BUGS), "names are unique"
