@@ -31,6 +31,7 @@ from kvorum.core.errors import REBUILD, KvorumError, LocalError, OutOfSpaceError
 from kvorum.core.snapshot import Manifest
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
     from pathlib import Path
 
     from kvorum.core.ids import Incarnation
@@ -45,6 +46,8 @@ _LOCK: Final = "kvorum.lock"
 _STORE: Final = "store.json"
 _STORE_DRAFT: Final = "store.json.new"
 _LOG: Final = "log"
+_LOG_DRAFT: Final = "log.new"
+_LOG_BEFORE: Final = "log.old"
 _STATE: Final = "state"
 _JOINING: Final = "joining"
 _REMOVED: Final = "removed"
@@ -145,6 +148,7 @@ class DataDirectory:
                 # Nonzero: an incarnation of 0 means "not known yet" everywhere else.
                 _write_identity(path, secrets.randbelow(2**64 - 1) + 1, None)
             directory = cls(path, lock, *_read_identity(path))
+            _settle_log(path)
             for name in (_LOG, directory._store):
                 (path / name).mkdir(exist_ok=True)
             # Delete the incomplete store of an interrupted install, or the old one of a finished install.
@@ -251,6 +255,29 @@ class DataDirectory:
             msg = f"{self.path} belongs to cluster {self._cluster_id.hex()} and cannot be given to {cluster_id.hex()}"
             raise LocalError(msg)
         self._keep(cluster_id, self._marks - {_JOINING})
+
+    def replace_log(self, write: Callable[[Path], None], cluster_id: bytes) -> None:
+        """
+        Take another log, which ``write`` makes durable in an empty directory, and another cluster id.
+
+        A crash leaves one of the two logs, whole; never the new one with the old id.
+
+        Raises:
+            StorageFailedError: The disk refuses.
+        """
+        draft = self.path / _LOG_DRAFT
+        try:
+            try:
+                draft.mkdir()
+                write(draft)
+                self._keep(cluster_id, self._marks)
+                for old, new in ((self.log_path, self.path / _LOG_BEFORE), (draft, self.log_path)):
+                    old.rename(new)
+                    sync_directory(self.path)
+            finally:
+                _settle_log(self.path)
+        except OSError as error:
+            raise _failure(self.path, error) from error
 
     def use_algorithm(self, algorithm: str) -> None:
         """
@@ -402,6 +429,16 @@ def check_engine(path: Path, wanted: str) -> None:
         f"read it: set it to {engine}. To change the engine of this node, {REBUILD}"
     )
     raise StartupError(msg)
+
+
+def _settle_log(path: Path) -> None:
+    """Delete what `DataDirectory.replace_log` has left; if it ended between its renames, the old log counts."""
+    if (path / _LOG_BEFORE).exists() and not (path / _LOG).exists():
+        (path / _LOG_BEFORE).rename(path / _LOG)
+        sync_directory(path)
+    for name in (_LOG_BEFORE, _LOG_DRAFT):
+        if (path / name).exists():
+            shutil.rmtree(path / name)
 
 
 def _is_full(error: OSError) -> bool:
