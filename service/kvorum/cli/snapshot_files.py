@@ -1,29 +1,30 @@
 """
 Reads and writes snapshot files.
 
-A file gets its final name only once it is complete; reading checks all checksums.
+A file gets its final name only once it is complete; reading checks all checksums, also of a newer format.
 """
 
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import os
 from dataclasses import dataclass
 from http.client import HTTPException
 from typing import IO, TYPE_CHECKING, Final
 
 from kvorum.core.errors import KvorumError, RemoteError
-from kvorum.core.snapshot import CHUNK_HEADER_BYTES, ChunkKind, chunk_bytes, decode_chunk
+from kvorum.core.snapshot import CHUNK_HEADER_BYTES, ChunkKind, Manifest, NewerFormatError, chunk_bytes, decode_chunk
 from kvorum.statemachine.transfer import StreamCheck
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
     from pathlib import Path
 
-    from kvorum.core.snapshot import Manifest
+    from kvorum.core.cluster import Member
 
 PART_SUFFIX: Final = ".part"
-_DIGEST_BYTES: Final = 32
+_ROWS_BYTES: Final = 8
 
 
 class SnapshotFileError(KvorumError):
@@ -43,6 +44,56 @@ class SnapshotSummary:
     bytes: int
     sha256: str
     """Hash of all rows, from the END chunk."""
+    newer: str | None = None
+    """Why this release cannot restore it, if a newer one wrote it."""
+
+    @property
+    def members(self) -> tuple[Member, ...]:
+        """Empty if a newer format hides them."""
+        return self.manifest.members.members if self.manifest.configuration.payload else ()
+
+
+class FileCheck:
+    """A `StreamCheck` that accepts newer formats, in which it verifies what all formats share."""
+
+    def __init__(self) -> None:
+        self.stream = StreamCheck()
+        self._newer: str | None = None
+        self._end = b""
+        self._head: Manifest | None = None
+        """Only of a newer format of the stream; its rows are not parsed, but hashed here."""
+        self._digest = hashlib.sha256()
+        self._bytes = 0
+
+    def take(self, chunk: bytes) -> None:
+        """Check the next chunk; raises RemoteError if it is damaged."""
+        self._end = chunk
+        if self._head is not None:
+            self._take_unparsed(*decode_chunk(chunk))
+            return
+        try:
+            self.stream.take(chunk)
+        except NewerFormatError as problem:
+            self._newer = str(problem)
+            # Otherwise it is the store that is newer, which shows at the end, once everything is verified.
+            if self.stream.manifest is None:
+                self._head = Manifest.decode_head(decode_chunk(chunk)[1])
+
+    def _take_unparsed(self, kind: int, payload: bytes) -> None:
+        if kind == ChunkKind.ROWS:
+            self._digest.update(payload)
+            self._bytes += len(payload)
+        elif kind == ChunkKind.END and not payload.startswith(self._digest.digest(), _ROWS_BYTES):
+            message = "the snapshot is not complete: it holds other rows than were sent"
+            raise RemoteError(message)
+
+    def summary(self) -> SnapshotSummary:
+        """Once the END chunk was taken."""
+        manifest = self._head or self.stream.manifest
+        assert manifest is not None
+        _, end = decode_chunk(self._end)
+        rows, digest = int.from_bytes(end[:_ROWS_BYTES]), end[_ROWS_BYTES:][: self._digest.digest_size]
+        return SnapshotSummary(manifest, rows, self._bytes or self.stream.bytes, digest.hex(), self._newer)
 
 
 def read_chunks(source: IO[bytes]) -> Iterator[bytes]:
@@ -62,7 +113,7 @@ def read_chunks(source: IO[bytes]) -> Iterator[bytes]:
             message = "it ends inside the header of a chunk: it was cut short"
             raise SnapshotFileError(message)
         try:
-            kind, size = chunk_bytes(header)
+            kind, size = chunk_bytes(header, first=not begun)
         except RemoteError as problem:
             raise (SnapshotFileError if begun else NoSnapshotError)(str(problem)) from problem
         begun = True
@@ -93,12 +144,12 @@ def _read(source: IO[bytes], size: int) -> bytes:
     return b"".join(parts)
 
 
-def verified_chunks(chunks: Iterable[bytes], check: StreamCheck) -> Iterator[bytes]:
+def verified_chunks(chunks: Iterable[bytes], check: StreamCheck | FileCheck) -> Iterator[bytes]:
     """
     Yield the chunks, each after ``check`` has verified it.
 
     Raises:
-        SnapshotFileError: It is damaged, incomplete, or of a format that this release does not read.
+        SnapshotFileError: It is damaged, incomplete, or of a format that ``check`` does not accept.
     """
     for chunk in chunks:
         try:
@@ -106,14 +157,6 @@ def verified_chunks(chunks: Iterable[bytes], check: StreamCheck) -> Iterator[byt
         except RemoteError as problem:
             raise SnapshotFileError(str(problem)) from problem
         yield chunk
-
-
-def summarize(check: StreamCheck, end: bytes) -> SnapshotSummary:
-    """The summary, once the last chunk ``end`` was read."""
-    assert check.finished
-    assert check.manifest is not None
-    _, payload = decode_chunk(end)
-    return SnapshotSummary(check.manifest, check.rows, check.bytes, payload[-_DIGEST_BYTES:].hex())
 
 
 def verify_file(path: Path, advanced: Callable[[int], None]) -> SnapshotSummary:
@@ -127,8 +170,7 @@ def verify_file(path: Path, advanced: Callable[[int], None]) -> SnapshotSummary:
     Raises:
         SnapshotFileError: It is not a complete snapshot.
     """
-    check = StreamCheck()
-    chunk = b""
+    check = FileCheck()
     try:
         with path.open("rb") as file:
             for chunk in verified_chunks(read_chunks(file), check):
@@ -142,7 +184,7 @@ def verify_file(path: Path, advanced: Callable[[int], None]) -> SnapshotSummary:
     except SnapshotFileError as problem:
         message = f"{path} is not a whole snapshot: {problem}"
         raise SnapshotFileError(message) from problem
-    return summarize(check, chunk)
+    return check.summary()
 
 
 def write_file(path: Path, chunks: Iterable[bytes], advanced: Callable[[int, int], None]) -> SnapshotSummary:
@@ -158,13 +200,12 @@ def write_file(path: Path, chunks: Iterable[bytes], advanced: Callable[[int, int
         SnapshotFileError: The stream broke off or is damaged, or the disk failed; no file is left behind.
     """
     part = path.with_name(path.name + PART_SUFFIX)
-    check = StreamCheck()
-    chunk = b""
+    check = FileCheck()
     try:
         with part.open("wb") as file:
             for chunk in verified_chunks(chunks, check):
                 file.write(chunk)
-                advanced(len(chunk), check.rows)
+                advanced(len(chunk), check.stream.rows)
             file.flush()
             os.fsync(file.fileno())
         part.rename(path)
@@ -181,7 +222,7 @@ def write_file(path: Path, chunks: Iterable[bytes], advanced: Callable[[int, int
     except BaseException:
         part.unlink(missing_ok=True)
         raise
-    return summarize(check, chunk)
+    return check.summary()
 
 
 def _sync_directory(path: Path) -> None:

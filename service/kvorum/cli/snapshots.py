@@ -132,6 +132,8 @@ def restore(
         _must_be_alone(settings)
     # Find damage before anything is written.
     summary = _verified(path)
+    if summary.newer is not None:
+        fail(f"{summary.newer}; restore it with the release that saved it, or a later one")
     try:
         with path.open("rb") as file, _progress(total=True) as progress:
             task = progress.add_task("restoring", total=path.stat().st_size, rows=0)
@@ -244,6 +246,9 @@ def _progress(*, total: bool) -> Progress:
 
 def _print_summary(path: Path, summary: SnapshotSummary, output: OutputFormat, note: str | None) -> None:
     manifest = summary.manifest
+    if summary.newer is not None:
+        text = f"every checksum of {path} holds, but only a newer release can restore it ({summary.newer})"
+        print(f"kvorum: {text}", file=sys.stderr)
     if output is OutputFormat.JSON:
         print_json(
             {
@@ -260,7 +265,7 @@ def _print_summary(path: Path, summary: SnapshotSummary, output: OutputFormat, n
                         "peer_endpoint": member.peer_endpoint,
                         "voter": member.voter,
                     }
-                    for member in manifest.members.members
+                    for member in summary.members
                 ],
                 "rows": summary.rows,
                 "bytes": summary.bytes,
@@ -282,7 +287,7 @@ def _print_text(terminal: Console, path: Path, summary: SnapshotSummary) -> None
     )
     members = ", ".join(
         f"{member.node_id} at {member.client_endpoint}{'' if member.voter else ' (learner)'}"
-        for member in manifest.members.members
+        for member in summary.members
     )
     table = Table(show_header=False)
     for name, value in (

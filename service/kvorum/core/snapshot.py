@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from kvorum.core.cluster import Configuration
-from kvorum.core.entries import HEADER_BYTES, Entry, parse_records
+from kvorum.core.entries import HEADER_BYTES, Entry, EntryKind, parse_records
 from kvorum.core.errors import RemoteError
 from kvorum.core.limits import PEER_FRAME_BYTES_MAX
 
@@ -25,6 +25,10 @@ CHUNK_BYTES_MAX: Final = 256 * 1024
 """Soft bound: a chunk is closed once it holds this much; a single larger row travels in a chunk of its own."""
 
 _MANIFEST: Final = struct.Struct(">B16sQQQ")
+
+
+class NewerFormatError(RemoteError):
+    """A newer release wrote the snapshot: this one can store it, but not use it."""
 
 
 class ChunkKind:
@@ -86,7 +90,7 @@ class Manifest:
             version, cluster_id, index, term, time_ms = _MANIFEST.unpack_from(payload)
             if version != FORMAT_VERSION:
                 msg = f"the snapshot has format version {version}; this release reads {FORMAT_VERSION}"
-                raise RemoteError(msg)
+                raise (NewerFormatError if version > FORMAT_VERSION else RemoteError)(msg)
             (configuration,) = parse_records(payload, _MANIFEST.size)
             manifest = cls(cluster_id, index, term, time_ms, configuration)
             manifest.members  # noqa: B018 - a manifest whose members cannot be read is refused here
@@ -94,6 +98,13 @@ class Manifest:
             msg = f"the manifest of the snapshot does not parse: {error}"
             raise RemoteError(msg) from error
         return manifest
+
+    @classmethod
+    def decode_head(cls, payload: bytes) -> Manifest:
+        """Read the fields with which every format version begins; the configuration is left empty."""
+        _, cluster_id, index, term, time_ms = _MANIFEST.unpack_from(payload)
+        nobody = Entry.create(0, 0, EntryKind.CONFIGURATION, 0, b"")
+        return cls(cluster_id, index, term, time_ms, nobody)
 
 
 _CHUNK: Final = struct.Struct(">IBI")
@@ -105,15 +116,17 @@ def encode_chunk(kind: int, payload: bytes) -> bytes:
     return _CHUNK.pack(len(payload), kind, zlib.crc32(payload, kind)) + payload
 
 
-def chunk_bytes(header: bytes) -> tuple[int, int]:
+def chunk_bytes(header: bytes, *, first: bool = False) -> tuple[int, int]:
     """
     Kind and length, header included, of the chunk that begins with these `CHUNK_HEADER_BYTES`.
+
+    After the ``first`` one, a newer format may have chunks of other kinds.
 
     Raises:
         RemoteError: No chunk is that long: these are not the bytes of a snapshot, or they are damaged.
     """
     length, kind, _ = _CHUNK.unpack(header)
-    if length > PEER_FRAME_BYTES_MAX or not ChunkKind.MANIFEST <= kind <= ChunkKind.END:
+    if length > PEER_FRAME_BYTES_MAX or (first and not ChunkKind.MANIFEST <= kind <= ChunkKind.END):
         msg = f"no chunk of a snapshot has kind {kind} and {length} bytes: this is none, or it is damaged"
         raise RemoteError(msg)
     return kind, CHUNK_HEADER_BYTES + int(length)
