@@ -1,0 +1,93 @@
+"""The earlier releases, unpacked from git, and how to run their nodes, commands and clients."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+from dataclasses import dataclass
+from pathlib import Path
+
+import pytest
+
+import kvorum
+
+HERE = Path(__file__).parent
+ROOT = HERE.parents[2]
+FIXTURES = HERE.parent / "fixtures"
+
+
+@dataclass(frozen=True)
+class Release:
+    """It runs with today's interpreter and libraries."""
+
+    name: str
+    commit: str | None
+    """None is the working tree."""
+    cluster_version: int | None
+
+    @property
+    def tree(self) -> Path:
+        """Its source, kept in build/releases. Skips the test in a clone that lacks the commit."""
+        if self.commit is None:
+            return ROOT
+        tree = ROOT / "build" / "releases" / self.commit
+        if not tree.exists():
+            self._unpack(tree)
+        return tree
+
+    def _unpack(self, tree: Path) -> None:
+        parts = ["client", "service/kvorum", "helm", ":!client/tests"]
+        git = shutil.which("git") and subprocess.run(
+            ["git", "archive", self.commit, *parts], cwd=ROOT, capture_output=True, check=False
+        )
+        if not git or git.returncode:
+            pytest.skip(
+                f"release {self.name} is built from commit {self.commit[:7]}, which is not here: "
+                "use a git clone with its history (git fetch --unshallow)"
+            )
+        tree.parent.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(dir=tree.parent) as folder:
+            draft = Path(folder, "tree")
+            draft.mkdir()
+            subprocess.run(["tar", "-x"], input=git.stdout, cwd=draft, check=True)
+            try:
+                draft.rename(tree)
+            except OSError:
+                assert tree.exists()  # another process of pytest was faster
+
+    @property
+    def python(self) -> list[str]:
+        """An interpreter that imports this release, whatever the current directory holds."""
+        path = os.pathsep.join(str(self.tree / part) for part in ("service", "client"))
+        return ["env", "-u", "PYTHONDONTWRITEBYTECODE", f"PYTHONPATH={path}", sys.executable, "-P"]
+
+    @property
+    def program(self) -> list[str]:
+        """Its `kvorum` command."""
+        return [*self.python, "-m", "kvorum"]
+
+    def script(self, name: str, *arguments: object) -> list[str]:
+        """The command that runs a script of this folder with it."""
+        return [*self.python, str(HERE / name), *map(str, arguments)]
+
+    def __str__(self) -> str:
+        return self.name
+
+
+def output(command: list[str], **environment: str) -> str:
+    """What a command prints; it must succeed."""
+    inherited = {name: value for name, value in os.environ.items() if not name.startswith("KVORUM_")}
+    done = subprocess.run(
+        command, env=inherited | environment, capture_output=True, text=True, timeout=240, check=False
+    )
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+FIRST = Release("0.1.0", "68851957e1615b10471d7ec93d46cd6be315b238", 1)
+SECOND = Release("0.2.0", "fff783d8b40dadbe8b7e3adea6b794319281b152", 5)
+EARLIER = (FIRST, SECOND)
+TODAY = Release(kvorum.__version__, None, None)

@@ -1,0 +1,148 @@
+"""Data directories, `file:` databases and snapshots that earlier releases wrote open whole, and go on."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import tarfile
+from typing import TYPE_CHECKING
+
+import pytest
+
+import kvorum
+from kvorum.core.cluster_version import NEWEST
+from kvorum_client import KvorumClient, PermissionDeniedError
+from tests.process.harness import eventually
+from tests.releases import program
+from tests.releases.released import EARLIER, FIRST, FIXTURES, SECOND, TODAY, output
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from tests.process.harness import Cluster, Node
+    from tests.releases.released import Release
+
+each_release = pytest.mark.parametrize("release", EARLIER, ids=str)
+
+
+@pytest.fixture
+def unpack(monkeypatch):
+    """Puts old data into a folder's `data`, and returns what the release read in it; clients get its admin token."""
+
+    def unpacked(release: Release, kind: str, folder: Path) -> dict:
+        with tarfile.open(FIXTURES / release.name / f"{kind}.tar.xz") as archive:
+            archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.2 has none
+            archive.extractall(folder)
+        expected = json.loads((FIXTURES / release.name / "expected.json").read_text())[kind]
+        if expected.get("tokens"):
+            monkeypatch.setenv("KVORUM_TOKEN", expected["tokens"]["admin"])
+        return expected
+
+    return unpacked
+
+
+async def is_whole(url: str, release: Release, expected: dict) -> None:
+    """It shows what the release showed. TTLs, leases and the lock are still in force."""
+    async with program.opened(url, release.name) as (client, db):
+        assert await program.contents(client, db) == expected["contents"]
+        await client.set(b"\xf0later", b"write")
+        if db is None:
+            return
+
+        async def ended() -> bool:
+            return await client.get(b"\xf0brief") is None
+
+        await eventually(ended, "the key with a TTL of two seconds ends")
+        with pytest.raises(TimeoutError):
+            await db.lock(("report", 1), timeout=0).__aenter__()
+        assert await program.contents(client, db) == expected["contents"]
+        for lease in expected["contents"]["leases"]:
+            await client.revoke_lease(int(lease))
+        assert await client.get_range(b"leased/", b"leased0") == []
+        async with db.lock(("report", 1), timeout=0):
+            await db.add("visits")
+        assert await db.get("visits") == 43
+
+
+async def has_its_users(node: Node, expected: dict, monkeypatch) -> None:
+    """Ana reads her part through her role, and may do no more; without a token nothing works."""
+    if not expected["tokens"]:
+        return
+    with monkeypatch.context() as patch:
+        patch.setenv("KVORUM_TOKEN", expected["tokens"]["ana"])
+        async with kvorum.connect_async(f"kvorum://{node.endpoint}/app") as db:
+            assert await db.get("session") == "lasts a year"
+            with pytest.raises(PermissionDeniedError):
+                await db.set("session", "hers")
+        patch.delenv("KVORUM_TOKEN")
+        async with kvorum.connect_async(f"kvorum://{node.endpoint}/app") as db:
+            with pytest.raises(PermissionDeniedError):
+                await db.get("session")
+
+
+def standalone(cluster: Cluster, directory: Path) -> Node:
+    (node,) = cluster.nodes
+    node.arguments = ["--db-path", str(directory), "--port", str(node.port), "--log-dir", "-"]
+    node.environment = {"KVORUM_HTTP__ENABLED": "true"}
+    return node
+
+
+async def has_risen(node: Node) -> None:
+    async def so() -> bool:
+        assert node.running, node.last_words
+        return (await asyncio.to_thread(node.page)).get("cluster_version") == NEWEST
+
+    await eventually(so, "the newest cluster version")
+
+
+@each_release
+async def test_directory_of_a_killed_node_opens_whole(release, unpack, make_cluster, monkeypatch) -> None:
+    """Half of it is in the store, half only in the log. It also survives a kill at the new cluster version."""
+    cluster = make_cluster(1)
+    expected = unpack(release, "standalone", cluster.folder)
+    node = standalone(cluster, cluster.data_directory(0))
+    node.start()
+    await has_risen(node)
+    async with KvorumClient([node.endpoint]) as client:
+        async with client.watch(b"key/", from_version=expected["version_before_changes"]) as history:
+            changes = [await anext(history) for _ in range(2)]
+        assert [(change.key, change.value) for change in changes] == [(b"key/00", b"second 0"), (b"key/01", None)]
+    node.kill()
+    node.start()
+    await is_whole(f"kvorum://{node.endpoint}", release, expected)
+    await has_its_users(node, expected, monkeypatch)
+
+
+@each_release
+async def test_snapshot_is_restored_whole(release, unpack, make_cluster, monkeypatch) -> None:
+    """It is older than the longest TTL, so its keys are kept on request."""
+    cluster = make_cluster(1)
+    expected = unpack(release, "cluster", cluster.folder)
+    file, directory = cluster.folder / "data" / "backup.snapshot", cluster.folder / "restored"
+    node = standalone(cluster, directory)
+    flags = ["--db-path", str(directory), "--port", str(node.port)]
+    output([*TODAY.program, "snapshot", "restore", str(file), *flags])
+    node.start()
+    await is_whole(f"kvorum://{node.endpoint}", release, expected)
+    await has_its_users(node, expected, monkeypatch)
+
+
+async def test_file_database_of_a_program_that_died_opens_whole(unpack, tmp_path) -> None:
+    """The program held a lock. The time before the upgrade ends nothing, at the first opening or the second."""
+    expected = unpack(SECOND, "file", tmp_path)
+    async with program.opened(f"file:{tmp_path}/data", SECOND.name) as (client, db):
+        assert await program.contents(client, db) == expected["contents"]
+    await is_whole(f"file:{tmp_path}/data", SECOND, expected)
+
+
+def test_old_data_holds_every_feature_of_its_release() -> None:
+    """The comparisons above would also pass on empty data."""
+    first, second = (json.loads((FIXTURES / release.name / "expected.json").read_text()) for release in (FIRST, SECOND))
+
+    for found in (kind["contents"] for kind in (*first.values(), *second.values())):
+        assert found["default"]["b'key/03'"] == "b'second 3'"
+        assert found["accounts"] == {"b'ana'": "b'70'", "b'bo'": "b'30'"}
+        assert len(found["stamps"]) == 1
+    for found in (kind["contents"] for kind in second.values()):
+        assert (found["items"]["'visits'"], len(found["leases"]), len(found["locks"])) == (42, 3, 1)
+    assert set(second["standalone"]["tokens"]) == set(second["cluster"]["tokens"]) == {"ana", "admin"}
