@@ -59,7 +59,7 @@ def make_cluster_id(first: Index, incarnation: Incarnation, *, closed: bool = Fa
 
 
 def first_index_of(cluster_id: bytes) -> Index:
-    """Where the log of a cluster begins. Clusters formed by releases up to 0.1 have other ids and begin at 1."""
+    """Where the log of a cluster begins. Clusters formed by 0.1.0 have other ids and begin at 1."""
     return int.from_bytes(cluster_id[:_HALF]) & ~_CLOSED
 
 
