@@ -3,8 +3,17 @@
 from __future__ import annotations
 
 import os
+import re
 import shutil
 from pathlib import Path
+from typing import TYPE_CHECKING
+
+import pytest
+
+if TYPE_CHECKING:
+    from collections.abc import Generator
+
+    Report = pytest.TestReport | pytest.CollectReport
 
 MEMORY = Path("/dev/shm")  # noqa: S108 - pytest makes a folder of its own there
 MEMORY_BYTES_MIN = 8 * 2**30
@@ -20,3 +29,28 @@ def pytest_configure() -> None:
         return
     if shutil.disk_usage(MEMORY).free >= MEMORY_BYTES_MIN:
         os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", str(MEMORY))
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """CI installs every tool, so there a skip means that something is no longer tested."""
+    parser.addoption("--allowed-skips", metavar="REGEX", default="", help="fail each skip with another reason")
+
+
+def _judged(report: Report, config: pytest.Config) -> Report:
+    if report.skipped and not hasattr(report, "wasxfail"):
+        _, _, reason = report.longrepr
+        if not re.search(config.getoption("allowed_skips"), reason):
+            report.outcome, report.longrepr = "failed", f"not in --allowed-skips: {reason}"
+    return report
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Report, Report]:
+    """Judge the skip of a test."""
+    return _judged((yield), item.config)
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, Report, Report]:
+    """Judge the skip of a whole file."""
+    return _judged((yield), collector.config)

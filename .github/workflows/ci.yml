@@ -1,0 +1,74 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+    tags: ["v*"]
+  pull_request:
+
+permissions:
+  contents: read
+
+jobs:
+  tests:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # the tests build earlier releases from the history
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
+      - run: .ci/run
+
+  kind:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - uses: azure/setup-helm@v4
+      - uses: helm/kind-action@v1
+        with:
+          install_only: true
+      - name: The smoke scenarios, or all of them for a tag
+        run: make e2e-kind
+        env:
+          E2E: ${{ github.ref_type != 'tag' && '-m smoke' || '' }}
+          KVORUM_E2E_ARTIFACTS: ${{ runner.temp }}/e2e
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: scenarios
+          path: ${{ runner.temp }}/e2e
+
+  release:
+    if: github.ref_type == 'tag'
+    needs: [tests, kind]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - uses: azure/setup-helm@v4
+      - name: Build wheel, chart and image; their version must be the tag's
+        run: |
+          version=${GITHUB_REF_NAME#v}
+          python -m pip wheel --no-deps --wheel-dir dist .
+          helm package helm/kvorum --destination dist
+          ls "dist/kvorum-$version-py3-none-any.whl" "dist/kvorum-$version.tgz"
+          docker build --tag "kvorum:$version" .
+          docker run --rm "kvorum:$version" version | grep --fixed-strings --word-regexp "$version"
+          docker save --output "dist/kvorum-$version-image.tar" "kvorum:$version"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: kvorum-${{ github.ref_name }}
+          path: dist
