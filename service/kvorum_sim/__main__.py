@@ -55,10 +55,12 @@ def main(arguments: list[str]) -> None:
     )
     parser.add_argument("--edge", action=argparse.BooleanOptionalAction, help="whether clients use kvorum_client")
     parser.add_argument("--algorithm", choices=sorted(MACHINES), default=DEFAULT, help="of all nodes")
+    parser.add_argument("--short", action="store_true", help="a third of the faults, as in the tests")
     taken = parser.parse_args(arguments)
     kinds = tuple(taken.kind) if taken.kind else None
-    _print(f"{Scenario.drawn(taken.seed, kinds, edge=taken.edge, algorithm=taken.algorithm)}")
-    world, reason = play_out(taken.seed, kinds, _PrintingWorld, edge=taken.edge, algorithm=taken.algorithm)
+    options = {"edge": taken.edge, "algorithm": taken.algorithm, "short": taken.short}
+    _print(f"{Scenario.drawn(taken.seed, kinds, **options)}")
+    world, reason = play_out(taken.seed, kinds, _PrintingWorld, **options)
     verdict = f"inconclusive: {reason}" if reason else "clean"
     _print(f"{verdict}: {dict(world.outcomes)}, {world.crashes} crashes, {world.elections} elections")
     _print(f"faults: {dict(world.faults)}")

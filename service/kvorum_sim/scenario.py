@@ -8,6 +8,7 @@ Plays one history: a seed decides what happens, and the result is a verdict.
 from __future__ import annotations
 
 import asyncio
+import math
 import random
 import time
 import traceback
@@ -71,9 +72,15 @@ class Scenario:
 
     @classmethod
     def drawn(
-        cls, seed: int, kinds: tuple[str, ...] | None = None, *, edge: bool | None = None, algorithm: str = DEFAULT
+        cls,
+        seed: int,
+        kinds: tuple[str, ...] | None = None,
+        *,
+        edge: bool | None = None,
+        algorithm: str = DEFAULT,
+        short: bool = False,
     ) -> Scenario:
-        """Draw one to three kinds of fault, three or five nodes, and a speed."""
+        """Draw one to three kinds of fault, three or five nodes, and a speed; ``short``: a third of the faults."""
         chance = random.Random(f"scenario {seed}")
         drawn = _met_by_the_store(seed, chance.sample(_DRAWN, chance.choice((1, 2, 2, 3))))
         programs = edge is not False and _has_programs(seed, kinds)
@@ -90,11 +97,12 @@ class Scenario:
             algorithm=algorithm,
             earlier=frozenset() if birth or programs else _earlier(seed),
         )
+        nodes, faults = chance.choice((3, 3, 3, 5)), chance.randrange(10, 16) / max(1, len(kinds))
         return cls(
             seed,
-            chance.choice((3, 3, 3, 5)),
+            nodes,
             kinds,
-            -(-chance.randrange(10, 16) // max(1, len(kinds))),
+            math.ceil((story.ROUNDS if programs else faults) / (3 if short else 1)),
             chance.choice((0.1, 0.3, 0.6)),
             chance.choice((0.02, 0.05)),
             bounds,
@@ -189,7 +197,12 @@ class Verdict:
 
 
 def replay_command(
-    seed: int, kinds: tuple[str, ...] | None = None, *, edge: bool | None = None, algorithm: str = DEFAULT
+    seed: int,
+    kinds: tuple[str, ...] | None = None,
+    *,
+    edge: bool | None = None,
+    algorithm: str = DEFAULT,
+    short: bool = False,
 ) -> str:
     """The command that plays a history again and prints everything."""
     chosen = "".join(f" --kind '{kind}'" for kind in kinds or ())
@@ -197,6 +210,8 @@ def replay_command(
         chosen += " --edge" if edge else " --no-edge"
     if algorithm != DEFAULT:
         chosen += f" --algorithm {algorithm}"
+    if short:
+        chosen += " --short"
     return f"PYTHONPATH=service .venv/bin/python -m kvorum_sim {seed}{chosen}"
 
 
@@ -207,6 +222,7 @@ def play_out(
     *,
     edge: bool | None = None,
     algorithm: str = DEFAULT,
+    short: bool = False,
 ) -> tuple[World, str]:
     """
     Play a seed and check the result.
@@ -217,25 +233,30 @@ def play_out(
     Raises:
         AssertionError: Something is wrong; a note says how to replay it.
     """
-    scenario = Scenario.drawn(seed, kinds, edge=edge, algorithm=algorithm)
+    scenario = Scenario.drawn(seed, kinds, edge=edge, algorithm=algorithm, short=short)
     pods = scenario.birth == births.OF_PODS
     begun = births.begun_elsewhere(seed) if scenario.birth == births.FROM_SNAPSHOT else []
     world = make_world(seed, nodes=scenario.nodes, bounds=scenario.bounds, pods=pods, edge=scenario.edge)
-    replay = replay_command(seed, kinds, edge=edge, algorithm=algorithm)
+    replay = replay_command(seed, kinds, edge=edge, algorithm=algorithm, short=short)
     try:
-        told = story.Story(world, scenario.kinds).play() if scenario.programs else _story(world, scenario, begun)
-        return world, world.run(told)
+        told = story.Story(world, scenario.kinds, scenario.faults).play() if scenario.programs else None
+        return world, world.run(told or _story(world, scenario, begun))
     except Exception as error:
         error.add_note(f"at {world.now() - START_S:.6f} s; replay with: {replay}")
         raise
 
 
 def examine(
-    seed: int, kinds: tuple[str, ...] | None = None, *, edge: bool | None = None, algorithm: str = DEFAULT
+    seed: int,
+    kinds: tuple[str, ...] | None = None,
+    *,
+    edge: bool | None = None,
+    algorithm: str = DEFAULT,
+    short: bool = False,
 ) -> Verdict:
     """Play a seed; returns a verdict, whatever happens."""
-    scenario = Scenario.drawn(seed, kinds, edge=edge, algorithm=algorithm)
-    replay = replay_command(seed, kinds, edge=edge, algorithm=algorithm)
+    scenario = Scenario.drawn(seed, kinds, edge=edge, algorithm=algorithm, short=short)
+    replay = replay_command(seed, kinds, edge=edge, algorithm=algorithm, short=short)
     verdict = Verdict(seed, scenario.composition, scenario.nodes, edge=scenario.edge, replay=replay)
     started = time.perf_counter()
     worlds: list[World] = []
@@ -245,7 +266,7 @@ def examine(
         return worlds[-1]
 
     try:
-        _, verdict.reason = play_out(seed, kinds, make, edge=edge, algorithm=algorithm)
+        _, verdict.reason = play_out(seed, kinds, make, edge=edge, algorithm=algorithm, short=short)
         if verdict.reason:
             verdict.verdict = "inconclusive"
     except Exception as error:  # noqa: BLE001 - whatever it is, it is the verdict

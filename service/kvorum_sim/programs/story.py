@@ -41,11 +41,12 @@ WRITERS: Final = 25
 
 
 class Story:
-    """One history, with these kinds of fault."""
+    """One history, in which each of these kinds of fault happens ``rounds`` times, or all the time."""
 
-    def __init__(self, world: World, kinds: tuple[str, ...]) -> None:
+    def __init__(self, world: World, kinds: tuple[str, ...], rounds: int) -> None:
         self._world = world
         self._kinds = kinds
+        self._rounds = rounds
         self._holders = Holders(world)
         self._sessions = Sessions(world)
         self._copies = Copies(world)
@@ -108,7 +109,7 @@ class Story:
     async def _in_turn(self) -> None:
         """Cause one fault after the other. After most of them, whatever is due must happen."""
         world = self._world
-        kinds = [kind for kind in self._kinds if kind not in MEANWHILE] * ROUNDS
+        kinds = [kind for kind in self._kinds if kind not in MEANWHILE] * self._rounds
         world.chance.shuffle(kinds)
         for kind in kinds:
             await asyncio.sleep(world.chance.uniform(1.0, 3.0))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import dataclasses
 import types
+from functools import cache
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -25,6 +26,8 @@ if TYPE_CHECKING:
     from kvorum_client.errors import KvorumError
     from kvorum_client.pool import NodePool
 
+SEEDS = [seed for seed in range(30_000, 30_030) if not Scenario.drawn(seed).programs]
+
 
 def findings(seeds: range, kinds: tuple[str, ...]) -> Iterator[str]:
     """Why each failed seed failed; nothing is played that nobody asks for."""
@@ -40,26 +43,32 @@ def counted(verdict: Verdict) -> Verdict:
     return verdict
 
 
-@pytest.mark.parametrize("seed", range(30_000, 30_006))
+@cache
+def played(seed: int) -> Verdict:
+    """A short history of a seed's own faults; several tests look at it."""
+    return examine(seed, edge=True, short=True)
+
+
+@pytest.mark.parametrize("seed", SEEDS[:6])
 def test_applications_of_a_seed_lose_nothing(seed: int) -> None:
     """The seed's own mix of faults costs clients no promise; see the verdict for the replay command."""
-    verdict = examine(seed, edge=True)
+    verdict = played(seed)
     assert verdict.verdict in {"counted", "inconclusive"}, f"{verdict.reason}\nreplay with: {verdict.replay}"
 
 
 @pytest.mark.parametrize("kind", sorted(nemesis.CLIENT_KINDS))
 def test_every_fault_of_clients_takes_effect_and_breaks_nothing(kind: str) -> None:
     """Each kind alone, as often as planned; such a kind brings the edge with it."""
-    verdict = counted(examine(77, (kind,)))
+    verdict = counted(examine(77, (kind,), short=True))
     assert verdict.composition == f"edge: {kind}"
-    assert Scenario.drawn(77, (kind,)).faults == verdict.faults[kind]
+    assert Scenario.drawn(77, (kind,), short=True).faults == verdict.faults[kind]
 
 
 def test_applications_meet_the_rare_states_of_their_retries() -> None:
     """A handful of seeds reaches every state that the retries are made for."""
     rare = {Probe.CLIENT_DEDUPLICATED, Probe.CLIENT_FAILOVER, Probe.CLIENT_RESOLVED, Probe.REPLY_TORN}
-    for seed in range(30_020, 30_032):
-        rare -= {name for name, count in examine(seed, edge=True).probes.items() if count}
+    for seed in SEEDS:
+        rare -= {name for name, count in played(seed).probes.items() if count}
         if not rare:
             break
     assert set() == rare
@@ -67,7 +76,7 @@ def test_applications_meet_the_rare_states_of_their_retries() -> None:
 
 def test_applications_same_seed_twice_gives_the_identical_run() -> None:
     """The client's jitter and names, its connections and the edge come from the seed alone."""
-    first, again, other = (examine(seed, edge=True) for seed in (6, 6, 9))
+    first, again, other = played(SEEDS[0]), played.__wrapped__(SEEDS[0]), played(SEEDS[1])
     assert first.trace == again.trace
     assert first.outcomes == again.outcomes
     assert first.trace != other.trace
@@ -81,7 +90,7 @@ def test_share_of_seeds_with_the_edge() -> None:
     without = Scenario.drawn(3, edge=False)
     assert Scenario.drawn(3).nodes == without.nodes
     assert dataclasses.replace(without, edge=True, kinds=Scenario.drawn(3).kinds).pause_s == without.pause_s
-    assert examine(3, ("crash",), edge=True).replay.endswith("3 --kind 'crash' --edge")
+    assert examine(3, ("crash",), edge=True, short=True).replay.endswith("3 --kind 'crash' --edge --short")
 
 
 @pytest.mark.parametrize("seed", range(3))

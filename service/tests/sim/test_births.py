@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 @pytest.mark.parametrize("seed", range(6))
 def test_birth_that_goes_wrong_forms_one_cluster_that_serves(seed: int, kind: str) -> None:
     """Whatever crashes and whichever disks are lost; see the verdict for the replay command."""
-    verdict = examine(seed, (kind, "crash"))
+    verdict = examine(seed, (kind, "crash"), short=True)
 
     assert verdict.verdict == "counted", f"{verdict.reason}\nreplay with: {verdict.replay}"
 

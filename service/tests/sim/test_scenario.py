@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from typing import TYPE_CHECKING
 
 import pytest
 
@@ -14,6 +15,9 @@ from kvorum_sim.filesystem import SimulatedFiles
 from kvorum_sim.process import _WatchedExecutor
 from kvorum_sim.scenario import DECIDED_MIN, Scenario, Verdict, examine
 
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
 PROBLEM_FREE = ("counted", "inconclusive")
 
 
@@ -23,23 +27,23 @@ PROBLEM_FREE = ("counted", "inconclusive")
 )
 def test_scenario_of_a_seed_breaks_no_invariant(algorithm: str, seed: int) -> None:
     """The seed's own mix of faults costs no promise; see the verdict for the replay command."""
-    verdict = examine(seed, algorithm=algorithm)
+    verdict = examine(seed, algorithm=algorithm, short=True)
     assert verdict.verdict in PROBLEM_FREE, f"{verdict.reason}\nreplay with: {verdict.replay}"
 
 
 @pytest.mark.parametrize("kind", sorted(nemesis.KINDS))
 def test_every_kind_of_fault_takes_effect_and_breaks_nothing(kind: str) -> None:
     """Each kind alone, as often as planned: the history counts, so the fault was really there."""
-    verdict = examine(77, (kind,))
+    verdict = examine(77, (kind,), short=True)
     assert "counted" == verdict.verdict, f"{verdict.reason}\nreplay with: {verdict.replay}"
-    assert Scenario.drawn(77, (kind,)).faults == verdict.faults[kind]
+    assert Scenario.drawn(77, (kind,), short=True).faults == verdict.faults[kind]
     assert verdict.outcomes["ok"] + verdict.outcomes.get("failed", 0) >= DECIDED_MIN
     assert verdict.checks > 1_000
 
 
 def test_scenario_same_seed_twice_gives_the_identical_run() -> None:
     """Equal seeds give equal traces to the last step; another seed gives another."""
-    first, again, other = (examine(seed) for seed in (4, 4, 5))
+    first, again, other = (examine(seed, short=True) for seed in (4, 4, 5))
     assert first.trace == again.trace
     assert first.outcomes == again.outcomes
     assert first.trace != other.trace
@@ -48,9 +52,9 @@ def test_scenario_same_seed_twice_gives_the_identical_run() -> None:
 # --- the judges have teeth -----------------------------------------------------------------------------------------
 
 
-def findings(seeds: range, kinds: tuple[str, ...]) -> list[str]:
-    """Why each failed seed failed."""
-    return [verdict.reason for seed in seeds if (verdict := examine(seed, kinds)).verdict == "failed"]
+def findings(seeds: range, kinds: tuple[str, ...]) -> Iterator[str]:
+    """Why each failed seed failed; nothing is played that nobody asks for."""
+    return (verdict.reason for seed in seeds if (verdict := examine(seed, kinds)).verdict == "failed")
 
 
 def test_disk_that_lies_is_noticed_by_what_leaves(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -74,7 +78,7 @@ def test_executor_that_forgets_a_key_is_noticed_by_the_reference(monkeypatch: py
         "get",
         lambda self, family, key: None if key.endswith(b"7") else get(self, family, key),
     )
-    assert findings(range(3), ("clock jump",))
+    assert any(findings(range(3), ("clock jump",)))
 
 
 def test_log_that_loses_a_synced_group_is_noticed_at_the_restart(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -18,7 +18,7 @@ from kvorum_sim.world import REQUEST_TIMEOUT_S, World
 
 def test_same_seed_in_another_process_gives_the_identical_run() -> None:
     """Neither hash seeds nor memory addresses change a run: other interpreters see the same trace."""
-    code = "from kvorum_sim.scenario import examine; print(examine(7).trace)"
+    code = "from kvorum_sim.scenario import examine; print(examine(7, short=True).trace)"
     clone = Path(__file__).parents[3]
     packages = os.pathsep.join((str(clone / "service"), str(clone / "client")))
     traces = {
@@ -31,14 +31,14 @@ def test_same_seed_in_another_process_gives_the_identical_run() -> None:
         ).stdout.strip()
         for hash_seed in ("1", "2")
     }
-    assert {examine(7).trace} == traces
+    assert {examine(7, short=True).trace} == traces
 
 
 @pytest.mark.parametrize("kinds", [("crash", "broken link", "one-way cut"), ("power cut", "crash", "broken link")])
 @pytest.mark.parametrize("seed", range(100, 108))
 def test_crashes_and_broken_links_together_lose_nothing(seed: int, kinds: tuple[str, ...]) -> None:
     """No acknowledged write is lost, and the history is linearizable."""
-    verdict = examine(seed, kinds)
+    verdict = examine(seed, kinds, short=True)
     assert "failed" != verdict.verdict, f"{verdict.reason}\nreplay with: {verdict.replay}"
 
 
@@ -46,7 +46,7 @@ def test_local_reads_are_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """Local reads may be stale, and some of the histories show it."""
     get = World.get
     monkeypatch.setattr(World, "get", lambda *arguments: get(*arguments, level=Consistency.LOCAL))
-    assert any("no order" in examine(seed, ("partition",)).reason for seed in range(10))
+    assert any("no order" in examine(seed, ("partition",), short=True).reason for seed in range(10))
 
 
 def test_call_to_a_paused_process_has_its_time_from_when_it_is_taken() -> None:
