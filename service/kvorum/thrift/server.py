@@ -41,7 +41,7 @@ ACCEPT_BACKLOG: Final = 1024
 """Connections the kernel may hold until the loop accepts them; every client of a restarted node comes at once. No more
 than an eighth of the table: all of them may be accepted in one turn, before the first is refused."""
 
-KEEPALIVE: Final = ((socket.TCP_KEEPIDLE, 60), (socket.TCP_KEEPINTVL, 15), (socket.TCP_KEEPCNT, 4))
+KEEPALIVE: Final = (("TCP_KEEPIDLE", 60), ("TCP_KEEPINTVL", 15), ("TCP_KEEPCNT", 4))
 """A peer that vanished is noticed after two minutes; seconds and counts."""
 
 PORT_ATTEMPTS: Final = 16
@@ -190,10 +190,15 @@ class ThriftServer:
             await asyncio.wait_for(self._empty.wait(), grace_s)
         except TimeoutError:
             self._log.warning("closing connections with unanswered requests", connections=len(self._connections))
-            for connection in list(self._connections):
-                connection.abort()
+            self.abort()
             await self._empty.wait()
         self._sockets.clear()
+
+    def abort(self) -> None:
+        """Close all connections without answering, and take no new ones."""
+        self._stopping = True
+        for connection in list(self._connections):
+            connection.abort()
 
     # --- for connections ----------------------------------------------------------------------------------------------
 
@@ -387,8 +392,9 @@ def _socket(family: socket.AddressFamily) -> socket.socket | None:
     made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
     made.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     made.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    for option, value in KEEPALIVE:
-        made.setsockopt(socket.IPPROTO_TCP, option, value)
+    for name, value in KEEPALIVE:
+        if hasattr(socket, name):
+            made.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
     if family == socket.AF_INET6:
         made.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
     return made

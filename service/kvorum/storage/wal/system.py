@@ -7,6 +7,8 @@ acknowledged write is safe. Everything the log asks of the operating system stan
 
 from __future__ import annotations
 
+import errno
+import fcntl
 import os
 import secrets
 from dataclasses import dataclass
@@ -17,6 +19,9 @@ from kvorum.storage.data_directory import sync_directory
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
     from pathlib import Path
+
+
+_FULL_SYNC: Final[int] = getattr(fcntl, "F_FULLFSYNC", 0)
 
 
 def _create(path: Path) -> int:
@@ -47,6 +52,22 @@ def _truncate(path: Path, size: int) -> None:
     os.truncate(path, size)
 
 
+def _extend(descriptor: int, offset: int, size: int) -> None:
+    """Where no space can be reserved, as on macOS: the file reads as zeros, and a full disk shows at a write."""
+    os.ftruncate(descriptor, offset + size)
+
+
+def _sync_fully(descriptor: int) -> None:
+    """On macOS, fsync leaves the data in the cache of the disk; this empties it, with all that was synced before."""
+    try:
+        fcntl.fcntl(descriptor, _FULL_SYNC)
+    except OSError as error:
+        # Safety: only if the file system lacks it. After a sync that has failed, a second one proves nothing.
+        if error.errno not in {errno.ENOTSUP, errno.ENOTTY, errno.EINVAL}:
+            raise
+        os.fsync(descriptor)
+
+
 def _draw_salt() -> int:
     return secrets.randbelow(2**32 - 1) + 1
 
@@ -55,10 +76,10 @@ def _draw_salt() -> int:
 class SystemCalls:
     """Defaults are the real ones. A descriptor is whatever `create` and `open_to_read` return."""
 
-    allocate: Callable[[int, int, int], None] = os.posix_fallocate
+    allocate: Callable[[int, int, int], None] = os.posix_fallocate if hasattr(os, "posix_fallocate") else _extend
     write: Callable[[int, Sequence[bytes | memoryview], int], int] = os.pwritev
-    sync_data: Callable[[int], None] = os.fdatasync
-    sync_file: Callable[[int], None] = os.fsync
+    sync_data: Callable[[int], None] = _sync_fully if _FULL_SYNC else getattr(os, "fdatasync", os.fsync)
+    sync_file: Callable[[int], None] = _sync_fully if _FULL_SYNC else os.fsync
     sync_directory: Callable[[Path], None] = sync_directory
     create: Callable[[Path], int] = _create
     """A new file, to write; it must not exist."""
