@@ -1,7 +1,8 @@
 """
 kvorum: a transactional key-value store kept by consensus.
 
-Programs begin with `connect`. Who wants to know how it works begins to read at `kvorum.core`, then `kvorum.app`.
+Programs begin with `connect`; ``__all__`` lists what else is theirs, and `kvorum.testing` is for their tests. All other
+modules of this package are the server's, and private. Who wants to know how it works begins to read at `kvorum.core`.
 """
 
 from __future__ import annotations
@@ -16,12 +17,17 @@ _FUNCTIONS = ("connect", "connect_async", "transactional")
 
 
 def __getattr__(name: str) -> Any:
-    """Bring the client when its first name is asked for: the server does not need it."""
-    if name in _FUNCTIONS or name[0].isupper():
+    """Bring the client when its first name, or the list of them, is asked for: the server does not need it."""
+    if name in _FUNCTIONS or name == "__all__" or name[:1].isupper():
         from importlib import import_module  # noqa: PLC0415
 
         client = import_module("kvorum_client.database")
-        if name in client.__all__:
+        if name == "__all__" or name in client.__all__:
             return getattr(client, name)
     msg = f"module 'kvorum' has no attribute {name!r}"
     raise AttributeError(msg)
+
+
+def __dir__() -> list[str]:
+    """The public names, without the server's packages."""
+    return [*__getattr__("__all__"), *(name for name in globals() if name.startswith("__"))]
