@@ -7,11 +7,12 @@ import contextlib
 import inspect
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
-from kvorum_client.client import KvorumClient
+from kvorum_client.arguments import check_seconds
 from kvorum_client.database.changes import AsyncChanges
-from kvorum_client.database.codecs import codec_named
+from kvorum_client.database.codecs import codec_named, decode_pair, decode_value
 from kvorum_client.database.embedded import EmbeddedClient, open_embedded
 from kvorum_client.database.leases import AsyncLease, AsyncLock
+from kvorum_client.database.owned import OwnedClient
 from kvorum_client.database.pending import to_await
 from kvorum_client.database.url import parse
 from kvorum_client.errors import ConflictError
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Awaitable, Callable
     from types import TracebackType
 
+    from kvorum_client.client import KvorumClient
     from kvorum_client.database.codecs import Codec
     from kvorum_client.database.url import Address
     from kvorum_client.observer import Observer
@@ -54,7 +56,7 @@ def open_database(
     """Do what `connect_async` does for a URL that was read already; ``on_wait`` is as for `KvorumClient`."""
     codec = codec_named(address.values)
     if address.endpoints:
-        client = KvorumClient(
+        client = OwnedClient(
             address.endpoints,
             timeout_s=address.timeout_s,
             consistency=address.consistency,
@@ -115,7 +117,7 @@ class AsyncDatabase:
         can answer that, so more nodes answer more reads; see ``strategy`` in `connect`.
         """
         found = await self.client.get(self.space.pack(key), max_age_s=max_age)
-        return default if found is None else self.codec.decode(found)
+        return default if found is None else decode_value(self.codec, key, found)
 
     async def set(self, key: Key, value: Any, *, ttl: float | None = None, lease: AsyncLease | None = None) -> None:
         """
@@ -127,7 +129,7 @@ class AsyncDatabase:
             ttl: Seconds after which the key is deleted, unless it was written again.
             lease: Delete the key when this ends, unless it was written again.
         """
-        await self.client.set(self.space.pack(key), self.codec.encode(value), ttl_s=ttl, lease=_id_of(lease))
+        await self.client.set(self.space.pack(key), self.codec.encode(value), ttl_s=ttl, lease=id_of(lease))
 
     async def delete(self, key: Key) -> None:
         """Remove a key; a missing one is no error."""
@@ -159,7 +161,7 @@ class AsyncDatabase:
         """
         begin, end = self.space.range(start)
         async for key, value in self.client.scan(begin, end, limit=limit, reverse=reverse, max_age_s=max_age):
-            yield self.space.unpack(key), self.codec.decode(value)
+            yield decode_pair(self.space, self.codec, key, value)
 
     async def clear(self, start: Key = ()) -> None:
         """Delete all keys that begin with ``start``, in one moment, however many there are."""
@@ -252,6 +254,8 @@ class AsyncDatabase:
             timeout: How long to wait for it, also in an outage; after that a TimeoutError is raised. 0: only if it is
                 free. None: for ever.
         """
+        if timeout is not None:
+            check_seconds("timeout", timeout)
         return AsyncLock(self.client, self.space / name, ttl, timeout)
 
 
@@ -276,19 +280,19 @@ class AsyncTransaction:
     async def get(self, key: Key, default: Any = None) -> Any:
         """Value of a key; ``default`` if there is none. The transaction now depends on it."""
         found = await self.client.get(self.space.pack(key))
-        return default if found is None else self.codec.decode(found)
+        return default if found is None else decode_value(self.codec, key, found)
 
     @to_await
     async def items(self, start: Key = (), *, limit: int | None = None, reverse: bool = False) -> list[tuple[Any, Any]]:
         """Keys that begin with ``start``, and their values, in order."""
         begin, end = self.space.range(start)
         pairs = await self.client.get_range(begin, end, limit=limit, reverse=reverse)
-        return [(self.space.unpack(key), self.codec.decode(value)) for key, value in pairs]
+        return [decode_pair(self.space, self.codec, key, value) for key, value in pairs]
 
     def set(self, key: Key, value: Any, *, ttl: float | None = None, lease: AsyncLease | None = None) -> None:
         """Write a key; see `AsyncDatabase.set`."""
         packed, encoded = self.space.pack(key), self.codec.encode(value)
-        self.client.set(packed, encoded, ttl_s=ttl, lease=_id_of(lease))
+        self.client.set(packed, encoded, ttl_s=ttl, lease=id_of(lease))
 
     def delete(self, key: Key) -> None:
         """Remove a key; a missing one is no error."""
@@ -330,7 +334,8 @@ class AsyncTransaction:
         self.client.cancel()
 
 
-def _id_of(lease: AsyncLease | None) -> int | None:
+def id_of(lease: Any) -> int | None:
+    """The id of a lease of either face, if there is one."""
     if lease is not None and not hasattr(lease, "id"):
         msg = f"lease must be what db.lease(...) gives, not {type(lease).__name__}"
         raise TypeError(msg)

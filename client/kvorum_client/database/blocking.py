@@ -4,17 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import sys
+import os
 import threading
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
-from kvorum_client.database.aio import AsyncDatabase, AsyncTransaction, connect_async
+from kvorum_client.database.aio import AsyncDatabase, AsyncTransaction, connect_async, id_of
+from kvorum_client.database.codecs import decode_pair
 from kvorum_client.database.leases import ENTERED_BEFORE, must_be_transaction
 from kvorum_client.database.loop_thread import loop_thread
 from kvorum_client.errors import ConflictError, KvorumError
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Callable, Iterator
+    from collections.abc import Callable, Iterator
     from types import TracebackType
 
     from kvorum_client.attempts import Attempts
@@ -22,12 +23,14 @@ if TYPE_CHECKING:
     from kvorum_client.database.leases import AsyncLease, AsyncLock
     from kvorum_client.database.loop_thread import LoopThread
     from kvorum_client.observer import Observer
+    from kvorum_client.results import KeyValue
     from kvorum_client.subspace import Key
 
 T = TypeVar("T")
 
 ITEMS_TOGETHER: Final = 1000
-"""Items that are handed from the loop to the thread at once: the handing over costs more than an item."""
+BYTES_TOGETHER: Final = 1024 * 1024
+"""How much is handed from the loop to the thread at once: the handing over costs more than an item."""
 
 
 def connect(url: str | None = None, *, observer: Observer | None = None) -> Database:
@@ -53,25 +56,25 @@ def connect(url: str | None = None, *, observer: Observer | None = None) -> Data
         ValueError: The URL cannot be understood, or names certificates that cannot be read.
         DatabaseInUseError: Another process has opened this directory.
     """
-    thread = loop_thread()
-
-    async def opened() -> AsyncDatabase:
-        return connect_async(url, observer=observer)
-
-    return Database(thread.call(opened()), thread)
+    # Not on the loop: while a directory opens, that renews the leases of other databases.
+    return Database(connect_async(url, observer=observer), loop_thread())
 
 
 class Database:
     """
     Keys and values of one part of a cluster, for code without asyncio; each name means what it does in `AsyncDatabase`.
 
-    A child process, after a fork, has to connect anew.
+    A forked child may go on using the database of a cluster: it gets connections of its own.
     """
 
     def __init__(self, db: AsyncDatabase, thread: LoopThread) -> None:
         self.db = db
         """The same for asyncio; its coroutines run on the loop of `loop_thread`."""
-        self._thread = thread
+        self._first_thread = thread
+
+    @property
+    def _thread(self) -> LoopThread:
+        return self._first_thread.here()
 
     def __enter__(self) -> Self:
         return self
@@ -97,7 +100,9 @@ class Database:
 
     def set(self, key: Key, value: Any, *, ttl: float | None = None, lease: Lease | None = None) -> None:
         """Write a key, perhaps one that is deleted after ``ttl`` seconds, or when ``lease`` ends."""
-        self._thread.call(self.db.set(key, value, ttl=ttl, lease=None if lease is None else lease.lease))
+        db = self.db
+        packed, encoded = db.space.pack(key), db.codec.encode(value)  # here, so that a warning names the program's line
+        self._thread.call(db.client.set(packed, encoded, ttl_s=ttl, lease=id_of(lease)))
 
     def delete(self, key: Key) -> None:
         """Remove a key; a missing one is no error."""
@@ -113,7 +118,21 @@ class Database:
         self, start: Key = (), *, limit: int | None = None, reverse: bool = False, max_age: float | None = None
     ) -> Iterator[tuple[Any, Any]]:
         """Keys that begin with ``start``, and their values, in order; ``max_age`` is as for `get`."""
-        return self._iterate(self.db.items(start, limit=limit, reverse=reverse, max_age=max_age), ITEMS_TOGETHER)
+        db, thread = self.db, self._thread
+        pairs = db.client.scan(*db.space.range(start), limit=limit, reverse=reverse, max_age_s=max_age)
+
+        async def fetched() -> list[KeyValue]:
+            found, size = [], 0
+            async for pair in pairs:
+                found.append(pair)
+                size += len(pair.key) + len(pair.value)
+                if len(found) == ITEMS_TOGETHER or size >= BYTES_TOGETHER:
+                    break
+            return found
+
+        while found := thread.call(fetched()):
+            for key, value in found:
+                yield decode_pair(db.space, db.codec, key, value)
 
     def clear(self, start: Key = ()) -> None:
         """Delete all keys that begin with ``start``, in one moment, however many there are."""
@@ -130,27 +149,6 @@ class Database:
             return await self.db.watch(start, from_version=from_version).__aenter__()
 
         return Changes(self._thread.call(begun()), self._thread)
-
-    def _iterate(self, items: AsyncGenerator[T, None], together: int = 1) -> Iterator[T]:
-        """Fetch so many ``together``; whoever stops early ends the work behind it."""
-
-        async def fetched() -> list[T]:
-            found = []
-            async for item in items:
-                found.append(item)
-                if len(found) == together:
-                    break
-            return found
-
-        async def closed() -> None:
-            await items.aclose()
-
-        try:
-            while found := self._thread.call(fetched()):
-                yield from found
-        finally:
-            if not sys.is_finalizing():  # then the thread does not run any more
-                self._thread.call(closed())
 
     # --- transactions -------------------------------------------------------------------------------------------------
 
@@ -313,6 +311,7 @@ class _Held:
     def __enter__(self) -> Self:
         if not self._entered.acquire(blocking=False):
             raise RuntimeError(ENTERED_BEFORE)
+        self._thread = self._thread.here()
         try:
             self._thread.call(self._begin())
         except BaseException:
@@ -325,6 +324,8 @@ class _Held:
         self, kind: type[BaseException] | None, problem: BaseException | None, traceback: TracebackType | None
     ) -> None:
         """End it; raises LeaseLostError if it was lost before, unless the block failed for another reason."""
+        if self._thread.process != os.getpid():
+            return  # a forked child leaves the block; its parent still holds this
         self._thread.loop.call_soon_threadsafe(self._end.set)  # also if the wait below is interrupted
         try:
             self._thread.call(self._finish())
@@ -390,4 +391,4 @@ class Lock(_Held):
     def confirm(self, tr: Transaction) -> None:
         """Have a transaction commit only if this program holds the lock; raises LeaseLostError if it does not."""
         must_be_transaction(tr, Transaction)
-        self._thread.call(self.lock.confirm(tr.transaction))
+        self._thread.here().call(self.lock.confirm(tr.transaction))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
+from kvorum_client.database.codecs import decode_value
 from kvorum_client.errors import ClientClosedError
 from kvorum_client.results import WatchRange
 
@@ -83,8 +84,9 @@ class AsyncChanges:
     def _change(self, event: WatchEvent) -> Change:
         if event.type == "clear":
             return Change(self._cleared(event), None, cleared=True)
-        value = None if event.value is None else self._codec.decode(event.value)
-        return Change(self._space.unpack(event.key), value, expired=event.expired)
+        key = self._space.unpack(event.key)
+        value = None if event.value is None else decode_value(self._codec, key, event.value)
+        return Change(key, value, expired=event.expired)
 
     def _cleared(self, event: WatchEvent) -> Key:
         """The longest key that every deleted one begins with, as far as the bounds tell; at least what is watched."""

@@ -9,8 +9,14 @@ many millions, is stored as text.
 from __future__ import annotations
 
 import contextlib
+import inspect
 import json
-from typing import Any, Final, Protocol
+import re
+import warnings
+from typing import TYPE_CHECKING, Any, Final, Protocol
+
+if TYPE_CHECKING:
+    from kvorum_client.subspace import Key, Subspace
 
 _INTEGER_BYTES: Final = 8
 _INTEGER_LIMIT: Final = 1 << 63
@@ -19,6 +25,8 @@ _INTEGER_LIMIT: Final = 1 << 63
 # Made once: `json.dumps` makes an encoder for every call with options, and `json.loads` looks for other encodings.
 _to_json: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), allow_nan=False).encode
 _from_json: Final = json.JSONDecoder().raw_decode
+_MAY_BE_NO_STRING: Final = re.compile(r'"(?:[-0-9][-+.0-9e]*|true|false|null)":')
+"""A key of a dict as JSON writes those that were no strings; only with one is the value itself searched."""
 
 
 class Codec(Protocol):
@@ -50,12 +58,15 @@ class JsonCodec:
             msg = "None cannot be stored: a missing key reads as None; delete the key instead"
             raise TypeError(msg)
         try:
-            return _to_json(value).encode()
+            text = _to_json(value)
         except TypeError as error:
             msg = (
                 f"{error}: store a string or a number instead, or connect with values=bytes to store bytes of your own"
             )
             raise TypeError(msg) from None
+        if type(value) is not str and _MAY_BE_NO_STRING.search(text):
+            _check_dict_keys(value)
+        return text.encode()
 
     def decode(self, value: bytes) -> Any:
         """Decode; raises ValueError for what no such codec has written."""
@@ -75,6 +86,35 @@ class JsonCodec:
     def is_number(self, value: bytes) -> bool:
         """Whether it is an integer."""
         return _is_integer(value)
+
+
+def _check_dict_keys(value: Any) -> None:
+    """JSON makes strings of all keys: warn of that, and refuse a dict in which two become the same."""
+    changed = None
+    left = [value]
+    while left:
+        item = left.pop()
+        if isinstance(item, list | tuple):
+            left += item
+        elif isinstance(item, dict):
+            left += item.values()
+            for key in item:
+                if not isinstance(key, str):
+                    changed = type(key).__name__
+                    if (name := _to_json(key)) in item:
+                        msg = f"a dict has the keys {key!r} and {name!r}, which are one in JSON: use strings as keys"
+                        raise TypeError(msg)
+    if changed is not None:
+        msg = f"a dict has keys of type {changed}, which come back as strings: use strings as keys"
+        warnings.warn(msg, stacklevel=_level_of_program())
+
+
+def _level_of_program() -> int:
+    """The ``stacklevel`` with which the caller's warning names the first line outside of this package."""
+    frame, level = inspect.currentframe(), 0
+    while frame is not None and frame.f_globals.get("__package__") == __package__:
+        frame, level = frame.f_back, level + 1
+    return level
 
 
 def _is_integer(value: bytes) -> bool:
@@ -123,12 +163,30 @@ class BytesCodec:
         """Return it."""
         return value
 
-    def is_number(self, value: bytes) -> bool:  # noqa: ARG002 - the answer is always the same
-        """Whoever takes care of bytes knows what they are."""
-        return True
+    def is_number(self, value: bytes) -> bool:
+        """Whether it has the length of a counter; adding would cut or pad any other."""
+        return len(value) == _INTEGER_BYTES
 
 
 CODECS: Final[dict[str, Codec]] = {"json": JsonCodec(), "str": StringCodec(), "bytes": BytesCodec()}
+
+
+def decode_value(codec: Codec, key: Key, value: bytes) -> Any:
+    """Decode the value of a key; the codec's error then names that key."""
+    try:
+        return codec.decode(value)
+    except UnicodeDecodeError as error:  # makes its text of its fields
+        error.reason += f", in the value of the key {key!r}"
+        raise
+    except (ValueError, RecursionError) as error:
+        error.args = (f"key {key!r}: {error}",)
+        raise
+
+
+def decode_pair(space: Subspace, codec: Codec, packed: bytes, value: bytes) -> tuple[Key, Any]:
+    """A key and its value as the program wrote them."""
+    key = space.unpack(packed)
+    return key, decode_value(codec, key, value)
 
 
 def codec_named(name: str) -> Codec:

@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
+import functools
+import sys
 from importlib import import_module
-from typing import TYPE_CHECKING, Protocol, cast
+from typing import TYPE_CHECKING, NoReturn, Protocol, cast
 
-from kvorum_client.client import KvorumClient
 from kvorum_client.database import beside_gevent
-from kvorum_client.errors import DatabaseInUseError, KvorumError
+from kvorum_client.database.owned import OwnedClient
+from kvorum_client.errors import DatabaseFailedError, DatabaseInUseError, KvorumError
 from kvorum_client.tokens import Token
 
 if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable
 
+    from kvorum_client.calls import Caller
     from kvorum_client.observer import Observer
 
 ENDPOINT = "embedded:1"
@@ -26,11 +29,15 @@ class EmbeddedNode(Protocol):
     async def connect(
         self, protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int
     ) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
-        """Open a connection to it."""
+        """Open a connection to it; raises ConnectionRefusedError if it has failed."""
         ...
 
     async def close(self) -> None:
         """Leave it; the last one who does stops it."""
+        ...
+
+    def leave_soon(self) -> None:
+        """Leave it without waiting for anything."""
         ...
 
 
@@ -43,6 +50,9 @@ def open_embedded(directory: str | None) -> EmbeddedNode:
         DatabaseInUseError: Another process uses the directory.
         KvorumError: It cannot be opened; the text says why.
     """
+    if sys.platform == "win32":
+        msg = "file: and memory: need Linux or macOS: connect to a server with kvorum://"
+        raise KvorumError(msg)
     if beside_gevent.is_patched():
         msg = (
             "gevent has patched the threads that a database in this process needs: start kvorum serve, and connect to "
@@ -67,15 +77,44 @@ def open_embedded(directory: str | None) -> EmbeddedNode:
         raise KvorumError(str(error)) from None
 
 
-class EmbeddedClient(KvorumClient):
+class EmbeddedClient(OwnedClient):
     """A client of one embedded node, which ends with it."""
 
     def __init__(self, node: EmbeddedNode, *, timeout_s: float, observer: Observer | None = None) -> None:
-        super().__init__([ENDPOINT], timeout_s=timeout_s, connector=node.connect, token=Token(), observer=observer)
         self._node = node
+        self._leave = self._when_dropped(node.leave_soon)
+        connector = functools.partial(_connect, node)
+        super().__init__([ENDPOINT], timeout_s=timeout_s, connector=connector, token=Token(), observer=observer)
 
     async def close(self) -> None:
         """Close the connections, then the node. Others in this process may share it, so it is left only once."""
-        if not self._caller.closed:
-            await super().close()
+        await super().close()
+        if self._leave.detach():
             await self._node.close()
+
+    def _after_fork(self) -> None:
+        self._leave.detach()
+        self._caller = cast("Caller", _OfTheParent())
+
+
+async def _connect(
+    node: EmbeddedNode, protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int
+) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
+    try:
+        return await node.connect(protocol_factory, host, port)
+    except ConnectionRefusedError as problem:  # unlike a server, it does not come back
+        raise DatabaseFailedError(str(problem)) from None
+
+
+class _OfTheParent:
+    """Stands for the connections in a forked child, where the node does not run."""
+
+    async def close(self) -> None:
+        """There is nothing to close."""
+
+    def __getattr__(self, name: str) -> NoReturn:
+        msg = (
+            "a file: or memory: database stays with the process that opened it, and cannot connect again after the "
+            "fork: for several processes, use a server (kvorum serve)"
+        )
+        raise RuntimeError(msg)

@@ -32,11 +32,15 @@ class LoopThread:
         asyncio.set_event_loop(self.loop)
         self.loop.run_forever()
 
+    def here(self) -> LoopThread:
+        """This one, or in a forked child that of the child."""
+        return self if self.process == os.getpid() else loop_thread()
+
     def call(self, work: Coroutine[Any, Any, T]) -> T:
         """Run to the end and return the result; whoever is interrupted while waiting cancels the work."""
         if self.process != os.getpid():
             work.close()
-            msg = "this database was opened in another process: connect again after the fork"
+            msg = "this watch, transaction or iteration belongs to another process: begin a new one after the fork"
             raise RuntimeError(msg)
         if self.loop is _running_loop():
             work.close()
@@ -78,4 +82,5 @@ def _forget() -> None:
     _lock, _thread = threading.Lock(), None
 
 
-os.register_at_fork(after_in_child=_forget)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_forget)

@@ -18,9 +18,9 @@ import socket
 import sys
 import tempfile
 import threading
-from concurrent.futures import Future
+from concurrent.futures import Future, ThreadPoolExecutor, wait
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, ParamSpec, TypeVar
 
 import structlog
 import uvloop
@@ -33,7 +33,11 @@ from kvorum.storage.data_directory import DirectoryInUseError, is_data_directory
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+
 __all__ = ["DirectoryInUseError", "EmbeddedNode", "KvorumError", "open_embedded"]
+
+P = ParamSpec("P")
+T = TypeVar("T")
 
 SEGMENT_BYTES: Final = 8 * 1024 * 1024
 """A file of the log is made in its full size, and a small program should not need 64 MiB."""
@@ -46,56 +50,105 @@ STOP_S: Final = 10.0
 """How long a program that ends waits for its node."""
 
 
+class _Executor(ThreadPoolExecutor):
+    """Python takes no more work for threads once the main one has ended, but the node may have to flush or stop."""
+
+    def submit(self, work: Callable[P, T], /, *arguments: P.args, **options: P.kwargs) -> Future[T]:
+        try:
+            return super().submit(work, *arguments, **options)
+        except RuntimeError:
+            done: Future[T] = Future()
+        try:
+            done.set_result(work(*arguments, **options))
+        except Exception as error:  # noqa: BLE001 - belongs to whoever waits for it
+            done.set_exception(error)
+        return done
+
+
 class EmbeddedNode:
     """One node on a thread of its own; `open_embedded` makes or finds it."""
 
     def __init__(self, directory: Path, *, temporary: bool) -> None:
-        """Open the directory and begin to serve; raises what keeps it from doing so."""
         self.directory = directory
         self._temporary = temporary
         self._loop = uvloop.new_event_loop()
+        self._loop.set_default_executor(_Executor())
         self._failure: BaseException | None = None
         self._node: Node | None = None
+        self._opened: Future[None] = Future()
         self._ended: Future[None] = Future()
-        """Done when the thread ends."""
-        self.users = 0
-        opened: Future[None] = Future()
-        threading.Thread(target=self._run, args=(opened,), name="kvorum", daemon=True).start()
-        opened.result()
+        """Done when the directory is free again."""
+        self._users = 1
+        self._counting = threading.Lock()
+        self._stopping: asyncio.Task[None] | None = None
 
-    def _run(self, opened: Future[None]) -> None:
+    def start(self) -> None:
+        """Open the directory and begin to serve one user; raises what keeps it from doing so."""
+        try:
+            threading.Thread(target=self._run, name="kvorum", daemon=True).start()
+            self._opened.result()
+        except BaseException:  # perhaps Ctrl-C: then it opens for nobody
+            self._opened.add_done_callback(lambda _: self.leave_soon())
+            raise
+
+    def join(self) -> bool:
+        """Become one more user. If the node stops or has failed, wait until it has ended, and return False."""
+        wait((self._opened,))
+        with self._counting:
+            if self._users and self._failure is None:
+                self._users += 1
+                return True
+        self._ended.result()
+        return False
+
+    def _run(self) -> None:
+        _nodes[self.directory] = self
+        try:
+            self._serve()
+        except BaseException as error:  # noqa: BLE001 - belongs to whoever waits for it
+            self._failure = self._failure or error
+        try:
+            if self._failure is not None and self._node is not None:
+                self._node.log.halt()
+                with contextlib.suppress(KvorumError):  # the first failure was reported
+                    self._node.halt()  # so that the directory can be opened again
+            self._loop.close()
+        finally:
+            if self._temporary:
+                shutil.rmtree(self.directory, ignore_errors=True)
+            del _nodes[self.directory]
+            self._ended.set_result(None)
+            if not self._opened.done():
+                self._opened.set_exception(self._failure)
+
+    def _serve(self) -> None:
         asyncio.set_event_loop(self._loop)
         settings = Settings(
             database=Database(base_path=str(self.directory), reserve_bytes=0),
             wal=Wal(segment_bytes=SEGMENT_BYTES),
             data_directory=self.directory / "node_0",
         )
-        try:
-            self._node = Node(settings, self._loop, self._fail)
-            self._loop.run_until_complete(self._node.start(listen=False))
-        except BaseException as error:  # noqa: BLE001 - belongs to whoever waits for it
-            try:
-                if self._node is not None:
-                    self._node.halt()  # so that others can open the directory
-            finally:
-                opened.set_exception(self._failure or error)
-            return
-        opened.set_result(None)
+        self._node = Node(settings, self._loop, self._fail)
+        self._loop.run_until_complete(self._node.start(listen=False))
+        self._opened.set_result(None)
         self._loop.run_forever()
-        try:
-            if self._failure is not None:
-                self._node.log.halt()
-                with contextlib.suppress(KvorumError):  # the first failure was reported
-                    self._node.halt()  # so that the directory can be opened again
-            self._loop.close()
-        finally:
-            self._ended.set_result(None)
 
     def _fail(self, error: BaseException) -> None:
         """What ends a server must not end somebody's program: every later call fails with the reason."""
         self._failure = error
         structlog.get_logger("kvorum.app").critical("the embedded database stops", reason=str(error))
-        self._loop.call_soon_threadsafe(self._loop.stop)
+        self._soon(self._hang_up)
+
+    def _hang_up(self) -> None:
+        """End the calls under way, which else would wait for their timeouts, and then the loop."""
+        if self._node is not None:
+            self._node.server.abort()
+        self._loop.call_soon(self._loop.stop)
+
+    def _soon(self, function: Callable[[], object]) -> None:
+        """Call a function in the node's thread, unless that has ended."""
+        with contextlib.suppress(RuntimeError):
+            self._loop.call_soon_threadsafe(function)
 
     async def connect(
         self,
@@ -121,18 +174,28 @@ class EmbeddedNode:
 
     async def close(self) -> None:
         """Leave the node; whoever leaves last waits until it has stopped."""
-        with _lock:
-            self.users -= 1
-            if self.users or _nodes.get(self.directory) is not self:
-                return
-            del _nodes[self.directory]
         was_healthy = self._failure is None
-        if was_healthy:
-            asyncio.run_coroutine_threadsafe(self._stop(), self._loop)
-        await asyncio.shield(asyncio.wrap_future(self._ended))
-        self._remove()
-        if was_healthy and self._failure is not None:
-            raise self._failure
+        if self._leave():
+            await asyncio.shield(asyncio.wrap_future(self._ended))
+            if was_healthy and self._failure is not None:
+                raise self._failure
+
+    def leave_soon(self) -> None:
+        """Leave the node, from any thread. It takes no lock, so the garbage collector may call it."""
+        self._soon(self._leave)
+
+    def _leave(self) -> bool:
+        """Count one user less; whether that was the last."""
+
+        def stop() -> None:
+            self._stopping = asyncio.create_task(self._stop())
+
+        with self._counting:
+            self._users -= 1
+            if self._users:
+                return False
+        self._soon(stop)
+        return True
 
     async def _stop(self) -> None:
         assert self._node is not None, "it was opened"
@@ -145,24 +208,17 @@ class EmbeddedNode:
 
     def halt(self) -> None:
         """Stop at the end of the program: the log has everything that was acknowledged."""
-        halted = threading.Event()
 
         def close() -> None:
             assert self._node is not None, "it was opened"
-            try:
-                self._node.halt()
-            finally:
-                self._loop.stop()
-                halted.set()
+            if self._stopping is None:
+                try:
+                    self._node.halt()
+                finally:
+                    self._loop.stop()
 
-        if self._failure is None:
-            self._loop.call_soon_threadsafe(close)
-            halted.wait(STOP_S)
-        self._remove()
-
-    def _remove(self) -> None:
-        if self._temporary:
-            shutil.rmtree(self.directory, ignore_errors=True)
+        self._soon(close)
+        wait((self._ended,), STOP_S)
 
     def abandon(self) -> None:
         """
@@ -177,7 +233,9 @@ class EmbeddedNode:
 
 
 _lock = threading.Lock()
+"""Held while a node is looked for or opened."""
 _nodes: dict[Path, EmbeddedNode] = {}
+"""Each is listed by its own thread, for as long as it may hold its directory."""
 _used = False
 """Whether this process or the one it was forked from has opened any."""
 _inherited = False
@@ -215,9 +273,9 @@ def open_embedded(directory: str | None) -> EmbeddedNode:
     with _lock:
         _used = True
         node = _nodes.get(path)
-        if node is None:
-            node = _nodes[path] = EmbeddedNode(path, temporary=directory is None)
-        node.users += 1
+        if node is None or not node.join():
+            node = EmbeddedNode(path, temporary=directory is None)
+            node.start()
         return node
 
 

@@ -1,0 +1,223 @@
+"""A database among the things that programs do: dropping it, forking, threads, their own logs, other systems."""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import os
+import shutil
+import subprocess
+import sys
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+
+import kvorum
+from kvorum.app import embedded
+from kvorum.testing import LocalCluster
+
+
+@pytest.fixture(scope="module")
+def server(tmp_path_factory):
+    """The URL of one node for all tests, each of which has keys of its own."""
+    with LocalCluster(tmp_path_factory.mktemp("node"), size=1) as cluster:
+        cluster.start()
+        url = f"{cluster.url}?timeout=60"
+        kvorum.connect(url).clear()
+        yield url
+
+
+def run(program, *arguments):
+    """The lines on standard output of a program that ends well, and its standard error."""
+    command = [sys.executable, "-Wignore:This process:DeprecationWarning", "-c", program, *map(str, arguments)]
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    assert ended.returncode == 0, ended.stderr
+    return ended.stdout.splitlines(), ended.stderr
+
+
+def until(condition):
+    end = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < end
+        gc.collect()
+        time.sleep(0.05)
+
+
+def descriptors():
+    """What this process has open; a number may be used again, the name of a socket is not."""
+    return {os.path.realpath(path) for path in Path("/proc/self/fd").iterdir()} - {f"/proc/{os.getpid()}/fd"}
+
+
+def test_dropped_databases_free_their_sockets(server):
+    """Also those of their watches, and on a loop of the program."""
+
+    async def dropped_in_a_loop():
+        before = descriptors()
+        await kvorum.connect_async(server).get("k")
+        await asyncio.to_thread(until, lambda: descriptors() <= before)
+
+    before = descriptors()
+    for _ in range(5):
+        db = kvorum.connect(server)
+        changes = db.watch("dropped")
+        db.set("dropped", 1)
+        assert next(changes).value == 1
+    assert not descriptors() <= before
+    del db, changes
+    until(lambda: descriptors() <= before)
+    asyncio.run(dropped_in_a_loop())
+
+
+def enter(lock):
+    with lock:
+        return lock.token
+
+
+@pytest.mark.parametrize(
+    ("keep", "use"),
+    [
+        (lambda db: db / "k", lambda part: part.get(1)),
+        (lambda db: db.lock("job"), enter),
+        (lambda db: db.items(), list),
+        (lambda db: (db.watch(), db.set("k", 1))[0], next),
+    ],
+    ids=["part", "lock", "iterator", "watch"],
+)
+def test_dropped_database_lives_as_long_as_anything_of_it(keep, use, tmp_path):
+    """After that its node stops, and the directory is free."""
+    db = kvorum.connect(f"file:{tmp_path}")
+    db.set(("k", 1), 1)
+    kept = keep(db)
+    del db
+    gc.collect()
+    assert use(kept)
+    assert tmp_path in embedded._nodes
+    del kept
+    until(lambda: tmp_path not in embedded._nodes)
+
+
+def test_program_ends_quietly_while_its_dropped_databases_close(tmp_path):
+    """Also after its event loop and its main thread have ended."""
+    program = """
+import asyncio, sys, threading, kvorum
+async def main():
+    await kvorum.connect_async(f"file:{sys.argv[1]}/a").set("k", 1)
+asyncio.run(main())
+def late(db):
+    threading.main_thread().join()
+    with db:
+        print(db.get("k"))
+threading.Thread(target=late, args=[kvorum.connect(f"file:{sys.argv[1]}/a")]).start()
+kvorum.connect(f"file:{sys.argv[1]}/b").set("k", 1)
+"""
+    assert run(program, tmp_path) == (["1"], "")
+
+
+def test_child_connects_by_itself_and_leaves_the_parent_what_it_holds(server):
+    """It uses what was made before the fork, leaves the parent's blocks, and ends in the ordinary way."""
+    program = """
+import asyncio, gc, os, sys, kvorum
+db, adb = kvorum.connect(sys.argv[1]) / "fork", kvorum.connect_async(sys.argv[1]) / "fork"
+later = db.lock("later")
+with db, db.watch("n") as changes, db.lease(60) as lease, db.lock("job", ttl=60) as lock:
+    db.set("alive", 1, lease=lease)
+    child = os.fork()
+    db.add("n")
+    if not child:
+        with later:
+            db.run(lock.confirm)
+            print(asyncio.run(adb.get("alive")))
+        try:
+            next(changes)
+        except RuntimeError as error:
+            print(error)
+        del adb
+        gc.collect()
+        sys.exit()
+    print(os.waitstatus_to_exitcode(os.wait()[1]))
+    db.run(lock.confirm)
+    print(db.get("alive"), next(changes).value, next(changes).value, asyncio.run(adb.get("n")))
+"""
+    refused = "this watch, transaction or iteration belongs to another process: begin a new one after the fork"
+    assert run(program, server) == (["1", refused, "0", "1 1 2 2"], "")
+
+
+def test_directory_that_is_closing_can_be_opened_by_another_thread(tmp_path, monkeypatch):
+    """That one waits, instead of finding it in use by its own process."""
+    stopping, opening = threading.Event(), threading.Event()
+    stop, join = embedded.Node.stop, embedded.EmbeddedNode.join
+
+    async def slow_stop(node):
+        stopping.set()
+        opening.wait(60)
+        await stop(node)
+
+    def visit():
+        with kvorum.connect(f"file:{tmp_path}") as db:
+            db.add("visits")
+            return db.get("visits")
+
+    monkeypatch.setattr(embedded.Node, "stop", slow_stop)
+    monkeypatch.setattr(embedded.EmbeddedNode, "join", lambda node: opening.set() or join(node))
+    with ThreadPoolExecutor() as threads:
+        first = threads.submit(visit)
+        assert stopping.wait(60)
+        assert (visit(), first.result()) == (2, 1)
+
+
+def test_failed_database_raises_without_waiting_for_its_timeout(tmp_path):
+    """Calls, watches and locks would all wait for longer than the test may take; a new connect starts anew."""
+    url = f"file:{tmp_path}/data?timeout=3600"
+    with kvorum.connect(url) as db, ThreadPoolExecutor() as threads:
+        waiting = threads.submit(next, db.watch())
+        db.get("k")
+        shutil.rmtree(tmp_path / "data")
+        for call in (waiting.result, lambda: db.get("k"), lambda: db.set("k", 1), lambda: enter(db.lock("job"))):
+            with pytest.raises(kvorum.DatabaseFailedError, match="was deleted or moved"):
+                call()
+        with kvorum.connect(url) as again:
+            assert again.get("k") is None
+
+
+def test_client_needs_nothing_that_windows_lacks(server):
+    """The system is imitated by taking names away; a database in the process says that it cannot run there."""
+    program = """
+import _socket
+del _socket.AF_UNIX, _socket.socketpair, _socket.TCP_USER_TIMEOUT  # `socket` then makes pairs over TCP, as there
+import asyncio, os, sys
+del os.fork, os.register_at_fork
+sys.modules |= dict.fromkeys(["fcntl", "resource", "uvloop"])
+import kvorum
+with kvorum.connect(sys.argv[1]) as db, db.lock("windows"):
+    db.set("windows", 1)
+    print(db.get("windows"))
+sys.platform = "win32"
+try:
+    kvorum.connect("memory:")
+except kvorum.KvorumError as error:
+    print(error)
+"""
+    assert run(program, server) == (
+        ["1", "file: and memory: need Linux or macOS: connect to a server with kvorum://"],
+        "",
+    )
+
+
+def test_embedded_database_syncs_fully_on_macos(tmp_path):
+    """The system is imitated: it lacks some calls, and only F_FULLFSYNC reaches the disk."""
+    program = """
+import fcntl, os, socket, sys
+del os.fdatasync, os.posix_fallocate, os.posix_fadvise, socket.TCP_KEEPIDLE, socket.TCP_USER_TIMEOUT
+fcntl.F_FULLFSYNC, real, syncs = 51, fcntl.fcntl, []
+fcntl.fcntl = lambda file, command, *more: syncs.append(os.fsync(file)) if command == 51 else real(file, command, *more)
+import kvorum
+for _ in range(2):
+    with kvorum.connect(f"file:{sys.argv[1]}") as db:
+        syncs.clear()
+        db.add("k")
+        print(bool(syncs), db.get("k"))
+"""
+    assert run(program, tmp_path) == (["True 1", "True 2"], "")
