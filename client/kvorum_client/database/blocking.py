@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 
 from kvorum_client.database.aio import AsyncDatabase, AsyncTransaction, connect_async, id_of
 from kvorum_client.database.codecs import decode_pair
-from kvorum_client.database.leases import ENTERED_BEFORE, must_be_transaction
+from kvorum_client.database.leases import ENTERED_BEFORE, LEAVE_S, must_be_transaction
 from kvorum_client.database.loop_thread import loop_thread
 from kvorum_client.errors import ConflictError, KvorumError
 
@@ -317,6 +317,7 @@ class _Held:
         except BaseException:
             # Ctrl-C or a gevent timeout may come when it is held already; it would be renewed for ever.
             self._thread.loop.call_soon_threadsafe(self._end.set)
+            self._thread.call(self._given_up())
             raise
         return self
 
@@ -347,6 +348,11 @@ class _Held:
             waiting.cancel()
         if self._task.done():
             await self._task
+
+    async def _given_up(self) -> None:
+        """Wait until it is out of the queue: the program may close the database next."""
+        if self._task is not None:
+            await asyncio.wait((self._task,), timeout=LEAVE_S)
 
     async def _hold(self, begun: asyncio.Event) -> None:
         async with self._held:

@@ -7,7 +7,7 @@ import os
 import threading
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from kvorum_client.database import beside_gevent
+from kvorum_client.database import beside_gevent, owned
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine
@@ -72,6 +72,8 @@ def loop_thread() -> LoopThread:
     global _thread  # noqa: PLW0603 - one for the whole process is the point
     with _lock:
         if _thread is None or _thread.process != os.getpid():
+            if _thread is not None:  # a server written in C, such as uWSGI, forks without telling Python
+                owned.after_fork()
             _thread = LoopThread()
         return _thread
 

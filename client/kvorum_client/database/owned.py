@@ -59,10 +59,11 @@ class OwnedClient(KvorumClient):
         return user
 
 
-def _after_fork() -> None:
+def after_fork() -> None:
+    """Give every client of a forked child connections of its own."""
     for client in list(_clients):
         client._after_fork()  # noqa: SLF001 - of this module
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_after_fork)
+    os.register_at_fork(after_in_child=after_fork)

@@ -145,6 +145,22 @@ with db, db.watch("n") as changes, db.lease(60) as lease, db.lock("job", ttl=60)
     assert run(program, server) == (["1", refused, "0", "1 1 2 2"], "")
 
 
+def test_child_of_a_fork_that_python_is_not_told_of_connects_by_itself(server):
+    """Servers written in C fork like that."""
+    program = """
+import ctypes, os, sys, time, kvorum
+db = kvorum.connect(sys.argv[1])
+db.set("by C", 1)
+time.sleep(0.5)  # such a fork needs all other threads at rest
+if not ctypes.PyDLL(None).fork():
+    with db:
+        db.add("by C")
+    os._exit(0)
+print(os.wait()[1], db.get("by C"))
+"""
+    assert run(program, server) == (["0 2"], "")
+
+
 def test_directory_that_is_closing_can_be_opened_by_another_thread(tmp_path, monkeypatch):
     """That one waits, instead of finding it in use by its own process."""
     stopping, opening = threading.Event(), threading.Event()
@@ -221,3 +237,23 @@ for _ in range(2):
         print(bool(syncs), db.get("k"))
 """
     assert run(program, tmp_path) == (["True 1", "True 2"], "")
+
+
+def test_waiter_that_a_signal_ends_leaves_the_queue(server):
+    """Else its place would hold up those behind it until its lease is over."""
+    program = """
+import signal, sys, kvorum
+from kvorum_client.database import blocking, leases
+blocking.LEAVE_S = leases.LEAVE_S = 60  # the machine may be slow
+signal.signal(signal.SIGALRM, lambda *_: sys.exit())
+class Alarm(kvorum.Observer):
+    def call_begun(self, method, family):
+        if method == "snapshotGetRange":
+            signal.alarm(1)
+with kvorum.connect(sys.argv[1], observer=Alarm()) as db, db.lock("standby", ttl=600):
+    print("entered")
+"""
+    with kvorum.connect(server) as db:
+        with db.lock("standby"):
+            assert run(program, server) == ([], "")
+        assert enter(db.lock("standby", timeout=0))
