@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import re
 import shutil
@@ -29,6 +30,19 @@ def pytest_configure() -> None:
         return
     if shutil.disk_usage(MEMORY).free >= MEMORY_BYTES_MIN:
         os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", str(MEMORY))
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None]:
+    """Long tests first, so that no worker ends alone; within each kind the order stays random."""
+    yield
+    items.sort(key=lambda item: [not item.get_closest_marker(name) for name in ("process", "slow")])
+
+
+def pytest_collection_finish() -> None:
+    """Spare every later garbage collection the million objects of modules and tests."""
+    gc.collect()
+    gc.freeze()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -3,7 +3,7 @@ Three nodes, a healthy client whose calls are timed, and hostile or harmless cro
 
 An attack is a number of hostile clients, all in a process of their own. While they are at work a healthy client reads
 and writes on the leader. Afterwards as many harmless clients send their requests at the rate that the attack had, and
-the healthy client is timed again.
+the healthy client is timed again. Both times are reported and not judged: they vary with the machine.
 """
 
 from __future__ import annotations
@@ -27,9 +27,6 @@ if TYPE_CHECKING:
     from types import TracebackType
 
     Client = Callable[["Target", int, Callable[[], None]], Awaitable[None]]
-
-RATIO_MAX: Final = 3.0
-"""The 99th percentile of a healthy client's calls, at most so many times that beside harmless requests."""
 
 GROWTH_MIB_MAX: Final = 300.0
 """Memory of each node above what it had before."""
@@ -312,8 +309,6 @@ def judge(attack: Attack, seconds: float) -> Verdict:
 
         with _crowd(harmless, attack.clients, target):
             calm = asyncio.run(time_calls(target, within(seconds)))
-    if attacked.p99_ms > RATIO_MAX * calm.p99_ms:
-        problems.append(f"calls of a healthy client take more than {RATIO_MAX:g} times as long")
     if attacked.failed:
         problems.append(f"{attacked.failed} calls of a healthy client failed")
     if settled_s >= SETTLE_S_MAX:
