@@ -25,7 +25,14 @@ from functools import cache
 from pathlib import Path
 
 KVORUM = [sys.executable, "-m", "kvorum"]
-IMPORTED = ("kvorum.storage.rocksdict_engine", "kvorum.raft.machine", "rich.console", "rich.table")
+IMPORTED = (
+    "aiohttp.web",
+    "kvorum.observe.http",
+    "kvorum.storage.rocksdict_engine",
+    "kvorum.raft.machine",
+    "rich.console",
+    "rich.table",
+)
 """Beside the packages `kvorum.cli` and `kvorum.app`: what they import late."""
 MESSAGE_BYTES = 1 << 18
 
@@ -144,6 +151,9 @@ if __name__ == "__main__":
     for name in IMPORTED:
         importlib.import_module(name)
     assert len([*Path("/proc/self/task").iterdir()]) == 1, "a fork would lose threads"
+    typer, commands = sys.modules["typer.main"], sys.modules["kvorum.cli.commands"]
+    typer.get_command = cache(typer.get_command)  # builds the parser of all commands
+    typer.get_command(commands.app)
     gc.freeze()
     _serve()
     runpy.run_module("kvorum", run_name="__main__")
