@@ -87,6 +87,13 @@ def _tree(path: str) -> ast.Module:
     return ast.parse(_text(path), path)
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _trees_are_dropped():
+    """Every garbage collection of the later tests would walk through them."""
+    yield
+    _tree.cache_clear()
+
+
 def _modules() -> tuple[str, ...]:
     """Modules of the product: neither tests nor benches."""
     return tuple(path for path in _files(".py") if path.startswith(("service/", "client/")) and "/tests/" not in path)
