@@ -7,7 +7,9 @@ It is never shown in errors or by ``repr``, and goes only over connections that 
 from __future__ import annotations
 
 import ipaddress
+import json
 import os
+import re
 import socket
 import ssl
 import time
@@ -30,13 +32,30 @@ LOOK_S: Final = 10.0
 
 _FLAW: Final = "a token is one line of ASCII characters, and this is something else"
 
+_BLANK: Final = r"[\s\ufeff\u200b]*"
+_VALUE: Final = re.compile(rf"""{_BLANK}(?:"([^"]*)"|'([^']*)'|“([^”]*)”|(.*?))(?:\s+\#.*)?{_BLANK}""", re.DOTALL)
+
+
+def clean(value: str) -> str:
+    """The value of a variable, without the spaces, quotes, comment and byte order mark that no shell has removed."""
+    found = _VALUE.fullmatch(value)
+    assert found is not None
+    assert found.lastindex is not None
+    return found[found.lastindex].strip()
+
+
+def _token_in(text: str) -> str:
+    """What is left of a text without comments, and without what stands around a value."""
+    lines = (line for line in map(clean, text.splitlines()) if line and not line.startswith("#"))
+    return "\n".join(lines)
+
 
 class Token:
     """A token that may change; ask for it each time."""
 
     def __init__(self, text: str | None = None, file: str | Path | None = None) -> None:
         """Give the text, or the file that holds it."""
-        self._text = (text or "").strip()
+        self._text = _token_in(text or "")
         self._is_named = file is not None or bool(self._text)
         self._file = None if file is None else Path(file)
         self._looked_at = -LOOK_S
@@ -49,7 +68,7 @@ class Token:
     @classmethod
     def of_environment(cls) -> Token | None:
         """That of the environment: KVORUM_TOKEN_FILE, KVORUM_TOKEN, or the pod's own; None if there is none."""
-        if file := os.environ.get(FILE_VARIABLE):
+        if file := clean(os.environ.get(FILE_VARIABLE, "")):
             return cls(file=file)
         if text := os.environ.get(TEXT_VARIABLE):
             found = cls(text)
@@ -62,7 +81,8 @@ class Token:
         if self._file is not None and time.monotonic() - self._looked_at >= LOOK_S:
             self._looked_at = time.monotonic()
             try:
-                text = self._file.read_text().strip()
+                data = self._file.read_bytes()
+                text = _token_in(data.decode(json.detect_encoding(data)))  # UTF-16 too
                 if _may_be_token(text):
                     self._text = text or self._text
                 else:

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import os
+import re
+import warnings
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 from urllib.parse import SplitResult, parse_qsl, quote, unquote, urlsplit
 
 from kvorum_client.tls import Tls
+from kvorum_client.tokens import clean
 
 VARIABLE: Final = "KVORUM_URL"
 DEFAULT_PORT: Final = 9090
@@ -48,12 +51,12 @@ def parse(url: str | None = None) -> Address:
         ValueError: It cannot be understood; the text says which part, and what is allowed.
     """
     url = _text(url or os.environ.get(VARIABLE))
-    parts = split(url)
+    parts = _parts(url)
     if "@" in parts.netloc:
         # The URL itself may hold a secret, so it is not shown.
         msg = "the URL has something before an @: leave that out, and put a token into a file: ?token_file=/path"
         raise ValueError(msg)
-    options = dict(parse_qsl(parts.query, keep_blank_values=True))
+    options = {clean(name): clean(text) for name, text in parse_qsl(parts.query.strip(), keep_blank_values=True)}
     if unknown := sorted(options.keys() - set(OPTIONS)):  # perhaps with a token in it, so it is not shown
         msg = f"{url.partition('?')[0]!r}: unknown option {unknown[0]!r}; there are {', '.join(OPTIONS)}"
         raise ValueError(msg)
@@ -87,12 +90,8 @@ def parse(url: str | None = None) -> Address:
         tls = Tls(**files) if parts.scheme == "kvorums" else None
         return replace(common, endpoints=_endpoints(parts.netloc, url), path=_path(parts.path), tls=tls)
     if parts.scheme == "file":
-        directory = unquote(parts.netloc + parts.path)
-        if not directory:
-            msg = f"{url!r} names no directory: write file:./app-data"
-            raise ValueError(msg)
-        return replace(common, directory=str(Path(directory).expanduser().absolute()))
-    if parts.scheme == "memory" and not (parts.netloc or parts.path):
+        return replace(common, directory=_directory(parts.netloc + parts.path, url))
+    if parts.scheme == "memory" and not clean(parts.netloc + parts.path):
         return common
     msg = f"{url!r} is no URL of kvorum: write {FORMS}"
     raise ValueError(msg)
@@ -101,6 +100,41 @@ def parse(url: str | None = None) -> Address:
 def split(url: str) -> SplitResult:
     """The parts of a URL, not yet unquoted. Brackets are quoted too: `urlsplit` refuses more than one IPv6 address."""
     return urlsplit(url.replace("[", "%5B").replace("]", "%5D"))
+
+
+def stray_in(name: str) -> str | None:
+    """What a name seems to have by mistake, such as "a space at its end"; None if there is nothing."""
+    if re.search(r"\s#", name):
+        return "a comment"
+    for sign, where in ((name[-1:], "end"), (name[:1], "beginning")):
+        if sign == " " or not sign.isprintable() or sign in {*"\"'“”"}:
+            return f"{'a space' if sign == ' ' else ascii(sign)} at its {where}"
+    return None
+
+
+def _parts(url: str) -> SplitResult:
+    """
+    The parts of a URL that may have been pasted, or come from a file of variables.
+
+    What is left at the end of its path is for `_path` and `_directory` to judge: a program may have stored data there.
+    """
+    text = url.lstrip().lstrip("\ufeff\u200b")
+    text = clean(text) if text.startswith(('"', "'", "“")) else text
+    if re.search(r"[^\s,/?&][\t\r\n]+[^\s,/?&#]", text.partition("#")[0]):
+        msg = "the URL has a line break or a tab in the middle: does it hold more than the URL?"
+        raise ValueError(msg)
+    if re.match(r"[^#]*[^#\s]#", text):
+        warnings.warn("all after the # in the URL is ignored; if it belongs to a name, write %23", stacklevel=4)
+    return split(text)
+
+
+def _directory(text: str, url: str) -> str:
+    """Spaces and quotes around it are dropped, unless an earlier release has made a database of that name."""
+    if not clean(text):
+        msg = f"{url!r} names no directory: write file:./app-data"
+        raise ValueError(msg)
+    exact, cleaned = (Path(unquote(each)).expanduser().absolute() for each in (text, clean(text)))
+    return str(exact if exact == cleaned or (exact / "node_0").is_dir() else cleaned)
 
 
 def _text(url: object) -> str:
@@ -122,6 +156,13 @@ def _path(text: str) -> tuple[str, ...]:
                 f"kvorum://host1,host2/app?timeout=5. If it belongs to the name, write {quote(sign)}"
             )
             raise ValueError(msg)
+    for part in text.split("/"):
+        if stray := stray_in(part):
+            msg = (
+                f"{part!r} in the path of the URL has {stray}: remove that, and any comment after it. If it belongs "
+                f"to the name, write {quote(unquote(part))}"
+            )
+            raise ValueError(msg)
     return tuple(unquote(part) for part in text.split("/") if part)
 
 
@@ -138,7 +179,7 @@ def _seconds(url: str, name: str, text: str) -> float:
 
 def _endpoints(netloc: str, url: str) -> tuple[str, ...]:
     netloc = netloc.replace("%5B", "[").replace("%5D", "]")  # any other % names the zone of an IPv6 address
-    hosts = [host.strip() for host in netloc.split(",") if host.strip()]
+    hosts = [host for host in map(clean, netloc.split(",")) if host]
     if not hosts:
         msg = f"{url!r} names no host: write kvorum://host1,host2/app"
         raise ValueError(msg)

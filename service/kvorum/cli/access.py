@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import re
 import sys
 from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import unquote
 
 from kvorum.cli.admin_client import AdminClient, AdminError, end, http_endpoints
-from kvorum.cli.output import OutputFormat, print_json, usage_error
-from kvorum_client.database.url import split
+from kvorum.cli.output import OutputFormat, note, print_json, usage_error
+from kvorum_client.database.url import split, stray_in
 from kvorum_client.subspace import BEHIND_ALL, Subspace
 from kvorum_client.tuples import unpack
 from kvorum_client.watch import end_of_prefix
@@ -57,11 +58,27 @@ def grant_of(
     return found | {"begin": begin.hex()} | ({} if end is None else {"end": end.hex()})
 
 
-def refuse_url(where: str | None) -> None:
-    """End the command if somebody gives a URL as the part of the database; its host would be taken for a name."""
-    if where is not None and "://" in where:
+def check_place(where: str | None, prefix: str | None) -> None:
+    """End the command, or warn, if a grant would be for other keys than it seems to name."""
+    if prefix and "*" in prefix:
+        note(f"* is no wildcard: this grant is for keys that begin with exactly {prefix!r}")
+    elif prefix and (stray := stray_in(prefix)):
+        note(f"the prefix {prefix!r} has {stray}, which counts as part of the keys")
+    if where is None:
+        return
+    if "://" in where:
         path = split(where).path.strip("/")
         usage_error(f"leave out the host: {path}" if path else "the URL names no part; --everything means all keys")
+    if "*" in where:
+        usage_error(
+            "* is no wildcard. A grant for app holds for all keys below it, --prefix user: for all bytes that begin "
+            "like this, and --everything for all keys. If the * belongs to the name, write %2A"
+        )
+    if re.search(r"\?\w+=", where):
+        usage_error(f"leave out the options of the URL: {where.partition('?')[0]}")
+    for part in where.split("/"):
+        if stray := stray_in(part):
+            usage_error(f"{part!r} has {stray}: remove that, or write it as in a URL, such as %20 for a space")
 
 
 class AccessCommand:

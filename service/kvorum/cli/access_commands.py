@@ -20,7 +20,10 @@ Who = Annotated[str, typer.Argument(help="A user, a role, or anonymous for every
 RightName = Annotated[str | None, typer.Argument(metavar="[read|write|admin]", help="What is allowed.")]
 Where = Annotated[
     str | None,
-    typer.Argument(help="Part of the database as in a URL, for example app or app/orders; for admin leave it out."),
+    typer.Argument(
+        help="Part of the database as in a URL, for example app or app/orders, with all below it: * is no wildcard. "
+        "For admin leave it out."
+    ),
 ]
 RoleName = Annotated[str | None, typer.Option("--role", help="All that this role may do, instead of a right.")]
 Prefix = Annotated[str | None, typer.Option("--prefix", help="Instead of a part: all keys that begin like this.")]
@@ -182,9 +185,9 @@ def grant(
     output: Output = OutputFormat.TEXT,
 ) -> None:
     """Allow a user or role something: kvorum grant ana read app, kvorum grant ana --role readers."""
-    from kvorum.cli.access import AccessCommand, grant_of, refuse_url
+    from kvorum.cli.access import AccessCommand, check_place, grant_of
 
-    refuse_url(where)
+    check_place(where, prefix)
     arguments = grant_of(who, right, where, role=role, prefix=prefix, everything=everything, family=family)
     AccessCommand(endpoints, http_endpoints, output).change("/admin/grants/add", **arguments)
 

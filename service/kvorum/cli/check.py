@@ -9,7 +9,7 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
-from kvorum.cli.encryption import tls
+from kvorum.cli.encryption import tls, token
 from kvorum.cli.nodes import Asked, newest_view, without_leader
 from kvorum.cli.output import OutputFormat, print_json, run_async, say_waiting
 from kvorum.cli.status_pages import must_be_one_cluster, read_pages
@@ -161,7 +161,7 @@ async def check_cluster(asked: Asked, timeout_s: float) -> list[Report]:
         clients = {
             member.node_id: await open_clients.enter_async_context(
                 # With one endpoint, the client sends everything through this node.
-                KvorumClient([member.kv_endpoint], timeout_s=timeout_s, tls=tls())
+                KvorumClient([member.kv_endpoint], timeout_s=timeout_s, tls=tls(), token=token())
             )
             for member in members
             if member.voter

@@ -13,7 +13,10 @@ from kvorum.cli.lease_commands import lease
 from kvorum.cli.operator_commands import leader, member, snapshot
 from kvorum.cli.options import LOCALHOST, Endpoints, HttpEndpoints, Output, Timeout
 from kvorum.cli.output import OutputFormat, usage_error
+from kvorum.cli.url_option import with_url
+from kvorum.config.compat import like_first_release
 from kvorum.core import algorithms, engines
+from kvorum.core.errors import StartupError
 from kvorum.core.exit_codes import ExitCode
 
 if TYPE_CHECKING:
@@ -21,12 +24,24 @@ if TYPE_CHECKING:
     from kvorum.cli.program_keys import ProgramKeyCommand
 
 
+_NEWER_CODES = (ExitCode.NO_KEY, ExitCode.NO_CLUSTER, ExitCode.UNKNOWN, ExitCode.INCOMPLETE)
+"""Release 0.1 ended with 1 in all these cases."""
+
+
 class _Commands(TyperGroup):
-    """Tells a user who wrote a TLS option after the command where it belongs."""
+    """Gives the exit codes of 0.1 on request, and tells a user who wrote a TLS option too late where it belongs."""
 
     def invoke(self, ctx: Any) -> Any:
         try:
+            first_release = like_first_release()
+        except StartupError as problem:
+            usage_error(str(problem))
+        try:
             return super().invoke(ctx)
+        except SystemExit as end:
+            if first_release and end.code in _NEWER_CODES:
+                end.code = ExitCode.FAILED
+            raise
         except typer.TyperException as problem:
             option = getattr(problem, "option_name", None)
             if option in {"--ca-file", "--cert-file", "--key-file"}:
@@ -80,6 +95,8 @@ def encrypt(
     kvorum: a transactional key-value store kept by Raft consensus.
 
     KVORUM_TLS__CA_FILE, KVORUM_TLS__CERT_FILE and KVORUM_TLS__KEY_FILE stand for the options.
+
+    KVORUM_COMPAT=0.1 gives the escapes, output and exit codes of that release.
     """
     if ca_file is not None or cert_file is not None or key_file is not None:
         from kvorum.cli.encryption import use_files
@@ -254,11 +271,10 @@ def _key_command(
 ) -> KeyCommand | ProgramKeyCommand:
     """The command in bytes, or in what programs write if there is a URL."""
     if url is None:
-        from kvorum.cli.keys import KeyCommand
+        from kvorum.cli.keys import FirstReleaseKeyCommand, KeyCommand
 
-        return KeyCommand(
-            endpoints, as_hex=as_hex, as_base64=as_base64, timeout_s=timeout_s, output=output, family=family
-        )
+        kind = FirstReleaseKeyCommand if like_first_release() else KeyCommand
+        return kind(endpoints, as_hex=as_hex, as_base64=as_base64, timeout_s=timeout_s, output=output, family=family)
     if as_hex or as_base64 or family is not None:
         usage_error("--hex, --base64 and --family are for keys in bytes: leave them out with --url")
     from kvorum.cli.program_keys import ProgramKeyCommand
@@ -475,3 +491,4 @@ for _group in (app, member, leader, snapshot, lease, wal, access, user, role):
     _group.info.epilog = _EXIT_CODES
     for _command in _group.registered_commands:
         _command.epilog = _EXIT_CODES
+        _command.callback = _command.callback and with_url(_command.callback)

@@ -9,17 +9,36 @@ from __future__ import annotations
 import os
 import socket
 import sys
+from contextlib import contextmanager
 from http.client import HTTPConnection
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, Final
 
 from kvorum.config.endpoints import local_socket
+from kvorum.config.text import clean
 from kvorum_client import Tls, Token, split_endpoint
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
     from pathlib import Path
 
+    from kvorum_client.database.url import Address
+
 VARIABLES: Final = {name: f"KVORUM_TLS__{name.upper()}" for name in ("ca_file", "cert_file", "key_file")}
+
+
+_urls: list[Address] = []
+"""The URL of the command that runs, if it was given one."""
+
+
+@contextmanager
+def using(address: Address) -> Iterator[None]:
+    """Let a URL say whether connections are encrypted, and who asks."""
+    _urls.append(address)
+    try:
+        yield
+    finally:
+        _urls.pop()
 
 
 def use_files(**given: Path | None) -> None:
@@ -30,18 +49,20 @@ def use_files(**given: Path | None) -> None:
 
 
 def tls() -> Tls | None:
-    """Files for encrypted connections; None: they are plain."""
-    found = {name: os.environ.get(variable) or None for name, variable in VARIABLES.items()}
-    return None if found["ca_file"] is None else Tls(**found)
-
-
-def for_url(url: Tls | None) -> Tls | None:
-    """Files for a URL that was read: its own, and for what it leaves out those of the flags and the environment."""
+    """Files for encrypted connections; None: they are plain. Flags and variables give what a URL leaves out."""
+    found = Tls(**{name: clean(os.environ.get(variable, "")) or None for name, variable in VARIABLES.items()})
+    if not _urls:
+        return None if found.ca_file is None else found
+    url = _urls[-1].tls
     if url is None:
         return None
-    found = {name: os.environ.get(variable) or None for name, variable in VARIABLES.items()}
-    own = url if url.cert_file is not None else Tls(**found)
-    return Tls(url.ca_file or found["ca_file"], own.cert_file, own.key_file)
+    own = url if url.cert_file is not None else found
+    return Tls(url.ca_file or found.ca_file, own.cert_file, own.key_file)
+
+
+def token() -> Token | None:
+    """The token of the URL, or else that of the environment."""
+    return Token(file=_urls[-1].token_file) if _urls and _urls[-1].token_file else Token.of_environment()
 
 
 class NodeConnection(HTTPConnection):
@@ -84,7 +105,7 @@ def authorization() -> dict[str, str]:
     Raises:
         PermissionDeniedError: The file with the token cannot be read.
     """
-    found = Token.of_environment()
+    found = token()
     if found is None:
         return {}
     found.check()

@@ -8,8 +8,19 @@ import sys
 from typing import TYPE_CHECKING, Final
 
 from kvorum.cli.encryption import tls
-from kvorum.cli.output import OutputFormat, print_json, read_endpoints, run_async, say_waiting, usage_error, write_bytes
+from kvorum.cli.escapes import escape, unescape
+from kvorum.cli.output import (
+    OutputFormat,
+    note,
+    print_json,
+    read_endpoints,
+    run_async,
+    say_waiting,
+    usage_error,
+    write_bytes,
+)
 from kvorum.cli.text import Encoding, decode, encode, for_json, for_terminal, from_argument
+from kvorum.config.text import decode_text
 from kvorum.core.exit_codes import ExitCode
 from kvorum.core.limits import KEY_BYTES_CEILING
 from kvorum_client import KvorumClient
@@ -41,6 +52,9 @@ def read_stdin() -> bytes:
 class KeyCommand:
     """One command about keys: its options, and how it prints."""
 
+    _INDENT: int | None = None
+    """Of the pairs of a range in JSON; None: each is one line."""
+
     def __init__(
         self,
         endpoints: str,
@@ -70,7 +84,8 @@ class KeyCommand:
         if text != STDIN:
             return self._read(text)
         try:
-            return decode(read_stdin(), self._encoding)
+            data = read_stdin()
+            return data if self._encoding is Encoding.TEXT else decode(decode_text(data).encode(), self._encoding)
         except ValueError as problem:
             usage_error(f"stdin: {problem}")
 
@@ -78,6 +93,9 @@ class KeyCommand:
         if self._escapes:
             return for_terminal(data, one_line=one_line).encode()
         return encode(data, self._encoding)
+
+    def _object(self, **fields: bytes | None) -> dict[str, str | None]:
+        return for_json(self._encoding, **fields)
 
     def _run(self, work: Callable[[KvorumClient], Awaitable[int]], consistency: str | None = None) -> NoReturn:
         async def connected() -> int:
@@ -94,17 +112,20 @@ class KeyCommand:
 
         async def work(client: KvorumClient) -> int:
             value = await client.get(key, family=self._family)
-            if self._json:
-                print_json(for_json(self._encoding, key=key, value=value) | {"found": value is not None})
-            elif value is not None:
-                shown = self._shown(value, one_line=False)
-                exact = self._encoding is Encoding.TEXT and not self._escapes
-                write_bytes(shown if exact or shown.endswith(b"\n") else shown + b"\n")
-            else:
-                print("kvorum: no such key; keys of Python programs need --url", file=sys.stderr)
+            self._print_value(key, value)
             return ExitCode.NO_KEY if value is None else ExitCode.DONE
 
         self._run(work, consistency)
+
+    def _print_value(self, key: bytes, value: bytes | None) -> None:
+        if self._json:
+            print_json(self._object(key=key, value=value) | {"found": value is not None})
+        elif value is not None:
+            shown = self._shown(value, one_line=False)
+            exact = self._encoding is Encoding.TEXT and not self._escapes
+            write_bytes(shown if exact or shown.endswith(b"\n") else shown + b"\n")
+        else:
+            note("no such key; keys of Python programs need --url")
 
     def set(self, key_text: str, value_text: str, *, lease: int | None, ttl_s: float | None) -> NoReturn:
         """Write a key; the value ``-`` is what stdin holds."""
@@ -142,7 +163,7 @@ class KeyCommand:
             async with client.transaction() as transaction:
                 transaction.clear_range(begin, end, family=self._family)
             if self._json:
-                print_json(for_json(self._encoding, begin=begin, end=end) | {"ok": True})
+                print_json(self._object(begin=begin, end=end) | {"ok": True})
             else:
                 behind = b"on" if end is None else b"up to " + self._shown(end)
                 write_bytes(b"OK: deleted every key from " + self._shown(begin) + b" " + behind + b"\n")
@@ -152,7 +173,7 @@ class KeyCommand:
 
     def _acknowledged(self, key: bytes) -> int:
         if self._json:
-            print_json(for_json(self._encoding, key=key) | {"ok": True})
+            print_json(self._object(key=key) | {"ok": True})
         else:
             print("OK")
         return ExitCode.DONE
@@ -185,7 +206,9 @@ class KeyCommand:
             async for key, value in client.scan(begin, end, limit=limit or None, reverse=reverse, family=self._family):
                 if self._json:
                     fields = {"key": key} if keys_only else {"key": key, "value": value}
-                    pair = json.dumps(for_json(self._encoding, **fields), ensure_ascii=False)
+                    pair = json.dumps(self._object(**fields), ensure_ascii=False, indent=self._INDENT).replace(
+                        "\n", "\n  "
+                    )
                     write_bytes((before + pair).encode())
                     before = ",\n  "
                 else:
@@ -228,5 +251,33 @@ class KeyCommand:
         if event.end is not None:
             fields["end"] = event.end
         shown = {"version": event.version, "type": event.type, "family": event.family}
-        line = shown | for_json(self._encoding, **fields) | ({"expired": True} if event.expired else {})
+        line = shown | self._object(**fields) | ({"expired": True} if event.expired else {})
         return json.dumps(line, ensure_ascii=False).encode()
+
+
+class FirstReleaseKeyCommand(KeyCommand):
+    """The same as release 0.1 did it: escapes in arguments and in all output, and ``-`` is a value like any other."""
+
+    _INDENT = 2
+
+    def _read(self, text: str) -> bytes:
+        data = super()._read(text)
+        try:
+            return unescape(data) if self._encoding is Encoding.TEXT else data
+        except ValueError as problem:
+            usage_error(str(problem))
+
+    def _read_value(self, text: str) -> bytes:
+        return self._read(text)
+
+    def _shown(self, data: bytes, *, one_line: bool = True) -> bytes:  # noqa: ARG002 - it always is one line
+        return escape(data) if self._encoding is Encoding.TEXT else encode(data, self._encoding)
+
+    def _object(self, **fields: bytes | None) -> dict[str, str | None]:
+        return {name: None if data is None else self._shown(data).decode() for name, data in fields.items()}
+
+    def _print_value(self, key: bytes, value: bytes | None) -> None:
+        if self._json:
+            print_json(self._object(key=key) | {"found": value is not None} | self._object(value=value))
+        elif value is not None:
+            write_bytes(self._shown(value) + b"\n")

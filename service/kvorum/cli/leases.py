@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from kvorum.cli.encryption import tls
+from kvorum.cli.encryption import tls, token
 from kvorum.cli.output import OutputFormat, print_json, read_endpoints, run_async, say_waiting
 from kvorum.core.exit_codes import ExitCode
 from kvorum_client import KvorumClient
@@ -25,7 +25,7 @@ class LeaseCommand:
     def _run(self, work: Callable[[KvorumClient], Awaitable[None]]) -> NoReturn:
         async def connected() -> int:
             async with KvorumClient(
-                self._endpoints, timeout_s=self._timeout_s, on_wait=say_waiting, tls=tls()
+                self._endpoints, timeout_s=self._timeout_s, on_wait=say_waiting, tls=tls(), token=token()
             ) as client:
                 await work(client)
             return ExitCode.DONE

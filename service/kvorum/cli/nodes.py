@@ -6,8 +6,9 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from kvorum.cli.admin_client import HTTP_PORT_DISTANCE
-from kvorum.cli.encryption import tls
+from kvorum.cli.encryption import tls, token
 from kvorum.cli.output import read_endpoints, usage_error
+from kvorum.config.compat import like_first_release
 from kvorum_client import KvorumClient, NodeStatus, PermissionDeniedError, split_endpoint
 
 if TYPE_CHECKING:
@@ -55,14 +56,14 @@ class Asked:
         return tuple(dict.fromkeys(found))
 
     async def find_nodes(self) -> list[Node]:
-        """Ask the given nodes, and then every other member."""
+        """Ask the given nodes, and then every other member; release 0.1 asked no others."""
         answers = await ask(self.endpoints)
         statuses = [answer for answer in answers.values() if isinstance(answer, NodeStatus)]
         newest = newest_view(answers.values())
         members = {} if newest is None else {member.node_id: member.kv_endpoint for member in newest.members}
         there = {status.node_id for status in statuses}
         others = [endpoint for node_id, endpoint in members.items() if node_id not in there and endpoint not in answers]
-        if others:
+        if others and not like_first_release():
             answers |= await ask(others)
         ids = {endpoint: node_id for node_id, endpoint in members.items()}
         nodes = []
@@ -75,7 +76,7 @@ class Asked:
 
 async def ask(endpoints: list[str]) -> dict[str, NodeStatus | KvorumError]:
     """The status of each node, or why it did not answer; all are asked at the same time."""
-    async with KvorumClient(endpoints, connect_timeout_s=CONNECT_TIMEOUT_S, tls=tls()) as client:
+    async with KvorumClient(endpoints, connect_timeout_s=CONNECT_TIMEOUT_S, tls=tls(), token=token()) as client:
         return await client.status_all()
 
 

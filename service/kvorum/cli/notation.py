@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ast
 import json
+import re
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 from uuid import UUID
 
@@ -19,7 +20,15 @@ if TYPE_CHECKING:
 _TYPES: Final = {"UUID": UUID, "SingleFloat": SingleFloat, "Versionstamp": Versionstamp}
 """What a tuple may hold beside Python's literals."""
 
-_JSON_BEGINS: Final = ("{", "[", '"')
+_LIKE_JSON: Final = re.compile(
+    r"""
+    [{\["]
+    | \s*+ (?: (?: (?://|\#|```json) [^\r\n]*+ | /\* .*? \*/ ) \s*+ )*+  # after spaces and comments,
+      '? [{\[] \s*+ [{\["“\d]  # or in quotes that no shell has removed
+    """,
+    re.VERBOSE | re.DOTALL,
+)
+"""The beginning of what is meant as JSON."""
 
 
 def read_key(text: str) -> Key:
@@ -64,16 +73,20 @@ def read_json(text: str) -> Any:
     """
     try:
         return json.loads(text, parse_constant=_refuse)
-    except (ValueError, RecursionError):
-        if text.startswith(_JSON_BEGINS):
-            msg = f"{text[:40]!r} begins like JSON and is none; a string that begins like this has to be JSON as well"
+    except (ValueError, RecursionError) as problem:
+        if _LIKE_JSON.match(text):
+            at = f", at {text[problem.pos :][:12]!a}" if isinstance(problem, json.JSONDecodeError) else ""
+            msg = (
+                f"{text[:40]!r} begins like JSON and is none ({problem}{at}). JSON has straight double quotes, no "
+                "comments and no comma at an end; a string that begins like this has to be JSON as well"
+            )
             raise ValueError(msg) from None
         return text
 
 
 def show_json(value: Any) -> str:
     """Inverse of `read_json`, on one line."""
-    if isinstance(value, str) and value.isprintable() and not value.startswith(_JSON_BEGINS):
+    if isinstance(value, str) and value.isprintable() and not _LIKE_JSON.match(value):
         try:
             json.loads(value, parse_constant=_refuse)
         except ValueError:
@@ -84,4 +97,5 @@ def show_json(value: Any) -> str:
 
 def _refuse(name: str) -> NoReturn:
     """NaN and Infinity are no JSON."""
-    raise ValueError(name)
+    msg = f"{name} is no number"
+    raise ValueError(msg)

@@ -7,6 +7,7 @@ import sys
 from enum import StrEnum
 from typing import TYPE_CHECKING, NoReturn
 
+from kvorum.config.text import clean
 from kvorum.core.exit_codes import ExitCode
 
 if TYPE_CHECKING:
@@ -25,9 +26,14 @@ class OutputFormat(StrEnum):
     JSON = "json"
 
 
+def note(message: str) -> None:
+    """Say something on stderr, and go on."""
+    print(f"kvorum: {message}", file=sys.stderr)
+
+
 def fail(message: str, code: int = ExitCode.FAILED) -> NoReturn:
     """End the command with a message on stderr."""
-    print(f"kvorum: {message}", file=sys.stderr)
+    note(message)
     raise SystemExit(code)
 
 
@@ -71,7 +77,7 @@ def show_behind(entries: int | None, commit_index: int) -> str:
 
 def read_endpoints(text: str) -> list[str]:
     """Split ``a:1,b:2``; ends the command if it is not valid."""
-    endpoints = [part.strip() for part in text.split(",") if part.strip()]
+    endpoints = [part for part in map(clean, clean(text).split(",")) if part]
     if not endpoints:
         usage_error("no endpoints given: --endpoints host:port,host:port")
     return [read_endpoint(endpoint) for endpoint in endpoints]
@@ -81,6 +87,9 @@ def read_endpoint(text: str) -> str:
     """Check one ``host:port``; ends the command if it is not valid."""
     from kvorum_client import split_endpoint
 
+    text = clean(text)
+    if text.startswith(("kvorum://", "kvorums://")):
+        usage_error("endpoints are host:port, without kvorum://; a URL goes with --url")
     try:
         host, _ = split_endpoint(text)
     except ValueError as problem:

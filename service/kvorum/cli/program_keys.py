@@ -3,19 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import codecs
 import json
 import os
 import sys
-from contextlib import aclosing
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from kvorum.cli.encryption import for_url
+from kvorum.cli.encryption import tls
 from kvorum.cli.keys import STDIN, read_stdin
 from kvorum.cli.notation import read_json, read_key, show_json, show_key
-from kvorum.cli.output import OutputFormat, fail, print_json, run_async, say_waiting, usage_error, write_bytes
+from kvorum.cli.output import OutputFormat, fail, note, print_json, run_async, say_waiting, usage_error, write_bytes
 from kvorum.cli.text import Encoding, for_json
+from kvorum.config.text import decode_text
 from kvorum.core.exit_codes import ExitCode
 from kvorum_client import KvorumError
 from kvorum_client.database.aio import open_database
@@ -36,11 +37,13 @@ class ProgramKeyCommand:
     def __init__(self, url: str, *, timeout_s: float, output: OutputFormat) -> None:
         try:
             address = parse(url)
-            self._address = replace(address, timeout_s=timeout_s, tls=for_url(address.tls))
-            codec_named(self._address.values)
+            self._values, self._codec = address.values, codec_named(address.values)
+            # Values are decoded here, one by one, so that a bad one does not end a range or a watch.
+            self._address = replace(address, timeout_s=timeout_s, tls=tls(), values="bytes")
         except ValueError as problem:
             usage_error(str(problem))
         self._json = output is OutputFormat.JSON
+        self._ending = ExitCode.DONE
 
     def _run(self, work: Callable[[AsyncDatabase], Awaitable[int]], consistency: str | None = None) -> NoReturn:
         address = replace(self._address, consistency=consistency or self._address.consistency)
@@ -70,17 +73,41 @@ class ProgramKeyCommand:
 
     def _read_value(self, text: str) -> Any:
         data = read_stdin() if text == STDIN else os.fsencode(text)
-        if self._address.values == "bytes":
+        if self._values == "bytes":
             return data
         try:
-            return read_json(data.decode()) if self._address.values == "json" else data.decode()
+            # Without a byte order mark, only JSON is known not to hold zeros of its own.
+            marked = data.startswith((codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+            is_file = marked or (self._values == "json" and data.lstrip(b"\0").startswith((b"{", b"[")))
+            text = decode_text(data) if is_file else data.decode()
+            return read_json(text) if self._values == "json" else text
+        except UnicodeDecodeError as problem:
+            usage_error(
+                f"the value is not UTF-8, at byte {problem.start}: save it as that, or add values=bytes to the URL"
+            )
         except ValueError as problem:
             usage_error(str(problem))
+
+    def _decoded(self, key: Key, stored: bytes) -> dict[str, Any]:
+        """``value``; or ``error``, which is told on stderr too, and makes the command end with exit code 1."""
+        try:
+            return {"value": self._codec.decode(stored)}
+        except ValueError as problem:
+            self._cannot(f"key {show_key(key)}: {problem}")
+            return {"error": str(problem)}
+
+    def _cannot(self, message: str) -> None:
+        note(message)
+        self._ending = ExitCode.FAILED
+
+    def _line(self, key: Key, fields: dict[str, Any]) -> bytes:
+        """A key, and its value if there is one to show."""
+        return show_key(key).encode() + (b"\t" + self._shown(fields["value"]) if "value" in fields else b"")
 
     def _shown(self, value: Any) -> bytes:
         if isinstance(value, bytes):
             return value
-        return (show_json(value) if self._address.values == "json" else str(value)).encode()
+        return (show_json(value) if self._values == "json" else str(value)).encode()
 
     def _object(self, key: Key, **value: Any) -> dict[str, Any]:
         """A key and its value for JSON; bytes as the other commands write them."""
@@ -96,13 +123,17 @@ class ProgramKeyCommand:
         self._must_exist()
 
         async def work(db: AsyncDatabase) -> int:
-            value = await db.get(key)
+            stored = await db.get(key)
+            fields = {"value": None} if stored is None else self._decoded(key, stored)
+            if "error" in fields:
+                return ExitCode.FAILED
+            value = fields["value"]
             if self._json:
                 print_json(self._object(key, value=value) | {"found": value is not None})
             elif value is not None:
                 write_bytes(self._shown(value) + (b"" if isinstance(value, bytes) else b"\n"))
             else:
-                print("kvorum: no such key", file=sys.stderr)
+                note("no such key")
             return ExitCode.NO_KEY if value is None else ExitCode.DONE
 
         self._run(work, consistency)
@@ -112,7 +143,7 @@ class ProgramKeyCommand:
         key, value = self._read(key_text), self._read_value(value_text)
 
         async def work(db: AsyncDatabase) -> int:
-            await db.client.set(db.space.pack(key), db.codec.encode(value), lease=lease, ttl_s=ttl_s)
+            await db.client.set(db.space.pack(key), self._codec.encode(value), lease=lease, ttl_s=ttl_s)
             return self._acknowledged(key)
 
         self._run(work)
@@ -158,18 +189,22 @@ class ProgramKeyCommand:
 
         async def work(db: AsyncDatabase) -> int:
             before = "[\n  "
-            async with aclosing(db.items(start, limit=limit or None, reverse=reverse)) as items:
-                async for key, value in items:
-                    if self._json:
-                        pair = self._object(key) if keys_only else self._object(key, value=value)
-                        write_bytes((before + json.dumps(pair, ensure_ascii=False)).encode("utf-8", "backslashreplace"))
-                        before = ",\n  "
-                    else:
-                        shown = b"" if keys_only else b"\t" + self._shown(value)
-                        write_bytes(show_key(key).encode() + shown + b"\n")
+            async for packed, stored in db.client.scan(*db.space.range(start), limit=limit or None, reverse=reverse):
+                try:
+                    key = db.space.unpack(packed)
+                except ValueError:
+                    self._cannot(f"key {packed!r} is none of a program: kvorum range shows it without --url")
+                    continue
+                fields = {} if keys_only else self._decoded(key, stored)
+                if self._json:
+                    pair = json.dumps(self._object(key, **fields), ensure_ascii=False)
+                    write_bytes((before + pair).encode("utf-8", "backslashreplace"))
+                    before = ",\n  "
+                else:
+                    write_bytes(self._line(key, fields) + b"\n")
             if self._json:
                 write_bytes(b"[]\n" if before.startswith("[") else b"\n]\n")
-            return ExitCode.DONE
+            return self._ending
 
         self._run(work, consistency)
 
@@ -192,9 +227,9 @@ class ProgramKeyCommand:
 
     def _change(self, change: Change, version: int | None) -> bytes:
         kind = "clear" if change.cleared else "delete" if change.value is None else "set"
-        value = {"value": change.value} if kind == "set" else {}
+        value = self._decoded(change.key, change.value) if kind == "set" else {}
         if self._json:
             line = {"version": version, "type": kind} | self._object(change.key, **value)
             line |= {"expired": True} if change.expired else {}
             return json.dumps(line, ensure_ascii=False).encode("utf-8", "backslashreplace")
-        return b"\t".join([kind.encode(), show_key(change.key).encode(), *map(self._shown, value.values())])
+        return kind.encode() + b"\t" + self._line(change.key, value)

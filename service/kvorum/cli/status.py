@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvorum.cli.nodes import Asked, without_leader
 from kvorum.cli.output import OutputFormat, console, print_json, run_async, show_behind
 from kvorum.cli.status_pages import cluster_version, different_clusters, is_full, read_pages, reasons
+from kvorum.config.compat import like_first_release
 from kvorum.core.exit_codes import ExitCode
 from kvorum_client import NodeStatus, PermissionDeniedError
 
@@ -74,7 +75,8 @@ def show_status(endpoints: str, https: str | None, output: OutputFormat) -> NoRe
             _print_json(nodes, leader, pages, problem)
         else:
             _print_table(nodes, pages)
-            for line in cluster_version(pages, None if leader is None else leader.endpoint):
+            versions = cluster_version(pages, None if leader is None else leader.endpoint)
+            for line in () if like_first_release() else versions:
                 console().print(line, markup=False)
             _print_reasons(nodes, leader, pages)
             if problem is not None:

@@ -149,6 +149,11 @@ class Credentials:
         names = ", ".join(str(path) for path in self._files if path is not None)
         if isinstance(problem, ssl.SSLError) and problem.reason == "KEY_VALUES_MISMATCH":
             return f"[tls] {self._files.key} is not the key of the certificate in {self._files.certificate}"
+        for path in filter(None, self._files):
+            with contextlib.suppress(OSError):
+                data = path.read_bytes()
+                if b"-\0-\0" in data or (b"-----\r" in data and b"\n" not in data):
+                    return f"[tls] {path} is UTF-16, or its lines end in CR alone: save it as ASCII, with line feeds"
         return f"[tls] cannot use {names}: {problem}; they must be PEM files, and the key without a password"
 
 

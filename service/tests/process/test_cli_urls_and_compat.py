@@ -1,0 +1,83 @@
+"""Commands on a real node: with --url, beside KVORUM_URL, and as release 0.1 ran them."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from typer.testing import CliRunner
+
+from kvorum.cli.commands import app
+from tests.process.certificates import Authority
+from tests.process.harness import Cluster
+
+
+def run(*arguments, **environment):
+    return CliRunner().invoke(app, [*map(str, arguments)], input=b"from stdin", env=environment)
+
+
+@pytest.fixture(scope="module")
+def node(tmp_path_factory):
+    """An open node that takes TLS too."""
+    folder = tmp_path_factory.mktemp("urls")
+    cluster = Cluster(folder, 1, Authority(folder / "tls").settings("127.0.0.1"))
+    try:
+        cluster.start()
+        assert run("check", "-e", cluster.nodes[0].endpoint, "--timeout", 120).exit_code == 0
+        yield cluster.nodes[0]
+    finally:
+        cluster.end()
+
+
+def test_url_gives_nodes_certificates_and_token(node, tmp_path):
+    """To commands over Thrift and over HTTP; the endpoints of the environment do not count beside it."""
+    url = f"kvorums://{node.endpoint}/app?ca_file={node.folder}/tls/ca.crt"
+    elsewhere = {"KVORUM_ENDPOINTS": "no endpoint", "KVORUM_HTTP_ENDPOINTS": "nor this"}
+    (tmp_path / "token").write_text(run("access", "close", "--url", url).stdout, encoding="utf-16")
+    try:
+        assert "token" in run("lease", "list", "--url", url).stderr
+        for command in ("status", "verify", "check", "lease list", "member list", "user list", "wal compact"):
+            done = run(*command.split(), "--url", f"{url}&token_file={tmp_path}/token", **elsewhere)
+            assert (done.exit_code, done.stderr) == (0, ""), command
+        assert "certificate" in run("member", "list", "--url", f"kvorums://{node.endpoint}").stderr
+    finally:
+        assert run("access", "open", "-e", node.endpoint).exit_code == 0
+
+
+@pytest.mark.parametrize("command", ["status", "range", "lease list", "leader show"])
+def test_command_says_that_it_ignores_the_variable(node, command):
+    """On stderr, and without the URL, which may hold a secret."""
+    done = run(*command.split(), "-e", node.endpoint, KVORUM_URL="kvorum://elsewhere/app")
+    assert done.exit_code == 0
+    assert done.stderr == 'kvorum: KVORUM_URL is set, and ignored; to use it, add --url "$KVORUM_URL"\n'
+
+
+def test_key_outside_of_every_program_ends_no_list(node):
+    """It is named, and the keys behind it are shown."""
+    url = f"kvorum://{node.endpoint}"
+    assert run("set", "--hex", "0261", "00", "-e", node.endpoint).exit_code == 0  # a string without its end
+    assert run("set", "zebra", "1", "--url", url).exit_code == 0
+    listed = run("range", "--keys-only", "--url", url)
+
+    assert (listed.exit_code, listed.stdout) == (1, "zebra\n")
+    assert "key b'\\x02a' is none of a program" in listed.stderr
+
+
+def test_one_variable_gives_the_key_commands_of_the_first_release(node):
+    """Escapes, `-` as a value, a line break after every value, its JSON, and exit code 1."""
+
+    def old(*arguments):
+        done = run(*arguments, "-e", node.endpoint, KVORUM_COMPAT="0.1")
+        return done.exit_code, done.stdout
+
+    assert old("set", r"old/\xff", r"a\tb\\é") == old("set", "old/dash", "-") == (0, "OK\n")
+    assert old("get", r"old/\xFF") == (0, "a\\x09b\\\\é\n")
+    assert old("range", "old/", "old0") == (0, "old/dash\t-\nold/\\xff\ta\\x09b\\\\é\n")
+    pairs = [{"key": "old/dash", "value": "-"}, {"key": r"old/\xff", "value": r"a\x09b\\é"}]
+    assert old("range", "old/", "old0", "-o", "json") == (0, json.dumps(pairs, indent=2, ensure_ascii=False) + "\n")
+    assert old("get", "no", "-o", "json") == (1, '{\n  "key": "no",\n  "found": false,\n  "value": null\n}\n')
+    assert old("get", r"\q") == (2, "")
+
+    assert run("get", "--hex", b"old/\xff".hex(), "-e", node.endpoint).stdout == "a\tb\\é".encode().hex() + "\n"
+    assert run("get", "old/dash", "-e", node.endpoint).stdout == "-"
+    assert run("get", r"old/\xff", "-e", node.endpoint).exit_code == 3

@@ -1,0 +1,152 @@
+"""What people give to commands: values from files, grants from other stores' habits, URLs and variables."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from typer.main import get_command
+from typer.testing import CliRunner
+
+import kvorum
+from kvorum.cli.access import check_place
+from kvorum.cli.commands import app
+from kvorum.cli.escapes import escape, unescape
+from kvorum.cli.notation import read_json
+from kvorum.cli.output import read_endpoints
+from kvorum.core.errors import StartupError
+from kvorum.security.certificates import Credentials, Files
+from tests.process.certificates import Authority
+
+
+def run(*arguments, stdin=None, **environment):
+    return CliRunner().invoke(app, arguments, input=stdin, env=environment)
+
+
+def test_json_file_is_json_in_any_encoding(tmp_path):
+    """It is not stored as a string that begins with a byte order mark."""
+    url, encodings = f"file:{tmp_path}", ["utf-16", "utf-16-be", "utf-8-sig"]
+    for encoding in encodings:
+        assert run("set", "--url", url, encoding, "-", stdin='{"to": "Zoë"}\r\n'.encode(encoding)).exit_code == 0
+    refused = run("set", "--url", url, "old", "-", stdin='{"to": "Zoë"}'.encode("cp1252"))
+
+    assert (refused.exit_code, refused.stderr) == (2, "kvorum: line 1 is not UTF-8 (byte 0xeb); save it as UTF-8\n")
+    with kvorum.connect(url) as db:
+        assert list(db.items()) == [(encoding, {"to": "Zoë"}) for encoding in encodings]
+
+
+@pytest.mark.parametrize(
+    "text",
+    ['\n{"a": 1,}', '// note\n{"a": 1}', "/* a\nb */ [1]", "'{\"a\": 1}'", " {“a”: 1}", '```json\n{"a": 1}\n```'],
+)
+def test_broken_json_is_no_string(text):
+    """Whatever stands before it."""
+    with pytest.raises(ValueError, match=r"begins like JSON and is none \(.*line \d+ column \d+"):
+        read_json(text)
+
+
+@pytest.mark.parametrize("text", ["# settings\n[database]\n", " [draft] notes", "'quoted'", "// {name}"])
+def test_other_text_stays_a_string(text):
+    """Brackets alone make no JSON."""
+    assert read_json(text) == text
+
+
+def test_bad_value_is_named_and_ends_no_list(tmp_path):
+    """The exit code tells that something is missing."""
+    url = f"file:{tmp_path}"
+    with kvorum.connect(f"{url}?values=bytes") as db:
+        db.set("avatar", b"\x89PNG")
+        db.set("name", b'"Ana"')
+    keys, pairs, one = (
+        run(*command, "--url", url) for command in (["range", "--keys-only"], ["range"], ["get", "avatar"])
+    )
+
+    assert (keys.exit_code, keys.stdout, keys.stderr) == (0, "avatar\nname\n", "")
+    assert (pairs.exit_code, pairs.stdout) == (1, "avatar\nname\tAna\n")
+    assert (one.exit_code, one.stdout) == (1, "")
+    assert pairs.stderr.startswith("kvorum: key avatar: the value b'\\x89PNG' is not JSON")
+    assert one.stderr == pairs.stderr
+    bad, good = json.loads(run("range", "--url", url, "-o", "json").stdout)
+    assert ([*bad], good) == (["key", "error"], {"key": "name", "value": "Ana"})
+
+
+@pytest.mark.parametrize(
+    ("where", "cause"),
+    [
+        ("*", "* is no wildcard"),
+        ("user:*", "--prefix user:"),
+        ("shop\r", "'\\r' at its end"),
+        ("shop /eu", "a space at its end"),
+        ('"shop"', "'\"' at its end"),
+        ("\ufeffshop", "'\\ufeff' at its beginning"),
+        ("shop # web", "a comment"),
+        ("shop?timeout=5", "leave out the options of the URL: shop"),
+    ],
+)
+def test_grant_for_keys_that_nobody_means_is_refused(where, cause):
+    """Before a node is asked."""
+    result = run("grant", "ana", "read", where)
+    assert result.exit_code == 2
+    assert cause in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("prefix", "said"), [("user:*", "no wildcard"), ("user:\r", "'\\r' at its end"), ("user:", "")]
+)
+def test_prefix_is_taken_as_it_is_with_a_warning(prefix, said, capsys):
+    """It has no escapes, and keys may hold anything."""
+    check_place(None, prefix)
+    warning = capsys.readouterr().err
+    assert said in warning
+    assert bool(warning) == bool(said)
+
+
+@pytest.mark.parametrize("text", ['"a:1,b:2"\r', "a:1, b:2 # staging", "'a:1','b:2'", "\ufeffa:1,b:2 "])
+def test_endpoints_may_come_from_a_file_of_variables(text):
+    """Quotes and comments are no part of a host."""
+    assert read_endpoints(text) == ["a:1", "b:2"]
+
+
+def test_every_command_with_endpoints_takes_a_url():
+    """Also those that are added later."""
+
+    def options(command):
+        yield {parameter.name for parameter in command.params}
+        for inner in getattr(command, "commands", {}).values():
+            yield from options(inner)
+
+    asking = [names for names in options(get_command(app)) if "endpoints" in names]
+    assert len(asking) > 30
+    assert all("url" in names for names in asking)
+
+
+def test_url_without_a_server_is_no_cluster():
+    """The command does not fall back on localhost."""
+    result = run("snapshot", "save", "all", "--url", "file:./data")
+    assert result.exit_code == 2
+    assert "--from-directory" in result.stderr
+
+
+@given(st.binary(max_size=40))
+def test_escapes_of_the_first_release_give_any_bytes_back(data):
+    """On one line."""
+    assert unescape(escape(data)) == data
+    assert b"\n" not in escape(data)
+
+
+def test_unknown_release_is_refused():
+    """A script that relies on the variable must not get other behaviour by a typing error."""
+    result = run("version", KVORUM_COMPAT="1")
+    assert result.exit_code == 2
+    assert "KVORUM_COMPAT is '1'; set it to 0.1" in result.stderr
+
+
+def test_certificate_in_utf16_is_named(tmp_path):
+    """OpenSSL only says that it finds none."""
+    authority = Authority(tmp_path)
+    files = Files(*authority.issue("a"), authority.file)
+    authority.file.write_text(authority.file.read_text(), encoding="utf-16")
+    with pytest.raises(StartupError, match=r"ca\.crt is UTF-16"):
+        Credentials(files)
