@@ -32,8 +32,8 @@ LOOK_S: Final = 10.0
 
 _FLAW: Final = "a token is one line of ASCII characters, and this is something else"
 
-_BLANK: Final = r"[\s\ufeff\u200b]*"
-_VALUE: Final = re.compile(rf"""{_BLANK}(?:"([^"]*)"|'([^']*)'|“([^”]*)”|(.*?))(?:\s+\#.*)?{_BLANK}""", re.DOTALL)
+BLANK: Final = r"[\s\ufeff\u200b\udcfe\udcff]*"  # the last two: the mark of UTF-16, after $(cat FILE)
+_VALUE: Final = re.compile(rf"""{BLANK}(?:"([^"]*)"|'([^']*)'|“([^”]*)”|(.*?))(?:\s+\#.*)?{BLANK}""", re.DOTALL)
 
 
 def clean(value: str) -> str:

@@ -7,7 +7,7 @@ import pytest
 from kvorum_client import PermissionDeniedError, Token
 from kvorum_client.database.url import parse
 
-HARMLESS = [" {}", "{}\r", "{}\r\n", '"{}"', "'{}' ", "“{}”", '"{}" # production', "\ufeff{}"]
+HARMLESS = [" {}", "{}\r", "{}\r\n", '"{}"', "'{}' ", "“{}”", '"{}" # production', "\ufeff{}", "\udcff\udcfe{}"]
 AT_THE_END = ["{} ", "{} # production", "{}\xa0", "{}\u200b"]
 
 

@@ -11,7 +11,7 @@ from typing import Final
 from urllib.parse import SplitResult, parse_qsl, quote, unquote, urlsplit
 
 from kvorum_client.tls import Tls
-from kvorum_client.tokens import clean
+from kvorum_client.tokens import BLANK, clean
 
 VARIABLE: Final = "KVORUM_URL"
 DEFAULT_PORT: Final = 9090
@@ -118,7 +118,7 @@ def _parts(url: str) -> SplitResult:
 
     What is left at the end of its path is for `_path` and `_directory` to judge: a program may have stored data there.
     """
-    text = url.lstrip().lstrip("\ufeff\u200b")
+    text = re.sub(f"^{BLANK}", "", url)
     text = clean(text) if text.startswith(('"', "'", "“")) else text
     if re.search(r"[^\s,/?&][\t\r\n]+[^\s,/?&#]", text.partition("#")[0]):
         msg = "the URL has a line break or a tab in the middle: does it hold more than the URL?"

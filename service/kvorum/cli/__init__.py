@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+import warnings
 from typing import NoReturn
 
 from kvorum.core.exit_codes import ExitCode
@@ -14,6 +15,9 @@ def main() -> None:
     if sys.stdout is None:  # the caller has closed it: drop the output
         sys.stdout = open(os.devnull, "w", encoding="utf-8")  # noqa: PTH123, SIM115 - stays open to the end
     sys.stdout.reconfigure(errors="backslashreplace")  # type: ignore[union-attr]
+    # What the client warns a program of is one line for a user.
+    warnings.formatwarning = lambda message, *_, **__: f"kvorum: {message}\n"
+    warnings.filterwarnings("once", category=UserWarning, append=True)
     try:
         from kvorum.cli.commands import app
 

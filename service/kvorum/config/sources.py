@@ -83,8 +83,9 @@ def read_file(path: Path, warnings: list[str], mistyped: Mistyped) -> Values:
         else:
             problem, close = f"{path}: unknown section [{section}] is ignored", intended_section(section)
             meant = [name for key in table if (name := intended(close or section, key))]
-            guesses = meant or [Name(close) if close else None]
-            warnings.extend(_guess(problem, name, mistyped) for name in guesses)
+            warnings.extend(_guess(problem, name, mistyped) for name in meant)
+            if not meant:
+                warnings.append(_guess(problem, Name(close) if close else None, mistyped))
     return values
 
 
@@ -152,7 +153,11 @@ def read_environment(environment: Mapping[str, str], warnings: list[str], mistyp
         said = name.removeprefix(_PREFIX).lower()
         section, separator, key = said.partition(_SEPARATOR)
         if section in SECTIONS and (field := SECTIONS[section].model_fields.get(key)):
-            values[section, key] = Value(_from_text(text, field), f"environment variable {name}")
+            value = _from_text(text, field)
+            if isinstance(value, str) and re.search(rf"[\r\n]\s*{_PREFIX}", value):
+                msg = f"environment variable {name} holds the next line too; end the lines of its file with line feeds"
+                raise StartupError(msg)
+            values[section, key] = Value(value, f"environment variable {name}")
             continue
         if separator:
             meant = intended(section if section in SECTIONS else intended_section(section) or section, key)

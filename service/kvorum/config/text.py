@@ -6,7 +6,7 @@ import json
 import re
 from typing import Final
 
-_BLANK: Final = r"[\s\ufeff\u200b]*"
+_BLANK: Final = r"[\s\ufeff\u200b\udcfe\udcff]*"  # the last two: the mark of UTF-16, after $(cat FILE)
 _VALUE: Final = re.compile(
     rf"""{_BLANK}(?:"([^"]*)"|'([^']*)'|“([^”]*)”|(.*?))(?:\s+\#.*)?{_BLANK}""",
     re.DOTALL,

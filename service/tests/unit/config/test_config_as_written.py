@@ -65,6 +65,12 @@ def test_variables_mean_the_same_from_any_file(form):
     assert (settings.data_directory, settings.quota.volume_share) == (Path("my data#1/node_1"), 0.5)
 
 
+def test_variable_that_holds_the_next_one_is_refused():
+    """That comes of lines that end in CR alone, and is no name of a directory."""
+    with pytest.raises(StartupError, match="holds the next line too"):
+        load(KVORUM_DATABASE__BASE_PATH="data\rKVORUM_HTTP__PORT=80")
+
+
 @pytest.mark.parametrize("text", ['["a:9090", "b:9090"]', '"a:9090","b:9090"', "a:9090, b:9090,"])
 def test_list_in_a_variable_may_look_as_in_the_file(text):
     """Brackets and quotes are no part of a host."""
