@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from kvorum.core.entries import Entry, EntryKind
-from kvorum.core.errors import StartupError
+from kvorum.core.errors import OutOfSpaceError, StartupError
 from kvorum.core.snapshot import Base, Manifest
 from kvorum.storage.data_directory import DataDirectory
 from kvorum.storage.rocksdict_engine import RocksdictEngine
@@ -138,6 +138,28 @@ def test_install_given_up_leaves_nothing(old: Path) -> None:
     assert found(old) == (b"old", 0)
     asyncio.run(install(old, lambda _: None))
     assert found(old) == (b"new", 100)
+
+
+async def test_install_given_up_on_a_full_disk_frees_its_space(old: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Closing the unfinished store fails, for RocksDB flushes first. It is deleted all the same."""
+    directory = DataDirectory.open(old)
+    stores = StagedStores(directory, RocksdictEngine.open)
+    put(await stores.begin(), b"key", b"new")
+    close = RocksdictEngine.close
+
+    def close_on_full_disk(engine: RocksdictEngine) -> None:
+        close(engine)
+        msg = "No space left on device"
+        raise OutOfSpaceError(msg)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(RocksdictEngine, "close", close_on_full_disk)
+        await stores.abandon()
+
+    assert [path.name for path in old.glob("state*")] == ["state"]
+    assert stores.engine.get(b"key") == b"old"
+    stores.close()
+    directory.close()
 
 
 def test_install_twice_numbers_stores_upwards(old: Path) -> None:
