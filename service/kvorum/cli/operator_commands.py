@@ -11,7 +11,9 @@ from kvorum.cli.options import LOCALHOST, Endpoints, HttpEndpoints, Output
 from kvorum.cli.output import OutputFormat, fail
 from kvorum.core.exit_codes import ExitCode
 
-member = typer.Typer(help="Members of the cluster: list, add, promote, remove, replace.", no_args_is_help=True)
+member = typer.Typer(
+    help="Members of the cluster: list, add, promote, remove, replace, relocate.", no_args_is_help=True
+)
 leader = typer.Typer(help="The leader: show or move it.", no_args_is_help=True)
 snapshot = typer.Typer(help="The data of a cluster in one file: save, check, restore.", no_args_is_help=True)
 
@@ -107,6 +109,30 @@ def replace_member(
     from kvorum.cli.members import MemberCommand
 
     MemberCommand(endpoints, http_endpoints, timeout, output).replace(node_id, endpoint, peer_endpoint, force=force)
+
+
+@member.command("relocate")
+def relocate_members(
+    *,
+    config: Annotated[
+        Path | None, typer.Option("--config", "-c", help="TOML configuration file with the new addresses.")
+    ] = None,
+    node_id: Annotated[
+        int | None, typer.Option("--node-id", "-n", help="Only this node; default: all whose data is here.", min=0)
+    ] = None,
+    db_path: Annotated[Path | None, typer.Option("--db-path", "-d", help="Its data directory, used as it is.")] = None,
+    force: Annotated[bool, typer.Option("--force", help="Do it although a node answers at an old address.")] = False,
+    output: Output = OutputFormat.TEXT,
+) -> None:
+    """
+    Let a stopped cluster start at new addresses. Run it on the data directory of every member, with the same list.
+
+    The nodes keep their ids and all data. The cluster gets a new id, so nodes that were not relocated stay out.
+    """
+    from kvorum.cli.relocate import relocate_nodes
+    from kvorum.config.settings import Flags
+
+    relocate_nodes(config, Flags(node_id=node_id, db_path=db_path), force=force, output=output)
 
 
 @leader.command("show")

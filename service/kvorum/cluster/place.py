@@ -52,8 +52,9 @@ def check_place(
             f" at {seat.peer_endpoint or 'no peer endpoint, for it ran alone'}, and it was started at "
             f"{own.peer_endpoint}. If that is the same place, give the list of nodes the name that the cluster knows. "
             f"To move the node: `kvorum member replace {node_id} --endpoint {own.client_endpoint}`, then start it "
-            "there with an empty directory. To make a new cluster from a copy: `kvorum snapshot save "
-            "--from-directory`, then `kvorum snapshot restore`"
+            "there with an empty directory. To move the whole cluster: stop all nodes, and run `kvorum member relocate "
+            "--config FILE` for each. To make a new cluster from a copy: `kvorum snapshot save --from-directory`, then "
+            "`kvorum snapshot restore`"
         )
     else:
         return

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 import kvorum
+from tests.process.harness import KVORUM
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[2]
@@ -67,7 +68,7 @@ class Release:
     @property
     def program(self) -> list[str]:
         """Its `kvorum` command."""
-        return [*self.python, "-m", "kvorum"]
+        return KVORUM if self.commit is None else [*self.python, "-m", "kvorum"]
 
     def script(self, name: str, *arguments: object) -> list[str]:
         """The command that runs a script of this folder with it."""

@@ -12,9 +12,10 @@ import pytest
 import kvorum
 from kvorum.core.cluster_version import NEWEST
 from kvorum_client import KvorumClient, PermissionDeniedError
+from tests.process import harness
 from tests.process.harness import eventually
 from tests.releases import program
-from tests.releases.released import EARLIER, FIRST, FIXTURES, SECOND, TODAY, output
+from tests.releases.released import EARLIER, FIRST, FIXTURES, SECOND
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -80,6 +81,11 @@ async def has_its_users(node: Node, expected: dict, monkeypatch) -> None:
                 await db.get("session")
 
 
+def command(*arguments: str) -> None:
+    done = harness.kvorum(*arguments)
+    assert done.returncode == 0, done.stderr
+
+
 def standalone(cluster: Cluster, directory: Path) -> Node:
     (node,) = cluster.nodes
     node.arguments = ["--db-path", str(directory), "--port", str(node.port), "--log-dir", "-"]
@@ -114,6 +120,19 @@ async def test_directory_of_a_killed_node_opens_whole(release, unpack, make_clus
 
 
 @each_release
+async def test_directories_of_a_cluster_open_whole_at_new_addresses(release, unpack, make_cluster, monkeypatch) -> None:
+    """All three were killed at once. Afterwards they hold the same data."""
+    cluster = make_cluster()
+    expected = unpack(release, "cluster", cluster.folder)
+    command("member", "relocate", "--config", str(cluster.config))
+    cluster.start()
+    await is_whole(f"kvorum://{cluster.nodes[1].endpoint}", release, expected)
+    await has_its_users(cluster.nodes[2], expected, monkeypatch)
+    await has_risen(cluster.nodes[0])
+    await cluster.same_state()
+
+
+@each_release
 async def test_snapshot_is_restored_whole(release, unpack, make_cluster, monkeypatch) -> None:
     """It is older than the longest TTL, so its keys are kept on request."""
     cluster = make_cluster(1)
@@ -121,7 +140,7 @@ async def test_snapshot_is_restored_whole(release, unpack, make_cluster, monkeyp
     file, directory = cluster.folder / "data" / "backup.snapshot", cluster.folder / "restored"
     node = standalone(cluster, directory)
     flags = ["--db-path", str(directory), "--port", str(node.port)]
-    output([*TODAY.program, "snapshot", "restore", str(file), *flags])
+    command("snapshot", "restore", str(file), *flags)
     node.start()
     await is_whole(f"kvorum://{node.endpoint}", release, expected)
     await has_its_users(node, expected, monkeypatch)
