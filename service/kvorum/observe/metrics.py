@@ -10,11 +10,10 @@ from __future__ import annotations
 
 import platform
 from collections.abc import Callable, Iterable
-from functools import cache
-from importlib.metadata import PackageNotFoundError, version
 from itertools import accumulate
 from typing import TYPE_CHECKING, Literal, NamedTuple, TypeAlias
 
+from kvorum import __version__
 from kvorum.observe.histogram import LatencyHistogram
 
 if TYPE_CHECKING:
@@ -57,18 +56,9 @@ def histogram(name: str, help_text: str, value: LatencyHistogram) -> Metric:
     return Metric(name, "histogram", help_text, [({}, value)])
 
 
-@cache
-def release() -> str:
-    """Version of the installed distribution."""
-    try:
-        return version("kvorum")
-    except PackageNotFoundError:
-        return "unknown"
-
-
 def build_info() -> Iterable[Metric]:
     """The source of ``kvorum_build_info``."""
-    labels = {"version": release(), "python_version": platform.python_version()}
+    labels = {"version": __version__, "python_version": platform.python_version()}
     return [Metric("kvorum_build_info", "gauge", "Always 1; the labels say which release runs here.", [(labels, 1)])]
 
 
