@@ -1,0 +1,122 @@
+"""The real earlier releases beside today's: nodes in one cluster, and clients on either's nodes."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import subprocess
+
+import pytest
+
+from kvorum.core.cluster_version import NEWEST
+from tests.process.harness import Writers, eventually
+from tests.process.wire import get
+from tests.releases import program
+from tests.releases.released import EARLIER, FIXTURES, SECOND, TODAY, output
+
+each_release = pytest.mark.parametrize("release", EARLIER, ids=str)
+REPORTED = "0.1.0"
+"""The version that both earlier releases report."""
+
+
+@contextlib.contextmanager
+def running(command):
+    """A program that goes on until its stdin is closed."""
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+def alone(cluster, release):
+    """The URL of a standalone node of a release."""
+    (node,) = cluster.nodes
+    node.program = release.program
+    node.arguments = ["--db-path", str(cluster.data_directory(0)), "--port", str(node.port), "--log-dir", "logs"]
+    node.start()
+    return f"kvorum://{node.endpoint}"
+
+
+@each_release
+async def test_rolling_upgrade_under_load_loses_nothing(release, make_cluster) -> None:
+    """The old client counts throughout. Mixed nodes agree on the data, and one goes back before the version rises."""
+    cluster = make_cluster()
+    for node in cluster.nodes:
+        node.program = release.program
+    cluster.start()
+    await cluster.ready()
+    await cluster.all_vote()
+    url = "kvorum://" + ",".join(node.endpoint for node in cluster.nodes)
+
+    async def replace(number, by):
+        node = cluster.nodes[number]
+        assert await asyncio.to_thread(node.stop) == 0
+        node.program = by.program
+        node.start()
+        await cluster.ready()
+        assert node.page()["version"] == (TODAY.name if by is TODAY else REPORTED)
+        await writers.acknowledged(30)
+
+    async def risen():
+        return all(node.page()["cluster_version"] == NEWEST for node in cluster.nodes)
+
+    with running(release.script("program.py", "count", url, release)) as counter:
+        assert counter.stdout.readline() == "counting\n"
+        async with Writers(cluster.nodes, 3) as writers:
+            await replace(2, TODAY)
+            await asyncio.to_thread(output, release.script("program.py", "use", url, release))
+            await replace(2, release)
+            await replace(2, TODAY)
+            await replace(1, TODAY)
+            assert cluster.nodes[1].page()["cluster_version"] == release.cluster_version
+            await replace(0, TODAY)
+            await eventually(risen, "the newest cluster version")
+            await writers.acknowledged(30)
+        counted, _ = counter.communicate()
+        assert counter.returncode == 0
+
+    assert f'version="{TODAY.name}"' in cluster.nodes[0].http("/metrics")[1]
+    await cluster.is_one(writers.outcomes.acknowledged | {b"count": counted.strip().encode()})
+    for key in writers.outcomes.refused:
+        assert (await cluster.nodes[0].call(get(key))).value is None
+
+
+@each_release
+@pytest.mark.parametrize("old", ["client", "node"])
+async def test_client_and_node_of_different_releases_work_together(release, old, make_cluster) -> None:
+    """A program leaves what it left within the earlier release, and both clients read the same in it."""
+    client, node = (release, TODAY) if old == "client" else (TODAY, release)
+    url = alone(make_cluster(1), node)
+
+    output(client.script("program.py", "use", url, release))
+
+    by_old = json.loads(output(release.script("program.py", "show", url, release)))
+    async with program.opened(url, release.name) as opened:
+        assert await program.contents(*opened) == by_old
+    expected = json.loads((FIXTURES / release.name / "expected.json").read_text())["standalone"]["contents"]
+    del expected["default"]["b'ready'"]  # written by the harness
+    for part in ("default", "accounts", "items"):
+        assert by_old.get(part) == expected.get(part)
+
+
+@pytest.mark.parametrize(("first", "second"), [(SECOND, TODAY), (TODAY, SECOND)], ids=["old holds", "new holds"])
+async def test_clients_of_two_releases_share_a_lock(first, second, make_cluster) -> None:
+    """One finds it taken, queues, and gets it with a larger token once the other lets go."""
+    url = alone(make_cluster(1), TODAY)
+    with running(first.script("program.py", "hold", url, SECOND)) as holder:
+        assert holder.stdout.readline() == "free\n"
+        token = int(holder.stdout.readline())
+        with running(second.script("program.py", "hold", url, SECOND)) as waiter:
+            assert waiter.stdout.readline() == "taken\n"
+            async with program.opened(url, SECOND.name) as (client, _):
+
+                async def queued():
+                    return len(await client.get_range(family="kvorum.locks")) == 2
+
+                await eventually(queued, "both stand in one queue")
+            holder.communicate()
+            assert int(waiter.stdout.readline()) > token
+            waiter.communicate()
+    assert (holder.returncode, waiter.returncode) == (0, 0)
