@@ -193,6 +193,9 @@ class MemoryEngine:
             self._flushed.apply(changes)
         del self._unflushed[:count]
 
+    def compact(self, *, urgent: bool = False) -> None:
+        """Deleted rows leave nothing behind here."""
+
     def go_on(self) -> None:
         """There is space again: take writes."""
         self.full = self.refusing = False

@@ -105,6 +105,10 @@ class StorageEngine(View, Protocol):
         """
         ...
 
+    def compact(self, *, urgent: bool = False) -> None:
+        """Have what was deleted so far leave the disk, in the background; sooner if writes wait for the space."""
+        ...
+
     def statistics(self) -> EngineStatistics:
         """Figures for status and metrics."""
         ...
@@ -199,6 +203,10 @@ class Log(Protocol):
 
     def drop_before(self, index: Index) -> None:
         """Forget segments that hold only entries below ``index``."""
+        ...
+
+    def end_segment(self, index: Index) -> None:
+        """Go on in a new segment if the newest one holds an entry up to ``index``, so that it can be dropped."""
         ...
 
     def start(self, on_durable: Callable[[Ticket], None], on_space: Callable[[bool], None]) -> None:

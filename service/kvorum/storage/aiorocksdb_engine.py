@@ -18,6 +18,7 @@ from aiorocksdb.db_api import RBatch, RColumnFamily, RDb, RIterator  # isort: sk
 from kvorum.core.errors import WriteStalledError
 from kvorum.core.ports import EngineStatistics
 from kvorum.storage.rocksdb import (
+    COMPACTION_BYTES_MAX,
     DELETIONS_SHARE,
     DELETIONS_TRIGGER,
     DELETIONS_WINDOW,
@@ -31,6 +32,7 @@ from kvorum.storage.rocksdb import (
     misuse,
     opened,
 )
+from kvorum.storage.rocksdb_compactor import Compactor
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -62,6 +64,7 @@ def _options(tuning: EngineTuning) -> Options:
         "compression": "kLZ4Compression" if tuning.compression else "kNoCompression",
         "memtable_whole_key_filtering": "true",
         "memtable_prefix_bloom_size_ratio": MEMTABLE_BLOOM_RATIO,
+        "max_compaction_bytes": COMPACTION_BYTES_MAX,
         "bytes_per_sync": MEBIBYTE,
         "block_based_table_factory": (
             f"{{filter_policy=bloomfilter:{tuning.bloom_bits_per_key}:false;"
@@ -137,6 +140,9 @@ class AiorocksdbEngine:
         # The package spells this name with a space at its end.
         setattr(self._write_options, "disableWAL ", True)
         self._write_options.no_slowdown = True
+        # A build by an earlier release cannot compact on request; `make aiorocksdb` replaces it.
+        compact, cancel = (getattr(database.native, name, lambda: None) for name in ("compact", "cancel_compaction"))
+        self._compactor = Compactor(path, compact, cancel, tuning.compaction_pause_s)
 
     @classmethod
     def open(cls, path: Path, tuning: EngineTuning | None = None) -> AiorocksdbEngine:
@@ -206,6 +212,10 @@ class AiorocksdbEngine:
         database = self._database
         self._settle(database.native.flush(FlushOptions(), [database.family]))
 
+    def compact(self, *, urgent: bool = False) -> None:
+        """Have deleted rows removed from the files, in the background (`rocksdb_compactor`)."""
+        self._compactor.request(urgent=urgent)
+
     def copy_to(self, path: Path) -> None:
         """
         Copy all rows to a new engine directory.
@@ -254,6 +264,7 @@ class AiorocksdbEngine:
         """Flush, which shortens the next replay of the log, and close RocksDB once the last iterator is gone."""
         if self._open is None:
             return
+        self._compactor.close()
         try:
             self.flush()
         finally:

@@ -45,6 +45,9 @@ reclaimed: with 7,500 it was not (decision 0022).
 DELETIONS_SHARE: Final = 0.5
 """A file with this share of deletions is also compacted, because even a few deletions may free much space."""
 
+COMPACTION_BYTES_MAX: Final = 256 * MEBIBYTE
+"""Input of one step of a compaction: it needs as much free space, and other compactions may have to wait for it."""
+
 _BACKGROUND_NICENESS: Final = 10
 """Of RocksDB's threads: they get a tenth of a processor that the event loop needs, and all of an idle one (decision
 0022)."""
@@ -76,6 +79,8 @@ class EngineTuning:
     """Threads for flush and compaction together."""
     compression: bool = True
     """LZ4: 3 % of a put and 7 % of a cached get with data that does not compress; saves disk with data that does."""
+    compaction_pause_s: float = 0.0
+    """Least time between two compactions that remove deleted rows (`rocksdb_compactor`)."""
 
     @property
     def memtables(self) -> int:
@@ -101,7 +106,7 @@ def opened(path: Path, database: Callable[[], Database]) -> Database:
         StorageFailedError: It cannot be created, is damaged, or another process has it open.
     """
     try:
-        with ThreadPoolExecutor(1, "rocksdb-open", _be_nice) as opener:
+        with ThreadPoolExecutor(1, "rocksdb-open", be_nice) as opener:
             return opener.submit(database).result()
     except Exception as error:
         if _is_full(str(error)):
@@ -127,7 +132,7 @@ def misuse(path: Path, what: str) -> LocalError:
     return LocalError(f"storage engine in {path} used wrongly: {what}")
 
 
-def _be_nice() -> None:
+def be_nice() -> None:
     """Lower the priority of the calling thread. Only Linux has priorities per thread; elsewhere this does nothing."""
     if sys.platform == "linux":
         # An unusual sandbox may refuse; RocksDB then competes with the event loop.
@@ -190,6 +195,9 @@ class IteratorView:
 
     An iterator always shows the state at its creation, so all reads of this view use the same one. Scans that take
     turns seek back to their positions.
+
+    The iterator has no bounds, and one step passes any number of deleted rows. So it moves only when the next row is
+    asked for, and not if no other key fits between the last one and the bound.
     """
 
     def __init__(self, cursor: Cursor, path: Path) -> None:
@@ -219,8 +227,10 @@ class IteratorView:
 
     def _walk_up(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         cursor, me, position = self._cursor, object(), begin
-        while True:
-            if self._user is not me:
+        while position < end:
+            if self._user is me:
+                cursor.next()
+            else:
                 cursor.seek(position)
                 self._user = me
             if not cursor.valid():
@@ -228,16 +238,16 @@ class IteratorView:
             key = cursor.key()
             if key >= end:
                 return
-            value = cursor.value()
-            cursor.next()
             position = key + b"\0"
-            yield key, value
+            yield key, cursor.value()
         must_be_healthy(cursor, self._path)
 
     def _walk_down(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         cursor, me, position = self._cursor, object(), end
-        while True:
-            if self._user is not me:
+        while position > begin:
+            if self._user is me:
+                cursor.prev()
+            else:
                 cursor.seek_for_prev(position)
                 self._user = me
                 if cursor.valid() and cursor.key() == position:
@@ -247,8 +257,6 @@ class IteratorView:
             key = cursor.key()
             if key < begin:
                 return
-            value = cursor.value()
-            cursor.prev()
             position = key
-            yield key, value
+            yield key, cursor.value()
         must_be_healthy(cursor, self._path)

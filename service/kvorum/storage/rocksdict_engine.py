@@ -8,12 +8,15 @@ rocksdict raises bare ``Exception`` for every error; this module turns their tex
 from __future__ import annotations
 
 import re
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from rocksdict import (
     BlockBasedOptions,
+    BottommostLevelCompaction,
     Cache,
     Checkpoint,
+    CompactOptions,
     DbClosedError,
     DBCompressionType,
     Options,
@@ -25,6 +28,7 @@ from rocksdict import WriteBatch as RocksdictBatch
 
 from kvorum.core.ports import EngineStatistics
 from kvorum.storage.rocksdb import (
+    COMPACTION_BYTES_MAX,
     DELETIONS_SHARE,
     DELETIONS_TRIGGER,
     DELETIONS_WINDOW,
@@ -39,6 +43,7 @@ from kvorum.storage.rocksdb import (
     must_be_healthy,
     opened,
 )
+from kvorum.storage.rocksdb_compactor import Compactor
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -73,6 +78,7 @@ def _options(tuning: EngineTuning) -> Options:
     options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_RATIO)
     # Compact files with many deletions soon: this reclaims their space, and iterators have fewer tombstones to skip.
     options.add_compact_on_deletion_collector_factory(DELETIONS_WINDOW, DELETIONS_TRIGGER, DELETIONS_SHARE)
+    options.set_max_compaction_bytes(COMPACTION_BYTES_MAX)
     # Write to disk in small steps in the background, so that the log's fdatasync does not wait for a whole flush.
     options.set_bytes_per_sync(MEBIBYTE)
     table = BlockBasedOptions()
@@ -82,14 +88,24 @@ def _options(tuning: EngineTuning) -> Options:
     return options
 
 
+def _compact(database: Rdict) -> None:
+    options = CompactOptions()
+    options.set_exclusive_manual_compaction(False)
+    # A file that is only moved to the last level would keep its deletions.
+    options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
+    database.compact_range(None, None, options)
+
+
 class RocksdictEngine:
     """`core.ports.StorageEngine` on one RocksDB directory."""
 
-    def __init__(self, database: Rdict, options: Options, path: Path) -> None:
+    def __init__(self, database: Rdict, options: Options, path: Path, tuning: EngineTuning) -> None:
         self._database = database
         self._options = options
         self._path = path
         self._write = database.write
+        cancel = partial(database.cancel_all_background, wait=False)
+        self._compactor = Compactor(path, partial(_compact, database), cancel, tuning.compaction_pause_s)
         # For speed, reads call the C methods directly, without a Python frame. So an I/O error in a read is rocksdict's
         # bare Exception; callers treat any exception as a failed read.
         self.get = database.get  # type: ignore[method-assign]
@@ -104,15 +120,18 @@ class RocksdictEngine:
             OutOfSpaceError: The disk is full; opening needs a little space too.
             StorageFailedError: It cannot be created, is damaged, or another process has it open.
         """
-        options = _options(tuning or EngineTuning())
-        database = opened(path, lambda: Rdict(str(path), options))
+        tuning = tuning or EngineTuning()
+        options = _options(tuning)
+        # Unless the column family is named, rocksdict opens it with what it can load from the directory: the sizes of
+        # the last run, a cache of 8 MiB, and no filters.
+        database = opened(path, lambda: Rdict(str(path), options, {"default": options}))
         write_options = WriteOptions()
         write_options.disable_wal = True  # type: ignore[method-assign, assignment]  # an attribute; the type stub is
         # wrong
         # rocksdict holds the interpreter lock during a write: waiting for a stall would also stop heartbeats.
         write_options.no_slowdown = True
         database.set_write_options(write_options)
-        return cls(database, options, path)
+        return cls(database, options, path, tuning)
 
     def get(self, key: bytes) -> bytes | None:
         """Value of a key, or None."""
@@ -158,6 +177,8 @@ class RocksdictEngine:
             if found < begin:
                 break
             yield found, value()
+            if found == begin:
+                break  # another step could pass any number of deleted rows
             advance()
         must_be_healthy(cursor, self._path)
         del bounds
@@ -197,6 +218,10 @@ class RocksdictEngine:
         except Exception as error:
             raise self._translated(error) from error
 
+    def compact(self, *, urgent: bool = False) -> None:
+        """Have deleted rows removed from the files, in the background (`rocksdb_compactor`)."""
+        self._compactor.request(urgent=urgent)
+
     def copy_to(self, path: Path) -> None:
         """
         Copy all data to a new engine directory; unchanged files are shared if the file system allows it.
@@ -227,9 +252,12 @@ class RocksdictEngine:
 
     def close(self) -> None:
         """Close RocksDB. It flushes its memory first, which shortens the next replay of the log."""
+        self._compactor.close()
         try:
             self._database.close()
         except Exception as error:
+            if self._compactor.cancelled and str(error).startswith("Shutdown in progress"):
+                return  # cancelling has flushed
             raise self._translated(error) from error
 
     def _translated(self, error: Exception) -> Exception:

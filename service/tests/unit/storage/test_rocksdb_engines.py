@@ -3,15 +3,19 @@
 from __future__ import annotations
 
 import os
+import re
+import shutil
 import subprocess
 import sys
 import time
+from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
 import pytest
 
 from kvorum.core.engines import ENGINES
 from kvorum.core.errors import LocalError, StartupError, StorageFailedError, WriteStalledError
+from kvorum.storage import rocksdb_compactor
 from kvorum.storage.engines import open_engine
 from kvorum.storage.rocksdb import EngineTuning
 
@@ -207,4 +211,84 @@ def test_rocksdb_engine_hit_rate_is_measured(name: str, tmp_path: Path) -> None:
     assert engine.statistics().cache_hit_rate_percent > 50
     assert engine.statistics().bytes_on_disk > 0
 
+    engine.close()
+
+
+def test_rocksdb_engine_runs_with_its_tuning_after_every_start(name: str, tmp_path: Path) -> None:
+    """RocksDB's own log names the cache, the buffers and a filter, also when they differ from the last start."""
+    for cache_mb, buffer_mb in ((256, 64), (256, 64), (32, 16)):
+        open_engine(name, tmp_path, EngineTuning(write_buffer_size_mb=buffer_mb, block_cache_size_mb=cache_mb)).close()
+        said = dict(re.findall(r"(\w+)\s*: (\S+)", (tmp_path / "LOG").read_text()))
+
+        assert int(said["capacity"]) == cache_mb << 20
+        assert int(said["write_buffer_size"]) * int(said["min_write_buffer_number_to_merge"]) == buffer_mb << 20
+        assert "bloom" in said["filter_policy"].lower()
+        assert "CompactOnDeletionCollector" in said["table_properties_collectors"]
+
+
+def _delete_one_of_many(engine) -> bytes:
+    """Returns the value, which stays in a file."""
+    value = os.urandom(100)
+    batch = engine.batch()
+    for number in range(1000):
+        batch.put(b"%04d" % number, os.urandom(100) if number else value)
+    engine.write(batch)
+    engine.flush()
+    batch = engine.batch()
+    batch.delete(b"0000")
+    for number in range(10):
+        batch.put(b"other %d" % number, b"")
+    engine.write(batch)
+    return value
+
+
+def _holds(folder: Path, value: bytes) -> bool:
+    return any(value in file.read_bytes() for file in folder.glob("*.sst"))
+
+
+def test_rocksdb_engine_compacts_on_request_and_rests_afterwards(name: str, tmp_path: Path) -> None:
+    """Closing waits for a compaction that is due; one that has to wait is left to a later process."""
+    tuning = EngineTuning(compression=False, compaction_pause_s=1000)
+    for resting in (False, True):
+        engine = open_engine(name, tmp_path, tuning)
+        value = _delete_one_of_many(engine)
+        engine.compact()
+        engine.close()
+        assert _holds(tmp_path, value) is resting
+
+    os.utime(tmp_path / "compaction-done", (0, time.time() - 1001))
+    open_engine(name, tmp_path, tuning).close()
+
+    assert not _holds(tmp_path, value)
+    assert not (tmp_path / "compaction-due").exists()
+
+
+def test_rocksdb_engine_does_not_compact_on_a_disk_that_is_nearly_full(name: str, tmp_path: Path, monkeypatch) -> None:
+    """A compaction that ran out of space would stop all writes; it stays due."""
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=100_000))
+    engine = open_engine(name, tmp_path, EngineTuning(compression=False))
+    value = _delete_one_of_many(engine)
+    engine.compact(urgent=True)
+    engine.close()
+
+    assert _holds(tmp_path, value)
+    assert (tmp_path / "compaction-due").exists()
+
+
+def test_rocksdb_engine_closed_during_a_compaction_loses_nothing(name: str, tmp_path: Path, monkeypatch) -> None:
+    """The compaction is cancelled and stays due; what was not flushed is there after the next start."""
+    monkeypatch.setattr(rocksdb_compactor, "CLOSE_WAIT_S", 0)
+    engine = open_engine(name, tmp_path)
+    for part in range(20):
+        batch = engine.batch()
+        for number in range(2000):
+            batch.put(b"%04d/%02d" % (number, part), os.urandom(200))
+        engine.write(batch)
+    engine.compact()
+    _delete_one_of_many(engine)
+    engine.close()
+    assert (tmp_path / "compaction-due").exists() is engine._compactor.cancelled
+
+    engine = open_engine(name, tmp_path)
+    assert len(list(engine.iterate(b"", b"\xff"))) == 40_000 + 999 + 10
     engine.close()
