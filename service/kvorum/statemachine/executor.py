@@ -19,6 +19,7 @@ from kvorum.statemachine.clears import Clears, PastView, value_before
 from kvorum.statemachine.expiry import LEASES_MAX, Lifetimes, leased_keys
 from kvorum.statemachine.families import FAMILIES_KEPT_MAX, FamilyCatalogue
 from kvorum.statemachine.feed import ChangeFeed
+from kvorum.statemachine.gaps import Gaps
 from kvorum.statemachine.group import SLICE_WORK, ApplyGroup
 from kvorum.statemachine.hashing import hash_state
 from kvorum.statemachine.layout import (
@@ -101,6 +102,7 @@ class KvStoreExecutor:
         self.on_access_changed: Callable[[], None] = _nobody
         """Called when `access` has changed, before anything that was applied later can be read."""
         self._attach(engine)
+        self._gaps.survey(self.low_watermark, self.last_commit_version)
         self._groups = 0
         self._entries = 0
         self._mutations = 0
@@ -125,6 +127,7 @@ class KvStoreExecutor:
         self._recent = RecentChanges(self.applied_index)
         self.feed = ChangeFeed(engine, self._families, self._recent)
         self._clears = Clears(engine)
+        self._gaps = Gaps(engine, self._state.last_commit_version)
         self.access = AccessRecords(engine)
         """Who may do what."""
         self.sweeper = Sweeper(engine, self._state, self._clears)
@@ -159,6 +162,7 @@ class KvStoreExecutor:
         Scans and hashes under way keep the view they have; an `apply` that is not finished must be dropped. Nobody but
         the executor may hold on to the engine it was given.
         """
+        self._gaps.retire()
         self._attach(engine)
         self.on_access_changed()
 
@@ -255,7 +259,8 @@ class KvStoreExecutor:
         if group.new_families:
             self._families.adopt(group.new_families)
         self.entry_time_ms = entries[-1].time_ms
-        self.sweeper.note(self._state, len(entries), group.mutations, group.large_bytes)
+        self.sweeper.note(self._state, len(entries), group.mutations)
+        self._gaps.note(group._changes)  # noqa: SLF001
         self._groups += 1
         self._entries += len(entries)
         self._mutations += group.mutations
@@ -352,15 +357,16 @@ class KvStoreExecutor:
         The view is taken now and kept to the end, whatever is applied or swept in between. An unknown family is empty.
         """
         family = self._families.by_name.get(query.family)
-        if family is None:
+        begin, end = (b"", b"") if family is None else bounds(query, family)
+        if begin >= end:
             return iter((RangeResult([]),))
-        begin, end = bounds(query, family)
-        view = self._engine.snapshot()
-        if version is not None and self._clears and (clears := self._clears.within(begin, end)):
-            if clears[-1].version > version:
-                return scan_range(PastView(view, clears, version), query, begin, end, None)
-            return scan_range(view, query, begin, end, version, clears)
-        return scan_range(view, query, begin, end, version)
+        view, now = self._engine.snapshot(), self.applied_index
+        clears = self._clears.within(begin, end) if version is not None and self._clears else ()
+        if version is not None and clears and clears[-1].version > version:
+            past = PastView(view, clears, version)
+            return scan_range(past, query, past.iterate(begin, end, reverse=query.reverse), None)
+        rows = self._gaps.rows(view, begin, end, now if version is None else version, now, reverse=query.reverse)
+        return scan_range(view, query, rows, version, clears)
 
     def leases(self, after: Index, limit: int) -> list[tuple[Index, Lease]]:
         """At most ``limit`` leases with ids above ``after``, ascending."""

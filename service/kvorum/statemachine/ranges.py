@@ -23,7 +23,7 @@ from kvorum.statemachine.layout import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterator
+    from collections.abc import Collection, Iterable, Iterator
 
     from kvorum.core.ids import Index
     from kvorum.core.ports import View
@@ -127,27 +127,31 @@ def value_at(
 
 
 def scan_range(
-    view: View, query: RangeQuery, begin: bytes, end: bytes, version: Index | None, clears: Collection[Clear] = ()
+    view: View,
+    query: RangeQuery,
+    rows: Iterable[tuple[bytes, bytes] | None],
+    version: Index | None,
+    clears: Collection[Clear] = (),
 ) -> Iterator[RangeResult | int]:
     """
     Answer a range from a consistent view: yields the bytes gathered so far between slices, then the result.
 
-    ``version`` None is the newest state of the view. ``begin`` and ``end`` are those of `bounds`. ``clears`` are those
-    within them; none may be above the version.
+    ``version`` None is the newest state of the view. ``rows`` are its rows within `bounds`, with None after work
+    that found nothing. ``clears`` are those within the bounds; none may be above the version.
     """
     pairs: list[tuple[bytes, bytes]] = []
-    if begin >= end:
-        yield RangeResult(pairs)
-        return
     skip = max(query.offset, 0)
     limit = query.limit if query.limit > 0 else -1
     bytes_left = query.bytes_max
     work = 0
-    for current_key, row in view.iterate(begin, end, reverse=query.reverse):
+    for found in rows:
         work += 1
-        if work >= SLICE_ROWS:
+        if work >= SLICE_ROWS or found is None:
             work = 0
             yield query.bytes_max - bytes_left
+            if found is None:
+                continue
+        current_key, row = found
         if version is None:
             if row[0] == FLAG_TOMBSTONE:
                 continue

@@ -3,8 +3,10 @@ The sweep: removes rows that no readable version needs any more. Local and physi
 
 For each key, of the `history` rows at or below the watermark only the newest is kept, and not even that one if it is a
 tombstone: then it goes together with its `current` row, if that still is this very tombstone. The newest row is never
-dropped otherwise, because a later blind overwrite relies on finding it there. Changes at or below the watermark go as
-one range. Reads below the watermark are refused by rule, so nobody ever looks for what is gone.
+dropped otherwise, because a later blind overwrite relies on finding it there. Changes at or below the watermark go too.
+Reads below the watermark are refused by rule, so nobody ever looks for what is gone.
+
+A pass looks up the keys that those changes name. If it falls far behind, the next one walks over all keys instead.
 
 What a clear of a range has hidden (`clears`) is garbage as soon as the clear is at or below the watermark. Another pass
 removes it, which looks at that range alone.
@@ -13,6 +15,7 @@ removes it, which looks at that range alone.
 from __future__ import annotations
 
 from bisect import bisect_right
+from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.core.errors import WriteStalledError
@@ -28,8 +31,10 @@ from kvorum.statemachine.layout import (
     TOMBSTONE,
     changes_key,
     current_key_of_history,
+    history_prefix_of_current,
     history_version,
     pack_u64,
+    read_changes,
 )
 
 if TYPE_CHECKING:
@@ -46,11 +51,15 @@ SLICE_ROWS: Final = 1000
 STEP_ROWS: Final = 400
 """The same for a pass that goes on beside the writes of clients: a little more than one millisecond."""
 
-SWEEP_ROWS_MIN: Final = 10_000
-"""Fewer versions than this are not worth a pass."""
+KEY_ROWS: Final = 4
+"""What it costs to look up the rows of one key, in rows that are walked."""
 
-SWEEP_BYTES_MIN: Final = 256 * 1024 * 1024
-"""Unless their values are large: this much of them is always worth one."""
+FOLLOWED_KEYS_MAX: Final = 50_000
+"""Keys of a pass along the changes, about a second. If more are waiting, a pass over all keys may be cheaper."""
+
+MANY_ROWS: Final = 32
+BEGINS_BYTES_MAX: Final = 256 * 1024
+"""For keys that lose so many rows at once it is remembered where the rest begins, with so many bytes of keys."""
 
 SLICES_ONE_BY_ONE: Final = 10
 """
@@ -58,9 +67,6 @@ After so many slices of a cleared range in which nothing was left, what follows 
 
 RocksDB has to look through all such deletions again after each new one, so there must be few of them.
 """
-
-SWEEP_SHARE: Final = 2
-"""A pass begins when what may be garbage is one part in this many of what the last pass left."""
 
 TRAIL_BYTES_MAX: Final = 4 * 1024 * 1024
 """Most bytes of the marks in a trail; beyond it every other one goes, and later ones are twice as far apart."""
@@ -92,13 +98,11 @@ class Trail:
         self._fresh_bytes = 0
         self._spacing = 0
         self._unmarked = 0
-        self.examined = 0
-        """Rows that the present pass has looked at."""
 
     def begin(self, slice_rows: int) -> None:
         """A pass begins; one that was given up halfway leaves marks only for what it did."""
         self._marks, self._fresh = self._fresh, []
-        self._fresh_bytes = self._unmarked = self.examined = 0
+        self._fresh_bytes = self._unmarked = 0
         self._spacing = slice_rows
 
     def end_of_slice(self, position: bytes) -> bytes:
@@ -108,7 +112,6 @@ class Trail:
 
     def note(self, done: _Slice) -> None:
         """Take in a slice that was written."""
-        self.examined += done.examined
         self._unmarked += done.removed
         if self._unmarked < self._spacing or done.following is None:
             return
@@ -122,22 +125,22 @@ class Trail:
 
 
 class Sweeper:
-    """Decides when a pass is worth its cost, and carries it out slice by slice, beside the writes of clients."""
+    """Chooses the kind of pass, and carries it out slice by slice, beside the writes of clients."""
 
     def __init__(self, engine: StorageEngine, state: StateRow, clears: Clears) -> None:
         """Find out from the store what was swept before."""
         self._engine = engine
         self._clears = clears
-        self._low_watermark = state.low_watermark
-        self._swept_to = _oldest_change(engine, state.applied_index)
-        self._rows_kept = engine.statistics().keys // 2
+        self._state = state
+        self._follower = ChangeFollower(engine, state.applied_index)
+        self._behind = False
+        """Whether the last pass along the changes had to end before it reached the watermark."""
         self._entries = 0
         self._rows = 0
-        self._large_bytes = 0
+        self._begun_at: Index = 0
+        """Applied index when the last pass began."""
+        self._urgent = False
         self._steps: Iterator[int] | None = None
-        self._whole = True
-        """Whether the pass under way goes through the whole store."""
-        self._pass_watermark: Index = 0
         self._removed = 0
         self._trail = Trail()
         self.removed_total = 0
@@ -148,42 +151,46 @@ class Sweeper:
         """Whether a pass is under way."""
         return self._steps is not None
 
-    def note(self, state: StateRow, entries: int, rows: int, large_bytes: int) -> None:
-        """Take in a group that was applied: its entries, the versions it wrote, and bytes of large values in them."""
-        self._low_watermark = state.low_watermark
+    def note(self, state: StateRow, entries: int, rows: int) -> None:
+        """Take in a group that was applied: its entries, and the versions it wrote."""
+        self._state = state
         self._entries += entries
         self._rows += rows
-        self._large_bytes += large_bytes
 
     def due(self, *, urgent: bool = False) -> bool:
         """
-        Whether enough has fallen below the watermark since the last pass to be worth another one.
-
-        How much of it is garbage only the pass can tell; so its cost is at most a few rows per write.
+        Whether there is something to do for a pass, or for the flush and the compaction that follow it.
 
         Args:
-            urgent: Writes are refused until space comes back: whatever has fallen is worth a pass.
+            urgent: Writes are refused until space comes back: whatever any entry has deleted is worth a compaction.
         """
-        if self._clears and self._clears.up_to(self._low_watermark):
+        self._urgent = urgent
+        state, clears = self._state, self._clears
+        if state.low_watermark > self._follower.swept_to or (urgent and state.applied_index > self._begun_at):
             return True
-        fallen = self._low_watermark - self._swept_to
-        if fallen <= 0 or urgent:
-            return fallen > 0
-        if self._large_bytes >= SWEEP_BYTES_MIN:
-            return self._large_bytes >= self._engine.statistics().bytes_on_disk // SWEEP_SHARE
-        rows = fallen * max(1, self._rows // max(1, self._entries))
-        return rows >= max(SWEEP_ROWS_MIN, self._rows_kept // SWEEP_SHARE)
+        # Until a flush, RocksDB steps over each row that a new clear has deleted in its memory.
+        return bool(clears and (clears.up_to(state.low_watermark) or clears.above(self._begun_at)))
 
     def start(self) -> None:
         """Begin a pass at the present watermark, instead of one that is under way; cleared ranges come first."""
-        if self._clears and self._clears.up_to(self._low_watermark):
-            self._steps = sweep_clears(self._engine, self._clears, self._low_watermark, STEP_ROWS)
-            self._whole = False
+        low_watermark = self._state.low_watermark
+        self._begun_at, self._removed = self._state.applied_index, 0
+        if self._clears.up_to(low_watermark):
+            self._steps = sweep_clears(self._engine, self._clears, low_watermark, STEP_ROWS)
             return
-        self._whole = True
-        self._pass_watermark = self._low_watermark
-        self._steps = sweep(self._engine, self._low_watermark, STEP_ROWS, self._trail)
-        self._large_bytes = self._removed = 0
+        versions = (low_watermark - self._follower.swept_to) * max(1, self._rows // max(1, self._entries))
+        # A pass over all keys is lost if the process ends, so the first one never is of that kind.
+        whole = self._behind and versions * KEY_ROWS >= self._engine.statistics().keys // 2
+        self._steps = self._whole(low_watermark) if whole else self._along_changes(low_watermark)
+
+    def _whole(self, low_watermark: Index) -> Iterator[int]:
+        yield from sweep(self._engine, low_watermark, STEP_ROWS, self._trail)
+        self._follower.reached(low_watermark)
+        self._behind = False
+
+    def _along_changes(self, low_watermark: Index) -> Iterator[int]:
+        yield from self._follower.sweep(low_watermark, STEP_ROWS)
+        self._behind = self._follower.swept_to < low_watermark
 
     def step(self) -> bool:
         """Sweep one slice of the pass under way, a millisecond or two; False when there is nothing more to do."""
@@ -195,18 +202,90 @@ class Sweeper:
             self.removed_total += removed
             return True
         self._steps = None
-        if not self._whole:
-            return False
-        self._swept_to = self._pass_watermark
-        self._rows_kept = max(0, self._trail.examined - self._removed)
+        if self._removed or self._urgent:
+            self._engine.compact(urgent=self._urgent)
         return False
 
 
-def _oldest_change(engine: StorageEngine, applied_index: Index) -> Index:
-    """Up to where the store was swept, by the changes that are left."""
-    for key, _ in engine.iterate(CHANGES, CHANGES_END):
-        return int.from_bytes(key[1:9], "big") - 1
-    return applied_index
+class ChangeFollower:
+    """Sweeps the keys that the change records name, oldest first. Their rows go when they are done, for any process."""
+
+    def __init__(self, engine: StorageEngine, applied_index: Index) -> None:
+        self._engine = engine
+        oldest = next(iter(engine.iterate(CHANGES, CHANGES_END)), None)
+        self.swept_to = applied_index if oldest is None else _changes_version(oldest[0]) - 1
+        """No changes row at or below this version is left."""
+        self._begins: dict[bytes, bytes] = {}
+        """Where the rows now begin of keys that have lost many: RocksDB would step over those until it compacts."""
+        self._begins_bytes = 0
+
+    def reached(self, version: Index) -> None:
+        """No changes row at or below this version is left."""
+        self.swept_to = max(self.swept_to, version)
+
+    def sweep(self, low_watermark: Index, slice_rows: int) -> Iterator[int]:
+        """One pass, as `sweep` but for its cost: that hangs on what was written, not on what the store holds."""
+        engine = self._engine
+        garbage = _garbage(engine, low_watermark)
+        followed = 0
+        while followed < FOLLOWED_KEYS_MAX:
+            rows, keys = self._next_changes(low_watermark, slice_rows)
+            if not rows:
+                self.reached(low_watermark)
+                return
+            followed += len(keys)
+            while keys:
+                yield self._sweep_keys(keys, garbage, slice_rows)
+            batch = engine.batch()
+            for row in rows:
+                batch.delete(row)
+            if _written(engine, batch):
+                self.reached(_changes_version(rows[-1]) - 1)  # a large commit may go on in the next row
+            yield 0
+
+    def _next_changes(self, low_watermark: Index, slice_rows: int) -> tuple[list[bytes], list[bytes]]:
+        """Keys of the oldest changes rows, and the history prefixes of the keys that they name, descending."""
+        rows: list[bytes] = []
+        keys: list[bytes] = []
+        for key, row in self._engine.iterate(changes_key(self.swept_to + 1), changes_key(low_watermark + 1)):
+            rows.append(key)
+            keys += read_changes(row)[1]
+            if len(keys) >= slice_rows:
+                break
+        return rows, sorted(map(history_prefix_of_current, set(keys)), reverse=True)
+
+    def _sweep_keys(self, prefixes: list[bytes], garbage: _Garbage, slice_rows: int) -> int:
+        """Sweep one slice of keys from the end of a list, and take them off it; returns the rows removed."""
+        engine, batch = self._engine, self._engine.batch()
+        above = pack_u64(garbage.low_watermark + 1)
+        begins: dict[bytes, bytes] = {}
+        left, work, removed = len(prefixes), 0, 0
+        while left and work < slice_rows:
+            prefix = prefixes[left - 1]
+            found = engine.iterate(self._begins.get(prefix, prefix), prefix + above)
+            rows = [key for key, _ in islice(found, slice_rows + 1)]
+            work += KEY_ROWS + len(rows)
+            for row in rows[:-1]:
+                batch.delete(row)
+                removed += 1
+            if rows and (len(rows) > MANY_ROWS or prefix in self._begins):
+                begins[prefix] = rows[-1]
+            if len(rows) <= slice_rows:
+                left -= 1
+                removed += _settle(engine, batch, rows[-1], garbage) if rows else 0
+        if removed and not _written(engine, batch):
+            return 0
+        del prefixes[left:]
+        self._begins_bytes += sum(len(row) for prefix, row in begins.items() if prefix not in self._begins)
+        if self._begins_bytes > BEGINS_BYTES_MAX:
+            self._begins, self._begins_bytes = {}, 0
+        else:
+            self._begins |= begins
+        return removed
+
+
+def _changes_version(key: bytes) -> Index:
+    return int.from_bytes(key[1:9], "big")
 
 
 def sweep(
@@ -232,7 +311,7 @@ def sweep(
         raise AssertionError(msg)
     trail = trail or Trail()
     trail.begin(slice_rows)
-    garbage = _Garbage(low_watermark, [clear for _, clear in read_clears(engine) if clear.version <= low_watermark])
+    garbage = _garbage(engine, low_watermark)
     position: bytes | None = HISTORY
     kept: bytes | None = None
     while position is not None:
@@ -324,6 +403,10 @@ class _Garbage(NamedTuple):
         if not self.clears:
             return False
         return hides(self.clears, current_key_of_history(newest), history_version(newest), self.low_watermark)
+
+
+def _garbage(engine: StorageEngine, low_watermark: Index) -> _Garbage:
+    return _Garbage(low_watermark, [clear for _, clear in read_clears(engine) if clear.version <= low_watermark])
 
 
 def _written(engine: StorageEngine, batch: WriteBatch) -> bool:

@@ -2,8 +2,9 @@
 The whole store as a stream of chunks, and back (core/snapshot.py, docs/formats/snapshot.md).
 
 Every row travels as it lies in the store, in order: history, tombstones, changes and sessions too, so that a store
-built from a stream answers every read and decides every conflict as the one it came from. The END chunk counts the
-rows and carries a SHA-256 over all of them, so a receiver knows that it has them all.
+built from a stream answers every read and decides every conflict as the one it came from. Only what waits for the sweep
+is left out. The END chunk counts the rows and carries a SHA-256 over all of them, so a receiver knows that it has them
+all.
 """
 
 from __future__ import annotations
@@ -15,15 +16,20 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.core.cluster_version import decode_version, too_new
 from kvorum.core.errors import RemoteError
-from kvorum.core.snapshot import CHUNK_BYTES_MAX, ChunkKind, Manifest, decode_chunk, encode_chunk
+from kvorum.core.snapshot import CHUNK_BYTES_MAX, ChunkKind, Manifest, NewerFormatError, decode_chunk, encode_chunk
+from kvorum.statemachine.clears import CLEAR_PREFIX
 from kvorum.statemachine.layout import (
     CLUSTER_VERSION_KEY,
+    CURRENT,
     FORMAT_KEY,
     FORMAT_VERSION,
     FORMATS_READ,
     STATE_KEY,
+    changes_key,
+    pack_u64,
     unpack_state,
 )
+from kvorum.statemachine.retained import retained_rows
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -35,6 +41,9 @@ EVERYTHING: Final = (b"", b"\xff")
 
 SLICE_ROWS: Final = 256
 """Rows between two yields: less than half a millisecond."""
+
+CHUNK_ROWS_MAX: Final = 256 * SLICE_ROWS
+"""Rows looked at for one chunk, which is sent even if all were left out: a receiver gives up on a silent stream."""
 
 WRITE_BYTES_MAX: Final = CHUNK_BYTES_MAX
 """Rows of one engine batch, and so the memory of an import."""
@@ -98,17 +107,20 @@ class Export:
 
     def _rows_from(self, begin: bytes) -> Iterator[bytes | None]:
         parts: list[bytes] = []
-        size = 0
-        key = b""
-        for key, value in self._view.iterate(begin, EVERYTHING[1]):
-            parts += (_pack_u32(len(key)), key, _pack_u32(len(value)), value)
-            size += 8 + len(key) + len(value)
-            self.rows += 1
-            if size >= CHUNK_BYTES_MAX:
+        size = looked_at = 0
+        key = begin[:-1]
+        for found in _carried(self._view, begin):
+            looked_at += 1
+            if found is not None:
+                key, value = found
+                parts += (_pack_u32(len(key)), key, _pack_u32(len(value)), value)
+                size += 8 + len(key) + len(value)
+                self.rows += 1
+            if size >= CHUNK_BYTES_MAX or looked_at >= CHUNK_ROWS_MAX:
                 yield self._close_chunk(parts, key)
                 parts.clear()
-                size = 0
-            elif self.rows % SLICE_ROWS == 0:
+                size = looked_at = 0
+            elif looked_at % SLICE_ROWS == 0:
                 yield None
         if parts:
             yield self._close_chunk(parts, key)
@@ -120,6 +132,16 @@ class Export:
         self._checkpoints.append(_Checkpoint(last_key, self.rows, self._digest.copy()))
         self.bytes += len(payload)
         return encode_chunk(ChunkKind.ROWS, payload)
+
+
+def _carried(view: View, begin: bytes) -> Iterator[tuple[bytes, bytes] | None]:
+    """The rows from a key on that a sweep would leave; None for others that had to be looked at."""
+    state = view.get(STATE_KEY)
+    low_watermark = 0 if state is None else unpack_state(state).low_watermark
+    yield from view.iterate(begin, CLEAR_PREFIX)
+    yield from view.iterate(max(begin, CLEAR_PREFIX + pack_u64(low_watermark + 1)), CURRENT)
+    yield from retained_rows(view, low_watermark, begin)
+    yield from view.iterate(max(begin, changes_key(low_watermark + 1)), EVERYTHING[1])
 
 
 class StreamCheck:
@@ -194,11 +216,11 @@ class StreamCheck:
         if format_row not in FORMATS_READ:
             found = int.from_bytes(format_row, "big")
             msg = f"the snapshot holds a store of format version {found}; this release reads up to {FORMAT_VERSION}"
-            raise RemoteError(msg)
+            raise (NewerFormatError if found > FORMAT_VERSION else RemoteError)(msg)
         version = self._meta.get(CLUSTER_VERSION_KEY)
         if version is not None and (flaw := too_new(decode_version(version))) is not None:
             msg = f"the snapshot cannot be used: {flaw}"
-            raise RemoteError(msg)
+            raise NewerFormatError(msg)
         applied = None if state is None else unpack_state(state).applied_index
         if applied != index:
             msg = f"the snapshot says it ends at index {index}, its rows say {applied}"

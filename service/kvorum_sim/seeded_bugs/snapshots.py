@@ -134,10 +134,11 @@ BUGS: Final = (
                     ),
                 ),
                 (
-                    "        parts += (_pack_u32(len(key))",
+                    "            key, value = found\n",
                     (
-                        "        if key.startswith((SESSION_PREFIX, RING_PREFIX, USES_PREFIX)):\n            continue\n"
-                        "        parts += (_pack_u32(len(key))"
+                        "            if found[0].startswith((SESSION_PREFIX, RING_PREFIX, USES_PREFIX)):\n"
+                        "                continue\n"
+                        "            key, value = found\n"
                     ),
                 ),
             ),

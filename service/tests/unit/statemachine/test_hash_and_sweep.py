@@ -205,7 +205,8 @@ class UncompactedEngine(MemoryEngine):
         self.stepped_over += bisect_left(self.removed, end) - bisect_left(self.removed, begin)
 
 
-def test_no_slice_steps_over_more_removed_rows_than_about_two_slices(make_store):
+@pytest.mark.parametrize("whole", [True, False])
+def test_no_slice_steps_over_more_removed_rows_than_about_two_slices(make_store, whole):
     """A key of which the last pass removed 8,000 rows does not make one long call of the next pass."""
     store = make_store(UncompactedEngine())
     sweeper = store.executor.sweeper
@@ -214,6 +215,7 @@ def test_no_slice_steps_over_more_removed_rows_than_about_two_slices(make_store)
         index = store.executor.applied_index
         maintenance = Maintenance(low_watermark=index, idle_before_ms=0, sessions_max=1000).encode()
         store.executor.apply_group([Entry.create(index + 1, 1, EntryKind.MAINTENANCE, 1, maintenance)])
+        sweeper._behind = whole
         sweeper.start()
         stepped_over, removed_before, going_on = [], sweeper.removed_total, True
         while going_on:
@@ -231,7 +233,7 @@ def test_no_slice_steps_over_more_removed_rows_than_about_two_slices(make_store)
     stepped_over, removed = one_pass()
 
     assert 1 == removed
-    assert 7999 <= sum(stepped_over)
+    assert (7999 <= sum(stepped_over)) is whole
     assert max(stepped_over) <= 2 * STEP_ROWS
     assert [b"busy", b"next", b"before"] == [key for key, _ in history(store)]
 
