@@ -176,7 +176,7 @@ class AsyncLock:
         # A program that only waits has the token 0, which is no place in any queue.
         text = "the lock was lost: its lease has ended" if self.token else "this program does not hold the lock"
         tr.client.require(self._queue.pack(self.token), family=LOCKS, otherwise=LeaseLostError(text))
-        return MayBeAwaited(tr.client.check_required())
+        return MayBeAwaited(tr.client.check_required)
 
     async def _acquire(self, limit: asyncio.Timeout) -> Renewal:
         """Wait until it is the first in the queue, through any outage. Whoever loses its place joins again."""

@@ -47,15 +47,14 @@ class Pending(Coroutine[Any, Any, T]):
 
 
 class MayBeAwaited(Pending[T]):
-    """A check that the commit makes anyway, so Python need not warn if nobody awaits it."""
+    """A check that the commit makes anyway. Its coroutine is made on demand, so Python does not warn without await."""
 
-    __slots__ = ()
+    def __init__(self, check: Callable[[], Coroutine[Any, Any, T]]) -> None:
+        self._check = check
 
-    def __await__(self) -> Generator[Any, Any, T]:
-        return (yield from self._work.__await__())  # a generator, to keep this object alive meanwhile
-
-    def __del__(self) -> None:
-        self._work.close()
+    @functools.cached_property
+    def _work(self) -> Coroutine[Any, Any, T]:  # type: ignore[override]
+        return self._check()
 
 
 def to_await(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Coroutine[Any, Any, T]]:

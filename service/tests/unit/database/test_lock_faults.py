@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import gc
 import inspect
 import random
 
@@ -97,7 +98,10 @@ async def awaited(tr, lock):
 
 
 async def not_awaited(tr, lock):
-    lock.confirm(tr)
+    cycle = [lock.confirm(tr)]
+    cycle.append(cycle)
+    del cycle
+    gc.collect(0)  # Python must not warn of it either
     tr.set("k", 1)
 
 
