@@ -12,11 +12,12 @@ from bisect import bisect_right
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
+from kvorum.core.cluster_version import DOWNTIME, decode_version
 from kvorum.core.codec import TAG_BYTES, decode_operation, identity_of
 from kvorum.core.entries import HEADER_BYTES, EntryKind
 from kvorum.core.expiry import CLOCK_STEP_MS, Expiry
 from kvorum.core.operations import AccessChange, AtomicCommit, GrantLease, Mutation, MutationKind, RevokeLease
-from kvorum.statemachine.expiry import unbound
+from kvorum.statemachine.expiry import SLICE_ROWS, unbound
 from kvorum_sim.linearizability import Outcome
 
 if TYPE_CHECKING:
@@ -77,11 +78,16 @@ class Reference:
         self.ended = Ended({}, {})
         self._leases: dict[Index, dict[bytes, Index]] = {}
         """The keys of each lease, with the version that attached them."""
-        self._clock_ms = 0
+        self._clock_ms = self._clock_at_ms = self._time_ms = 0
+        self._is_dated = False
+        """Whether the cluster version is one at which the clock has a wall time."""
         self._deadlines: dict[bytes, tuple[int, Index]] = {}
         for index, entry in sorted(records.items()):
+            self._time_ms = entry.time_ms
             if entry.kind == EntryKind.COMMAND:
                 self._apply(index, entry.record)
+            elif entry.kind == EntryKind.CLUSTER_VERSION:
+                self._is_dated = self._is_dated or decode_version(entry.record, HEADER_BYTES) >= DOWNTIME
             elif entry.kind == EntryKind.EXPIRY:
                 self._expire(index, Expiry.decode(entry.record, HEADER_BYTES))
 
@@ -145,8 +151,13 @@ class Reference:
     def _bind(self, index: Index, key: bytes, binding: Binding) -> None:
         if binding.kind == MutationKind.LEASED:
             self._leases[binding.number][key] = index
-        else:
-            self._deadlines[key] = (self._clock_ms + CLOCK_STEP_MS + binding.number, index)
+            return
+        late_ms = self._time_ms - self._clock_at_ms
+        if not self._is_dated or (self._deadlines and (late_ms < 0 or not self._clock_at_ms)):
+            late_ms = CLOCK_STEP_MS
+        elif not 0 <= late_ms <= CLOCK_STEP_MS:
+            late_ms, self._clock_at_ms = CLOCK_STEP_MS, self._time_ms - CLOCK_STEP_MS
+        self._deadlines[key] = (self._clock_ms + late_ms + binding.number, index)
 
     def _end(self, index: Index, key: bytes, bound_at: Index) -> bool:
         """Delete a key unless it was written since it was attached."""
@@ -168,6 +179,7 @@ class Reference:
         for lease_id in expiry.leases:
             self._end_lease(index, lease_id)
         self._clock_ms = max(self._clock_ms, expiry.clock_ms)
+        self._clock_at_ms = self._time_ms if self._is_dated else 0
         due = sorted(
             (deadline, key, at) for key, (deadline, at) in self._deadlines.items() if deadline <= self._clock_ms
         )
@@ -175,6 +187,11 @@ class Reference:
             del self._deadlines[key]
             if self._end(index, key, bound_at):
                 self.ended.keys[bound_at] = index
+        if expiry.tidy_from is not None:
+            rows = sorted((end.to_bytes(8, "big") + bytes(4) + key, key) for key, (end, _) in self._deadlines.items())
+            for key in [key for row, key in rows if row >= expiry.tidy_from][:SLICE_ROWS]:
+                if self._changed(key) != self._deadlines[key][1]:
+                    del self._deadlines[key]
 
     def _changed(self, key: bytes) -> Index:
         rows = self._versions.get(key)

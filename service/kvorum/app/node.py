@@ -37,7 +37,7 @@ from kvorum.cluster.birth import Listed
 from kvorum.consensus.applier import head_start
 from kvorum.consensus.metrics import consensus_metrics
 from kvorum.consensus.scheduler import Scheduler
-from kvorum.consensus.settings import ConsensusSettings, Dependencies, RetentionSettings
+from kvorum.consensus.settings import ConsensusSettings, Dependencies, RetentionSettings, TimeSettings
 from kvorum.consensus.standing import Silence
 from kvorum.core.algorithms import ALGORITHMS, AlgorithmSettings
 from kvorum.core.cluster import Configuration, Member
@@ -82,6 +82,9 @@ ALONE_WAIT_S = 2.0
 ALONE_POLL_S = 0.005
 """A standalone node waits this long for its own election before it opens the client port, and looks this often."""
 
+LAST_SWEEP_S: Final = 0.25
+"""How long an embedded node that closes may go on removing old versions."""
+
 SPACE_LOOK_S: Final = 0.25
 """How often the free space is checked; a check costs a few microseconds."""
 
@@ -104,7 +107,14 @@ class Node:
     _tokens: Sequence[Keys | Reviews] = ()
 
     def __init__(
-        self, settings: Settings, loop: asyncio.AbstractEventLoop, fail: Callable[[BaseException], None]
+        self,
+        settings: Settings,
+        loop: asyncio.AbstractEventLoop,
+        fail: Callable[[BaseException], None],
+        *,
+        logger: structlog.typing.FilteringBoundLogger | None = None,
+        descriptors: int | None = None,
+        embedded: bool = False,
     ) -> None:
         """
         Open the data directory, the storage and the log; nothing listens yet.
@@ -113,6 +123,9 @@ class Node:
             settings: The node's configuration.
             loop: The loop everything runs on.
             fail: Ends the process after a fatal error; may be called from any thread.
+            logger: Where to log; by default structlog's logger of the process.
+            descriptors: The limit on open files; by default that of the process is raised as far as allowed.
+            embedded: Whether it runs inside the program that uses it: then the machine's clock decides what has ended.
 
         Raises:
             StartupError: The data directory cannot be used.
@@ -122,6 +135,8 @@ class Node:
         self.settings = settings
         self._loop = loop
         self._fail = fail
+        self._logger = logger or structlog.get_logger("kvorum")
+        self._embedded = embedded
         self.space = FreeSpace(settings.data_directory, settings.database.reserve_bytes)
         with ExitStack() as undo:
             self._open_files(undo)
@@ -136,10 +151,10 @@ class Node:
         if settings.pod is not None:
             api = KubernetesApi(settings.pod.namespace, settings.pod.statefulset) if settings.discovery.api else None
             self.scaler = Scaler(settings, settings.pod, api, loop, time.monotonic, random.Random())
-        self.descriptors = raise_limit()
+        self.descriptors = descriptors or raise_limit()
         self.scheduler = Scheduler(time.monotonic, loop.call_soon)
         self.consensus, self.cluster, self.routing = connect_rooms(
-            _consensus_settings(settings),
+            _consensus_settings(settings, embedded=embedded),
             self._dependencies(),
             self.executor,
             _routing_settings(settings),
@@ -149,10 +164,11 @@ class Node:
         self.server = ThriftServer(
             self.routing,
             self.executor,
-            _thrift_settings(settings, self.descriptors),
+            _thrift_settings(settings, self.descriptors, self._logger),
             self.scheduler,
             engine_statistics=self._store_statistics,
             on_defect=self._defect,
+            logger=self._logger,
         )
         self.encryption = Encryption.of(settings, self.server, self.links)
         self.pauses = CollectorPauses()
@@ -229,7 +245,7 @@ class Node:
             on_removed=self.directory.set_removed,
             doubted=self.directory.doubted,
             on_doubted=self.directory.set_doubted,
-            logger=structlog.get_logger("kvorum"),
+            logger=self._logger,
             scheduler=self.scheduler,
             staging=self.stores,
         )
@@ -245,7 +261,7 @@ class Node:
             StartupError: A port is taken, or the directory does not fit the cluster.
         """
         if self._warning:
-            structlog.get_logger("kvorum.app").warning(self._warning, algorithm=self.settings.consensus.algorithm)
+            self._logger.warning(self._warning, algorithm=self.settings.consensus.algorithm)
         # Safety: before the HTTP port opens, whose callers need rights too.
         self.server.attach(self._loop)
         if self.settings.http_port is not None:
@@ -281,7 +297,7 @@ class Node:
             # A single node elects itself within milliseconds; then its first client need not wait (contract section
             # 11).
             end = self._loop.time() + ALONE_WAIT_S
-            while not self.consensus.standing.may_serve and self._loop.time() < end:  # noqa: ASYNC110
+            while not self.consensus.timekeeper.is_current(time.monotonic()) and self._loop.time() < end:  # noqa: ASYNC110
                 await asyncio.sleep(ALONE_POLL_S)
         if listen:
             await self.server.start()
@@ -324,6 +340,7 @@ class Node:
         self.pauses.leave()
         if self._flushing is not None:
             await asyncio.wait([self._flushing])
+        self._sweep_last()
         self.stores.close()
         self.directory.close()
 
@@ -331,9 +348,14 @@ class Node:
         """Close the files at once, as the process is about to end: what was acknowledged is in the log."""
         self.consensus.applier.halt()
         try:
+            self._sweep_last()
             self.stores.close()
         finally:
             self.directory.close()
+
+    def _sweep_last(self) -> None:
+        if self._embedded and self.consensus.standing.may_serve:
+            self.consensus.retention.sweep_for(LAST_SWEEP_S)
 
     def metrics(self) -> bytes:
         """What `GET /metrics` answers, in Prometheus text format (docs/operations/metrics.md)."""
@@ -442,13 +464,12 @@ class Node:
         exceeded = self.quota.look(self.engine.statistics().bytes_on_disk, log_bytes, self.space.total_bytes)
         self.consensus.proposals.over_quota = self.consensus.retention.urgent = exceeded
         if exceeded is not before:
-            logger = structlog.get_logger("kvorum.app")
             if exceeded:
-                logger.warning(
+                self._logger.warning(
                     "the store has reached its quota: only deletes are taken", limit_bytes=self.quota.limit_bytes
                 )
             else:
-                logger.info("the store is below its quota again: all writes are taken")
+                self._logger.info("the store is below its quota again: all writes are taken")
 
     def _defect(self, error: BaseException) -> None:
         """End the node after a disk failure or a broken invariant. Any other defect has only failed one request."""
@@ -478,8 +499,8 @@ def _tuning(settings: Settings) -> EngineTuning:
     )
 
 
-def _consensus_settings(settings: Settings) -> ConsensusSettings:
-    consensus, cluster = settings.consensus, settings.cluster
+def _consensus_settings(settings: Settings, *, embedded: bool) -> ConsensusSettings:
+    consensus, cluster, counts_downtime = settings.consensus, settings.cluster, settings.expiry.count_downtime
     return ConsensusSettings(
         node_id=settings.node_id,
         configuration=first_configuration(settings),
@@ -498,6 +519,7 @@ def _consensus_settings(settings: Settings) -> ConsensusSettings:
             session_idle_s=settings.sessions.idle_timeout_seconds,
             sessions_max=settings.sessions.max_sessions,
         ),
+        time=TimeSettings(count_downtime=counts_downtime, machine_clock=embedded and counts_downtime),
         retain_entries=settings.wal.retain_entries,
         retain_bytes=settings.wal.retain_bytes,
         version=kvorum.__version__,
@@ -516,11 +538,13 @@ def _routing_settings(settings: Settings) -> RoutingSettings:
     )
 
 
-def _thrift_settings(settings: Settings, descriptors: int) -> ThriftSettings:
+def _thrift_settings(
+    settings: Settings, descriptors: int, logger: structlog.typing.FilteringBoundLogger
+) -> ThriftSettings:
     limits = settings.limits
     connections_max = clients_max(limits.max_connections, descriptors)
     if connections_max < limits.max_connections:
-        structlog.get_logger("kvorum.app").warning(
+        logger.warning(
             "fewer clients than configured can connect: raise the limit on open files (ulimit -n)",
             connections=connections_max,
             configured=limits.max_connections,

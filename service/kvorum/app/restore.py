@@ -21,7 +21,8 @@ from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.errors import RemoteError, StartupError, WriteStalledError
 from kvorum.core.life import BIRTH_TERM, FIRST_INDEX_MAX, first_index, make_cluster_id
 from kvorum.core.snapshot import Manifest
-from kvorum.statemachine.layout import STATE_KEY, pack_state, unpack_state
+from kvorum.statemachine.expiry import CLOCK_AT_KEY, CLOCK_KEY
+from kvorum.statemachine.layout import STATE_KEY, pack_state, pack_u64, unpack_state
 from kvorum.statemachine.transfer import Import
 from kvorum.storage.data_directory import RESTORING, DataDirectory, sync_directory
 from kvorum.storage.engines import open_engine
@@ -45,6 +46,8 @@ def restore(
     node_id: NodeId,
     algorithm: str = DEFAULT,
     engine: str = DEFAULT_ENGINE,
+    *,
+    keep_expired: bool = False,
 ) -> Manifest:
     """
     Fill the data directory of a new cluster's first node from a snapshot.
@@ -57,6 +60,7 @@ def restore(
             them to the empty directories that come.
         algorithm: The consensus algorithm of the new cluster, whichever the old one had.
         engine: The storage engine of this node.
+        keep_expired: Let keys go on with the time to live that they had left, instead of counting the time since.
 
     Returns:
         Describes the state with which the new cluster begins.
@@ -77,7 +81,7 @@ def restore(
         directory.use_algorithm(algorithm)
         directory.use_engine(engine)
         try:
-            manifest = _fill(directory, chunks, configuration, node_id)
+            manifest = _fill(directory, chunks, configuration, node_id, keep_expired=keep_expired)
         finally:
             directory.close()
         _move_up(draft, path)
@@ -100,7 +104,14 @@ def _must_be_empty(path: Path) -> None:
         raise StartupError(msg)
 
 
-def _fill(directory: DataDirectory, chunks: Iterable[bytes], configuration: Configuration, node_id: NodeId) -> Manifest:
+def _fill(
+    directory: DataDirectory,
+    chunks: Iterable[bytes],
+    configuration: Configuration,
+    node_id: NodeId,
+    *,
+    keep_expired: bool,
+) -> Manifest:
     store = directory.new_store_path()
     engine = open_engine(directory.engine, store)
     try:
@@ -113,6 +124,7 @@ def _fill(directory: DataDirectory, chunks: Iterable[bytes], configuration: Conf
             raise RemoteError(msg)
         index = _first_index(source)
         _raise_index(engine, index)
+        _date_clock(engine, None if keep_expired else source.time_ms)
         engine.flush()
     finally:
         engine.close()
@@ -164,6 +176,16 @@ def _raise_index(engine: StorageEngine, index: Index) -> None:
     state = unpack_state(row)
     batch = engine.batch()
     batch.put(STATE_KEY, pack_state(index, state.last_commit_version, index))
+    engine.write(batch)
+
+
+def _date_clock(engine: StorageEngine, time_ms: int | None) -> None:
+    """Say from when the first leader counts downtime, unless the snapshot does; None: it counts none."""
+    batch = engine.batch()
+    if time_ms is None:
+        batch.delete(CLOCK_AT_KEY)
+    elif engine.get(CLOCK_KEY) is not None and engine.get(CLOCK_AT_KEY) is None:
+        batch.put(CLOCK_AT_KEY, pack_u64(time_ms))
     engine.write(batch)
 
 

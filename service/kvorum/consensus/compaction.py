@@ -1,7 +1,8 @@
 """
 Cutting the log: entries that the state machine holds durably may go, but for a margin that spares followers a snapshot.
 
-Each node cuts its own log, by its own durable applied index; nobody has to agree on it.
+Each node cuts its own log, by its own durable applied index; nobody has to agree on it. What is past retention goes as
+soon as every member has it, for entries hold the values that were deleted since.
 """
 
 from __future__ import annotations
@@ -75,6 +76,20 @@ class LogCutter:
         if streamed is not None and size <= STREAM_BYTES_FACTOR * self._retain_bytes:
             bound = min(bound, streamed)
         return self._cut_to(bound)
+
+    def forget(self, low_watermark: Index, last_commit_version: Index) -> None:
+        """Cut what is past retention, as far as no member needs it."""
+        standing, reports = self._standing, self._contacts.reports
+        if standing.machine is None or not standing.is_participating:
+            return
+        # No write follows the last commit, so a segment need not stay for what does.
+        bound = standing.applied_index if low_watermark >= last_commit_version else low_watermark
+        for member in standing.members.members:
+            if member.node_id != standing.node_id:
+                bound = min(bound, reports[member.node_id].applied_index if member.node_id in reports else 0)
+        if self._snapshots.needed_index is None:
+            self._log.end_segment(min(bound, low_watermark))
+            self._cut_to(min(bound, self._applier.durable_index))
 
     def cut_all(self) -> Index:
         """On demand: up to the durable index, whoever lags; returns the base of the log."""

@@ -8,6 +8,7 @@ Whoever needs a part is handed that part: `manager` takes events, `proposals` ta
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
@@ -22,11 +23,13 @@ from kvorum.consensus.reads import Reads
 from kvorum.consensus.renewals import Renewals
 from kvorum.consensus.retention import Retention
 from kvorum.consensus.snapshots import Snapshots
+from kvorum.consensus.stale_deadlines import StaleDeadlines
 from kvorum.consensus.standing import Silence, Standing
 from kvorum.consensus.status import Status
 from kvorum.consensus.tasks import create_task
 from kvorum.consensus.ticker import TICK_S, Ticker
 from kvorum.consensus.timekeeper import Timekeeper
+from kvorum.consensus.wall_clocks import WallClocks
 from kvorum.core.codec import TAG
 from kvorum.core.errors import RemoteError
 from kvorum.core.machine import Ticked
@@ -42,6 +45,9 @@ if TYPE_CHECKING:
 
 EXPIRY_TICKS: Final = 5
 """Deadlines are looked at every fifth tick, 100 ms: inside the slack of contract section 1.3."""
+
+FORGET_S: Final = 1.0
+"""How often the log is asked to drop what is past retention."""
 
 
 class Consensus:
@@ -59,7 +65,10 @@ class Consensus:
         self.standing = standing = Standing(settings, dependencies)
         self.contacts = Contacts(settings.node_id, 2 * settings.timings.election_timeout_s, self.clock())
         self.status = Status(standing, self.contacts, dependencies.state, settings, self.clock)
+        self.wall_clocks = WallClocks(standing, self.contacts, dependencies, self.nonce >> 1)
+        dependencies = replace(dependencies, wall_ms=self.wall_clocks.stamp_ms)  # entries carry the attested time
         self.manager = manager = ConsensusManager(settings, dependencies, standing, self.contacts)
+        self.wall_clocks.send = manager.send
         self.applier = Applier(
             dependencies.state,
             dependencies.loop,
@@ -77,6 +86,7 @@ class Consensus:
         self.entrance = Entrance(standing, manager, self.applier, dependencies)
         self.ticker = Ticker(dependencies.loop, self.clock, self._tick)
         self._ticks = 0
+        self._forget_at = 0.0
         self._stopped = False
         self.after_tick: Callable[[float], None] = lambda _: None
         """Called a few times a second; `cluster` follows the members in it."""
@@ -87,6 +97,8 @@ class Consensus:
             frames.READ_INDEX_REPLY: self.reads.answer_received,
             frames.RENEW: self.renewals.question_received,
             frames.RENEW_REPLY: self.renewals.answer_received,
+            frames.CLOCK: self.wall_clocks.question_received,
+            frames.CLOCK_REPLY: self.wall_clocks.answer_received,
             frames.SNAPSHOT_OFFER: self.snapshots.offer_received,
             frames.SNAPSHOT_DONE: self.snapshots.done_received,
         }
@@ -95,8 +107,17 @@ class Consensus:
         """Make the parts that hold what clients wait for."""
         standing, manager = self.standing, self.manager
         own_numbers = self.nonce >> 1  # where this process begins to count what peers answer by number
-        store = cast("KvStoreExecutor", dependencies.state)
-        self.timekeeper = Timekeeper(standing, store, self.clock, manager.propose_entry)
+        store = self._store = cast("KvStoreExecutor", dependencies.state)
+        self.timekeeper = Timekeeper(
+            standing,
+            store,
+            self.wall_clocks,
+            settings.time,
+            self.clock,
+            manager.propose_entry,
+            partial(dependencies.loop.call_soon, self._serve_waiting),
+        )
+        self.stale_deadlines = StaleDeadlines(standing, store, self.timekeeper)
         self.proposals = Proposals(
             standing,
             self.applier,
@@ -110,6 +131,7 @@ class Consensus:
         )
         self.reads = Reads(
             standing,
+            self.timekeeper.is_current,
             manager.feed,
             manager.send,
             dependencies,
@@ -146,6 +168,8 @@ class Consensus:
             self.clock,
             propose=self.manager.propose_entry,
             flush=self.applier.flush_now,
+            took_over_ms=lambda: self.timekeeper.took_over_ms,
+            machine_clock=settings.time.machine_clock,
         )
 
     # --- life ---
@@ -208,11 +232,9 @@ class Consensus:
         if standing.machine is not None and standing.is_participating:
             if not standing.listens:
                 manager.feed(Ticked(now, self._draw()))
-            self.proposals.flush()
-            self.renewals.flush()
-            self.reads.flush()
-            self.retention.tick(now, busy=self.applier.stalled)
+            self.wall_clocks.tick()
             self.timekeeper.tick()
+            self._serve_waiting()
         self._ticks += 1
         if self._ticks % EXPIRY_TICKS == 0:
             self.proposals.expire(now)
@@ -221,6 +243,20 @@ class Consensus:
             self.applier.tick(now)
             self.snapshots.tick(now)
             self.after_tick(now)
+
+    def _serve_waiting(self) -> None:
+        """Go on with all that waits for a leader which is current (`Timekeeper.is_current`)."""
+        if self._stopped or not self.standing.is_participating:
+            return
+        now = self.clock()
+        self.proposals.flush()
+        self.renewals.flush()
+        self.reads.flush()
+        self.retention.tick(now, busy=self.applier.stalled)
+        self.stale_deadlines.tick(now, urgent=self.retention.urgent)
+        if now >= self._forget_at:
+            self._forget_at = now + FORGET_S
+            self.cutter.forget(self._store.low_watermark, self._store.last_commit_version)
 
     def _snapshot_installed(self, index: Index) -> None:
         """The state machine shows a snapshot: answer those who waited for it."""

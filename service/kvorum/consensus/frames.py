@@ -44,6 +44,9 @@ RENEW: Final = 28
 """Leases that a node's clients renew."""
 RENEW_REPLY: Final = 29
 """Their times to live, 0 for those that have ended; none at all if the receiver does not lead."""
+CLOCK: Final = 30
+"""Asks for the time of the receiver's wall clock."""
+CLOCK_REPLY: Final = 31
 MEMBERS_REQUEST: Final = b'{"stream": "members"}'
 """Request for a stream of one item: the MEMBERS frame of this moment, confirmed by a quorum."""
 
@@ -55,6 +58,7 @@ _READ_REPLY: Final = struct.Struct(">BQBQ")
 _ADMIN: Final = struct.Struct(">BQ")
 _MEMBERS: Final = struct.Struct(">B16sQ")
 _REPORT: Final = struct.Struct(">BBBQqQQQQ")
+_CLOCK: Final = struct.Struct(">BQQ")
 _POSITION: Final = struct.Struct(">BQQQQ")
 
 VERSION: Final = 1
@@ -253,6 +257,21 @@ def decode_renewals(payload: bytes) -> tuple[int, tuple[int, ...]]:
         raise RemoteError(msg)
     _, number, *found = struct.unpack(f">BQ{figures}Q", payload)
     return number, tuple(found)
+
+
+def encode_clock(number: int, wall_ms: int) -> list[bytes]:
+    """Parts of a CLOCK or CLOCK_REPLY frame: the asker's number, and in a reply the milliseconds since 1970."""
+    return [_CLOCK.pack(VERSION, number, wall_ms)]
+
+
+def decode_clock(payload: bytes) -> tuple[int, int]:
+    """Number and time. Raises RemoteError if they do not fit."""
+    _check_version(payload)
+    if len(payload) != _CLOCK.size or payload[-8]:
+        msg = f"clock frame of {len(payload)} bytes, or with a time that no clock shows"
+        raise RemoteError(msg)
+    _, number, wall_ms = _CLOCK.unpack(payload)
+    return number, wall_ms
 
 
 def encode_report(report: Report) -> list[bytes]:

@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum.consensus import frames
 from kvorum.consensus.grouping import GROUP_FROM, Grouping
-from kvorum.core.codec import TAG_BYTES, only_deletes, operation_flaw
+from kvorum.core.codec import TAG_BYTES, operation_flaw, passes_quota
 from kvorum.core.entries import HEADER_BYTES
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.limits import (
@@ -126,7 +126,7 @@ class Proposals:
         Args:
             standing: Who leads, in which term.
             applier: What is committed waits there; a leader takes no more writes than it can follow.
-            timekeeper: Has to move the clock in the log before a write that comes late.
+            timekeeper: Has to end what ran out, and to move the clock in the log, before a write that comes late.
             feed: Gives the machine one event.
             send: Gives one frame to a peer; False if it certainly did not leave.
             settings: How long a write may wait for a leader that takes it, and how many may be undecided at once.
@@ -164,7 +164,7 @@ class Proposals:
         self._led_term: Term = 0  # to which `_expected` belongs
         self._rights_changed_at = float("-inf")
         self.over_quota = False
-        """Whether this node, when it leads, refuses everything but deletes."""
+        """Whether this node, when it leads, refuses everything but deletes and locks."""
         self.forwarded_total = self.revived_total = 0
         self.committed_total = self.refused_total = self.timeouts_total = 0
 
@@ -241,6 +241,8 @@ class Proposals:
             return 0
         if machine.transferring_to is not None:
             return 0  # what waits goes to the next leader
+        if not self._timekeeper.is_current(self._clock()):
+            return 0
         under_way = machine.last_index - self._standing.applied_index
         if self._grouping.holds_back(len(self._queue), under_way):
             return 0
@@ -262,7 +264,7 @@ class Proposals:
         while queue and len(payloads) < room and total < APPEND_BYTES_MAX:
             item = queue.popleft()
             payload = item.payload
-            if over_quota and not only_deletes(payload, TAG_BYTES):
+            if over_quota and not passes_quota(payload, TAG_BYTES):
                 self._queue_bytes -= len(payload)
                 self._refuse(item, _QUOTA)
                 continue

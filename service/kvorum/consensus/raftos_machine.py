@@ -263,7 +263,7 @@ class RaftosMachine(State):  # type: ignore[misc]
         return effects
 
     def _propose(self, event: core.Proposed) -> None:
-        first, before = self.log.last_log_index + 1, self.log.entries[-1:]
+        first, before = self.log.last_log_index + 1, self.log.entries[-1:] if event.kind != EntryKind.EXPIRY else []
         time_ms = max([event.time_ms, *(entry.time_ms for entry in before)])
         for entry in create_entries(first, self.term, event.kind, time_ms, event.payloads):
             self.log.write(entry.term, entry)

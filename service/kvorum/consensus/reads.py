@@ -63,6 +63,7 @@ class Reads:
     def __init__(
         self,
         standing: Standing,
+        is_current: Callable[[float], bool],
         feed: Callable[[Event], None],
         send: Callable[[NodeId, int, Sequence[bytes]], bool],
         dependencies: Dependencies,
@@ -75,6 +76,7 @@ class Reads:
 
         Args:
             standing: Who leads, and what this node shows.
+            is_current: Whether this node may serve as the leader at this time (`Timekeeper.is_current`).
             feed: Gives the machine one event.
             send: Gives one frame to a peer; False if it certainly did not leave.
             dependencies: Loop and clock.
@@ -83,6 +85,7 @@ class Reads:
                 process before this one would serve a newer read at an older index.
         """
         self._standing = standing
+        self._is_current = is_current
         self._feed = feed
         self._send = send
         self._clock = dependencies.clock
@@ -149,11 +152,11 @@ class Reads:
         if leader != standing.node_id:
             self._ask_leader(leader)
             return
+        if not self._is_current(self._clock()):
+            return
         waiting, self._asking = self._asking, []
         unconfirmed = [w for w in waiting if not w[_CONFIRM]]
-        if unconfirmed and not standing.may_serve:
-            self._asking = unconfirmed
-        elif unconfirmed:
+        if unconfirmed:
             self._serve_at(standing.applied_index, unconfirmed)
         confirmed = [w for w in waiting if w[_CONFIRM]] if unconfirmed else waiting
         if confirmed:
@@ -212,7 +215,7 @@ class Reads:
         """A follower asks for an index."""
         number, confirm = frames.decode_read(payload)
         standing = self._standing
-        if standing.leader != standing.node_id or (not confirm and not standing.may_serve):
+        if not self._is_current(self._clock()):
             self._send(origin, frames.READ_INDEX_REPLY, frames.encode_read_reply(number, None))
         elif not confirm:
             self._send(origin, frames.READ_INDEX_REPLY, frames.encode_read_reply(number, standing.applied_index))

@@ -54,8 +54,9 @@ class _Confirmation:
     """Renewals that the leader has noted, until a quorum has confirmed that it led; see `core.ports.PendingRead`."""
 
     def __init__(
-        self, renewals: Renewals, lease_ids: Sequence[Index], answer: Callable[[list[int] | None], None]
+        self, renewals: Renewals, lease_ids: Sequence[Index], noted: Index, answer: Callable[[list[int] | None], None]
     ) -> None:
+        self._noted = noted
         self._renewals = renewals
         self._lease_ids = lease_ids
         self._answer = answer
@@ -68,6 +69,8 @@ class _Confirmation:
         # Safety: a read may be confirmed by the next leader; a renewal that it has not noted is worth nothing.
         if not keeper.counts() or renewals.standing.term != self._term:
             self._answer(None)
+        elif renewals.standing.applied_index < self._noted:
+            renewals.reads.wait_applied(self._noted, self, renewals.clock() + renewals.leader_wait_s, LATE)
         elif any(map(keeper.is_ending, self._lease_ids)):
             # Safety: whether it still can be renewed is decided by the log.
             expires = renewals.clock() + renewals.leader_wait_s
@@ -146,7 +149,7 @@ class Renewals:
             return
         standing = self.standing
         leader = standing.leader
-        if leader is None or (leader == standing.node_id and not self.keeper.counts()):
+        if leader is None or (leader == standing.node_id and not self.keeper.is_current(self.clock())):
             return
         batch, self._waiting = self._waiting, []
         lease_ids = [waiting.lease_id for waiting in batch]
@@ -175,9 +178,8 @@ class Renewals:
 
     def _confirm(self, lease_ids: Sequence[Index], answer: Callable[[list[int] | None], None]) -> None:
         """Note the renewals, then have the leadership confirmed."""
-        self.keeper.extend(lease_ids)
-        now = self.clock()
-        self.reads.ask(_Confirmation(self, lease_ids, answer), now, now + self.leader_wait_s, confirm=True)
+        noted, now = self.keeper.extend(lease_ids), self.clock()
+        self.reads.ask(_Confirmation(self, lease_ids, noted, answer), now, now + self.leader_wait_s, confirm=True)
 
     def question_received(self, origin: NodeId, payload: bytes) -> None:
         """Renewals of another node's clients."""

@@ -2,8 +2,9 @@
 Keeps history and sessions bounded: proposes what may be forgotten, and sweeps this node's store.
 
 What is forgotten is decided by log entries alone (`core.maintenance`). The leader proposes a new watermark from its own
-observations: the newest version of a moment that, by its own monotonic clock, lies the whole retention back. A new or
-restarted leader counts from its start, and a jump of the wall clock moves nothing. The same holds for idle sessions.
+observations: the newest version of a moment that, by its own monotonic clock, lies the whole retention back; so a jump
+of the wall clock moves nothing. The age of versions from before its leadership it takes from the store
+(`statemachine.ages`). Idle sessions count from the start of the leadership, for their clients may outlast any downtime.
 A cluster in which nothing happens writes nothing: there is then nothing to forget.
 
 The sweep is local: each node removes from disk what its watermark covers, slice by slice, when that is worth a pass.
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
     from kvorum.consensus.settings import RetentionSettings
     from kvorum.consensus.standing import Standing
     from kvorum.core.ids import Index, Term
+    from kvorum.statemachine.expiry import Lifetimes
 
 LOOK_S: Final = 1.0
 """How often this looks whether there is something to do."""
@@ -30,12 +32,17 @@ LOOK_S: Final = 1.0
 SAMPLES_PER_WINDOW: Final = 30
 """Moments remembered per window: so history and sessions may be kept a thirtieth longer than asked."""
 
+GRACE_S: Final = 10.0
+"""After downtime, watches have this long to come back for old history; or a tenth of the retention, if that is less."""
+
 SWEEP_STEP_S: Final = 0.002
 """Time for sweeping per tick of the manager; one slice may go beyond it."""
 
 
 class RetainedState(Protocol):
     """What retention needs of the state machine (`statemachine.executor.KvStoreExecutor`)."""
+
+    lifetimes: Lifetimes
 
     @property
     def last_commit_version(self) -> Index:
@@ -114,6 +121,8 @@ class _Window:
     def note(self, now: float, value: int) -> None:
         """Remember the value of this moment, unless the last one is recent enough."""
         samples = self._samples
+        if samples and value < samples[-1].value:
+            samples.clear()  # the time of entries was set back
         if not samples or now - samples[-1].at >= self._spacing_s:
             samples.append(_Sample(now, value))
 
@@ -137,6 +146,8 @@ class Retention:
         *,
         propose: Callable[[int, bytes], None],
         flush: Callable[[], bool],
+        took_over_ms: Callable[[], int] = lambda: 0,
+        machine_clock: bool = False,
     ) -> None:
         """
         Begin with nothing observed.
@@ -149,6 +160,8 @@ class Retention:
             propose: Appends an entry of this kind as the leader.
             flush: Asks for what was removed to reach the disk, so that its space can be given back; False if that
                 must be asked for again.
+            took_over_ms: The attested time at which this leadership began; 0 if it is unknown, or does not count.
+            machine_clock: Whether the clients of earlier leaderships have ended with them.
         """
         self._standing = standing
         self._clock = clock
@@ -156,12 +169,16 @@ class Retention:
         self._settings = settings
         self._state = state
         self._flush = flush
+        self._took_over_ms = took_over_ms
+        self._machine_clock = machine_clock
+        self._took_over = _Sample(0.0, 0)
         self._versions = _Window(settings.retention_s)
         self._times = _Window(settings.session_idle_s)
         self._flush_due = False
         self._led_term: Term | None = None
         self._next_look = 0.0
         self._next_move = 0.0
+        self._low_watermark = 0
         self.urgent = False
         """The store has reached its quota: sweep whatever can be swept."""
         self.proposed_total = 0
@@ -179,9 +196,12 @@ class Retention:
         if busy:
             return
         self._sweep()
-        if now < self._next_look:
+        if self._took_over.value != (took_over_ms := self._took_over_ms()):
+            self._took_over = _Sample(now, took_over_ms)
+            self._next_look = self._next_move = now  # a short program may not live to the next look
+        if now < self._next_look and self._state.low_watermark == self._low_watermark:
             return
-        self._next_look = now + LOOK_S
+        self._next_look, self._low_watermark = now + LOOK_S, self._state.low_watermark
         sweeper = self._state.sweeper
         if self._flush_due:
             # Before the next pass: its iterators would have to step over everything that this one deleted.
@@ -190,6 +210,14 @@ class Retention:
             sweeper.start()
             self.sweeps_total += 1
         self._look(now)
+
+    def sweep_for(self, seconds: float) -> None:
+        """Sweep what is due without a pause, up to a time: a node that lives for moments has no other chance."""
+        sweeper, end = self._state.sweeper, self._clock() + seconds
+        while self._clock() < end and (sweeper.active or sweeper.due()):
+            if not sweeper.active:
+                sweeper.start()
+            sweeper.step()
 
     def _sweep(self) -> None:
         sweeper = self._state.sweeper
@@ -201,6 +229,11 @@ class Retention:
             if clock() >= end:
                 return
         self._flush_due = not self._flush()
+
+    def _ago_ms(self, now: float, seconds: float) -> int:
+        """The attested time so many seconds ago, but none after this leadership began; 0 if it is unknown."""
+        began, wall_ms = self._took_over
+        return max(0, wall_ms + int(min(0.0, now - began - seconds) * 1000))
 
     def _look(self, now: float) -> None:
         """Observe, and propose what has become due; only while leading."""
@@ -219,7 +252,12 @@ class Retention:
         watermark = state.low_watermark
         if now >= self._next_move:
             watermark = max(watermark, self._versions.value_before(now))
+            if self._machine_clock or now - self._took_over.at >= min(GRACE_S, settings.retention_s / 10):
+                ago_ms = self._ago_ms(now, settings.retention_s)
+                watermark = max(watermark, state.lifetimes.ages.written_before(ago_ms, state.last_commit_version))
         idle_before_ms = self._times.value_before(now)
+        if self._machine_clock:
+            idle_before_ms = max(idle_before_ms, self._ago_ms(now, settings.session_idle_s))
         oldest_ms = state.oldest_session_ms
         moves = watermark > state.low_watermark
         idle = oldest_ms is not None and oldest_ms < idle_before_ms

@@ -36,6 +36,16 @@ class RetentionSettings:
 
 
 @dataclass(frozen=True, slots=True)
+class TimeSettings:
+    """Which time counts (docs/design.md#downtime)."""
+
+    count_downtime: bool = True
+    """For keys and retention: also the time in which nobody led."""
+    machine_clock: bool = False
+    """The node and its clients end together, so downtime counts for leases and sessions too."""
+
+
+@dataclass(frozen=True, slots=True)
 class ConsensusSettings:
     """What consensus takes from the configuration, in seconds and counts."""
 
@@ -49,6 +59,7 @@ class ConsensusSettings:
     node_timeout_s: float = 10.0
     health_check_interval_s: float = 1.0
     retention: RetentionSettings = RetentionSettings()
+    time: TimeSettings = TimeSettings()
     retain_entries: int = 10_000
     """Log entries kept below the durable applied index, for followers that lag."""
     retain_bytes: int = 256 * 1024 * 1024

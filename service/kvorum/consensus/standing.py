@@ -7,6 +7,7 @@ whoever silences this node says so with its reason. What every request passes by
 
 from __future__ import annotations
 
+from math import inf
 from typing import TYPE_CHECKING, Final
 
 from kvorum.config.endpoints import same_endpoint
@@ -61,6 +62,8 @@ class Standing:
         """Known leader of the current term; None also while this node takes no part."""
         self.is_leader = False
         """Whether this node leads, as far as it knows."""
+        self.current_until = -inf
+        """Until when this leader need not ask `Timekeeper.is_current` again, in monotonic seconds."""
         self.is_participating = True
         """False while there is a reason for silence."""
         self._silenced_by: set[str] = set()
@@ -93,6 +96,7 @@ class Standing:
         """Term, role or leader of the machine have changed, or a reason for silence has come or gone."""
         machine = self.machine
         self.is_participating = not self._silenced_by
+        self.current_until = -inf
         if machine is not None:
             self.term = machine.term
             self.leader = machine.leader if self.is_participating else None

@@ -73,6 +73,7 @@ class Status:
             applied_index=standing.applied_index,
             low_watermark=getattr(self._state, "low_watermark", 0),
             uptime_s=self.uptime_s,
+            cluster_id=standing.cluster_id,
             members=tuple(self.member_status(member, leader) for member in standing.members.members),
         )
 
@@ -125,6 +126,7 @@ class Status:
             ("member", machine is not None and not standing.removed and member is not None and member.voter),
             ("leader", self._knows_live_leader()),
             ("caught_up", caught_up),
+            ("complete", machine is not None),  # the cluster has been formed
             ("disk_space", standing.has_space),
             ("log_writable", standing.is_participating),
             ("serving", standing.takes_requests and not standing.stops_soon),

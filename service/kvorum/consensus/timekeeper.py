@@ -1,24 +1,30 @@
 """
 On the leader: counts the time of leases and keys, and proposes what has run out (docs/design.md#expiry).
 
-What is counted here is lost with the leadership, and the next leader begins anew: that can lengthen a life, never
-shorten it. An EXPIRY entry is proposed once, in the term in which it was made; if it gets lost, so does what it knew.
+What is counted here is lost with the leadership. The next leader gives leases their whole time again, and adds the
+downtime to the clock of the keys. It serves nothing until what ran out meanwhile has ended; nor does one that stood
+still. An EXPIRY entry is proposed once, in the term in which it was made; if it gets lost, so does what it knew.
 """
 
 from __future__ import annotations
 
-import heapq
-from itertools import takewhile
 from math import inf
 from typing import TYPE_CHECKING, Final
 
+from kvorum.consensus.key_clock import KeyClock
+from kvorum.consensus.lease_times import LeaseTimes
+from kvorum.consensus.wall_clocks import AGREE_MS
+from kvorum.core.cluster_version import DOWNTIME
 from kvorum.core.entries import EntryKind
 from kvorum.core.expiry import CLOCK_STEP_MS, Expiry
+from kvorum.statemachine.expiry import renewed_ms
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Sequence
 
+    from kvorum.consensus.settings import TimeSettings
     from kvorum.consensus.standing import Standing
+    from kvorum.consensus.wall_clocks import WallClocks
     from kvorum.core.ids import Index, Term
     from kvorum.statemachine.executor import KvStoreExecutor
 
@@ -26,22 +32,19 @@ RATE: Final = 0.998
 """Time is counted this much slower than it passes: the clocks of leader and client may each be off by 0.1 %."""
 
 PAUSE_S: Final = 0.25
-"""However long the process stood still, no more than this is counted: renewals of that time are still to be read."""
-
-CLOCK_AGE_S: Final = 5.0
-"""While keys have deadlines the clock in the log is never older, so a new leader loses no more."""
+"""However long the process stood still, leases lose no more than this: renewals of that time are still to be read."""
 
 LOOK_S: Final = 0.1
 """How often this looks whether the time of a key has come."""
 
-WAKE_S: Final = 60.0
-"""Every lease is looked at this often, so that nothing is left for long of those that were revoked."""
+WITNESS_S: Final = 1.0
+"""If clocks disagree, a new leader waits this long for those of the other voters."""
 
-TAKEN_IN_MAX: Final = 4000
-"""Leases whose time begins, or goes on, in one tick: a few milliseconds."""
+STAMP_EARLY_MS: Final = 50
+"""The time of entries is set anew when it is this much before the attested one, or `AGREE_MS` after it."""
 
-ENDED_MAX: Final = 1000
-"""Leases and keys after which one entry ends no further lease: 20 ms."""
+BACKLOG_ENTRIES: Final = 4
+"""Entries at once while clients wait for a backlog of keys to end."""
 
 
 class Timekeeper:
@@ -51,14 +54,31 @@ class Timekeeper:
         self,
         standing: Standing,
         state: KvStoreExecutor,
+        wall: WallClocks,
+        settings: TimeSettings,
         clock: Callable[[], float],
         propose: Callable[[int, bytes], None],
+        on_current: Callable[[], object],
     ) -> None:
-        """``clock`` gives monotonic seconds, ``propose`` appends an entry of this kind as the leader."""
+        """
+        Begin without a leadership.
+
+        Args:
+            standing: Whether this node leads, and in which term.
+            state: The state machine of this node.
+            wall: What time it is.
+            settings: What counts.
+            clock: Monotonic seconds.
+            propose: Appends an entry of this kind as the leader.
+            on_current: Called when `is_current` has become true.
+        """
         self._standing = standing
         self._state = state
+        self._wall = wall
+        self._settings = settings
         self._clock = clock
         self._propose_entry = propose
+        self._on_current = on_current
         self._real = clock()
         self._time = 0.0
         self._term: Term | None = None
@@ -67,21 +87,25 @@ class Timekeeper:
     def _begin(self, term: Term | None) -> None:
         """Forget what was counted; ``term``: that of a leadership which begins."""
         self._term = term
+        self._wall.set_stamp(None)
+        self._began = self._looked = self._clock()
+        self._took_over = False
+        self._behind_ms: int | None = 0
+        """Clients wait until no key is due at this time of the cluster's clock; None: they don't."""
+        self._backlog = False
+        self.took_over_ms = 0
+        """The attested time at which this leadership began to count; 0 if downtime does not count."""
         self.clock_due = inf
         """Monotonic seconds; writes that are appended later than this must come after `move_clock`."""
-        self._ended_at: dict[Index, float] = {}
-        """When the time of each lease is up."""
-        self._wakes: list[tuple[float, Index]] = []
-        """A heap: when to look at each lease next."""
-        self._fresh: list[Index] = []
-        """Leases whose time has not begun."""
-        self._newest: Index = 0
+        self._keys = KeyClock((lambda: self._clock() * RATE) if self._settings.count_downtime else self.now)
+        self._followed_ms = 0
+        """How far the machine's clock is ahead of the time of entries, as far as that was counted."""
+        self._next_look = 0.0
+        self._leases = LeaseTimes()
+        self._undated: list[Index] = []
         self._ending: frozenset[Index] = frozenset()
         self.proposed: Index = 0
-        """The newest EXPIRY entry of this leadership; what it does is open until it is applied."""
-        self._clock_base = 0.0
-        self._moved_at = 0.0
-        self._next_look = 0.0
+        """The newest entry of `tick`; what it does is open until it is applied."""
 
     def now(self) -> float:
         """Seconds that have passed, counted slowly, and without the pauses of this process."""
@@ -102,122 +126,177 @@ class Timekeeper:
             self._begin(self._standing.term)
         return True
 
+    # --- downtime -----------------------------------------------------------------------------------------------------
+
+    def is_current(self, now: float) -> bool:
+        """Whether this node leads, and all has ended that ran out while nobody counted; only then may it serve."""
+        standing = self._standing
+        if now < standing.current_until and standing.may_serve:
+            return True
+        if not self.counts() or not (self._took_over or self._take_over()):
+            return False
+        now = self._clock()
+        self._run_for_keys()
+        if self._settings.machine_clock:
+            self._follow_machine()
+        if now - self._looked > PAUSE_S:
+            self._behind_ms = self._keys.now_ms()
+        self._looked = now
+        if self._behind_ms is not None:
+            if self._is_behind(self._behind_ms):
+                standing.current_until = -inf
+                return False
+            self._behind_ms, self._backlog = None, False
+            self._on_current()
+        if not self._settings.machine_clock:  # whose jumps no monotonic clock shows
+            standing.current_until = now + LOOK_S
+        return True
+
+    def _take_over(self) -> bool:
+        """Count the downtime, if it is known what time it is."""
+        lifetimes, attested = self._state.lifetimes, self._wall.attested()
+        counts_downtime = self._settings.count_downtime and attested.by_quorum
+        if self._standing.cluster_version >= DOWNTIME:
+            # Safety: once keys are written by this clock, what a late witness attests cannot be added to it.
+            disputed = lifetimes.deadlines and attested.latest_ms - attested.earliest_ms > AGREE_MS
+            awaited = disputed and not attested.by_all and self._clock() < self._began + WITNESS_S
+            if awaited or not attested.by_quorum:
+                return False
+        self._took_over = True
+        self.took_over_ms = attested.earliest_ms if counts_downtime else 0
+        self._wall.set_stamp(attested.latest_ms)
+        if lifetimes.deadlines:
+            self._keys.take_over(lifetimes, self.took_over_ms)
+            self.clock_due = -inf
+        elif self._standing.cluster_version >= DOWNTIME and self._state.entry_time_ms > attested.latest_ms:
+            self.clock_due = -inf  # only an EXPIRY entry sets the time of entries back
+        self._behind_ms = self._keys.now_ms()
+        self._leases.take_in(lifetimes.leases, self.now(), self._used_s)
+        return True
+
+    def _follow_machine(self) -> None:
+        """Count for keys what the machine's clock has seen and the monotonic one has not, such as a suspension."""
+        ahead_ms = self._wall.attested().latest_ms - self._wall.stamp_ms()
+        if ahead_ms - self._followed_ms > STAMP_EARLY_MS:
+            self._keys.skip(ahead_ms - self._followed_ms)
+            self._followed_ms, self.clock_due, self._behind_ms = ahead_ms, -inf, self._keys.now_ms()
+
+    def _is_behind(self, clock_ms: int) -> bool:
+        if self._settings.machine_clock and (self._leases.has_work(self.now()) or self._is_ending_any()):
+            return True
+        return self._state.keys_due(clock_ms)
+
+    def _used_s(self, lease_id: Index) -> float:
+        """How much of its time a lease had before this leadership: none, unless the machine's clock decides."""
+        machine = self._standing.machine
+        if not self._settings.machine_clock or machine is None or lease_id > machine.term_start:
+            return 0.0
+        since_ms = renewed_ms(self._state.view(), lease_id)
+        if since_ms is None or since_ms > self._wall.stamp_ms():
+            self._undated.append(lease_id)  # granted by an earlier release, or by a clock that was set back since
+            return 0.0
+        return max(0, self.took_over_ms - since_ms) / 1000
+
     # --- renewals -----------------------------------------------------------------------------------------------------
 
-    def extend(self, lease_ids: Iterable[Index]) -> None:
+    def extend(self, lease_ids: Sequence[Index]) -> Index:
         """
         Renewals have arrived: each of these leases has its whole time again, from now on.
 
         Safety: before it is confirmed, so that the lease cannot end meanwhile. One that never is lengthens a life only.
+
+        Returns:
+            An entry that must be applied before they are acknowledged, or 0.
         """
-        leases, now = self._state.lifetimes.leases, self.now()
-        for lease_id in lease_ids:
-            lease = leases.get(lease_id)
-            if lease is not None and lease_id in self._ended_at:  # else its time has yet to begin
-                self._ended_at[lease_id] = now + lease.ttl_ms / 1000
+        self._leases.extend(self._state.lifetimes.leases, lease_ids, self.now())
+        if self._settings.machine_clock and self._standing.cluster_version >= DOWNTIME:
+            return self._propose(renewed=tuple(lease_ids))
+        return 0
 
     def is_ending(self, lease_id: Index) -> bool:
         """Whether the end of a lease is proposed and not decided."""
-        return lease_id in self._ending and self._standing.applied_index < self.proposed
+        return lease_id in self._ending and self._is_ending_any()
+
+    def _is_ending_any(self) -> bool:
+        return bool(self._ending) and self._standing.applied_index < self.proposed
 
     # --- proposing ----------------------------------------------------------------------------------------------------
 
     def tick(self) -> None:
         """Propose what has run out, one entry at a time: clients' writes come in between."""
-        now = self.now()
-        if not self.counts():
+        before, now = self._time, self.now()
+        is_current = self.is_current(self._clock())
+        if not self._took_over:
             return
+        if not is_current and not self._settings.machine_clock:
+            now = self._time = before  # no renewal can be confirmed meanwhile
         lifetimes = self._state.lifetimes
-        if not lifetimes.leases and not lifetimes.deadlines and not self._wakes:
-            self.clock_due = inf
-            return
-        self._take_in(now)
-        if self._standing.applied_index < self.proposed:
-            return
-        self._look_at_clock(now)
+        self._leases.take_in(lifetimes.leases, now, self._used_s)
+        self._run_for_keys()
+        self._look_at_stamp()
         machine = self._standing.machine
-        if machine is None or machine.transferring_to is not None:
+        if machine is None or machine.transferring_to is not None or self._standing.applied_index < self.proposed:
             return
-        leases = self._run_out(now)
-        if leases or self._clock_is_due(now):
+        if self._undated and self._standing.cluster_version >= DOWNTIME:
+            self.extend(self._undated)
+            self._undated = []
+        leases = self._leases.run_out(lifetimes.leases, now)
+        if leases or not is_current or self._clock_is_due():
             self._ending = frozenset(leases)
-            self._propose(now, leases)
+            self.proposed = self._propose(leases)
+            for _ in range(BACKLOG_ENTRIES - 1 if self._backlog else 0):
+                self.proposed = self._propose()
+            self._backlog = not is_current
 
     def move_clock(self) -> None:
         """Have what is appended next find the clock at its present time."""
-        self._propose(self.now(), ())
+        self._propose()
 
-    def _propose(self, now: float, leases: tuple[Index, ...]) -> None:
+    def forget_deadlines(self, begin: bytes) -> Index:
+        """Have the deadlines of deleted keys removed, from this row on; the index of the entry."""
+        return self._propose(tidy_from=begin)
+
+    def _propose(
+        self, leases: tuple[Index, ...] = (), renewed: tuple[Index, ...] = (), tidy_from: bytes | None = None
+    ) -> Index:
         machine = self._standing.machine
         assert machine is not None
-        clock_ms = self._state.lifetimes.clock_ms
-        if self.clock_due != inf:
-            clock_ms = max(clock_ms, int((now - self._clock_base) * 1000))
-            self.clock_due = self._clock() + CLOCK_STEP_MS / 1000
-            self._moved_at = now
-        self._propose_entry(EntryKind.EXPIRY, Expiry(clock_ms, leases).encode())
-        self.proposed = machine.last_index
+        if self._settings.machine_clock:
+            self._follow_machine()
+        # Safety: only here, so that the time of a write tells exactly how late the clock in the log is.
+        self._wall.set_stamp(self._wall.attested().latest_ms)
+        self._followed_ms = 0
+        clock_ms = max(self._state.lifetimes.clock_ms, self._keys.propose(self._wall.stamp_ms()))
+        self.clock_due = self._clock() + CLOCK_STEP_MS / 1000 if self._keys.runs else inf
+        self._propose_entry(EntryKind.EXPIRY, Expiry(clock_ms, leases, renewed, tidy_from).encode())
+        return machine.last_index
 
-    # --- leases -------------------------------------------------------------------------------------------------------
+    def _run_for_keys(self) -> None:
+        """The clock of the keys runs while there are deadlines."""
+        lifetimes, keys, machine = self._state.lifetimes, self._keys, self._standing.machine
+        if lifetimes.deadlines and not keys.runs:
+            is_settled = machine is not None and machine.last_index == self._standing.applied_index
+            keys.begin(lifetimes, self._wall.stamp_ms(), exact=is_settled and self._settings.count_downtime)
+            self.clock_due = -inf
+        elif keys.runs and not lifetimes.deadlines:
+            keys.stop()
 
-    def _take_in(self, now: float) -> None:
-        """Begin to count for leases that are new here."""
-        leases = self._state.lifetimes.leases
-        newest = next(reversed(leases), 0)
-        if newest > self._newest:
-            before = self._newest
-            self._fresh += takewhile(lambda lease_id: lease_id > before, reversed(leases))
-            self._newest = newest
-        if not self._fresh:
-            return
-        taken = self._fresh[-TAKEN_IN_MAX:]
-        del self._fresh[-TAKEN_IN_MAX:]
-        for lease_id in taken:
-            lease = leases.get(lease_id)
-            if lease is not None:
-                end = self._ended_at[lease_id] = now + lease.ttl_ms / 1000
-                heapq.heappush(self._wakes, (min(end, now + WAKE_S), lease_id))
+    def _look_at_stamp(self) -> None:
+        """The time of entries follows the attested one, from the next EXPIRY entry on."""
+        if self._standing.cluster_version >= DOWNTIME:
+            late_ms = self._wall.stamp_ms() - self._wall.attested().latest_ms
+            if not -STAMP_EARLY_MS <= late_ms <= AGREE_MS:
+                self.clock_due = -inf
 
-    def _run_out(self, now: float) -> tuple[Index, ...]:
-        """Leases whose time is up, as many as one entry may end."""
-        leases, ended_at, wakes = self._state.lifetimes.leases, self._ended_at, self._wakes
-        found: list[Index] = []
-        work = looked = 0
-        while wakes and wakes[0][0] <= now and work < ENDED_MAX and looked < TAKEN_IN_MAX:
-            _, lease_id = heapq.heappop(wakes)
-            looked += 1
-            lease = leases.get(lease_id)
-            if lease is None:
-                ended_at.pop(lease_id, None)
-                continue
-            end = ended_at[lease_id]
-            if end <= now:
-                found.append(lease_id)
-                work += 1 + lease.keys
-            # Also one that ends: should its entry get lost, it is looked at again.
-            heapq.heappush(wakes, (min(max(end, now + LOOK_S), now + WAKE_S), lease_id))
-        return tuple(found)
-
-    # --- keys with a deadline -----------------------------------------------------------------------------------------
-
-    def _look_at_clock(self, now: float) -> None:
-        """The clock runs while there are deadlines, and goes on where the log has it."""
-        lifetimes = self._state.lifetimes
-        if not lifetimes.deadlines:
-            self.clock_due = inf
-        elif self.clock_due == inf:
-            self._clock_base = now - lifetimes.clock_ms / 1000
-            self._moved_at = now
-            self.clock_due = self._clock() + CLOCK_STEP_MS / 1000
-
-    def _clock_is_due(self, now: float) -> bool:
-        if self.clock_due == inf:
+    def _clock_is_due(self) -> bool:
+        if not self._keys.runs:
             return False
-        if now - self._moved_at >= CLOCK_AGE_S:
+        undated = self._standing.cluster_version >= DOWNTIME and not self._state.lifetimes.clock_at_ms
+        if undated or self._keys.is_old:
             return True
-        if now < self._next_look:
+        if self._clock() < self._next_look:
             return False
-        if self._state.keys_due(int((now - self._clock_base) * 1000)):
+        if self._state.keys_due(self._keys.now_ms()):
             return True  # and once that is applied it looks again at once
-        self._next_look = now + LOOK_S
+        self._next_look = self._clock() + LOOK_S
         return False

@@ -18,7 +18,7 @@ from typing import Final
 from kvorum.core.errors import LocalError
 
 BASE: Final = 1
-"""What all releases up to 0.1 do, which know no cluster version."""
+"""What release 0.1.0 does, which knows no cluster version."""
 
 BOUNDED_WORK: Final = 2
 """The work that one entry can cause has a bound, and so have the column families and the size of the data."""
@@ -32,7 +32,14 @@ ACCESS_CONTROL: Final = 4
 BOUNDED_KEY_BYTES: Final = 5
 """The keys that a clear, a lease or a deadline deletes in one entry have a bound in bytes, beside their number."""
 
-NEWEST: Final = BOUNDED_KEY_BYTES
+DOWNTIME: Final = 6
+"""
+The store knows the wall time of its clock, its leases and its versions, so that downtime can be counted.
+
+Also, deadlines of deleted keys are removed, and an atomic operation that changes nothing is no write.
+"""
+
+NEWEST: Final = DOWNTIME
 """The highest one that this release can apply."""
 
 _PAYLOAD: Final = struct.Struct(">I")

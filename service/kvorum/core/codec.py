@@ -88,6 +88,9 @@ _MUTATION_KINDS: Final = frozenset(
 _COMMITTED_KINDS: Final = _MUTATION_KINDS | ATOMIC_KINDS | {MutationKind.CLEAR_RANGE}
 """Those that a commit may hold."""
 _FREEING: Final = (MutationKind.DELETE, OPCODE_REVOKE, OPCODE_REVOKE_BY, OPCODE_ACCESS)
+_LOCKS: Final = b"kvorum.locks"
+"""The family in which the Python client queues for locks, each with a few words on who waits."""
+_HOLDER_BYTES_MAX: Final = 512
 _FAMILY_AT: Final = dict.fromkeys(_MUTATION_KINDS, 1) | {
     kind | IDENTIFIED: 1 + IDENTITY_BYTES for kind in _MUTATION_KINDS
 }
@@ -305,6 +308,17 @@ def only_deletes(data: bytes, offset: int) -> bool:
     assert isinstance(operation, AtomicCommit)
     deleting = (MutationKind.DELETE, MutationKind.CLEAR_RANGE, MutationKind.COMPARE_AND_CLEAR)
     return all(mutation.kind in deleting for mutation in operation.mutations)
+
+
+def passes_quota(data: bytes, offset: int) -> bool:
+    """Whether a full store takes the operation: it only deletes, or takes a lock, which a clean-up job may need."""
+    if only_deletes(data, offset):
+        return True
+    operation = decode_operation(data, offset)
+    if not isinstance(operation, AtomicCommit) or len(operation.mutations) != 1:
+        return isinstance(operation, GrantLease)
+    kind, family, _, value = operation.mutations[0]
+    return kind == MutationKind.SET | MutationKind.LEASED and family == _LOCKS and len(value) <= _HOLDER_BYTES_MAX
 
 
 def operation_flaw(data: bytes, offset: int) -> str | None:

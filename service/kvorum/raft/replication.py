@@ -78,7 +78,9 @@ class Replicator(Followers):
         assert self.uncommitted_bytes <= UNCOMMITTED_BYTES_MAX, "the caller must push back on proposals"
         assert self.transfer.target is None or kind != EntryKind.COMMAND, "no proposals during a hand-over"
         first = state.log.last_index + 1
-        entries = create_entries(first, state.term, kind, max(time_ms, state.last_time_ms()), payloads)
+        if kind != EntryKind.EXPIRY:  # which corrects the time after a wrong clock
+            time_ms = max(time_ms, state.last_time_ms())
+        entries = create_entries(first, state.term, kind, time_ms, payloads)
         configuration = kind == EntryKind.CONFIGURATION
         if configuration:
             self._check_change(payloads)

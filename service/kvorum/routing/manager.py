@@ -69,6 +69,7 @@ class RoutingManager:
         self.default_level = settings.consistency_level
         self._standing = consensus.standing
         self._reads = consensus.reads
+        self._is_current = consensus.timekeeper.is_current
         self._renewals = consensus.renewals
         self._status = consensus.status
         self._state = state
@@ -119,8 +120,7 @@ class RoutingManager:
         if level == Consistency.LOCAL:
             return received < self._fresh_until or self._read_local(pending, received, deadline)
         if level == Consistency.READ_INDEX:
-            standing = self._standing
-            if not standing.has_peers and standing.may_serve:
+            if not self._standing.has_peers and self._is_current(received):
                 return True  # a cluster of one: its own state is linearizable as it stands
             self._reads.ask(pending, received, deadline)
             return False
@@ -139,6 +139,9 @@ class RoutingManager:
             text = f"last contact with a leader is {age:.1f} s old, more than max_staleness_ms allows; use another node"
             pending.refused(Refusal(ErrorCode.STALE, text))
             return False
+        if standing.is_leader and not self._is_current(received):
+            self._reads.ask(pending, received, deadline, confirm=False)
+            return False
         if not self.knows(pending, received, deadline):
             return False
         if standing.applied_index > 0:
@@ -152,7 +155,7 @@ class RoutingManager:
 
     def _read_leader(self, pending: PendingRead, received: float, deadline: float) -> bool:
         standing = self._standing
-        if standing.may_serve:
+        if self._is_current(received):
             return True
         if self._redirects and not standing.is_leader and standing.leader_hint() is not None:
             pending.refused(self._not_leader())

@@ -11,6 +11,7 @@ from __future__ import annotations
 import operator
 from typing import TYPE_CHECKING, Final
 
+from kvorum.core.cluster_version import DOWNTIME
 from kvorum.core.codec import TAG_BYTES, decode_operation
 from kvorum.core.entries import HEADER_BYTES, EntryKind
 from kvorum.core.errors import ErrorCode, Refusal
@@ -130,8 +131,11 @@ class NewestValues:
 class AtomicOperations:
     """Those of one commit: what they read and make has a bound, whatever the size of the commit."""
 
-    def __init__(self, values: NewestValues) -> None:
+    def __init__(self, values: NewestValues, cluster_version: int) -> None:
         self._values = values
+        self._always_writes = cluster_version < DOWNTIME
+        self.wrote = False
+        """Whether the last one counts as a write; a value that stays as it is keeps its lease or deadline."""
         self.bytes = 0
         """Of all values found and made."""
 
@@ -155,5 +159,7 @@ class AtomicOperations:
                 f"{ATOMIC_BYTES_MAX} bytes together; split the transaction"
             )
             return Refusal(ErrorCode.TOO_LARGE, text)
-        net[at] = result
+        self.wrote = self._always_writes or found is None or result != found
+        if self.wrote:
+            net[at] = result
         return None

@@ -3,14 +3,17 @@ Leases, and keys with a deadline of their own: which there are, and what ends wh
 
 A write that binds a key notes the version that it wrote. When the lease or the time ends, the key is deleted if that is
 still its newest version. So whatever is written to the key meanwhile sets it free without looking at anything, and
-plain writes stay blind. Rows of keys that were set free stay until then; a lease with many keys forgets them earlier.
+plain writes stay blind. Rows of keys that were set free stay until then, unless the leader finds them
+(`consensus.stale_deadlines`), or their lease has many keys.
 
 The rows, all in the space of `layout.META`::
 
     00 "clock"                                             -> clock of the cluster in ms u64, keys with a deadline u64
+    00 "clock-at"                                          -> wall time in ms u64 at which the clock showed that
     00 "lease" 00 lease id u64                             -> time to live in ms u64, its keys u32, where to look next
     00 "lease-long" 00 lease id u64                        -> bytes of its long keys u32; without the row 0
     00 "lease-owner" 00 lease id u64                       -> name of the user it belongs to; without the row nobody
+    00 "lease-time" 00 lease id u64                        -> wall time in ms u64 of its grant, or of a noted renewal
     00 "leased" 00 lease id u64, family id u32, key        -> version u64
     00 "deadline" 00 deadline u64, family id u32, key      -> version u64
     00 "expires" 00 family id u32, key                     -> its deadline u64, so that a key has one row of it
@@ -23,10 +26,12 @@ from bisect import bisect_right
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from kvorum.core.cluster_version import BASE, BOUNDED_KEY_BYTES, DOWNTIME
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.expiry import CLOCK_STEP_MS
 from kvorum.core.limits import TTL_MS_MAX
 from kvorum.core.operations import BOUND_BYTES, MutationKind
+from kvorum.statemachine.ages import AGES_KEY, Ages
 from kvorum.statemachine.layout import (
     CURRENT,
     FAMILY_ID_BYTES,
@@ -39,12 +44,14 @@ from kvorum.statemachine.layout import (
     family_varint,
     pack_u32,
     pack_u64,
+    row_version,
 )
 from kvorum.statemachine.staged_rows import StagedRows
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterator, Sequence
 
+    from kvorum.core.entries import Entry
     from kvorum.core.expiry import Expiry
     from kvorum.core.ids import Index
     from kvorum.core.ports import View, WriteBatch
@@ -84,12 +91,15 @@ It has then looked at all its keys before 625 KiB more are bound.
 """
 
 CLOCK_KEY: Final = META + b"clock"
+CLOCK_AT_KEY: Final = META + b"clock-at"
 LEASE_PREFIX: Final = META + b"lease\x00"
 LEASE_PREFIX_END: Final = META + b"lease\x01"
 LONG_PREFIX: Final = META + b"lease-long\x00"
 LONG_PREFIX_END: Final = META + b"lease-long\x01"
 OWNER_PREFIX: Final = META + b"lease-owner\x00"
 OWNER_PREFIX_END: Final = META + b"lease-owner\x01"
+TIME_PREFIX: Final = META + b"lease-time\x00"
+TIME_PREFIX_END: Final = META + b"lease-time\x01"
 LEASED_PREFIX: Final = META + b"leased\x00"
 LEASED_PREFIX_END: Final = META + b"leased\x01"
 DEADLINE_PREFIX: Final = META + b"deadline\x00"
@@ -97,12 +107,13 @@ DEADLINE_PREFIX_END: Final = META + b"deadline\x01"
 EXPIRES_PREFIX: Final = META + b"expires\x00"
 EXPIRES_PREFIX_END: Final = META + b"expires\x01"
 ROWS: Final = (
-    (CLOCK_KEY, CLOCK_KEY + b"\x00"),
+    (CLOCK_KEY, CLOCK_AT_KEY + b"\x00"),
     (DEADLINE_PREFIX, DEADLINE_PREFIX_END),
     (EXPIRES_PREFIX, EXPIRES_PREFIX_END),
     (LEASE_PREFIX, LEASE_PREFIX_END),
     (LONG_PREFIX, LONG_PREFIX_END),
     (OWNER_PREFIX, OWNER_PREFIX_END),
+    (TIME_PREFIX, TIME_PREFIX_END),
     (LEASED_PREFIX, LEASED_PREFIX_END),
 )
 """Bounds of all rows of this module."""
@@ -162,6 +173,9 @@ class Lifetimes:
         row = view.get(CLOCK_KEY)
         self.clock_ms, self.deadlines = (0, 0) if row is None else _CLOCK.unpack(row)
         """The clock of the cluster, and how many keys have a deadline; those that were set free since count too."""
+        self.clock_at_ms = int.from_bytes(view.get(CLOCK_AT_KEY) or b"", "big")
+        """The wall time at which it showed that, or a later one; 0 if it is unknown."""
+        self.ages = Ages.decode(view.get(AGES_KEY))
         passed = DEADLINE_PREFIX + pack_u64(self.clock_ms + 1)
         self.looked_to = next((key for key, _ in view.iterate(DEADLINE_PREFIX, passed)), passed)
         """No deadline lies below this key: without it a look would step over the remains of all that have passed."""
@@ -178,6 +192,24 @@ class Lifetimes:
         """Whether a key has a deadline at or before a time of the cluster's clock."""
         end = DEADLINE_PREFIX + pack_u64(clock_ms + 1)
         return self.deadlines > 0 and next(iter(view.iterate(self.looked_to, end)), None) is not None
+
+
+def renewed_ms(view: View, lease_id: Index) -> int | None:
+    """Wall time of a lease's grant, or of the last renewal that the log has; None for one of an earlier release."""
+    row = view.get(TIME_PREFIX + pack_u64(lease_id))
+    return None if row is None else int.from_bytes(row, "big")
+
+
+def look_for_stale(view: View, lifetimes: Lifetimes, begin: bytes) -> tuple[int, bytes | None]:
+    """How many deadlines an entry with this `Expiry.tidy_from` would remove, and where to go on; None at the end."""
+    found = _slice(view.iterate(max(lifetimes.looked_to, DEADLINE_PREFIX + begin), DEADLINE_PREFIX_END))
+    rows = view.multi_get([CURRENT + row[_DEADLINE_KEY_AT:] for row, _ in found])
+    stale = sum(row is None or pack_u64(row_version(row)) != at for row, (_, at) in zip(rows, found, strict=True))
+    return stale, found[-1][0][len(DEADLINE_PREFIX) :] + b"\x00" if found else None
+
+
+def _slice(rows: Iterator[tuple[bytes, bytes]]) -> list[tuple[bytes, bytes]]:
+    return list(islice(rows, SLICE_ROWS))
 
 
 def leased_keys(view: View, lease_id: Index) -> Iterator[tuple[int, bytes]]:
@@ -224,13 +256,19 @@ class StagedLifetimes:
         """Of those that the group has granted."""
         self._count = len(known.leases)
         self.clock_ms, self._deadlines, self._looked_to = known.clock_ms, known.deadlines, known.looked_to
+        self._clock_at_ms = known.clock_at_ms
         self._leases_ended = 0
         self.keys_expired = 0
         """Keys that the group has ended so far."""
         self.ended_bytes = 0
         """Of the rows that it has removed for this, also for keys that were set free."""
-        self.counts_bytes = False
-        """Whether the entry at hand is of cluster version `BOUNDED_KEY_BYTES` or later."""
+        self.cluster_version = BASE
+        """Of the entry at hand."""
+
+    @property
+    def counts_bytes(self) -> bool:
+        """Whether the bounds in bytes hold."""
+        return self.cluster_version >= BOUNDED_KEY_BYTES
 
     def _lease(self, lease_id: Index) -> Lease | None:
         return self._leases[lease_id] if lease_id in self._leases else self._known.leases.get(lease_id)
@@ -254,7 +292,7 @@ class StagedLifetimes:
 
     # --- what clients ask for -----------------------------------------------------------------------------------------
 
-    def grant(self, lease_id: Index, ttl_ms: int, owner: bytes = b"") -> Refusal | None:
+    def grant(self, entry: Entry, ttl_ms: int, owner: bytes = b"") -> Refusal | None:
         """Make a lease, unless there are too many; with an owner, only that user may end it."""
         if self._count >= LEASES_MAX:
             text = (
@@ -263,7 +301,10 @@ class StagedLifetimes:
             )
             return Refusal(ErrorCode.TOO_LARGE, text)
         self._count += 1
+        lease_id = entry.index
         self._put_lease(lease_id, Lease(min(ttl_ms, TTL_MS_MAX)))
+        if self.cluster_version >= DOWNTIME:
+            self._rows.put(TIME_PREFIX + pack_u64(lease_id), pack_u64(entry.time_ms))
         if owner:
             self._owners[lease_id] = owner
             self._rows.put(OWNER_PREFIX + pack_u64(lease_id), owner)
@@ -338,7 +379,7 @@ class StagedLifetimes:
                 yield
         return fresh
 
-    def bind(self, key: bytes, version: bytes, binding: Binding) -> None:
+    def bind(self, key: bytes, version: bytes, binding: Binding, time_ms: int) -> None:
         """Have a key, as it lies in `current`, end with a lease or a deadline unless it is written once more."""
         key = key[1:]
         if binding.kind == MutationKind.LEASED:
@@ -351,8 +392,7 @@ class StagedLifetimes:
                 self._add_long_bytes(binding.number, self._counted(len(key) - FAMILY_ID_BYTES))
             self._rows.put(row, version)
             return
-        # The clock in the log is late by up to a step; who wrote just before the next one must not lose by it.
-        deadline = pack_u64(self.clock_ms + CLOCK_STEP_MS + min(binding.number, TTL_MS_MAX))
+        deadline = pack_u64(self.clock_ms + self._late_ms(time_ms) + min(binding.number, TTL_MS_MAX))
         before = self._rows.get(EXPIRES_PREFIX + key)
         if before is None:
             self._deadlines += 1
@@ -360,6 +400,16 @@ class StagedLifetimes:
             self._rows.put(DEADLINE_PREFIX + before + key, None)
         self._rows.put(EXPIRES_PREFIX + key, deadline)
         self._rows.put(DEADLINE_PREFIX + deadline + key, version)
+
+    def _late_ms(self, time_ms: int) -> int:
+        """How late the clock is for a write of this time, which must not lose by it; a whole step if unknown."""
+        if self.cluster_version < DOWNTIME or (self._deadlines and not 0 < self._clock_at_ms <= time_ms):
+            return CLOCK_STEP_MS
+        if not 0 <= time_ms - self._clock_at_ms <= CLOCK_STEP_MS:
+            # Safety: the clock has stood still, and that was no downtime for this key.
+            self._clock_at_ms = max(0, time_ms - CLOCK_STEP_MS)
+            return CLOCK_STEP_MS
+        return time_ms - self._clock_at_ms
 
     def _look(self, lease_id: Index, count: int) -> Generator[None, None, None]:
         """Look at the next keys of a lease, and forget those that somebody has written since."""
@@ -383,13 +433,17 @@ class StagedLifetimes:
 
     # --- what ends ----------------------------------------------------------------------------------------------------
 
-    def expire(self, expiry: Expiry, version: bytes) -> Generator[None, None, None]:
+    def expire(self, expiry: Expiry, version: bytes, time_ms: int) -> Generator[None, None, None]:
         """Apply an EXPIRY entry; yields where the caller may serve others."""
         ending: list[_Ending] = []
         for lease_id in expiry.leases:
             if self._lease(lease_id) is not None:
                 yield from self._end_lease(lease_id, ending)
         self.clock_ms = max(self.clock_ms, expiry.clock_ms)
+        self._clock_at_ms = time_ms if self.cluster_version >= DOWNTIME else 0
+        for lease_id in expiry.renewed:
+            if self._lease(lease_id) is not None:
+                self._rows.put(TIME_PREFIX + pack_u64(lease_id), pack_u64(time_ms))
         if self._deadlines:
             end = DEADLINE_PREFIX + pack_u64(self.clock_ms + 1)
             due = self._take_due(end)
@@ -398,6 +452,19 @@ class StagedLifetimes:
             for _, key, _ in ending[len(ending) - len(due) :]:
                 self._rows.put(EXPIRES_PREFIX + key, None)
         yield from self._end_keys(ending, version)
+        if expiry.tidy_from is not None:
+            self._tidy(expiry.tidy_from)
+
+    def _tidy(self, begin: bytes) -> None:
+        """Remove those of the next deadlines whose keys were deleted or written anew."""
+        found = _slice(self._rows.iterate(max(self._looked_to, DEADLINE_PREFIX + begin), DEADLINE_PREFIX_END))
+        bound = self._still_bound([(row[_DEADLINE_KEY_AT:], version) for row, version in found])
+        for row, _ in found:
+            if row[_DEADLINE_KEY_AT:] not in bound:
+                self._rows.put(row, None)
+                self._rows.put(EXPIRES_PREFIX + row[_DEADLINE_KEY_AT:], None)
+                self._deadlines -= 1
+                self.ended_bytes += len(row)
 
     def _take_due(self, end: bytes) -> list[tuple[bytes, bytes]]:
         """The rows of deadlines below ``end``, as many as one entry may end."""
@@ -418,6 +485,8 @@ class StagedLifetimes:
         self._leases_ended += 1
         self._rows.put(LEASE_PREFIX + pack_u64(lease_id), None)
         self._add_long_bytes(lease_id, -self._long_bytes(lease_id))
+        if self.cluster_version >= DOWNTIME:
+            self._rows.put(TIME_PREFIX + pack_u64(lease_id), None)
         if lease_id in self._owners or lease_id in self._known.owners:
             self._rows.put(OWNER_PREFIX + pack_u64(lease_id), None)
         prefix = LEASED_PREFIX + pack_u64(lease_id)
@@ -458,6 +527,8 @@ class StagedLifetimes:
         known = self._known
         if (self.clock_ms, self._deadlines) != (known.clock_ms, known.deadlines):
             self._rows.put(CLOCK_KEY, _CLOCK.pack(self.clock_ms, self._deadlines))
+        if self._clock_at_ms != known.clock_at_ms:
+            self._rows.put(CLOCK_AT_KEY, pack_u64(self._clock_at_ms) if self._clock_at_ms else None)
         self._rows.write(batch)
 
     def adopt(self) -> None:
@@ -471,6 +542,7 @@ class StagedLifetimes:
                 known.leases.pop(lease_id, None)
                 known.owners.pop(lease_id, None)
         known.clock_ms, known.deadlines, known.looked_to = self.clock_ms, self._deadlines, self._looked_to
+        known.clock_at_ms = self._clock_at_ms
         known.leases_ended_total += self._leases_ended
         known.keys_expired_total += self.keys_expired
 

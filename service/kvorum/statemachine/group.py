@@ -15,8 +15,8 @@ from typing import TYPE_CHECKING, Final
 from kvorum.core.cluster_version import (
     ACCESS_CONTROL,
     BASE,
-    BOUNDED_KEY_BYTES,
     BOUNDED_WORK,
+    DOWNTIME,
     EXTENDED_OPERATIONS,
     decode_version,
     encode_version,
@@ -38,6 +38,7 @@ from kvorum.core.operations import (
     MutationKind,
     RevokeLease,
 )
+from kvorum.statemachine.ages import AGES_KEY, Ages
 from kvorum.statemachine.atomic import AtomicOperations, NewestValues
 from kvorum.statemachine.changes import put_changes
 from kvorum.statemachine.clearing import CommitClears
@@ -201,6 +202,11 @@ class ApplyGroup:
         self.large_bytes = 0
         """Bytes of values that are too large to be in `current` too."""
 
+    @property
+    def changes(self) -> Sequence[bytes]:
+        """The change records that were staged, in order."""
+        return self._changes
+
     def stage_plain(self, entries: Sequence[Entry], start: int, stop: int) -> int:
         """
         Stage entries from ``start`` while they are plain sets and deletes in the default family, at most to ``stop``.
@@ -350,7 +356,7 @@ class ApplyGroup:
         if isinstance(operation, GrantLease):
             if operation.owner and self.cluster_version < ACCESS_CONTROL:
                 return _TOO_EARLY_FOR_ACCESS
-            return self._staged_lifetimes().grant(entry.index, operation.ttl_ms, operation.owner) or APPLIED
+            return self._staged_lifetimes().grant(entry, operation.ttl_ms, operation.owner) or APPLIED
         if isinstance(operation, RevokeLease):
             return (yield from self._revoke(entry, operation)) or APPLIED
         if isinstance(operation, AccessChange):
@@ -398,7 +404,7 @@ class ApplyGroup:
             self._lifetimes = StagedLifetimes(
                 self._known_lifetimes, self._engine, self._put, self._changes, self._conflict_check().versions
             )
-        self._lifetimes.counts_bytes = self.cluster_version >= BOUNDED_KEY_BYTES
+        self._lifetimes.cluster_version = self.cluster_version
         return self._lifetimes
 
     def _refuse_bindings(
@@ -411,13 +417,13 @@ class ApplyGroup:
             keys.append((None if family is None else family.current, key, binding))
         return (yield from self._staged_lifetimes().refusal(keys))
 
-    def _bind(self, bindings: Mapping[tuple[bytes, bytes], Binding], version: bytes) -> Generator[None, None, None]:
+    def _bind(self, bindings: Mapping[tuple[bytes, bytes], Binding], entry: Entry) -> Generator[None, None, None]:
         """Note when the keys of a commit end, whose rows are staged."""
-        lifetimes = self._staged_lifetimes()
+        lifetimes, version = self._staged_lifetimes(), entry.record[_INDEX_AT:_INDEX_END]
         for position, ((name, key), binding) in enumerate(bindings.items(), 1):
             family = self.family_of(name)
             assert family is not None, "its first row has made it"
-            lifetimes.bind(family.current + key, version, binding)
+            lifetimes.bind(family.current + key, version, binding, entry.time_ms)
             if position % SLICE_WORK == 0:
                 yield
         self.work += len(bindings)
@@ -435,7 +441,8 @@ class ApplyGroup:
         """Delete what has run out, at the version of this entry."""
         lifetimes = self._staged_lifetimes()
         before = lifetimes.keys_expired
-        yield from lifetimes.expire(Expiry.decode(entry.record, HEADER_BYTES), entry.record[_INDEX_AT:_INDEX_END])
+        expiry = Expiry.decode(entry.record, HEADER_BYTES)
+        yield from lifetimes.expire(expiry, entry.record[_INDEX_AT:_INDEX_END], entry.time_ms)
         if lifetimes.keys_expired > before:
             self._last_commit_version = entry.index
         self._count_ended(lifetimes.keys_expired - before)
@@ -467,7 +474,10 @@ class ApplyGroup:
             put(CLUSTER_VERSION_KEY, encode_version(self.cluster_version))
         state = StateRow(applied_index, self._last_commit_version, self._low_watermark)
         put(STATE_KEY, pack_state(*state))
+        ages = self._stage_ages()
         self._engine.write(self._batch)
+        if ages is not None:
+            self._known_lifetimes.ages = ages
         self._sessions.adopt()
         if self._lifetimes is not None:
             self._lifetimes.adopt()
@@ -479,6 +489,17 @@ class ApplyGroup:
         # These refer to this group, so its entries would stay in memory until the garbage collector runs.
         self._conflicts = self._lifetimes = None
         return state
+
+    def _stage_ages(self) -> Ages | None:
+        """Note when the writes of this group were made, unless the store knows that well enough."""
+        before = self._state.last_commit_version
+        if self._last_commit_version == before or self.cluster_version < DOWNTIME:
+            return None
+        time_ms = self._entries[self._last_commit_version - self._entries[0].index].time_ms
+        ages = self._known_lifetimes.ages.with_writes(before, time_ms, self._low_watermark)
+        if ages is not None:
+            self._put(AGES_KEY, ages.encode())
+        return ages
 
     def _stage_mutations(self, entry: Entry, mutations: Sequence[Mutation]) -> Generator[None, None, Applied | Refusal]:
         """Stage mutations at one version, all or nothing; the last one on a key wins, one row per key."""
@@ -498,7 +519,7 @@ class ApplyGroup:
             if position % SLICE_WORK == 0:
                 yield
         if bindings:
-            yield from self._bind(bindings, version)
+            yield from self._bind(bindings, entry)
         self.mutations += len(net)
         self.work += len(net)
         self._nets[entry.index] = net
@@ -527,6 +548,8 @@ class ApplyGroup:
                 effect.atomic = effect.atomic or self._atomic_operations()
                 if refusal := effect.atomic.stage(position - 1, mutation, net, effect.clears):
                     return refusal
+                if not effect.atomic.wrote:
+                    continue
             elif kind == MutationKind.CLEAR_RANGE:
                 if self.cluster_version < EXTENDED_OPERATIONS:
                     return _TOO_EARLY
@@ -606,7 +629,8 @@ class ApplyGroup:
     def _atomic_operations(self) -> AtomicOperations:
         """For the commit at hand, which sees all that stands before it."""
         overlay = self._conflict_check().overlay
-        return AtomicOperations(NewestValues(self._engine, overlay, self._entries, self._nets, self.family_of))
+        values = NewestValues(self._engine, overlay, self._entries, self._nets, self.family_of)
+        return AtomicOperations(values, self.cluster_version)
 
     def _conflict_check(self) -> ConflictCheck:
         """The group's conflict check, made when the first commit with a conflict set comes by."""

@@ -93,7 +93,7 @@ BUGS: Final = (
         (
             edit(
                 "consensus.timekeeper:Timekeeper.move_clock",
-                ("self._propose(self.now(), ())", "self.clock_due += 1"),
+                ("self._propose()", "self.clock_due += 1"),
             ),
         ),
         kinds=("crash",),
@@ -106,7 +106,7 @@ BUGS: Final = (
         (
             edit(
                 "statemachine.expiry:StagedLifetimes.bind",
-                ("self.clock_ms + CLOCK_STEP_MS + min(", "self.clock_ms + min("),
+                ("self.clock_ms + self._late_ms(time_ms) + min(", "self.clock_ms + 0 * self._late_ms(time_ms) + min("),
             ),
         ),
         kinds=("crash",),

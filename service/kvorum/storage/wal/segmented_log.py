@@ -22,6 +22,7 @@ from kvorum.core.errors import REBUILD, OutOfSpaceError, StorageFailedError
 from kvorum.observe.histogram import LatencyHistogram
 from kvorum.storage.wal.layout import FILE_HEADER_BYTES, SEGMENT_BYTES, base_record, hard_state_record
 from kvorum.storage.wal.recovery import list_segments, recover
+from kvorum.storage.wal.segments import Segment
 from kvorum.storage.wal.system import REAL
 from kvorum.storage.wal.writer import SegmentWriter
 
@@ -33,7 +34,7 @@ if TYPE_CHECKING:
     from kvorum.core.ids import Index, Ticket
     from kvorum.core.snapshot import Base, Manifest
     from kvorum.storage.wal.recovery import Recovery
-    from kvorum.storage.wal.segments import Segment, SegmentIndex
+    from kvorum.storage.wal.segments import SegmentIndex
     from kvorum.storage.wal.stream import StreamState
     from kvorum.storage.wal.system import SystemCalls
 
@@ -76,6 +77,10 @@ class _Reset(NamedTuple):
         state.configurations = [(self.configuration.index, self.configuration.record)]
 
 
+_Work: TypeAlias = "_Append | _Reset | list[Segment] | Segment"
+"""For the thread: something to write, segments to delete, or a segment to end."""
+
+
 class SegmentedLog:
     """`core.ports.Log` in a directory; `open` is the only way to get one."""
 
@@ -98,13 +103,13 @@ class SegmentedLog:
         self._index: SegmentIndex = recovery.index
         self._committed: Index = 0
         # Loop to thread.
-        self._queue: SimpleQueue[_Append | _Reset | list[Segment] | None] = SimpleQueue()
+        self._queue: SimpleQueue[_Work | None] = SimpleQueue()
         self._thread: threading.Thread | None = None
         self._stopping = threading.Event()
         # The thread's own.
         self._writer = writer
         self._state: StreamState = recovery.state
-        self._carried: _Append | _Reset | list[Segment] | None = None
+        self._carried: _Work | None = None
         self._dropped: deque[Segment] = deque()
         """Their files are still to be deleted, oldest first."""
         # The loop's own.
@@ -211,6 +216,13 @@ class SegmentedLog:
         if dropped:
             self._queue.put(dropped)
 
+    def end_segment(self, index: Index) -> None:
+        """Go on in a new segment if the newest one holds an entry up to ``index``, so that it can be dropped."""
+        *older, newest = self._index.segments
+        first = max(self._index.first_index, older[-1].index_max + 1 if older else 0)
+        if first <= min(index, newest.index_max):
+            self._queue.put(newest)
+
     async def stop(self) -> None:
         """Write and sync what is queued, then close. On a full disk what is queued stays unwritten, and unreported."""
         if self._thread is not None:
@@ -293,12 +305,14 @@ class SegmentedLog:
         except Exception as error:  # noqa: BLE001 - whatever it is, a log that stopped must stop the node
             self._end(StorageFailedError(f"the log in {self._directory} stopped: {type(error).__name__}: {error}"))
 
-    def _work(self, first: _Append | _Reset | list[Segment]) -> None:
+    def _work(self, first: _Work) -> None:
         """One round of the thread: commit one group, and delete what was dropped unless the next one waits."""
         if isinstance(first, list):
             self._dropped += first
         elif isinstance(first, _Reset):
             self._commit_reset(first)
+        elif isinstance(first, Segment):
+            self._end_segment(first)
         else:
             self._commit(self._collect(first))
         while self._dropped and self._queue.empty():
@@ -310,7 +324,7 @@ class SegmentedLog:
         self._error = error
         self._run_on_loop(partial(self._fail, error))
 
-    def _next(self) -> _Append | _Reset | list[Segment] | None:
+    def _next(self) -> _Work | None:
         carried, self._carried = self._carried, None
         return carried if carried is not None else self._queue.get()
 
@@ -326,7 +340,7 @@ class SegmentedLog:
             if isinstance(item, list):
                 self._dropped += item
                 continue
-            if isinstance(item, _Reset):
+            if isinstance(item, _Reset | Segment):
                 self._carried = item
                 break
             group.append(item)
@@ -355,6 +369,21 @@ class SegmentedLog:
         reset.follow(self._state)
         self._placed.append((segment, offset, end, 0, 0, 0, reset.base.index))
         self._report_later(reset.ticket)
+
+    def _end_segment(self, segment: Segment) -> None:
+        """Begin the next segment with its head alone, unless that has happened, or there is no space for it."""
+        if self._writer.segment is not segment or self._writer.fresh:
+            return
+        self._state.prune(self._committed)
+        try:
+            self._writer.begin_segment(segment.number + 1, sum(map(len, self._state.head())))
+        except OSError as error:
+            if error.errno in _FULL:
+                return
+            msg = f"cannot write the log in {self._directory}: {error}; check the disk, then start again"
+            raise StorageFailedError(msg) from error
+        self._placed.append((*self._write_durably([], self._state.hard_state), 0, 0, 0, None))
+        self._report_later(self._written_ticket)
 
     def _write_durably(self, parts: list[bytes], hard_state: HardState) -> tuple[Segment, int, int]:
         offset, end = self._write(parts, hard_state)

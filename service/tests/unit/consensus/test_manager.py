@@ -38,6 +38,8 @@ class SlowLoop:
 
     def __init__(self, turn_s: float) -> None:
         self.now = 0.0
+        self.wall_s = 1_800_000_000.0
+        """How far the wall clock is ahead of `now`."""
         self.turn_s = turn_s
         self.booked: list[tuple[float, Callable[[], None]]] = []
 
@@ -62,15 +64,15 @@ def open_log(loop: SlowLoop, disk: LogDisk | None = None, kind: type[SimulatedLo
 
 
 def build(
-    loop: SlowLoop, log: SimulatedLog | None = None, state: KvStoreExecutor | None = None, seed: int = 1
+    loop: SlowLoop, log: SimulatedLog | None = None, state: KvStoreExecutor | None = None, seed: int = 1, **settings
 ) -> Consensus:
     """A cluster of one on memory."""
     return Consensus(
-        ConsensusSettings(node_id=0, configuration=Configuration.of([Member(0, "node:9090", "")])),
+        ConsensusSettings(node_id=0, configuration=Configuration.of([Member(0, "node:9090", "")]), **settings),
         Dependencies(
             loop=loop,
             clock=lambda: loop.now,
-            wall_ms=lambda: int(loop.now * 1000),
+            wall_ms=lambda: int((loop.now + loop.wall_s) * 1000),
             randomness=random.Random(seed),
             log=log or open_log(loop),
             links=None,

@@ -91,6 +91,9 @@ class FakeHost:
     def is_leader(self) -> bool:
         return self.leader == self.node_id
 
+    def is_current(self, _: float) -> bool:
+        return True
+
     def wall_ms(self) -> int:
         return 0
 

@@ -36,7 +36,7 @@ class FakeHost:
 
     node_id = 0
     leader: int | None = None
-    may_serve = False
+    is_current = True
     applied_index = 0
     now = 0.0
 
@@ -77,7 +77,15 @@ def ask(reads: Reads, count: int, *, confirm: bool = True, received: float = 0.0
 
 def build(first_request: int = 1) -> tuple[FakeHost, Reads]:
     host = FakeHost()
-    return host, Reads(host, host.feed, host.send, host, leader_wait_s=WAIT_S, first_request=first_request)
+    return host, Reads(
+        host,
+        lambda _: host.is_current and host.leader == 0,
+        host.feed,
+        host.send,
+        host,
+        leader_wait_s=WAIT_S,
+        first_request=first_request,
+    )
 
 
 def told(readers: list[Reader]) -> set[object]:
@@ -221,10 +229,10 @@ def test_read_without_leader_is_unavailable_after_the_leader_wait():
 def test_leader_level_is_served_at_the_leaders_applied_index_without_a_round():
     """Level `leader` costs no quorum round, and waits while the new leader may not serve yet."""
     host, reads = build()
-    host.leader, host.applied_index = 0, 3
+    host.leader, host.applied_index, host.is_current = 0, 3, False
     readers = ask(reads, 1, confirm=False)
     assert {None} == told(readers)
-    host.may_serve = True
+    host.is_current = True
     reads.flush()
 
     assert {"served"} == told(readers)

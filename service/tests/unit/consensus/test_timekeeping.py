@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from itertools import pairwise
 
 import pytest
@@ -14,7 +15,8 @@ from kvorum.core.errors import ErrorCode, RemoteError
 from kvorum.core.expiry import Expiry
 from kvorum.core.machine import Role
 from kvorum.core.operations import GrantLease, Mutation, MutationKind, RevokeLease, bound
-from tests.unit.consensus.test_manager import SlowLoop, build, start
+from kvorum_sim.disk import LogDisk
+from tests.unit.consensus.test_manager import SlowLoop, build, open_log, start
 
 TURN_S = 0.01
 
@@ -38,9 +40,10 @@ class Waiter:
 class Alone:
     """A cluster of one on a clock that the test moves."""
 
-    def __init__(self):
+    def __init__(self, **settings):
         self.loop = SlowLoop(TURN_S)
-        self.subject = build(self.loop)
+        self.disk = LogDisk.drawn(random.Random(1))
+        self.subject = build(self.loop, open_log(self.loop, self.disk), **settings)
         start(self.subject)
         self.entries = []
         apply = self.subject.applier._state.apply
@@ -165,14 +168,13 @@ def test_no_write_finds_a_clock_in_the_log_that_is_older_than_a_step(alone):
     assert max(ages) <= 0.5 + TURN_S
 
 
-def test_pause_of_the_process_ends_nothing(alone):
+def test_pause_of_the_process_ends_no_lease(alone):
     """Clients have renewed meanwhile, and their messages are still to be read."""
     lease = alone.write(GrantLease(10_000))
     alone.bind(b"leased", lease_id=lease)
-    alone.bind(b"timed", ttl_ms=10_000)
     alone.loop.now += 3600
     alone.run(5)
-    assert alone.state.get(b"", b"leased") == alone.state.get(b"", b"timed") == b"v"
+    assert alone.state.get(b"", b"leased") == b"v"
     assert alone.renew(lease).ttl_ms == 10_000
 
 
@@ -200,7 +202,7 @@ def test_what_is_left_of_revoked_leases_goes_within_a_minute(alone):
         alone.write(RevokeLease(lease))
     alone.loop.turn_s = TURN_S
     alone.run(65)
-    keeper = alone.subject.timekeeper
+    keeper = alone.subject.timekeeper._leases
     assert (keeper._wakes, keeper._ended_at, keeper._fresh) == ([], {}, [])
 
 

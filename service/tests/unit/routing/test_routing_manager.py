@@ -29,6 +29,10 @@ class FakeConsensus:
         self.calls: list[tuple[object, ...]] = []
         self.asked: list[object] = []
         self.standing = self.status = self.proposals = self.reads = self.renewals = self.contacts = self
+        self.timekeeper = self
+
+    def is_current(self, _: float) -> bool:
+        return self.may_serve
 
     def quorum_age_s(self, *_: object) -> float:
         return self.quorum_age
@@ -113,9 +117,9 @@ def test_local_read_of_a_paused_node_is_judged_again():
 def test_local_read_on_a_follower_is_stale_where_stale_reads_are_off():
     """allow_stale_reads = false: only the leader serves level local, and each read is judged."""
     consensus, routing, pending = build(allow_stale_reads=False)
-    consensus.is_leader = True
+    consensus.is_leader = consensus.may_serve = True
     assert routing.read(Consistency.LOCAL, pending, 100.0, 110.0)
-    consensus.is_leader = False
+    consensus.is_leader = consensus.may_serve = False
 
     assert not routing.read(Consistency.LOCAL, pending, 100.0, 110.0)
     assert ErrorCode.STALE == pending.code
