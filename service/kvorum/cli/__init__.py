@@ -17,7 +17,6 @@ def main() -> None:
     sys.stdout.reconfigure(errors="backslashreplace")  # type: ignore[union-attr]
     # What the client warns a program of is one line for a user.
     warnings.formatwarning = lambda message, *_, **__: f"kvorum: {message}\n"
-    warnings.filterwarnings("once", category=UserWarning, append=True)
     try:
         from kvorum.cli.commands import app
 

@@ -7,6 +7,7 @@ import codecs
 import json
 import os
 import sys
+import warnings
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -36,7 +37,8 @@ class ProgramKeyCommand:
 
     def __init__(self, url: str, *, timeout_s: float, output: OutputFormat) -> None:
         try:
-            address = parse(url)
+            with warnings.catch_warnings(action="ignore"):  # `url_option` has shown them
+                address = parse(url)
             self._values, self._codec = address.values, codec_named(address.values)
             # Values are decoded here, one by one, so that a bad one does not end a range or a watch.
             self._address = replace(address, timeout_s=timeout_s, tls=tls(), values="bytes")
