@@ -81,3 +81,10 @@ def test_one_variable_gives_the_key_commands_of_the_first_release(node):
     assert run("get", "--hex", b"old/\xff".hex(), "-e", node.endpoint).stdout == "a\tb\\é".encode().hex() + "\n"
     assert run("get", "old/dash", "-e", node.endpoint).stdout == "-"
     assert run("get", r"old/\xff", "-e", node.endpoint).exit_code == 3
+
+
+def test_checks_of_the_first_release_are_there(node):
+    """Scripts look for them by name."""
+    names = {"member", "leader", "caught_up", "complete", "disk_space", "log_writable", "serving"}
+    assert names <= node.page()["checks"].keys()
+    assert "[+]complete ok" in node.http("/readyz?verbose")[1]
