@@ -496,6 +496,7 @@ def _tuning(settings: Settings) -> EngineTuning:
         write_buffer_size_mb=rocksdb.write_buffer_size_mb,
         max_write_buffer_number=rocksdb.max_write_buffer_number,
         block_cache_size_mb=rocksdb.block_cache_size_mb,
+        compaction_pause_s=settings.mvcc.retention_seconds,
     )
 
 

@@ -7,7 +7,7 @@ of the wall clock moves nothing. The age of versions from before its leadership 
 (`statemachine.ages`). Idle sessions count from the start of the leadership, for their clients may outlast any downtime.
 A cluster in which nothing happens writes nothing: there is then nothing to forget.
 
-The sweep is local: each node removes from disk what its watermark covers, slice by slice, when that is worth a pass.
+The sweep is local: each node removes from disk what its watermark covers, slice by slice.
 """
 
 from __future__ import annotations

@@ -9,7 +9,6 @@ from kvorum.consensus.settings import RetentionSettings
 from kvorum.core.codec import TAG, encode_set, identified
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.maintenance import Maintenance
-from kvorum.statemachine import sweep
 from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum_sim.memory_engine import MemoryEngine
 
@@ -174,27 +173,21 @@ def test_more_sessions_than_the_settings_allow_are_forgotten():
     assert 1 == len(leader.proposals)
 
 
-def test_sweep_begins_when_it_is_worth_a_pass_and_is_flushed_at_its_end(monkeypatch):
-    """Few versions below the watermark are left where they are; a flush that cannot begin is asked for again."""
-    monkeypatch.setattr(sweep, "SWEEP_ROWS_MIN", 50)
+def test_sweep_begins_when_the_watermark_moves_and_is_flushed_at_its_end():
+    """However few versions it has passed; a flush that cannot begin is asked for again."""
     leader = Leader()
     leader.sleep(1)
-    for _ in range(40):
-        leader.write()
-    leader.sleep(2 * WINDOW_S)
-    assert 0 == leader.state.statistics().rows_swept
-    for _ in range(40):
+    for _ in range(3):
         leader.write()
 
     leader.sleep(2 * WINDOW_S)
 
-    assert 79 == leader.state.statistics().rows_swept
+    assert 2 == leader.state.statistics().rows_swept
     assert (2, 1) == (leader.flushes, leader.subject.sweeps_total)
 
 
-def test_sweep_pauses_while_the_engine_is_behind(monkeypatch):
+def test_sweep_pauses_while_the_engine_is_behind():
     """It would only add to what the engine has to do."""
-    monkeypatch.setattr(sweep, "SWEEP_ROWS_MIN", 10)
     leader = Leader()
     leader.sleep(1)
     for _ in range(40):
