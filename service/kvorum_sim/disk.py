@@ -302,6 +302,11 @@ class SimulatedLog(SegmentedLog):
         super().drop_before(index)
         self._wake()
 
+    def end_segment(self, index: Index) -> None:
+        """Go on in a new segment if the newest one holds an entry up to ``index``."""
+        super().end_segment(index)
+        self._wake()
+
     async def stop(self) -> None:
         """Write and sync what is queued unless the disk is full, then close the log."""
         self._busy = True
