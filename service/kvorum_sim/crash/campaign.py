@@ -45,7 +45,7 @@ AGAIN_EVERY: Final = 15
 IMAGES_MIN: Final = 5_000
 MUST_HAPPEN: Final = (
     "append", "conflict", "configuration", "hard state", "segments dropped", "reset", "disk full", "failed sync",
-    "kill", "stop",
+    "kill", "stop", "segment ended",
 )  # fmt: skip
 FAILURES_SHOWN: Final = 10
 FAULT_SLICES: Final = 8

@@ -350,6 +350,11 @@ class _Life:
         self._log.pump()
         self._commit()
         index = self._chance.randint(0, self._history.now.committed) + 1
+        if self._chance.random() < 0.5:
+            segments = self._log.statistics()["segments"]
+            self._log.end_segment(index - 1)
+            self._log.pump()
+            self._recording.acts["segment ended"] += int(self._log.statistics()["segments"] - segments)
         self._history.dropped(self._calls, index)
         segments = self._log.statistics()["segments"]
         self._log.drop_before(index)
