@@ -7,9 +7,12 @@ Every client adds without reading, so nobody ever has to begin again; and no los
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from typing import TYPE_CHECKING
 
-from kvorum_client import ConflictError, KvorumClient
+import pytest
+
+from kvorum_client import ConflictError, KvorumClient, TransactionTooOldError
 from tests.process.harness import eventually
 
 if TYPE_CHECKING:
@@ -29,7 +32,7 @@ async def test_counters_and_clears_are_exact_under_leader_kills(make_cluster: Ca
     cluster = make_cluster(settings="[mvcc]\nretention_seconds = 2\n")
     cluster.start()
     await cluster.ready()
-    added = filled = 0
+    added = filled = refused = 0
     stopping = asyncio.Event()
 
     async def count(client: KvorumClient) -> None:
@@ -45,36 +48,36 @@ async def test_counters_and_clears_are_exact_under_leader_kills(make_cluster: Ca
             added += 2
 
     async def fill_and_clear(client: KvorumClient) -> None:
-        nonlocal filled
+        nonlocal filled, refused
         while not stopping.is_set():
             async with client.transaction() as transaction:
                 for number in range(KEYS):
                     transaction.set(b"data/%06d" % number, b"x" * 50)
             reader = client.transaction()
-            assert len(await reader.get_range(b"data/0", b"data/1")) == KEYS
+            with contextlib.suppress(TransactionTooOldError):  # a failover can outlast the retention
+                assert len(await reader.get_range(b"data/0", b"data/1")) == KEYS
             async with client.transaction() as transaction:
                 transaction.clear_range(b"data/", b"data0")
                 transaction.set(b"data/last", b"%d" % filled)
+            filled += 1
             # The reader still sees what it saw, and may not build on it.
-            assert len(await reader.snapshot.get_range(b"data/0", b"data/1")) == KEYS
-            reader.set(b"late", b"")
-            try:
-                await reader.commit()
-            except ConflictError:
-                filled += 1
-            else:
-                raise AssertionError
+            with contextlib.suppress(TransactionTooOldError):
+                assert len(await reader.snapshot.get_range(b"data/0", b"data/1")) == KEYS
+                reader.set(b"late", b"")
+                with pytest.raises(ConflictError):
+                    await reader.commit()
+                refused += 1
 
     async with KvorumClient([node.endpoint for node in cluster.nodes], timeout_s=30.0) as client:
         workers = [asyncio.create_task(count(client)) for _ in range(WORKERS)]
         workers.append(asyncio.create_task(fill_and_clear(client)))
         for _ in range(ROUNDS):
-            before = added, filled
+            before = added, refused
 
             async def more(before: tuple[int, int] = before) -> bool:
                 if failed := [worker for worker in workers if worker.done()]:
                     await asyncio.gather(*failed)
-                return added > before[0] + 400 and filled > before[1] + 1
+                return added > before[0] + 400 and refused > before[1] + 1
 
             await eventually(more, "progress")
             leader = await cluster.leader()
