@@ -89,7 +89,8 @@ class LogCutter:
                 bound = min(bound, reports[member.node_id].applied_index if member.node_id in reports else 0)
         if self._snapshots.needed_index is None:
             self._log.end_segment(min(bound, low_watermark))
-            self._cut_to(min(bound, self._applier.durable_index))
+            # Also if the base stays: its segment may have ended since.
+            self._log.drop_before(self._cut_to(min(bound, self._applier.durable_index)) + 1)
 
     def cut_all(self) -> Index:
         """On demand: up to the durable index, whoever lags; returns the base of the log."""
