@@ -31,10 +31,11 @@ QUICK := client/tests service/tests/unit service/tests/scripts
 quick: $(READY) ## run the unit tests, the protocol transcripts and the tests of the client
 	@$(BIN)/pytest --numprocesses=3 --dist=loadfile $(QUICK) $(TESTS)
 
-# Three processes share the tests, because those of real nodes often wait. They are shared by whole files, so at most
-# three clusters run at once.
+# More processes than two cores need, because tests of real nodes often wait. Each runs one cluster at a time.
+WORKERS ?= 5
+
 test: $(READY) ## run all tests
-	@$(BIN)/pytest --numprocesses=3 --dist=loadgroup $(TESTS)
+	@$(BIN)/pytest --numprocesses=$(WORKERS) --dist=loadgroup $(TESTS)
 
 coverage: $(READY) ## run all tests, more slowly, and say how much of the code they reach
 	@$(BIN)/coverage erase

@@ -25,11 +25,11 @@ import uvloop
 
 import kvorum_idl
 from kvorum.app.node import Node
-from kvorum.cli.local_cluster import LocalCluster
 from kvorum.cluster.changes import Action, Change
 from kvorum.config.load import load_settings
 from kvorum.config.settings import Flags
 from kvorum.consensus.manager import ConsensusManager
+from kvorum.testing import LocalCluster
 
 if TYPE_CHECKING:
     from types import FrameType

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any, Final
 from clusters import Kvorum
 
 import kvorum
-from kvorum.cli.local_cluster import find_free_ports
+from kvorum.testing import find_free_ports
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator

@@ -25,8 +25,8 @@ from rich.console import Console
 
 from bench import Bench, pair_lines, parse_options
 from kvorum.cli.demo import Demo, DemoFailedError
-from kvorum.cli.local_cluster import LocalCluster
 from kvorum.core import algorithms, engines
+from kvorum.testing import LocalCluster
 
 HEAD: Final = "| engine | acknowledged writes lost | data equal on all nodes | writes | reads |\n|---|---|---|---|---|"
 DEMO_WRITES: Final = 1000

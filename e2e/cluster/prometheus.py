@@ -11,7 +11,7 @@ import urllib.request
 from http import HTTPStatus
 from typing import TYPE_CHECKING, Any
 
-from kvorum.cli.local_cluster import find_free_ports
+from kvorum.testing import find_free_ports
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

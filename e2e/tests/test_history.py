@@ -13,7 +13,7 @@ import pytest
 
 from cluster import history
 from cluster.release import ROOT, WORKLOAD
-from kvorum.cli.local_cluster import LocalCluster
+from kvorum.testing import LocalCluster
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -19,16 +19,16 @@ if TYPE_CHECKING:
 FAILED = pytest.StashKey[bool]()
 
 
+@pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """
-    Everything in this folder starts processes.
+    Everything in this folder starts processes, and so does whatever else asks for `make_cluster`.
 
-    The tests of a file run in one of pytest's processes, one at a time: more clusters at once than there are such
-    processes would take the processor from each other. Whole files also spread well: pytest-xdist begins with those
-    that have the most tests, and ends with the single tests of the other folders.
+    The tests of a file go to one worker, so that a cluster which they share starts once. pytest-xdist begins with the
+    files that have the most tests, and ends with the single tests of the other folders.
     """
     for item in items:
-        if "tests/process/" in item.path.as_posix():
+        if "tests/process/" in item.path.as_posix() or "make_cluster" in getattr(item, "fixturenames", ()):
             item.add_marker(pytest.mark.process)
             item.add_marker(pytest.mark.xdist_group(item.path.stem))
 

@@ -9,24 +9,19 @@ import os
 import signal
 import subprocess
 import sys
-import time
 
 import pytest
 from typer.testing import CliRunner, Result
 
 import kvorum as kvorum_package
 from kvorum.cli.commands import app
-from kvorum.cli.local_cluster import LocalCluster
+from kvorum.testing import LocalCluster, wait_for
 from kvorum_client import ConflictError, KvorumClient
+from tests.process.harness import kvorum
 
 pytestmark = pytest.mark.process
 
 START_S = 120.0
-
-
-def kvorum(*arguments: str) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-m", "kvorum", *arguments]
-    return subprocess.run(command, capture_output=True, text=True, timeout=240, check=False)
 
 
 def here(*arguments: str) -> Result:
@@ -39,10 +34,7 @@ def cluster(tmp_path_factory):
     """Three nodes with a leader, for all tests of this file."""
     with LocalCluster(tmp_path_factory.mktemp("cluster")) as made:
         made.start()
-        endpoints = ",".join(made.endpoints)
-        deadline = time.monotonic() + START_S
-        while kvorum("status", "-e", endpoints).returncode != 0:
-            assert time.monotonic() < deadline, [node.tail() for node in made.nodes]
+        wait_for(lambda: all(node.ready() for node in made.nodes), "cluster", made.nodes, START_S)
         yield made
 
 

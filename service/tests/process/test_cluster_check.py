@@ -7,21 +7,16 @@ import os
 import signal
 import subprocess
 import sys
-import time
 
 import pytest
 
-from kvorum.cli.local_cluster import LocalCluster
+from kvorum.testing import LocalCluster, wait_for
 from kvorum_client import KvorumClient
+from tests.process.harness import kvorum
 
 pytestmark = pytest.mark.process
 
 START_S = 120.0
-
-
-def kvorum(*arguments: str) -> subprocess.CompletedProcess[str]:
-    command = [sys.executable, "-m", "kvorum", *arguments]
-    return subprocess.run(command, capture_output=True, text=True, timeout=240, check=False)
 
 
 def waits_for(reason: str, *arguments: str) -> None:
@@ -50,9 +45,7 @@ def cluster(tmp_path):
     """Three nodes of which one knows a leader."""
     with LocalCluster(tmp_path) as made:
         made.start()
-        deadline = time.monotonic() + START_S
-        while kvorum("check", "-e", made.endpoints[0], "--timeout", "2").returncode != 0:
-            assert time.monotonic() < deadline, [node.tail() for node in made.nodes]
+        wait_for(lambda: kvorum("check", "-e", made.endpoints[0]).returncode == 0, "cluster", made.nodes, START_S)
         yield made
 
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from kvorum.cli.local_cluster import find_free_ports
+from kvorum.testing import find_free_ports
 from tests.process.harness import Cluster, Node, Writers, eventually, says, take_no_write, voters, write
 from tests.process.wire import set_key
 

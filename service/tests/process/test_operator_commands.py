@@ -6,14 +6,13 @@ import json
 import shutil
 import socket
 import time
-import urllib.request
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from kvorum.cli.local_cluster import LocalCluster, LocalNode, find_free_ports
 from kvorum.cli.output import OutputFormat
 from kvorum.cli.snapshots import restore
+from kvorum.testing import LocalCluster, LocalNode, find_free_ports
 from tests.process.harness import kvorum
 
 if TYPE_CHECKING:
@@ -41,12 +40,7 @@ def until(condition: Callable[[], bool], what: str) -> None:
 
 def counted(cluster: LocalCluster, sample: str) -> float:
     """Sum of one sample of /metrics over all nodes."""
-    total = 0.0
-    for node in cluster.nodes:
-        with urllib.request.urlopen(f"http://{node.http_endpoint}/metrics", timeout=60) as page:
-            lines = page.read().decode().splitlines()
-        total += sum(float(line.rpartition(" ")[2]) for line in lines if line.startswith(sample + " "))
-    return total
+    return sum(node.metrics().get(sample, 0) for node in cluster.nodes)
 
 
 def voters(endpoints: str) -> set[int]:

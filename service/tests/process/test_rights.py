@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 from http.client import HTTPConnection
@@ -19,7 +18,8 @@ import kvorum
 import kvorum_idl
 from kvorum_client.subspace import Subspace
 from kvorum_idl import ConflictRange, Operation, WatchRange
-from tests.process.harness import KVORUM, Cluster
+from tests.process.harness import Cluster
+from tests.process.harness import kvorum as command
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -125,9 +125,7 @@ class Closed:
     def run(self, *arguments: str) -> str:
         """A command on the machine of the nodes; what it prints."""
         endpoints = ",".join(node.endpoint for node in self.cluster.nodes)
-        done = subprocess.run(
-            [*KVORUM, *arguments, "--endpoints", endpoints], capture_output=True, text=True, timeout=60, check=False
-        )
+        done = command(*arguments, "--endpoints", endpoints)
         assert done.returncode == 0, done.stderr
         return done.stdout.strip()
 

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from kvorum.cli.local_cluster import find_free_ports
+from kvorum.testing import find_free_ports
 from tests.process.harness import Cluster, Node, eventually
 from tests.process.wire import ConnectionLost, get, get_cluster_health, get_read_version, ping, raw_connection, set_key
 
