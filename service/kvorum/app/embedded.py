@@ -20,11 +20,12 @@ import tempfile
 import threading
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Final, NoReturn, ParamSpec, TypeVar
 
 import structlog
 import uvloop
 
+from kvorum.app.descriptors import DESCRIPTORS_MAX
 from kvorum.app.node import Node
 from kvorum.config.settings import Database, Settings, Wal
 from kvorum.core.errors import KvorumError, StartupError
@@ -33,6 +34,7 @@ from kvorum.storage.data_directory import DirectoryInUseError, is_data_directory
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from structlog.typing import EventDict
 
 __all__ = ["DirectoryInUseError", "EmbeddedNode", "KvorumError", "open_embedded"]
 
@@ -48,6 +50,19 @@ MEMORY_BYTES_MIN: Final = 256 * 1024 * 1024
 
 STOP_S: Final = 10.0
 """How long a program that ends waits for its node."""
+
+
+def _to_program(_logger: object, level: str, event: EventDict) -> NoReturn:
+    """Give a line to the program's structlog, or to standard error: a library must not print on standard output."""
+    target = structlog.get_logger("kvorum") if structlog.is_configured() else None
+    getattr(target or structlog.wrap_logger(structlog.PrintLogger(sys.stderr)), level)(**event)
+    raise structlog.DropEvent
+
+
+_log: Final = structlog.wrap_logger(
+    structlog.ReturnLogger(), [_to_program], structlog.make_filtering_bound_logger(logging.WARNING), dict
+).bind()
+"""Takes warnings and errors alone. The configuration of structlog belongs to the program."""
 
 
 class _Executor(ThreadPoolExecutor):
@@ -128,7 +143,8 @@ class EmbeddedNode:
             wal=Wal(segment_bytes=SEGMENT_BYTES),
             data_directory=self.directory / "node_0",
         )
-        self._node = Node(settings, self._loop, self._fail)
+        # All connections are the program's own, and so is the limit on open files.
+        self._node = Node(settings, self._loop, self._fail, logger=_log, descriptors=DESCRIPTORS_MAX, embedded=True)
         self._loop.run_until_complete(self._node.start(listen=False))
         self._opened.set_result(None)
         self._loop.run_forever()
@@ -136,7 +152,7 @@ class EmbeddedNode:
     def _fail(self, error: BaseException) -> None:
         """What ends a server must not end somebody's program: every later call fails with the reason."""
         self._failure = error
-        structlog.get_logger("kvorum.app").critical("the embedded database stops", reason=str(error))
+        _log.critical("the embedded database stops", reason=str(error))
         self._soon(self._hang_up)
 
     def _hang_up(self) -> None:
@@ -257,12 +273,6 @@ def open_embedded(directory: str | None) -> EmbeddedNode:
             "open it only after the fork, start processes with the method spawn, or use a server (kvorum serve)"
         )
         raise StartupError(msg)
-    if not structlog.is_configured():
-        # A library must not print on standard output; programs that configure structlog decide for themselves.
-        structlog.configure(
-            wrapper_class=structlog.make_filtering_bound_logger(logging.WARNING),
-            logger_factory=structlog.PrintLoggerFactory(sys.stderr),
-        )
     path = Path(directory).resolve() if directory is not None else _new_memory()
     if is_data_directory(path):
         msg = (

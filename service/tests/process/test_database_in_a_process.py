@@ -198,6 +198,64 @@ def test_failed_database_raises_without_waiting_for_its_timeout(tmp_path):
             assert again.get("k") is None
 
 
+def test_embedded_node_changes_nothing_in_the_process():
+    """Neither while it runs nor afterwards."""
+    program = """
+import asyncio, gc, logging, os, random, resource, signal, socket, sys, threading, warnings
+import prometheus_client, structlog
+resource.setrlimit(resource.RLIMIT_NOFILE, (256, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
+os.umask(0o027)
+def state():
+    return {
+        "structlog": (structlog.is_configured(), structlog.get_config()),
+        "logging": (logging.root.level, logging.root.handlers[:], logging.raiseExceptions, logging.getLoggerClass()),
+        "signals": [signal.getsignal(number) for number in signal.valid_signals()],
+        "wakeup": (signal.set_wakeup_fd(-1), signal.pthread_sigmask(signal.SIG_BLOCK, ())),
+        "gc": (gc.isenabled(), gc.get_threshold(), gc.get_freeze_count(), gc.callbacks[:]),
+        "loop policy": asyncio.get_event_loop_policy(),
+        "metrics": [metric.name for metric in prometheus_client.REGISTRY.collect()],
+        "limits": (resource.getrlimit(resource.RLIMIT_NOFILE), sys.getrecursionlimit(), socket.getdefaulttimeout()),
+        "system": (os.umask(0o027), os.nice(0), os.getcwd(), dict(os.environ)),
+        "interpreter": (sys.getswitchinterval(), sys.excepthook, threading.excepthook, warnings.filters[:]),
+        "random": random.getstate(),
+    }
+before = state()
+import kvorum
+with kvorum.connect("memory:") as db, db.lock("job"):
+    db.set("k", 1)
+    during = state()
+print([name for name, was in before.items() if not was == during[name] == state()[name]])
+"""
+    assert run(program) == (["[]"], "")
+
+
+@pytest.mark.parametrize("when", ["before", "after", "never"])
+def test_program_keeps_its_log_and_gets_only_warnings_of_the_node(when, tmp_path):
+    """They go where its structlog sends them; without a configuration, to standard error."""
+    program = """
+import shutil, sys, structlog, kvorum
+def configure(when):
+    if when == sys.argv[2]:
+        structlog.configure(processors=[lambda _, level, event: f"{level}: {event['event']}"])
+configure("before")
+db = kvorum.connect(f"file:{sys.argv[1]}")
+configure("after")
+db.set("k", 1)
+structlog.get_logger().info("mine")
+shutil.rmtree(sys.argv[1])
+try:
+    next(db.watch())
+except kvorum.KvorumError:
+    pass
+"""
+    out, err = run(program, tmp_path / "data", when)
+    if when == "never":
+        assert ["mine" in line for line in out] == [True]
+        assert "the embedded database stops" in err
+    else:
+        assert (out, err) == (["info: mine", "critical: the embedded database stops"], "")
+
+
 def test_client_needs_nothing_that_windows_lacks(server):
     """The system is imitated by taking names away; a database in the process says that it cannot run there."""
     program = """
