@@ -20,14 +20,15 @@ import tempfile
 import threading
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NoReturn, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Final, NoReturn, ParamSpec, TypeVar, cast
 
 import structlog
 import uvloop
 
 from kvorum.app.descriptors import DESCRIPTORS_MAX
 from kvorum.app.node import Node
-from kvorum.config.settings import Database, Settings, Wal
+from kvorum.config.settings import Database, Expiry, Settings, Wal
+from kvorum.config.sources import build_sections, read_environment
 from kvorum.core.errors import KvorumError, StartupError
 from kvorum.storage.data_directory import DirectoryInUseError, is_data_directory
 
@@ -63,6 +64,16 @@ _log: Final = structlog.wrap_logger(
     structlog.ReturnLogger(), [_to_program], structlog.make_filtering_bound_logger(logging.WARNING), dict
 ).bind()
 """Takes warnings and errors alone. The configuration of structlog belongs to the program."""
+
+
+def _expiry() -> Expiry:
+    """The one section that the environment may set here; its other variables may be meant for a server."""
+    variables = {name: text for name, text in os.environ.items() if name.startswith("KVORUM_EXPIRY__")}
+    warnings: list[str] = []
+    sections = build_sections(read_environment(variables, warnings, {}), warnings)
+    for warning in warnings:
+        _log.warning(warning)
+    return cast("Expiry", sections["expiry"])
 
 
 class _Executor(ThreadPoolExecutor):
@@ -141,6 +152,7 @@ class EmbeddedNode:
         settings = Settings(
             database=Database(base_path=str(self.directory), reserve_bytes=0),
             wal=Wal(segment_bytes=SEGMENT_BYTES),
+            expiry=_expiry(),
             data_directory=self.directory / "node_0",
         )
         # All connections are the program's own, and so is the limit on open files.

@@ -145,14 +145,15 @@ with db, db.watch("n") as changes, db.lease(60) as lease, db.lock("job", ttl=60)
     assert run(program, server) == (["1", refused, "0", "1 1 2 2"], "")
 
 
-def test_child_of_a_fork_that_python_is_not_told_of_connects_by_itself(server):
+def test_child_of_a_fork_that_runs_no_hooks_connects_by_itself(server):
     """Servers written in C fork like that."""
     program = """
-import ctypes, os, sys, time, kvorum
+import asyncio, os, sys
+os.register_at_fork = lambda **hooks: None
+import kvorum
 db = kvorum.connect(sys.argv[1])
 db.set("by C", 1)
-time.sleep(0.5)  # such a fork needs all other threads at rest
-if not ctypes.PyDLL(None).fork():
+if not os.fork():
     with db:
         db.add("by C")
     os._exit(0)
@@ -196,6 +197,21 @@ def test_failed_database_raises_without_waiting_for_its_timeout(tmp_path):
                 call()
         with kvorum.connect(url) as again:
             assert again.get("k") is None
+
+
+@pytest.mark.parametrize(("counts", "left"), [("true", None), ("false", 1)])
+def test_environment_says_whether_downtime_counts(counts, left, tmp_path, monkeypatch):
+    """The machine's clock is an hour further at the second opening; a value that is no boolean is named."""
+    url, now_ns = f"file:{tmp_path}", time.time_ns
+    monkeypatch.setenv("KVORUM_EXPIRY__COUNT_DOWNTIME", counts)
+    with kvorum.connect(url) as db:
+        db.set("k", 1, ttl=600)
+    monkeypatch.setattr(time, "time_ns", lambda: now_ns() + 3600 * 10**9)
+    with kvorum.connect(url) as db:
+        assert db.get("k") == left
+    monkeypatch.setenv("KVORUM_EXPIRY__COUNT_DOWNTIME", "perhaps")
+    with pytest.raises(kvorum.KvorumError, match="KVORUM_EXPIRY__COUNT_DOWNTIME"):
+        kvorum.connect(url)
 
 
 def test_embedded_node_changes_nothing_in_the_process():
