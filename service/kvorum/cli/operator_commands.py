@@ -234,6 +234,14 @@ def restore_snapshot(
     force: Annotated[
         bool, typer.Option("--force", help="Do it although another listed node serves another cluster.")
     ] = False,
+    keep_expired: Annotated[
+        bool,
+        typer.Option(
+            "--keep-expired",
+            help="Let keys go on with the time to live that they had left. By default the time since the snapshot "
+            "counts, and keys that ran out meanwhile are gone.",
+        ),
+    ] = False,
     output: Output = OutputFormat.TEXT,
 ) -> None:
     """
@@ -243,4 +251,13 @@ def restore_snapshot(
     """
     from kvorum.cli.snapshots import restore
 
-    restore(file, config=config, node_id=node_id, port=port, db_path=db_path, force=force, output=output)
+    restore(
+        file,
+        config=config,
+        node_id=node_id,
+        port=port,
+        db_path=db_path,
+        force=force,
+        keep_expired=keep_expired,
+        output=output,
+    )

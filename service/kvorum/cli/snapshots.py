@@ -111,6 +111,7 @@ def restore(
     port: int | None,
     db_path: Path | None,
     force: bool,
+    keep_expired: bool,
     output: OutputFormat,
 ) -> NoReturn:
     """Fill the data directory of a new cluster's first node; the flags are those with which the node will start."""
@@ -140,7 +141,9 @@ def restore(
             chunks = _counted(read_chunks(file), progress, task)
             configuration, algorithm = first_configuration(settings), settings.consensus.algorithm
             engine = settings.database.engine
-            manifest = fill(chunks, directory, configuration, settings.node_id, algorithm, engine)
+            manifest = fill(
+                chunks, directory, configuration, settings.node_id, algorithm, engine, keep_expired=keep_expired
+            )
     except (KvorumError, OSError) as problem:
         left = f"; {directory} is not usable as it is: remove what is in it before you try again"
         fail(f"{problem}{left if directory.exists() else ''}")

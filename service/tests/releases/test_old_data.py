@@ -139,11 +139,25 @@ async def test_snapshot_is_restored_whole(release, unpack, make_cluster, monkeyp
     expected = unpack(release, "cluster", cluster.folder)
     file, directory = cluster.folder / "data" / "backup.snapshot", cluster.folder / "restored"
     node = standalone(cluster, directory)
-    flags = ["--db-path", str(directory), "--port", str(node.port)]
+    flags = ["--db-path", str(directory), "--port", str(node.port), "--keep-expired"]
     command("snapshot", "restore", str(file), *flags)
     node.start()
     await is_whole(f"kvorum://{node.endpoint}", release, expected)
     await has_its_users(node, expected, monkeypatch)
+
+
+async def test_restore_counts_the_time_since_an_old_snapshot(unpack, make_cluster) -> None:
+    """Without --keep-expired, not even the first read finds a key whose TTL ran out since; the others are there."""
+    cluster = make_cluster(1)
+    expected = unpack(SECOND, "standalone", cluster.folder)["contents"]["items"]
+    node = standalone(cluster, cluster.folder / "restored")
+    command("snapshot", "restore", str(cluster.folder / "data" / "backup.snapshot"), *node.arguments[:4])
+    node.start()
+    async with program.opened(f"kvorum://{node.endpoint}", SECOND.name) as (_, db):
+        found = {repr(key): value async for key, value in db.items()}
+
+    assert expected.pop("'session'") == "lasts a year"
+    assert found == expected
 
 
 async def test_file_database_of_a_program_that_died_opens_whole(unpack, tmp_path) -> None:

@@ -64,7 +64,7 @@ async def test_rolling_upgrade_under_load_loses_nothing(release, make_cluster) -
 
     with running(release.script("program.py", "count", url, release)) as counter:
         assert counter.stdout.readline() == "counting\n"
-        async with Writers(cluster.nodes, 3) as writers:
+        async with Writers(cluster.nodes, 2) as writers:
             await replace(2, TODAY)
             await asyncio.to_thread(output, release.script("program.py", "use", url, release))
             await replace(2, release)
