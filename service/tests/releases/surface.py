@@ -1,0 +1,283 @@
+"""
+Prints the public surface of the release that runs it, as a JSON object of facts by name.
+
+python surface.py ROOT CONFIG [NAME...]: the release's source, the file of three running nodes, and Python names to
+describe besides the exported ones. A fact is a signature or a set of words; `test_surface.py` says how they compare.
+"""
+
+import contextlib
+import functools
+import http.client
+import importlib
+import inspect
+import itertools
+import json
+import os
+import pkgutil
+import re
+import socket
+import sys
+import tempfile
+import tomllib
+import typing
+from pathlib import Path
+
+import typer
+import yaml
+
+import kvorum.cli
+from kvorum.cli.commands import app
+from kvorum.config.settings import Section, Settings
+
+MODULES = """
+    kvorum_client kvorum_client.database kvorum_client.subspace kvorum_client.telemetry kvorum_client.tuples
+    kvorum_client.database.blocking:Lock,Lease kvorum_client.database.leases:AsyncLock,AsyncLease
+    kvorum_idl:IDL_PATH,load kvorum kvorum.cli.local_cluster kvorum.cli.pytest_plugin kvorum.testing
+"""
+HANDED_OUT = re.compile(r"(Async)?(Database|Transaction|Changes|Lock|Lease)|SnapshotReads|Watch|ClusterOfTest")
+"""Programs get these from kvorum and never construct them."""
+PROTOCOLS = re.compile(r"__(a?enter|a?exit|a?iter|a?next|truediv|contains|call)__")
+
+COMMANDS = """
+    version; status; verify; check; member list; leader show; set k v; get k; range; delete k; get k; wal compact
+    snapshot save {file}; snapshot save {file}; snapshot status {file}; snapshot status {config}
+    snapshot restore {file} --db-path {folder}/restored; wal inspect {folder}/restored/log
+    set k v --url {url}; get k --url {url}; range --url {url}; delete k --url {url}
+    lease grant 600; lease list; lease renew {lease}; lease revoke {lease}; lease revoke {lease}
+    user add ana; user token ana; role add readers; grant readers read app; grant ana --role readers; access show
+    revoke ana --role readers; user end-tokens ana; user remove ana; role remove readers
+    member add {absent}; member remove 3; member remove 9; leader move; check-config -c {config} -n 0
+    status -e {absent}; member list -e {absent}; get k -e {absent} --timeout 0.1; get; no-such-command
+"""
+
+
+def word(value):
+    return json.dumps(value, separators=(",", ":"), default=str).replace(" ", "\\u0020")
+
+
+# --- Python ---
+
+
+def exported(root):
+    """Dotted names of what the public modules offer, of their classes' members, and of where those are defined."""
+    seen = set()
+    for entry in MODULES.split():
+        path, _, only = entry.partition(":")
+        if not any(root.glob(f"*/{path.replace('.', '/')}*")):
+            continue
+        module = importlib.import_module(path)
+        own = [name for name, thing in vars(module).items() if getattr(thing, "__module__", None) == path]
+        names = only.split(",") if only else getattr(module, "__all__", own)
+        if path == "kvorum" and "__getattr__" in own:  # 0.2.0 passes on the names of the client
+            names = {*names, *importlib.import_module("kvorum_client.database").__all__}
+        for name in sorted(name for name in names if name[0] != "_"):
+            yield f"{path}.{name}"
+            thing = getattr(module, name)
+            if inspect.isclass(thing) and thing.__module__.startswith("kvorum") and thing not in seen:
+                seen.add(thing)
+                yield f"{thing.__module__}.{thing.__name__}"
+                yield from (f"{path}.{name}.{member}" for member in members(thing, inherited=False))
+
+
+@functools.cache
+def members(kind, *, inherited=True):
+    """Methods and attributes. Errors leave what they inherit to their base."""
+    found = set() if HANDED_OUT.fullmatch(kind.__name__) else {"__init__"}
+    for each in kind.__mro__ if inherited or not issubclass(kind, Exception) else [kind]:
+        if each.__module__.startswith("kvorum"):
+            found |= {*vars(each), *inspect.get_annotations(each)}
+            with contextlib.suppress(KeyError, OSError, TypeError):
+                found |= set(re.findall(r"self\.(\w+)(?:: [^=\n]+)? = ", inspect.getsource(vars(each)["__init__"])))
+    return sorted(name for name in found if name[0] != "_" or name == "__init__" or PROTOCOLS.fullmatch(name))
+
+
+def signature(function):
+    """Names, kinds and defaults of the parameters."""
+    try:
+        found = inspect.signature(function)
+    except ValueError:  # that of Exception
+        return "(*arguments)"
+    plain = (type(None), bool, int, float, str, bytes, tuple, type)
+    parameters = [
+        each.replace(annotation=each.empty, default=each.default if isinstance(each.default, plain) else ...)
+        for each in found.parameters.values()
+    ]
+    awaited = inspect.iscoroutinefunction(function) or re.match("Awaitable|Coroutine", str(found.return_annotation))
+    return "async " * bool(awaited) + re.sub("<class '(.*?)'>", r"\1", str(inspect.Signature(parameters)))
+
+
+def described(name):
+    """The fact about a dotted name; None if it is gone."""
+    parent, _, last = name.rpartition(".")
+    try:
+        owner = pkgutil.resolve_name(parent)
+        thing = (
+            getattr(owner, last, None) if inspect.isclass(owner) and last in members(owner) else getattr(owner, last)
+        )
+    except (ImportError, AttributeError):
+        return None
+    if last.startswith("__"):
+        return signature(owner) if last == "__init__" else "value"
+    if inspect.isclass(thing):
+        return " ".join(["class", *(base.__name__ for base in thing.__mro__[1:-1] if base.__name__[0] != "_")])
+    return signature(thing) if inspect.isfunction(thing) or inspect.ismethod(thing) else "value"
+
+
+def python(root, pinned):
+    for name in {*exported(root), *pinned}:
+        if (fact := described(name)) is not None:
+            yield f"python {name}", fact
+
+
+# --- the command line ---
+
+
+def flags(command, path):
+    """A command's arguments and required options as a signature; each option with its spellings and default."""
+    arguments = [each for each in command.params if each.param_type_name == "argument"]
+    options = [each for each in command.params if each not in arguments]
+    parts = [f"argument{at}" + "=..." * (not each.required) for at, each in enumerate(arguments, 1)]
+    required = [each.opts[0].strip("-").replace("-", "_") for each in options if each.required]
+    yield f"command {path}", f"({', '.join([*parts, *['*'][: len(required)], *required])})"
+    for option in options:
+        words = [*option.opts[1:], "switch" if option.is_flag else f"values={option.nargs}"]
+        words += [f"default={word(option.default)}"] * (option.default not in (None, False))
+        yield f"flag {path} {option.opts[0]}", " ".join(words + [f"${option.envvar}"] * bool(option.envvar))
+    for name, each in getattr(command, "commands", {}).items():
+        yield from flags(each, f"{path} {name}")
+
+
+def shape(value, path):
+    """Every path in a JSON value, with its type."""
+    yield path, "" if value is None else type(value).__name__.replace("float", "number").replace("int", "number")
+    if isinstance(value, dict):
+        for key, each in value.items():
+            yield from shape(each, f"{path}.{'N' if re.search(r'[0-9]$', key) and key != 'sha256' else key}")
+    elif isinstance(value, list):
+        for each in value:
+            yield from shape(each, f"{path}[]")
+
+
+def run(arguments, folder):
+    """Exit code and output of a command; a fork saves the imports."""
+    output = Path(folder, "output")
+    if not (child := os.fork()):
+        code = 99
+        try:
+            os.dup2(os.open(output, os.O_WRONLY | os.O_CREAT | os.O_TRUNC), 1)
+            os.dup2(os.open(os.devnull, os.O_WRONLY), 2)
+            sys.argv = ["kvorum", *arguments]
+            kvorum.cli.main()
+        except SystemExit as end:
+            sys.stdout.flush()
+            code = end.code or 0
+        finally:
+            os._exit(code)
+    return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]), output.read_text()
+
+
+def outcomes(known, config, endpoints):
+    """Exit codes and JSON output of those commands that the release has."""
+    for module in pkgutil.iter_modules(kvorum.cli.__path__, "kvorum.cli."):
+        importlib.import_module(module.name)
+    os.environ["KVORUM_ENDPOINTS"] = ",".join(endpoints)
+    done = set()
+    with tempfile.TemporaryDirectory() as folder, socket.socket() as absent:
+        absent.bind(("127.0.0.1", 0))
+        places = {"folder": folder, "file": f"{folder}/file", "config": config, "url": f"kvorum://{endpoints[0]}/app"}
+        places["absent"] = f"127.0.0.1:{absent.getsockname()[1]}"
+        for line in re.split(r"\s*[;\n]\s*", COMMANDS.strip()):
+            words = line.split()
+            command = " ".join(
+                ["kvorum", *(words[:2] if f"command kvorum {' '.join(words[:2])}" in known else words[:1])]
+            )
+            needed = [f"command {command}", *(f"flag {command} {each}" for each in words if each.startswith("--"))]
+            if line != "no-such-command" and not all(name in known for name in needed):
+                continue
+            as_json = ["-o", "json"] * (f"flag {command} --output" in known)
+            code, output = run([*(each.format(**places) for each in words), *as_json], folder)
+            name = f"kvorum {line}" + ", again" * (line in done)
+            done.add(line)
+            yield f"exit {name}", str(code)
+            if as_json and code == 0:
+                document = json.loads(output or "null")
+                yield from shape(document, f"json {name} $")
+                if command == "kvorum lease grant":
+                    places["lease"] = document["lease_id"]
+
+
+# --- HTTP ---
+
+
+def ask(endpoint, method, path):
+    host, _, port = endpoint.rpartition(":")
+    with contextlib.closing(http.client.HTTPConnection(host, int(port) - 1000, timeout=120)) as connection:
+        connection.request(method, path)
+        response = connection.getresponse()
+        return response, response.read()
+
+
+def literals(folder, pattern):
+    return {found for file in folder.glob("*.py") for found in re.findall(f'"({pattern})"', file.read_text())}
+
+
+def routes(root, endpoint):
+    """Each path in the source that a node serves, with its methods and what GET answers."""
+    for path in literals(root / "service/kvorum/observe", "/[a-z/-]*"):
+        response, _ = ask(endpoint, "OPTIONS", path)
+        words = response.getheader("Allow", "").split(",")
+        if "GET" in words:
+            response, body = ask(endpoint, "GET", path)
+            words += [str(response.status), response.headers.get_content_type()]
+            if words[-1] == "application/json":
+                yield from shape(json.loads(body), f"json GET {path} $")
+        if response.status != 404:
+            yield f"route {path}", " ".join(words)
+    for check in re.findall(r"^\[.\](\w+)", ask(endpoint, "GET", "/readyz?verbose")[1].decode(), re.MULTILINE):
+        yield f"route /readyz?verbose {check}", ""
+
+
+def metrics(root, endpoints):
+    """Type and labels. Only pods export those of Kubernetes, so their names are taken from the source."""
+    text = "".join(ask(endpoint, "GET", "/metrics")[1].decode() for endpoint in endpoints)
+    for name, kind in re.findall(r"^# TYPE (\w+) (\w+)$", text, re.MULTILINE):
+        samples = " ".join(re.findall(rf"^{name}(?:_bucket)?\{{(.*)\}} ", text, re.MULTILINE))
+        yield f"metric {name}", " ".join([kind, *sorted(set(re.findall(r'(\w+)="', samples)))])
+    for name in literals(root / "service/kvorum/kubernetes", r"kvorum_\w+"):
+        yield f"metric {name}", ""
+
+
+# --- configuration ---
+
+
+def settings():
+    for section, field in Settings.model_fields.items():
+        if inspect.isclass(field.annotation) and issubclass(field.annotation, Section):
+            for key, each in field.annotation.model_fields.items():
+                choices = [f"choice={name}" for name in typing.get_args(each.annotation) if isinstance(name, str)]
+                yield f"setting {section}.{key}", " ".join([f"default={word(each.default)}", *choices])
+
+
+def chart(values, path):
+    for key, value in values.items():
+        if isinstance(value, dict):
+            yield f"{path}{key}", ""
+            yield from chart(value, f"{path}{key}.")
+        else:
+            yield f"{path}{key}", f"default={word(value)}"
+
+
+def main(root, config, *pinned):
+    root, endpoints = Path(root), tomllib.loads(Path(config).read_text())["deployment"]["replica_endpoints"]
+    endpoints.sort(key=lambda each: json.loads(ask(each, "GET", "/status")[1])["role"] != "leader")  # it knows most
+    found = dict(flags(typer.main.get_command(app), "kvorum"))
+    values = yaml.safe_load((root / "helm/kvorum/values.yaml").read_text())
+    parts = [python(root, pinned), settings(), chart(values, "chart "), metrics(root, endpoints)]
+    parts += [*(routes(root, endpoint) for endpoint in endpoints), outcomes(found, config, endpoints)]
+    for name, fact in itertools.chain(*parts):
+        found[name] = found.get(name) or fact  # null in one place says nothing about the type
+    json.dump(found, sys.stdout)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])
