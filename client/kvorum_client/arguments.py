@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from numbers import Real
-from typing import Final, TypeAlias
+from typing import Any, Final, TypeAlias
 
 from kvorum_client.errors import InvalidRequestError
 
@@ -67,20 +67,8 @@ def check_seconds(name: str, seconds: object) -> None:
     Raises:
         TypeError: It is no number.
     """
-    if not isinstance(seconds, Real):
+    if not isinstance(seconds, int | float | Real):
         text = f"{name} must be a number of seconds, not {type(seconds).__name__}"
-        raise TypeError(text)
-
-
-def check_bytes(name: str, value: object) -> None:
-    """
-    Check a key, a value or a bound.
-
-    Raises:
-        TypeError: It is not bytes.
-    """
-    if not isinstance(value, bytes):
-        text = f"{name} must be bytes, not {type(value).__name__}"
         raise TypeError(text)
 
 
@@ -107,7 +95,7 @@ def check_family(family: object) -> None:
         raise InvalidRequestError(text)
 
 
-def milliseconds(name: str, seconds: object) -> int:
+def milliseconds(name: str, seconds: Any) -> int:
     """
     A time to live as the cluster takes it.
 
@@ -115,9 +103,7 @@ def milliseconds(name: str, seconds: object) -> int:
         TypeError: It is no number.
         InvalidRequestError: It is not above 0, or no time at all.
     """
-    if not isinstance(seconds, int | float):
-        text = f"{name} must be a number of seconds, not {type(seconds).__name__}"
-        raise TypeError(text)
+    check_seconds(name, seconds)
     if not 0 < seconds < SECONDS_MAX:
         text = f"{name} is {seconds}; it must be a number of seconds above 0, and at most a year"
         raise InvalidRequestError(text)
@@ -143,24 +129,3 @@ def binding(lease: object, ttl_s: object) -> dict[str, object]:
         text = f"lease must be the id of a lease, not {type(lease).__name__}"
         raise TypeError(text)
     return {"lease_id": lease}
-
-
-def check_range(begin: object, end: object, limit: object = None) -> None:
-    """
-    Check the bounds of a range, of which the upper one may be None, and how many pairs are wanted.
-
-    Raises:
-        TypeError: A bound is not bytes, or the limit is no integer.
-        InvalidRequestError: The limit is negative.
-    """
-    check_bytes("begin", begin)
-    if end is not None:
-        check_bytes("end", end)
-    if limit is None:
-        return
-    if not isinstance(limit, int):
-        text = f"limit must be int or None, not {type(limit).__name__}"
-        raise TypeError(text)
-    if limit < 0:
-        text = "limit must not be negative; None means no limit"
-        raise InvalidRequestError(text)

@@ -20,9 +20,10 @@ from kvorum_client.errors import (
 )
 from kvorum_client.leader import LeaderTracker, Strategy
 from kvorum_client.pool import NodePool, connect_tcp
-from kvorum_client.results import Member, NodeStatus
+from kvorum_client.results import node_status
 from kvorum_client.retry import Backoff, CallKind, Deadline, Retry, error_of, rule_of
 from kvorum_client.sessions import Sessions, random_client_id
+from kvorum_client.starts import Starts
 from kvorum_client.waiting import Waiting
 from kvorum_client.wire import Method
 
@@ -33,6 +34,7 @@ if TYPE_CHECKING:
     from kvorum_client.connection import Connection
     from kvorum_client.observer import Observer
     from kvorum_client.pool import Connector
+    from kvorum_client.results import NodeStatus
     from kvorum_client.tokens import Token
 
 SHORTEST_ATTEMPT_S: Final = 0.5
@@ -54,12 +56,8 @@ _NOBODY_ASKS: Final = contextlib.nullcontext()
 _UNSEEN: Final = object()
 """Stands for a call of which the observer is not told: those that find out about the nodes."""
 
-_CONFIGURED_REST: Final = Backoff(first_s=0.05, longest_s=2.0)
-_LEARNED_REST: Final = Backoff(first_s=2.0, longest_s=60.0)
-"""An endpoint learned from a hint may not be reachable from here at all; trying it often would cost every call."""
 _PAUSE: Final = Backoff(first_s=0.02, longest_s=1.0)
 
-_PING: Final = Method("ping", "Ping")
 _READ: Final = CallKind.READ
 _METHODS: Final = {
     "getReadVersion": ("GetReadVersion", _READ),
@@ -73,7 +71,7 @@ _METHODS: Final = {
     "setVersionstampedKey": ("SetVersionstampedKey", CallKind.WRITE),
     "setVersionstampedValue": ("SetVersionstampedValue", CallKind.WRITE),
     "grantLease": ("GrantLease", CallKind.WRITE),
-    "renewLease": ("RenewLease", _READ),
+    "renewLease": ("RenewLease", CallKind.RENEWAL),
     "revokeLease": ("RevokeLease", CallKind.WRITE),
     "listLeases": ("ListLeases", _READ),
     "getClusterHealth": ("GetClusterHealth", CallKind.LOCAL),
@@ -134,7 +132,9 @@ class Caller:
         self.random = random
         self._connector = connector or connect_tcp
         self._methods = {name: (Method(name, stem), kind) for name, (stem, kind) in _METHODS.items()}
-        _PING.request({})  # brings Thrift now: during the first call it would hold up the event loop
+        self._methods["getStatus"][0].request(
+            {}
+        )  # brings Thrift now: during the first call it would hold up the event loop
         self._closed = False
         self._forks = _Forks.count
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -153,8 +153,7 @@ class Caller:
         self._observer = observer
         self.news = 0
         """Grows with whatever this client learns of the data: see `moments.Moments`."""
-        self._starts: list[asyncio.Task[Any]] = []
-        """Calls of `start_now` that are under way."""
+        self._starts = Starts()
         self._waiting = None if on_wait is None else Waiting(self.nodes.look, on_wait)
 
     def _make_pool(self, endpoint: str, learned: bool) -> NodePool:  # noqa: FBT001 - a callback's only flag
@@ -165,8 +164,8 @@ class Caller:
             connect_timeout_s=self.settings.connect_timeout_s,
             connector=self._connector,
             random=self.random,
-            backoff=_LEARNED_REST if learned else _CONFIGURED_REST,
-            greet=lambda connection: connection.call(_PING, _PING.request({})),
+            discovered=learned,
+            greeted=lambda status: self.nodes.greeted(status),  # noqa: PLW0108 - it is made after the first pools
             on_silence=lambda: None if self._closed else self.nodes.look_around(),
             token=self._token,
         )
@@ -199,9 +198,8 @@ class Caller:
     def _abort(self) -> list[asyncio.Future[Any]]:
         """End all tasks and connections; gives what is done when they are gone."""
         self._closed = True
-        for start in self._starts:
-            start.cancel()
-        return [*self._starts, *(() if self._waiting is None else self._waiting.abort()), *self.nodes.abort()]
+        starts = [start for start in self._starts.pending if start.cancel()]
+        return [*starts, *(() if self._waiting is None else self._waiting.abort()), *self.nodes.abort()]
 
     def check_process(self) -> None:
         """Refuse to work in a child process: it would write with the numbers and on the sockets of its parent."""
@@ -223,23 +221,19 @@ class Caller:
 
     # --- calls that any node may answer -----------------------------------------------------------------------------
 
-    def start_now(self) -> asyncio.Task[Any]:
+    def start_watch(self, version: int | None) -> asyncio.Task[Any] | None:
         """
-        Ask in the background for the version at which a watch starts.
+        A watch starts at a version; without one, ask in the background for the newest, and give that call.
 
-        Later reads and writes wait for the reply. So what the program writes afterwards is in the watch, and what it
-        reads afterwards is not older than the start.
+        What the program writes afterwards is in the watch, and what it reads afterwards is not older than the start.
         """
-        start = asyncio.create_task(self.call("getReadVersion", {}))
-        self._starts.append(start)
-        start.add_done_callback(self._started)
         self.news += 1
+        if version is not None:
+            self._starts.add(version)
+            return None
+        start = asyncio.create_task(self.call("getReadVersion", {"consistency": "read_index"}))
+        self._starts.expect(start)
         return start
-
-    def _started(self, start: asyncio.Task[Any]) -> None:
-        self._starts.remove(start)
-        if not start.cancelled():
-            start.exception()  # the watch raises it, if anybody still reads that
 
     async def call(
         self,
@@ -255,7 +249,7 @@ class Caller:
         Make a call at whichever node can do it, and return the successful reply struct.
 
         A write carries the same identity in all its attempts and so takes effect once at most, unless the client was
-        told to go without. A node that does not answer within ``attempt_s`` is given up for another one.
+        told to go without. A node that sends nothing for ``attempt_s`` is given up for another one.
 
         Raises:
             KvorumError: As the error table says; `OutcomeUnknownError` for a write that may have been done when its
@@ -266,8 +260,9 @@ class Caller:
         deadline.attempt_s = attempt_s
         if self._token is not None:
             self._token.check()
-        if self._starts and name != "renewLease" and asyncio.current_task() not in self._starts:
-            await asyncio.wait(self._starts, timeout=deadline.remaining)
+        starts = self._starts.pending
+        if starts and name != "renewLease" and asyncio.current_task() not in starts:
+            await asyncio.wait(starts, timeout=deadline.remaining)
         if self._observer is None and self._waiting is None:
             reply = await self._identified(
                 name, fields, deadline, _UNSEEN, prefer_leader=prefer_leader, retry_unknown=retry_unknown
@@ -352,11 +347,11 @@ class Caller:
         # Every node is tried once before the next pause, so only the time needs a bound.
         while True:
             if pool is None:
-                if self.nodes.pools.keys() <= avoid and not self.nodes.take_spares():
+                if avoid and self.nodes.all_tried(avoid):
                     avoid.clear()
                     pauses += 1
                     await self._pause(pauses, deadline)
-                pool = await self._choose(avoid, deadline, prefer_leader=prefer_leader, again=problem is not None)
+                pool = await self._choose(kind, avoid, deadline, prefer_leader=prefer_leader, again=problem is not None)
                 if pool is None:
                     break
             try:
@@ -386,12 +381,15 @@ class Caller:
         raise _final(problem, answer, method.name, kind, unknown=unknown, fault=fault)
 
     async def _choose(
-        self, avoid: set[str], deadline: Deadline, *, prefer_leader: bool, again: bool
+        self, kind: CallKind, avoid: set[str], deadline: Deadline, *, prefer_leader: bool, again: bool
     ) -> NodePool | None:
         """Give the node for the next attempt, once it has rested; None if too little time is left for one."""
         least_s = min(SHORTEST_ATTEMPT_S, (deadline.at - deadline.begun) / 8) if again else 0.0
         if deadline.remaining <= least_s:
             return None
+        if kind is CallKind.RENEWAL:
+            # Any node takes it. The search for the leader, and a rest, may be due to the program's other calls.
+            return await self.nodes.choose(avoid, Deadline(0.0), prefer_leader=prefer_leader)
         pool = await self.nodes.choose(avoid, deadline, prefer_leader=prefer_leader)
         if pool.rest_s > 0:
             await self._sleep(pool.rest_s, deadline)
@@ -434,14 +432,21 @@ class Caller:
         movable: bool = False,
         seen: Any = _UNSEEN,
     ) -> Any:
-        connection = await pool.acquire(deadline, idle=kind is CallKind.LOCAL)
+        if kind is CallKind.RENEWAL:
+            connection = await pool.acquire_reserved(deadline)
+        else:
+            connection = await pool.acquire(deadline, idle=kind is CallKind.LOCAL)
+        starts = self._starts.count
+        if catch_up := connection.starts != starts and self._starts.may_lag(connection, fields):
+            fields = fields | {"consistency": "read_index"}
         now = deadline.loop.time()
         budget = max(0.001, min(deadline.at - now, attempt_s))
         if kind is not CallKind.LOCAL:
             # The server must give up first, so that its answer, and not our silence, says what happened.
             fields = fields | {"deadline_ms": max(1, int((budget - min(0.75, budget / 4)) * 1000))}
+        request = method.request(fields)
         reply = await self._exchange(
-            pool, connection, method, method.request(fields), kind=kind, now=now, budget=budget, movable=movable
+            pool, connection, method, request, kind=kind, now=now, budget=budget, latest=deadline.at, movable=movable
         )
         code = reply.error_code
         if code is None and (reply.error or getattr(reply, "success", True) is False):
@@ -458,6 +463,8 @@ class Caller:
         if getattr(reply, "has_more", False) and getattr(reply, "next_key", b"") is None:
             text = f"{pool.endpoint} cut a range short without saying where to go on; it is older than this client"
             raise KvorumError(text, endpoint=pool.endpoint)
+        if catch_up:
+            connection.starts = starts
         if self._observer is not None and seen is not _UNSEEN:
             self._observer.attempted(seen, pool.endpoint, None)
         return reply
@@ -472,17 +479,24 @@ class Caller:
         kind: CallKind,
         now: float,
         budget: float,
+        latest: float,
         movable: bool,
     ) -> Any:
-        """Send and wait; a node that stays silent rests and its connection is retired."""
-        is_behind = connection.in_flight > 0
-        future = connection.call(method, request, self.settings.request_bytes_max, due=now + budget, movable=movable)
+        """Send and wait."""
+        future = connection.call(
+            method,
+            request,
+            self.settings.request_bytes_max,
+            now=now,
+            patience_s=budget,
+            latest=max(latest, now + budget),
+            movable=movable,
+            # A status that waits behind writes says nothing.
+            telling=kind is not CallKind.LOCAL or not connection.in_flight,
+        )
         try:
             reply = await future
         except TimeoutError:
-            if kind is not CallKind.LOCAL or not is_behind:  # a status that waits behind writes says nothing
-                pool.note_failure()
-                pool.retire(connection)
             waited_s = future.get_loop().time() - now
             text = f"{pool.endpoint} did not answer {method.name} within {waited_s:.1f} s"
             if kind is CallKind.WRITE:
@@ -516,23 +530,7 @@ class Caller:
     async def status(self, endpoint: str) -> NodeStatus:
         """Ask one node for its status, once and briefly."""
         reply = await self.call_node(endpoint, "getStatus", {}, self.settings.status_timeout_s)
-        return NodeStatus(
-            endpoint=endpoint,
-            node_id=reply.node_id or 0,
-            role=reply.role or "unknown",
-            term=reply.term or 0,
-            leader_id=reply.leader_id,
-            leader_endpoint=reply.leader_endpoint,
-            commit_index=reply.commit_index or 0,
-            applied_index=reply.applied_index or 0,
-            low_watermark=reply.low_watermark or 0,
-            members=tuple(
-                Member(member.node_id, member.kv_endpoint, member.peer_endpoint, member.voter, member.last_contact_ms)
-                for member in reply.members or ()
-            ),
-            server_version=reply.server_version or "",
-            uptime_seconds=reply.uptime_seconds or 0,
-        )
+        return node_status(endpoint, reply)
 
 
 def _as_unknown(problem: KvorumError) -> OutcomeUnknownError:

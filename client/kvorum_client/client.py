@@ -18,6 +18,7 @@ from kvorum_client.leader import Strategy
 from kvorum_client.moments import Moments
 from kvorum_client.results import ClusterHealth, KeyValue, LeaseInfo, NodeHealth, WatchRange
 from kvorum_client.sessions import random_client_id
+from kvorum_client.starts import LOCAL_LEVELS
 from kvorum_client.tls import connect_tls
 from kvorum_client.tokens import Token
 from kvorum_client.transaction import Transaction, means_unknown_family
@@ -41,8 +42,6 @@ PAGE_PAIRS: Final = 10_000
 AGE_MAX_S: Final = 60.0
 """Oldest answer that can be asked for: nodes keep versions for five minutes, unless they are told otherwise."""
 
-_LOCAL_LEVELS: Final = frozenset({"local", "eventual", "stale"})
-
 
 class KvorumClient:
     """
@@ -56,12 +55,12 @@ class KvorumClient:
     Keys and values may also be ``str`` (written as UTF-8), ``bytearray`` or ``memoryview``; results are ``bytes``.
 
     Args:
-        endpoints: ``host:port`` of one or more nodes; the others are found through them.
+        endpoints: ``host:port`` of one or more nodes; the others of their cluster are found through them.
         timeout_s: Time budget of one call with all its attempts; keep it above the server's own bound (10 s).
-        attempt_timeout_s: Longest wait for one node where the call may be repeated elsewhere.
+        attempt_timeout_s: Longest wait for a node that sends nothing, where the call may be repeated elsewhere.
         connect_timeout_s: Longest wait for a connection.
         consistency: Read level for get, get_range, scan and get_read_version; None leaves it to the node.
-        connections_max: Connections to one node.
+        connections_max: Connections to one node; renewals have one more, and so has each watch.
         in_flight_max: Calls on one connection whose reply has not come yet.
         request_bytes_max: Largest request that is sent; a larger one is a `TooLargeError` at once. Nodes hang up on
             requests above their ``[limits] max_message_bytes``, so give the same number here.
@@ -397,7 +396,7 @@ class KvorumClient:
             async for event in client.watch(b"config/"):
                 print(event.key, event.value)
 
-        To begin with what is there and miss nothing, read in a transaction and watch from its read version.
+        To begin with what is there, read after this call: at any consistency, the answer is not older than the start.
 
         Args:
             prefix: Keys that begin like this; empty: all of them.
@@ -438,6 +437,8 @@ class KvorumClient:
     async def renew_lease(self, lease: int, *, timeout_s: float | None = None, attempt_s: float = math.inf) -> float:
         """
         Give a lease its whole time again. A node that is silent for ``attempt_s`` is given up for another one.
+
+        Renewals have a connection of their own, and never wait for this client's other calls.
 
         Returns:
             For how many seconds it lives at least, counted from this call's beginning.
@@ -614,7 +615,7 @@ def _checked_age(max_age_s: float | None) -> float | None:
 
 
 def _wants_leader(level: str | None) -> bool:
-    return level is None or level.lower() not in _LOCAL_LEVELS
+    return level is None or level.lower() not in LOCAL_LEVELS
 
 
 def _bytes(value: object) -> bytes:

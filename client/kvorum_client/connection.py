@@ -3,6 +3,8 @@ One connection to one node: calls go out at once, replies come back in the order
 
 A connection that failed to answer in time is *retired*: it takes no new calls, what is in flight may still finish, and
 it closes when nobody waits on it any more, for everything behind a stuck reply is stuck as well.
+
+A call's *patience* counts only while no bytes come: on a slow link it may take all the time that it has.
 """
 
 from __future__ import annotations
@@ -12,6 +14,7 @@ import contextlib
 import math
 import socket
 from collections import deque
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvorum_client.errors import (
@@ -33,11 +36,19 @@ REQUEST_BYTES_MAX: Final = 16 * 1024 * 1024
 """A node's default for the largest message, ``[limits] max_message_bytes``."""
 
 LOOK_S: Final = 0.5
-"""A connection counts as silent when calls wait on it and none was answered for so long, or up to twice that."""
+"""A connection counts as silent when calls wait on it and no bytes came for so long, or up to twice that."""
+
+LARGE_BYTES: Final = 32 * 1024
+UPLOAD_BYTES_PER_S: Final = 8 * 1024
+"""A large request may leave as slowly as this. Its progress cannot be seen: kernels and tunnels buffer megabytes."""
 
 SHOW_AGAIN_S: Final = 20.0
 
 _AUTHENTICATE: Final = Method("authenticate", "Authenticate")
+_PING: Final = Method("ping", "Ping")
+_STATUS: Final = Method("getStatus", "GetStatus")
+_OWN: Final = 0
+"""Sequence number of the calls that a connection makes for itself. Numbers need not rise, and no other has this one."""
 _SEQUENCE_MAX: Final = 2**31 - 1
 _TCP_OPTIONS: Final = {
     "TCP_NODELAY": 1,
@@ -56,22 +67,17 @@ class ConnectionLostError(KvorumError):
     outcome_known = False
 
 
+@dataclass(slots=True)
 class _Call:
-    __slots__ = ("due", "method", "movable", "reply", "sequence")
-
-    def __init__(
-        self,
-        method: Method,
-        sequence: int,
-        reply: asyncio.Future[Any],
-        due: float = math.inf,
-        movable: bool = False,  # noqa: FBT001, FBT002 - one is made for each call
-    ) -> None:
-        self.method = method
-        self.sequence = sequence
-        self.reply = reply
-        self.due = due
-        self.movable = movable
+    method: Method
+    sequence: int
+    reply: asyncio.Future[Any]
+    sent: float
+    size: int = 0
+    patience_s: float = math.inf
+    latest: float = math.inf
+    movable: bool = False
+    telling: bool = False
 
 
 class Connection(asyncio.Protocol):
@@ -83,6 +89,7 @@ class Connection(asyncio.Protocol):
         on_lost: Callable[[Connection], None],
         on_room: Callable[[], None],
         on_silence: Callable[[], None],
+        on_stall: Callable[[Connection, float], None],
         token: Token | None = None,
     ) -> None:
         self._endpoint = endpoint
@@ -96,18 +103,25 @@ class Connection(asyncio.Protocol):
         self._on_room = on_room
         self._on_lost = on_lost
         self._on_silence = on_silence
+        self._on_stall = on_stall
+        """Told when a call was sent that got no answer in time."""
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport | None = None
         self._calls: deque[_Call] = deque()
         self._alarm: asyncio.TimerHandle | None = None
         """Looks after the calls; one for all of them, for a timer per call would cost each of them."""
         self._alarm_at = math.inf
-        self._oldest: _Call | None = None
-        """The first in line when the alarm went off last."""
-        self._oldest_since = 0.0
-        self._received = 0
-        """Bytes of its reply that had come by then."""
-        self._silent = False
+        self._looked_at = -math.inf
+        self.heard_at = self._loop.time()
+        """When bytes came last, or it was opened."""
+        self.look_s = LOOK_S
+        """Infinite where silence is what a call asks for."""
+        self.is_silent = False
+        """Whether calls wait and nothing has come for `look_s`."""
+        self.applied_index = 0
+        """What the node had applied when it was greeted."""
+        self.starts = 0
+        """Watches whose start the node is known to have applied; see `starts.Starts`."""
         self.in_flight = 0
         """Calls whose reply has not come yet, including those nobody waits for any more."""
         self._sequence = 0
@@ -124,21 +138,42 @@ class Connection(asyncio.Protocol):
 
     # --- for the pool -------------------------------------------------------------------------------------------
 
+    def greet(self) -> asyncio.Future[Any]:
+        """Ask for the node's status, without showing the token: it may be anybody."""
+        return self._call_own(_STATUS, {})
+
+    def _call_own(self, method: Method, fields: dict[str, object]) -> asyncio.Future[Any]:
+        assert self._transport is not None
+        reply: asyncio.Future[Any] = self._loop.create_future()
+        reply.add_done_callback(look_at)
+        self._calls.append(_Call(method, _OWN, reply, self._loop.time()))
+        self._transport.write(method.encode(method.request(fields), _OWN))
+        return reply
+
     def call(
         self,
         method: Method,
         request: object,
         bytes_max: int = REQUEST_BYTES_MAX,
         *,
-        due: float = math.inf,
+        now: float,
+        patience_s: float,
+        latest: float = math.inf,
         movable: bool = False,
+        telling: bool = True,
     ) -> asyncio.Future[Any]:
         """
-        Send one call now; the future gives the reply struct, or a TimeoutError when it is ``due`` on the loop's clock.
+        Send one call; the future gives the reply struct or a TimeoutError. Cancelling it only forgets the reply.
 
-        A ``movable`` one can be made at another node, and may end earlier if this one is silent.
-
-        Cancelling the future forgets the reply and leaves the connection in order.
+        Args:
+            method: What to call.
+            request: Its struct.
+            bytes_max: Largest message that a node takes.
+            now: On the loop's clock.
+            patience_s: How long to wait while nothing comes.
+            latest: When to stop waiting in any case.
+            movable: It can be made at another node, and may end earlier if this one is silent.
+            telling: If it is not answered in time, the connection has stalled.
 
         Raises:
             TooLargeError: It needs more than ``bytes_max`` bytes, for which a node hangs up; nothing was sent.
@@ -150,54 +185,66 @@ class Connection(asyncio.Protocol):
         message = method.encode(request, sequence)
         if self._token is not None:
             token = self._token.current()
-            if token != self._shown or (self.stranger and self._loop.time() >= self._show_again_at):
+            if token != self._shown or (self.stranger and now >= self._show_again_at):
                 self._show(self._token, token)
-        if len(message) > bytes_max:
-            text = f"the request needs {len(message):,} bytes, and nodes take at most {bytes_max:,}; split it"
+        size = len(message)
+        if size > bytes_max:
+            text = f"the request needs {size:,} bytes, and nodes take at most {bytes_max:,}; split it"
             raise TooLargeError(text)
+        if size > LARGE_BYTES and not self._calls:
+            self._call_own(_PING, {})  # only the first in line gets time to upload: not on a connection that is dead
         reply: asyncio.Future[Any] = self._loop.create_future()
-        self._calls.append(_Call(method, sequence, reply, due, movable))
+        self._calls.append(_Call(method, sequence, reply, now, size, patience_s, latest, movable, telling))
         self.in_flight += 1
-        if due < self._alarm_at:
-            self._wake_at(due)
+        if now + patience_s < self._alarm_at:
+            self._wake_at(now + patience_s)
         self._transport.write(message)
         return reply
 
     def _wake_at(self, due: float) -> None:
-        """Look at the calls when the next one is due, and until then every `LOOK_S`."""
+        """Look at the calls when the next one is due, and until then every `look_s`."""
         if self._alarm is not None:
             self._alarm.cancel()
             self._alarm = None
         self._alarm_at = due
         if due < math.inf:
-            self._alarm_at = min(due, self._loop.time() + LOOK_S)
+            self._alarm_at = min(due, self._loop.time() + self.look_s)
             self._alarm = self._loop.call_at(self._alarm_at, self._look)
 
     def _look(self) -> None:
-        """Tell whoever has waited long enough, and the client if nobody is answered; come back for the others."""
-        now = self._loop.time()
-        waiting = [call for call in self._calls if not call.reply.done()]
-        for call in waiting:
-            if call.due <= now:
+        """End the calls that have waited long enough, also those that nobody waits for; come back for the others."""
+        if not self._calls:
+            self._wake_at(math.inf)
+            return
+        now, first = self._loop.time(), self._calls[0]
+        quiet_since = max(self.heard_at, first.sent)
+        uploaded = quiet_since + (first.size / UPLOAD_BYTES_PER_S if first.size > LARGE_BYTES else 0.0)
+        next_due, stalled, waiting = math.inf, None, False
+        for call in self._calls:
+            due = min(call.latest, max(call.sent, uploaded) + call.patience_s)
+            if due > now:
+                next_due = min(next_due, due)
+                waiting |= call.sequence != _OWN and not call.reply.done()
+                continue
+            call.patience_s = call.latest = math.inf
+            if call.telling:
+                stalled = call.sent
+            if not call.reply.done():
                 call.reply.set_exception(TimeoutError())
-        oldest = self._calls[0] if waiting else None
-        if oldest is not self._oldest or len(self._buffer) != self._received:
-            self._oldest, self._oldest_since, self._received = oldest, now, len(self._buffer)
-        self._silent = oldest is not None and now - self._oldest_since >= LOOK_S
-        self._wake_at(min((call.due for call in waiting if call.due > now), default=math.inf))
-        if self._silent:
+        self._wake_at(next_due)
+        self.is_silent = waiting and quiet_since < self._looked_at and now - quiet_since >= self.look_s
+        self._looked_at = now
+        if stalled is not None:
+            self._on_stall(self, stalled)
+        if self.is_silent:
             self._on_silence()
-
-    @property
-    def is_silent(self) -> bool:
-        """Whether calls wait and none was answered for a while."""
-        return self._silent and bool(self._calls) and self._calls[0] is self._oldest
 
     def give_up(self) -> None:
         """The node hangs, and another one leads: end what can be done there, as if it were overdue."""
         for call in self._calls:
-            if call.movable and not call.reply.done():
-                call.reply.set_exception(TimeoutError())
+            if call.movable:
+                call.latest = -math.inf
+        self._look()
 
     def _show(self, source: Token, token: str) -> None:
         """Say who we are, in front of the next call; the node takes one after the other."""
@@ -208,13 +255,7 @@ class Connection(asyncio.Protocol):
         if not is_private(self._transport):
             self.stranger = f"the token from {source.source} was not sent, because others could read it: use kvorums://"
             return
-        # Numbers need not rise, and no call has this one.
-        message = _AUTHENTICATE.encode(_AUTHENTICATE.request({"token": token}), 0)
-        reply: asyncio.Future[Any] = self._loop.create_future()
-        reply.add_done_callback(self._known)
-        self._calls.append(_Call(_AUTHENTICATE, 0, reply))
-        self.in_flight += 1
-        self._transport.write(message)
+        self._call_own(_AUTHENTICATE, {"token": token}).add_done_callback(self._known)
 
     def explained(self, code: str, text: str) -> str:
         """The text of a refusal, and what keeps the node from knowing who asks."""
@@ -231,7 +272,7 @@ class Connection(asyncio.Protocol):
     def retire(self) -> None:
         """Take no new calls, and close as soon as nobody waits for a reply."""
         self.retired = True
-        if all(call.reply.done() or call.method is _AUTHENTICATE for call in self._calls):
+        if all(call.reply.done() or call.sequence == _OWN for call in self._calls):
             self.abort()
 
     def abort(self) -> None:
@@ -256,6 +297,8 @@ class Connection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         """Cut the stream into replies and hand each to its call."""
+        self.heard_at = self._loop.time()
+        self.is_silent = False
         buffer = self._buffer
         buffer += data
         start = 0
@@ -281,13 +324,13 @@ class Connection(asyncio.Protocol):
             text = "a reply came that nobody asked for"
             raise ProtocolViolationError(text)
         call = self._calls.popleft()
-        self.in_flight -= 1
+        self.in_flight -= call.sequence != _OWN
         try:
             reply = call.method.decode(message, call.sequence)
         except Exception as problem:
-            if call.method is _AUTHENTICATE and isinstance(problem, NotOfferedError):
+            if call.sequence == _OWN and isinstance(problem, NotOfferedError):
                 call.reply.set_exception(problem)
-                return  # of a release that asks nobody who they are
+                return  # such as a release that asks nobody who they are
             violation = _as_violation(problem, self._endpoint)
             if not call.reply.done():
                 call.reply.set_exception(violation)
@@ -314,6 +357,7 @@ class Connection(asyncio.Protocol):
             self.closed.set_result(None)
         calls, self._calls = self._calls, deque()
         self.in_flight = 0
+        self.is_silent = False
         self._wake_at(math.inf)
         if self.paused and calls and not calls[-1].reply.done():
             # The end of the latest request was still waiting here, and a node does nothing with a part of one.
@@ -327,6 +371,12 @@ class Connection(asyncio.Protocol):
                 text = f"the connection to {self._endpoint} was lost during {call.method.name}: {exc or 'closed'}"
                 call.reply.set_exception(self.failure or ConnectionLostError(text, endpoint=self._endpoint))
         self._on_lost(self)
+
+
+def look_at(reply: asyncio.Future[Any]) -> None:
+    """Keep the loop from reporting the failure of a call that nobody waits for."""
+    if not reply.cancelled():
+        reply.exception()
 
 
 def _as_violation(problem: Exception, endpoint: str) -> ProtocolViolationError:

@@ -5,7 +5,7 @@ Belief comes from getStatus, refreshed when a call finds it wrong or after a whi
 every call and forwards what it must.
 
 The members are followed as well, so that a client finds the cluster when all nodes it was given have been replaced, one
-after the other.
+after the other. `identity` says which of them are really of its cluster.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum_client.connection import LOOK_S
 from kvorum_client.errors import KvorumError
+from kvorum_client.identity import Identity
 from kvorum_client.survey import Survey, knowledge
 
 if TYPE_CHECKING:
@@ -82,6 +83,7 @@ class LeaderTracker:
         """Endpoint believed to lead; None if nothing is known."""
         self.survey: Survey | None = None
         """What all nodes said when they were asked last."""
+        self._identity = Identity()
         self._spares: tuple[str, ...] = ()
         """Members that a node named last. Asked only when nobody else is left: their names may not resolve here."""
         self._believed_until = 0.0
@@ -90,6 +92,20 @@ class LeaderTracker:
         self._look_after = 0.0
 
     # --- what calls teach -----------------------------------------------------------------------------------------
+
+    def greeted(self, status: NodeStatus) -> str:
+        """Take in what a node says of itself; gives why it must not be used, if so."""
+        now = asyncio.get_running_loop().time()
+        if status.endpoint not in self.configured:
+            return self._identity.objection(status, now)
+        if self._identity.learn(status, now):
+            # Another cluster answers at the given addresses: every discovered node has to show again where it belongs.
+            self._discover_after = 0.0
+            for pool in self.pools.values():
+                if pool.discovered:
+                    pool.hang_up()
+                    self.doubt(pool.endpoint)
+        return ""
 
     def lead_by(self, endpoint: str) -> None:
         """Believe that an endpoint leads, perhaps one that was not configured."""
@@ -116,6 +132,7 @@ class LeaderTracker:
 
     def _follow(self, status: NodeStatus) -> None:
         """Take over the members that a node names, and forget learned endpoints that are none any more."""
+        self._identity.follow(status, asyncio.get_running_loop().time())
         self._spares = tuple(member.kv_endpoint for member in status.members)[:LEARNED_ENDPOINTS_MAX]
         if self.strategy is not Strategy.LEADER:
             for endpoint in self._spares:
@@ -152,12 +169,25 @@ class LeaderTracker:
                 return self.pools[self.leader]
         else:
             self.keep_up()  # to know all nodes, also when those that it was given are gone
-        fresh = [pool for endpoint, pool in self.pools.items() if endpoint not in avoid]
-        candidates = fresh or list(self.pools.values())
+        candidates = self._untried(avoid) or list(self.pools.values())
         rested = [pool for pool in candidates if pool.rest_s <= 0] or self.take_spares()
         if rested:
             return self._pick(rested)
         return min(candidates, key=lambda pool: pool.rest_s)
+
+    def _untried(self, avoid: Collection[str]) -> list[NodePool]:
+        """A discovered node that rests is not worth waiting for: it may be out of reach, or of another cluster."""
+        pools = self.pools.values()
+        return [pool for pool in pools if pool.endpoint not in avoid and not (pool.discovered and pool.rest_s > 0)]
+
+    def all_tried(self, avoid: Collection[str]) -> bool:
+        """Whether no node is left but these; the spares are taken in first."""
+        return not self._untried(avoid) and not self.take_spares()
+
+    @property
+    def heard_at(self) -> float:
+        """When any node answered last, on the loop's clock."""
+        return max(pool.heard_at for pool in self.pools.values())
 
     def keep_up(self) -> None:
         """Ask who the members are if the last answer is old; nobody waits for it."""
@@ -242,6 +272,8 @@ class LeaderTracker:
                 status = await answered
                 if status is None:
                     continue
+                if status.endpoint in self.configured:
+                    self.greeted(status)  # it may have joined its cluster only after the connection was opened
                 answers.append(status)
                 leads = status.role == "leader"
                 named = status.endpoint if leads else status.leader_endpoint

@@ -54,7 +54,7 @@ class Moments:
             return await self._caller.call(name, fields, timeout_s=deadline.remaining)
 
     def _shows(self, since: float, news: int) -> bool:
-        return self._asked_at >= since and self._news >= news
+        return self._asked_at > since and self._news >= news  # a clock may tick only every 16 ms
 
     async def _ask(self, since: float, news: int, deadline: Deadline) -> None:
         """Get a version that is as new as this; those who want one at the same time share it."""

@@ -4,6 +4,9 @@ The connections to one node: a bounded number, dialled when needed, the least lo
 Calls wait for a dial only if there is no connection with room. Further ones are opened beside them, and take calls once
 they have answered: a node that is full hangs up on new connections, and goes on serving those it has.
 
+Every connection begins with the node's status. A node that the client has discovered gets nothing else before that has
+shown it to be of the client's cluster.
+
 A node that cannot be reached rests for a growing, jittered time; `rest_s` says how long, so that callers go elsewhere.
 """
 
@@ -12,20 +15,24 @@ from __future__ import annotations
 import asyncio
 import math
 import re
-from typing import TYPE_CHECKING, Final, Protocol, cast
+from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from kvorum_client.connection import Connection
 from kvorum_client.errors import ClientClosedError, KvorumError, UnavailableError
-from kvorum_client.retry import Backoff
+from kvorum_client.results import node_status
+from kvorum_client.retry import Backoff, Deadline
 
 if TYPE_CHECKING:
     import ssl
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Callable
     from random import Random
 
-    from kvorum_client.retry import Deadline
+    from kvorum_client.results import NodeStatus
     from kvorum_client.tokens import Token
 
+_GIVEN_REST: Final = Backoff(first_s=0.05, longest_s=2.0)
+_DISCOVERED_REST: Final = Backoff(first_s=2.0, longest_s=60.0)
+"""An endpoint learned from a hint may not be reachable from here at all; trying it often would cost every call."""
 _GROWTH_REST: Final = Backoff(first_s=0.5, longest_s=30.0)
 """After a further connection was refused; meanwhile the open ones do."""
 
@@ -75,7 +82,11 @@ def split_endpoint(endpoint: str) -> tuple[str, int]:
 
 
 class NodePool:
-    """All connections of one client to one endpoint."""
+    """
+    All connections of one client to one endpoint.
+
+    ``greeted`` is given the status that each new connection begins with, and says why it must not be used, if so.
+    """
 
     def __init__(
         self,
@@ -86,8 +97,8 @@ class NodePool:
         connect_timeout_s: float,
         connector: Connector,
         random: Random,
-        backoff: Backoff,
-        greet: Callable[[Connection], Awaitable[object]],
+        discovered: bool,
+        greeted: Callable[[NodeStatus], str],
         on_silence: Callable[[], None],
         token: Token | None = None,
     ) -> None:
@@ -100,11 +111,18 @@ class NodePool:
         self._connector = connector
         self._random = random
         self._connections: list[Connection] = []
-        self._private: set[Connection] = set()
-        """Those that `connect` gave away."""
+        self._private: list[Connection] = []
+        """Those that take no ordinary calls: of watches, for renewals, or not greeted yet."""
+        self._reserved: Connection | None = None
+        """The one for renewals."""
+        self._reserving: asyncio.Task[None] | None = None
+        self._reserve_after = 0.0
+        """Not zero while the node serves the connections that it has, but refuses one for renewals."""
         self._dialling = 0
         self._changed: asyncio.Event = asyncio.Event()
-        self._backoff = backoff
+        self.discovered = discovered
+        """Whether a node has named this endpoint; else the client was given it."""
+        self._backoff = _DISCOVERED_REST if discovered else _GIVEN_REST
         self._failures = 0
         self.rest_until = 0.0
         """Until when it makes no sense to dial, on the loop's clock."""
@@ -116,7 +134,7 @@ class NodePool:
         """How long it takes to answer, averaged over the latest calls; 0 before the first, so that it is tried."""
         self._closed = False
         self._forgotten = False
-        self._greet = greet
+        self._greeted = greeted
         self._on_silence = on_silence
         self._growth: asyncio.Task[None] | None = None
         self._growth_failures = 0
@@ -183,16 +201,55 @@ class NodePool:
             if usable:
                 self._grow()
             elif self._dialling < self._connections_max:
-                connection = await self._dial(deadline)
-                self._connections.append(connection)
-                return connection
+                return self._share(await self._dial(deadline))
             await self._wait_for_change(deadline)
+
+    async def acquire_reserved(self, deadline: Deadline) -> Connection:
+        """
+        Like `acquire`, within the time of one attempt: give the connection that carries nothing but renewals.
+
+        It is opened beside the call, so that a later one finds it if that takes longer. Only at a node that refuses it
+        do renewals share the other connections.
+        """
+        attempt = Deadline(min(deadline.remaining, deadline.attempt_s))
+        if self._reserved is None or self._reserved.retired:
+            if self._reserving is None and attempt.begun >= self._reserve_after and not self._closed:
+                self._reserving = asyncio.create_task(self._reserve(), name=f"kvorum client renews at {self.endpoint}")
+            if self._reserving is not None and not self._reserve_after:
+                done, _ = await asyncio.wait((self._reserving,), timeout=max(0.0, attempt.remaining))
+                if not done:
+                    text = f"cannot connect to {self.endpoint}: no answer in time"
+                    raise UnavailableError(text, endpoint=self.endpoint)
+        if self._reserved is None or self._reserved.retired:
+            return await self.acquire(attempt)
+        return self._reserved
+
+    async def _reserve(self) -> None:
+        try:
+            self._reserved = await self._connect(Deadline(math.inf), answered=True)
+            self._reserve_after = 0.0
+        except (OSError, UnicodeError, KvorumError):
+            self._reserve_after = asyncio.get_running_loop().time() + _GROWTH_REST.first_s if self.connections else 0.0
+        finally:
+            self._reserving = None
+
+    async def connect(self, deadline: Deadline) -> Connection:
+        """
+        Open a connection for a watch, which aborts it in the end.
+
+        Raises:
+            UnavailableError: The node cannot be reached.
+            ClientClosedError: The pool was closed.
+        """
+        connection = await self._dial(deadline)
+        connection.look_s = math.inf
+        return connection
 
     async def _dial(self, deadline: Deadline) -> Connection:
         """Open a connection where there is none; a failure is the node's."""
         self._dialling += 1
         try:
-            connection = await self._connect(min(self._connect_timeout_s, max(0.0, deadline.remaining)))
+            connection = await self._connect(deadline, answered=self.discovered)
         except (OSError, UnicodeError) as problem:  # TimeoutError is one of them; no name can be like this one
             self.unreachable = True
             self.note_failure()
@@ -203,31 +260,58 @@ class NodePool:
             self._dialling -= 1
             self._wake()
         self.unreachable = False
-        if connection.retired:
-            self.note_failure()
-            raise connection.failure or UnavailableError(f"{self.endpoint} hung up at once", endpoint=self.endpoint)
         return connection
 
-    async def connect(self, deadline: Deadline) -> Connection:
-        """
-        Open a connection for the caller alone, who aborts it in the end.
-
-        Raises:
-            UnavailableError: The node cannot be reached.
-            ClientClosedError: The pool was closed.
-        """
-        connection = await self._dial(deadline)
-        self._private.add(connection)
-        return connection
-
-    async def _connect(self, seconds: float) -> Connection:
-        async with asyncio.timeout(seconds):
+    async def _connect(self, deadline: Deadline, *, answered: bool) -> Connection:
+        """Open a private connection and greet the node; if ``answered``, wait until its status is accepted."""
+        async with asyncio.timeout(min(self._connect_timeout_s, max(0.0, deadline.remaining))):
             _, protocol = await self._connector(self._new_connection, self._host, self._port)
         connection = cast("Connection", protocol)
-        if self._closed:
+        try:
+            self._check(connection)
+            self._private.append(connection)
+            greeting = connection.greet()
+            if answered:
+                await asyncio.wait((greeting,), timeout=min(self._connect_timeout_s, max(0.0, deadline.remaining)))
+                self._check(connection)
+                if objection := self._hear(connection, greeting):
+                    raise ConnectionError(objection)
+            else:
+                # It runs before any later reply is looked at, so no hint is followed before it.
+                greeting.add_done_callback(lambda _: self._hear(connection, greeting))
+        except BaseException:
             connection.abort()
+            raise
+        return connection
+
+    def _check(self, connection: Connection) -> None:
+        """Raise unless a new connection can be used."""
+        if self._closed:
             text = "the client is closed"
             raise ClientClosedError(text)
+        if connection.failure is not None and not self.discovered:
+            self.note_failure()
+            raise connection.failure
+        if connection.retired:
+            raise ConnectionResetError(str(connection.failure or "it hung up at once"))
+
+    def _hear(self, connection: Connection, greeting: asyncio.Future[Any]) -> str:
+        """Take in the answer to a greeting; gives why the connection must not be used, if so."""
+        if not greeting.done():
+            return "no answer in time"
+        if greeting.exception() is not None or not greeting.result().success:
+            return "it does not say which cluster it belongs to" if self.discovered else ""
+        status = node_status(self.endpoint, greeting.result())
+        connection.applied_index = status.applied_index
+        objection = self._greeted(status)
+        if not objection:
+            self.heard_at = connection.heard_at
+        return objection
+
+    def _share(self, connection: Connection) -> Connection:
+        """Let a connection take ordinary calls."""
+        self._private.remove(connection)
+        self._connections.append(connection)
         return connection
 
     def _grow(self) -> None:
@@ -237,29 +321,19 @@ class NodePool:
             self._growth = asyncio.create_task(self._open_another(), name=f"kvorum client connects to {self.endpoint}")
 
     async def _open_another(self) -> None:
-        connection: Connection | None = None
         try:
-            connection = await self._connect(self._connect_timeout_s)
-            if not connection.retired:
-                async with asyncio.timeout(self._connect_timeout_s):
-                    await self._greet(connection)
-            if connection.retired:
-                raise ConnectionResetError
-            self._connections.append(connection)
-            connection = None
+            self._share(await self._connect(Deadline(math.inf), answered=True))
             self._growth_failures = 0
         except (OSError, KvorumError):
             self._growth_failures += 1
             pause_s = _GROWTH_REST.pause(self._growth_failures, self._random)
             self._grow_after = asyncio.get_running_loop().time() + pause_s
         finally:
-            if connection is not None:
-                connection.abort()
             self._growth = None
             self._wake()
 
     def _new_connection(self) -> Connection:
-        return Connection(self.endpoint, self._lost, self._wake, self._on_silence, self._token)
+        return Connection(self.endpoint, self._lost, self._wake, self._on_silence, self._stalled, self._token)
 
     async def _wait_for_change(self, deadline: Deadline) -> None:
         self._changed.clear()
@@ -274,40 +348,56 @@ class NodePool:
         self._changed.set()
 
     def _lost(self, connection: Connection) -> None:
-        self._private.discard(connection)
+        if connection in self._private:
+            self._private.remove(connection)
         if connection in self._connections:
             self._connections.remove(connection)
             if not self._closed and not self.connections:
                 self.note_failure()
         self._wake()
 
-    def retire(self, connection: Connection) -> None:
-        """Give no more calls to a connection that did not answer in time."""
-        connection.retire()
+    def _stalled(self, stalled: Connection, sent: float) -> None:
+        """
+        A call got no answer in time: retire its connection, and every other that was not heard since it was sent.
+
+        A NAT or a load balancer forgets idle connections together, and each would cost a call its time.
+        """
+        self.note_failure()
+        stalled.retire()
+        for connection in self._asked():
+            if connection.heard_at <= sent:
+                connection.retire()
         self._wake()
+
+    def _asked(self) -> list[Connection]:
+        """The connections whose calls should be answered at once."""
+        return [*self._connections] if self._reserved is None else [*self._connections, self._reserved]
 
     @property
     def is_silent(self) -> bool:
-        """Whether calls wait on a connection on which none was answered for a while."""
-        return any(connection.is_silent for connection in self._connections)
+        """Whether calls wait on a connection on which nothing has come for a while."""
+        return any(connection.is_silent for connection in self._asked())
 
     def give_up_silent(self) -> None:
         """The node hangs: have the calls go elsewhere that wait on silent connections."""
-        for connection in self._connections:
+        for connection in self._asked():
             if connection.is_silent:
                 connection.give_up()
 
     def forget(self) -> bool:
         """Take no more calls; False if there are connections, or may be in a moment."""
-        self._forgotten = not (self._connections or self._private or self._dialling or self._growth)
+        self._forgotten = not (self._connections or self._private or self._dialling or self._growth or self._reserving)
         return self._forgotten
 
-    def abort(self) -> list[asyncio.Future[None]]:
-        """End every connection, for good; gives what is done when the sockets are gone."""
-        self._closed = True
-        self._wake()
+    def hang_up(self) -> list[asyncio.Future[None]]:
+        """End every connection; gives what is done when the sockets are gone."""
         connections = [*self._connections, *self._private]
         for connection in connections:
             connection.abort()
-        ending = [connection.closed for connection in connections]
-        return [*ending, self._growth] if self._growth is not None and self._growth.cancel() else ending
+        return [connection.closed for connection in connections]
+
+    def abort(self) -> list[asyncio.Future[None]]:
+        """Like `hang_up`, for good."""
+        self._closed = True
+        self._wake()
+        return [*self.hang_up(), *(task for task in (self._growth, self._reserving) if task and task.cancel())]

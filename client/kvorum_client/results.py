@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 
 class KeyValue(NamedTuple):
@@ -82,6 +82,30 @@ class NodeStatus:
     members: tuple[Member, ...]
     server_version: str
     uptime_seconds: int
+    cluster_id: str | None = None
+    """Empty while the node belongs to no cluster; None from releases before 0.3.0."""
+
+
+def node_status(endpoint: str, reply: Any) -> NodeStatus:
+    """Read a reply to getStatus."""
+    return NodeStatus(
+        endpoint=endpoint,
+        node_id=reply.node_id or 0,
+        role=reply.role or "unknown",
+        term=reply.term or 0,
+        leader_id=reply.leader_id,
+        leader_endpoint=reply.leader_endpoint,
+        commit_index=reply.commit_index or 0,
+        applied_index=reply.applied_index or 0,
+        low_watermark=reply.low_watermark or 0,
+        members=tuple(
+            Member(member.node_id, member.kv_endpoint, member.peer_endpoint, member.voter, member.last_contact_ms)
+            for member in reply.members or ()
+        ),
+        server_version=reply.server_version or "",
+        uptime_seconds=reply.uptime_seconds or 0,
+        cluster_id=reply.cluster_id,
+    )
 
 
 @dataclass(frozen=True, slots=True)

@@ -37,6 +37,8 @@ class CallKind(Enum):
     """Reads the newest state; repeat freely, best asked at the leader unless the level is local."""
     SNAPSHOT = "snapshot"
     """Reads at a fixed version; any node gives the same answer."""
+    RENEWAL = "renewal"
+    """Like a read, but waits for no other call."""
     WRITE = "write"
     """Must not be repeated once it may have been done."""
     LOCAL = "local"

@@ -8,15 +8,18 @@ node is a version, which every reply names.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import deque
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any, Final, Self
 
+from kvorum_client.connection import look_at
 from kvorum_client.errors import (
     ClientClosedError,
     FutureVersionError,
     HistoryGoneError,
     KvorumError,
+    NotOfferedError,
     ProtocolViolationError,
     ReadTimeoutError,
     TransactionTooOldError,
@@ -58,11 +61,11 @@ class Watch:
     An asynchronous iterator of events, made by `KvorumClient.watch`.
 
     It goes on until it is closed, or the client is: by ``async with``, by `close`, or by leaving it to the garbage
-    collector. While no node serves, it waits and tries again.
+    collector. While no node serves, it waits and tries again. It holds at most two replies, however slowly it is read.
 
     Raises (from the iteration):
         HistoryGoneError: The first changes that are wanted are not kept any more.
-        UnavailableError: No node could serve it within the client's time for one call, right from the beginning.
+        UnavailableError: It could not start: the cluster was out of reach for the client's time for one call.
         FutureVersionError: ``from_version`` is above what every node has; is it of another cluster?
         InvalidRequestError: The ranges cannot be watched.
     """
@@ -86,14 +89,16 @@ class Watch:
         self.endpoint = ""
         """The node that was asked last."""
         self._reply: asyncio.Future[Any] | None = None
-        self._due = 0.0
+        self._made_at = self._loop.time()
         self._begun = False
-        self._start = caller.start_now() if from_version is None else None
+        """Whether the cluster was there for it; from then on it outlasts any outage."""
+        self._start = caller.start_watch(from_version)
         self._closed = False
 
     async def __aenter__(self) -> Self:
         """Wait until the cluster has said at which version the watch starts."""
         await self._begin()
+        self._begun |= self._caller.nodes.heard_at > -math.inf
         return self
 
     async def __aexit__(
@@ -151,6 +156,7 @@ class Watch:
                 text = "the client is closed"
                 raise ClientClosedError(text)
             self.version = self._position = int(self._start.result().read_version)
+            self._begun = True
 
     # --- calls --------------------------------------------------------------------------------------------------------
 
@@ -165,9 +171,9 @@ class Watch:
             "timeout_ms": int(WAIT_S * 1000),
             "limit": EVENTS_MAX,
         }
-        self._reply = connection.call(_METHOD, _METHOD.request(fields))
-        self._reply.add_done_callback(_look_at)
-        self._due = self._loop.time() + WAIT_S + SLACK_S
+        request = _METHOD.request(fields)
+        self._reply = connection.call(_METHOD, request, now=self._loop.time(), patience_s=WAIT_S + SLACK_S)
+        self._reply.add_done_callback(look_at)
         # A client that only watches has to find the cluster, too, when all nodes it was given have been replaced.
         self._caller.nodes.keep_up()
 
@@ -198,13 +204,16 @@ class Watch:
                     if not failures:
                         trouble.enter_context(caller.waiting())
                     failures += 1
+                    self._begun |= caller.nodes.heard_at > self._made_at
                     # What one node cannot do another may, of another release or further ahead; not if all say so.
-                    useless += isinstance(problem, FutureVersionError | ProtocolViolationError)
+                    useless += isinstance(problem, FutureVersionError | NotOfferedError)
+                    # Once it has begun, what is no reply comes from a proxy whose node is away.
+                    useless += not self._begun and isinstance(problem, ProtocolViolationError)
                     known = len(caller.nodes.pools)
                     if _is_final(problem) or useless > known or (not self._begun and first.remaining <= 0):
                         raise _final(problem) from problem
                     avoid.add(self.endpoint)
-                    if caller.nodes.pools.keys() <= avoid and not caller.nodes.take_spares():
+                    if caller.nodes.all_tried(avoid):
                         avoid.clear()
                     if failures > 1:
                         await asyncio.sleep(_PAUSE.pause(failures - 1, caller.random))
@@ -228,11 +237,10 @@ class Watch:
         reply = self._reply
         assert reply is not None, "asked on a connection that stands"
         if not reply.done():
-            # Whoever comes back late gives the node a moment. The call outlives a caller who gives up and comes back.
-            await asyncio.wait((reply,), timeout=max(self._due - self._loop.time(), SLACK_S))
+            await asyncio.wait((reply,))  # the call outlives a caller who gives up and comes back
         if self._closed:
             return None
-        if not reply.done():
+        if isinstance(reply.exception(), TimeoutError):
             text = f"{self.endpoint} did not answer watch within {WAIT_S + SLACK_S:g} s"
             raise ReadTimeoutError(text, endpoint=self.endpoint)
         self._reply = None
@@ -243,12 +251,6 @@ class Watch:
         assert self._connection is not None
         text = self._connection.explained(code, answer.error or "no text")
         raise error_of(code, text, self.endpoint, kind=CallKind.SNAPSHOT)
-
-
-def _look_at(reply: asyncio.Future[Any]) -> None:
-    """Keep the loop from reporting the failure of a call whose watch nobody reads any more."""
-    if not reply.cancelled():
-        reply.exception()
 
 
 def _end(connection: Connection | None, reply: asyncio.Future[Any] | None) -> None:

@@ -527,6 +527,7 @@ struct GetStatusRequest {
   1: optional string auth_token,
 }
 
+/** `cluster_id` is hexadecimal, and empty while the node belongs to no cluster. A restored cluster has a new one. */
 struct GetStatusResponse {
   1: required bool success,
   2: optional string error,
@@ -542,6 +543,7 @@ struct GetStatusResponse {
   12: optional list<MemberInfo> members,
   13: optional string server_version,
   14: optional i64 uptime_seconds,
+  33: optional string cluster_id,
 }
 
 // --- the service ---------------------------------------------------------------------------------------------------

@@ -66,6 +66,7 @@ def status(report: NodeReport) -> dict[str, object]:
         "low_watermark": report.low_watermark,
         "members": [_member_info(member) for member in report.members],
         "uptime_seconds": max(0, int(report.uptime_s)),
+        "cluster_id": (report.cluster_id or b"").hex(),  # as text: old clients cannot skip other bytes
     }
     if report.leader_id is not None:
         fields |= {"leader_id": report.leader_id, "leader_endpoint": report.leader_endpoint}
