@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import math
 from numbers import Real
-from typing import Any, Final, TypeAlias
+from typing import Final, TypeAlias
 
 from kvorum_client.errors import InvalidRequestError
 
@@ -43,7 +43,7 @@ def as_bytes(name: str, value: object) -> bytes:
         raise InvalidRequestError(text) from problem
 
 
-def as_range(begin: object, end: object, limit: object = None) -> tuple[bytes, bytes | None]:
+def as_range(begin: object, end: object, limit: int | None = None) -> tuple[bytes, bytes | None]:
     """
     The bounds of a range, of which the upper one may be None; also checks how many pairs are wanted.
 
@@ -51,13 +51,23 @@ def as_range(begin: object, end: object, limit: object = None) -> tuple[bytes, b
         TypeError: A bound is no `Data`, or the limit is no integer.
         InvalidRequestError: The limit is negative.
     """
-    if limit is not None and not isinstance(limit, int):
-        text = f"limit must be int or None, not {type(limit).__name__}"
-        raise TypeError(text)
+    check_integer("limit", limit)
     if limit is not None and limit < 0:
         text = "limit must not be negative; None means no limit"
         raise InvalidRequestError(text)
     return as_bytes("begin", begin), None if end is None else as_bytes("end", end)
+
+
+def check_integer(name: str, number: object) -> None:
+    """
+    Check a version or a limit, which may be None.
+
+    Raises:
+        TypeError: It is no integer.
+    """
+    if not isinstance(number, int | None):
+        text = f"{name} must be int or None, not {type(number).__name__}"
+        raise TypeError(text)
 
 
 def check_seconds(name: str, seconds: object) -> None:
@@ -95,7 +105,7 @@ def check_family(family: object) -> None:
         raise InvalidRequestError(text)
 
 
-def milliseconds(name: str, seconds: Any) -> int:
+def milliseconds(name: str, seconds: float) -> int:
     """
     A time to live as the cluster takes it.
 
@@ -110,7 +120,7 @@ def milliseconds(name: str, seconds: Any) -> int:
     return math.ceil(seconds * 1000)
 
 
-def binding(lease: object, ttl_s: object) -> dict[str, object]:
+def binding(lease: object, ttl_s: float | None) -> dict[str, object]:
     """
     Fields that say what a key ends with; none if nothing does.
 
@@ -118,10 +128,8 @@ def binding(lease: object, ttl_s: object) -> dict[str, object]:
         TypeError: One of them is no number.
         InvalidRequestError: Both are given.
     """
-    if lease is None and ttl_s is None:
-        return {}
     if lease is None:
-        return {"ttl_ms": milliseconds("ttl_s", ttl_s)}
+        return {} if ttl_s is None else {"ttl_ms": milliseconds("ttl_s", ttl_s)}
     if ttl_s is not None:
         text = "a key ends with a lease or after ttl_s: give one of them"
         raise InvalidRequestError(text)

@@ -335,7 +335,7 @@ class Caller:
     ) -> Any:
         """All attempts of one call; a write that may have been done is tried again only if it is ``repeatable``."""
         only_once = kind is CallKind.WRITE and not repeatable
-        if kind is not CallKind.WRITE and self.settings.strategy is not Strategy.LEADER:
+        if self.settings.strategy is not Strategy.LEADER and kind not in (CallKind.WRITE, CallKind.RENEWAL):
             prefer_leader = False
         attempt_s = math.inf if only_once else min(self.settings.attempt_timeout_s, deadline.attempt_s)
         pool = self.nodes.known_leader(deadline) if prefer_leader else None

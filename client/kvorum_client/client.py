@@ -8,7 +8,15 @@ import math
 from random import Random
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar, cast
 
-from kvorum_client.arguments import as_bytes, as_range, binding, check_family, check_seconds, milliseconds
+from kvorum_client.arguments import (
+    as_bytes,
+    as_range,
+    binding,
+    check_family,
+    check_integer,
+    check_seconds,
+    milliseconds,
+)
 from kvorum_client.attempts import Attempts
 from kvorum_client.calls import Caller, Settings
 from kvorum_client.connection import REQUEST_BYTES_MAX
@@ -65,7 +73,7 @@ class KvorumClient:
         request_bytes_max: Largest request that is sent; a larger one is a `TooLargeError` at once. Nodes hang up on
             requests above their ``[limits] max_message_bytes``, so give the same number here.
         strategy: Which node answers reads: the ``leader``, each in turn (``round_robin``), the ``nearest``, or
-            always the same (``sticky``). Writes go to the leader.
+            always the same (``sticky``). Writes and renewals go to the leader.
         max_age_s: How old the answers of get, get_range and scan may be unless a call says otherwise; see `get`.
         exactly_once: Give every write an identity, so that it is repeated after a lost reply and still takes effect
             once. Without, a write whose reply is lost ends as `OutcomeUnknownError` at once.
@@ -414,9 +422,7 @@ class KvorumClient:
         ranges = [WatchRange(*as_range(begin, end), name) for begin, end, name in ranges]
         for each in ranges:
             check_family(each.family)
-        if not isinstance(from_version, int | None):
-            text = f"from_version must be int or None, not {type(from_version).__name__}"
-            raise TypeError(text)
+        check_integer("from_version", from_version)
         self._caller.check_process()
         return Watch(self._caller, ranges, from_version)
 

@@ -57,6 +57,8 @@ class Tls:
             read()
         except OSError as problem:  # an SSLError is one of them
             text = f"cannot use the certificates in {Path(path).absolute()}: {problem.strerror or problem}"
+            if isinstance(problem, ssl.SSLError):
+                text += "; it must be PEM in ASCII: not UTF-16, and with line feeds"
             raise OSError(text) from problem
 
 

@@ -53,6 +53,8 @@ async def test_each_reason_has_its_sentence(tmp_path: Path) -> None:
     assert "not signed by a CA" in await reason(tls, trustme.CA().issue_cert("localhost"))
     assert "expired" in await reason(tls, old)
     assert "missing.crt" in await reason(Tls(ca_file=str(tmp_path / "missing.crt")), good)
+    (tmp_path / "ca.crt").write_text(authority.cert_pem.bytes().decode(), encoding="utf-16")  # as PowerShell does
+    assert "not UTF-16" in await reason(tls, good)
 
 
 def test_a_url_says_how_to_encrypt() -> None:
