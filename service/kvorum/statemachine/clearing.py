@@ -21,7 +21,7 @@ from kvorum.statemachine.clears import CLEARS_BYTES_MAX, CLEARS_MAX
 from kvorum.statemachine.layout import CURRENT_KEY_OFFSET, FLAG_TOMBSTONE, row_version
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator
+    from collections.abc import Callable, Generator, Iterator
 
     from kvorum.core.ids import Index
     from kvorum.core.ports import View
@@ -43,6 +43,9 @@ TOMBSTONE_BYTES_MAX: Final = 10 * 1024 * 1024
 
 GARBAGE_PASSED_MAX: Final = 1000
 """With more tombstones below the watermark in its way, a clear removes them, lest the next one meets them again."""
+
+JUMPING_PARTS_MAX: Final = 8
+"""Ranges of a commit in which known gaps are jumped over: for each, the latest deletes are looked through."""
 
 SLICE_ROWS: Final = 256
 """Rows looked at between two yields."""
@@ -103,6 +106,7 @@ class CommitClears:
 
     def __init__(self, view: View, known: Clears, low_watermark: Index, cluster_version: int) -> None:
         self._view = view
+        self._known = known
         self._low_watermark = low_watermark
         live = known.above(low_watermark)
         self._count = len(live)
@@ -111,7 +115,7 @@ class CommitClears:
         """What the commit had written before its latest clear, and was not cleared."""
         self._order: list[tuple[bytes, bytes]] = []
         self._deleted: dict[tuple[bytes, bytes], None] = {}
-        self._passed = 0
+        self._passed = self._parts = 0
         self._cluster_version = cluster_version
         self._key_bytes_left = TOMBSTONE_BYTES_MAX if cluster_version >= BOUNDED_KEY_BYTES else inf
         self._looked_through = Spans()
@@ -186,10 +190,13 @@ class CommitClears:
         for begin, end in parts:
             tombstones: list[tuple[bytes, bytes]] = []
             garbage = 0
-            for key, row in self._view.iterate(begin, end):
+            for pair in self._rows(begin, end):
                 looked_at += 1
-                if looked_at % SLICE_ROWS == 0:
+                if pair is None or looked_at % SLICE_ROWS == 0:
                     yield
+                if pair is None:
+                    continue
+                key, row = pair
                 if row[0] != FLAG_TOMBSTONE:
                     found.append(key)
                 elif row_version(row) > self._low_watermark:
@@ -213,6 +220,12 @@ class CommitClears:
             if garbage > GARBAGE_PASSED_MAX:
                 self.swept.append(Swept(begin, end, tombstones))
         return found
+
+    def _rows(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes] | None]:
+        self._parts += 1
+        if self._parts > JUMPING_PARTS_MAX:
+            return self._view.iterate(begin, end)
+        return self._known.rows(self._view, begin, end, self._low_watermark)
 
     def newest(self, name: bytes, key: bytes, family: FamilyEntry | None) -> tuple[bool, bytes | None]:
         """Whether the value of a key is known without a look at the store, and then the value."""

@@ -23,6 +23,7 @@ from kvorum.statemachine.layout import (
     META,
     ROW_HEAD_BYTES,
     TOMBSTONE,
+    VERSION_LIMIT,
     current_key_of_history,
     history_prefix_of_current,
     history_version,
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
 
     from kvorum.core.ids import Index
     from kvorum.core.ports import View
+    from kvorum.statemachine.gaps import Gaps
     from kvorum.statemachine.recent import ReadSet
 
 CLEARS_MAX: Final = 1000
@@ -87,7 +89,8 @@ _version: Final = attrgetter("version")
 class Clears:
     """Those that the store remembers, in memory."""
 
-    def __init__(self, view: View) -> None:
+    def __init__(self, view: View, gaps: Gaps) -> None:
+        self._gaps = gaps
         self.remembered = [clear for _, clear in read_clears(view)]
         """Oldest first."""
 
@@ -107,6 +110,12 @@ class Clears:
     def within(self, begin: bytes, end: bytes) -> list[Clear]:
         """Those that have deleted something between two `current` keys, oldest first."""
         return [clear for clear in self.remembered if clear.begin < end and begin < clear.end]
+
+    def rows(self, store: View, begin: bytes, end: bytes, low_watermark: Index) -> Iterator[tuple[bytes, bytes] | None]:
+        """The rows that a new clear meets in `current`, but for most tombstones up to the watermark; None: a pause."""
+        # No row is older than a clear of the whole range, so it makes no difference to leave out those too.
+        covering = [clear.version - 1 for clear in self.remembered if clear.begin <= begin and end <= clear.end]
+        return self._gaps.rows(store, begin, end, max([low_watermark, *covering]), VERSION_LIMIT, reverse=False)
 
     def above(self, version: Index) -> Sequence[Clear]:
         """Those after a version."""

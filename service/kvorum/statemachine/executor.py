@@ -126,8 +126,8 @@ class KvStoreExecutor:
         self.applied_index: Index = self._state.applied_index
         self._recent = RecentChanges(self.applied_index)
         self.feed = ChangeFeed(engine, self._families, self._recent)
-        self._clears = Clears(engine)
         self._gaps = Gaps(engine, self._state.last_commit_version)
+        self._clears = Clears(engine, self._gaps)
         self.access = AccessRecords(engine)
         """Who may do what."""
         self.sweeper = Sweeper(engine, self._state, self._clears)

@@ -19,9 +19,9 @@ from kvorum.statemachine.layout import (
     CHANGE_DEFAULT_KEY_OFFSET,
     CHANGE_FAMILY_OFFSET,
     CHANGES_END,
-    CLEARS_FAMILY_ID,
     CURRENT,
     CURRENT_DEFAULT,
+    CURRENT_KEY_OFFSET,
     FLAG_TOMBSTONE,
     HISTORY,
     KIND_CLEAR,
@@ -31,6 +31,7 @@ from kvorum.statemachine.layout import (
     current_prefix,
     read_changes,
     row_version,
+    unpack_clear,
 )
 
 if TYPE_CHECKING:
@@ -74,7 +75,6 @@ DELETE_OVERHEAD_BYTES: Final = 160
 
 _SET: Final = KIND_SET[0]
 _CLEAR: Final = KIND_CLEAR[0]
-_CLEARS: Final = current_prefix(CLEARS_FAMILY_ID)
 
 
 class Gaps:
@@ -108,12 +108,30 @@ class Gaps:
 
     def note(self, records: Sequence[bytes]) -> None:
         """Hear of the change records of a group that was written. It can be a single write, so this does little."""
+        if records and records[0][ROW_HEAD_BYTES] == _CLEAR:
+            records = self._take_clears(records)
         self._pending += records
         self._pending_bytes += sum(map(len, records))
         if self._pending_bytes >= PENDING_BYTES_MAX:
             self._take_pending()
         if len(self._leads) >= LEADS_MIN:
             self._follow_leads(LEAD_ROWS * len(self._leads))
+
+    def _take_clears(self, records: Sequence[bytes]) -> Sequence[bytes]:
+        """Make a gap of each clear with which a group begins, as all with clears do; returns the other records."""
+        self._take_pending()
+        clears = list(takewhile(lambda record: record[ROW_HEAD_BYTES] == _CLEAR, records))
+        versions, payloads, _ = read_changes(b"".join(clears))
+        self._cleared_at = versions[0]
+        for payload in payloads:
+            family_id, begin, end = unpack_clear(payload[CURRENT_KEY_OFFSET:])
+            family = current_prefix(family_id)
+            low, high = family + begin, family + end if end else current_prefix(family_id + 1)
+            # Its keys are not known, so its two ends stand for them.
+            stem = high.rstrip(b"\0")
+            self._add(low, high, [low], [max(low, stem[:-1] + bytes((stem[-1] - 1,)) + b"\xff" * 8)])
+            next(self._explore(low, low, high), None)
+        return records[len(clears) :]
 
     def _take_pending(self) -> None:
         records, self._pending, self._pending_bytes = self._pending, [], 0
@@ -129,9 +147,6 @@ class Gaps:
 
     def _take_deletes(self, records: Sequence[bytes]) -> None:
         versions, keys, _ = read_changes(b"".join(records))
-        for record, version in zip(records, versions, strict=True):
-            if record[ROW_HEAD_BYTES] == _CLEAR:
-                self._cleared_at = version
         self._deleted += zip(versions, keys, strict=True)
         self._deleted_bytes += sum(map(len, keys)) + DELETE_OVERHEAD_BYTES * len(keys)
         while self._deleted_bytes > DELETED_BYTES_MAX:
@@ -139,6 +154,16 @@ class Gaps:
             self._deleted_bytes -= len(key) + DELETE_OVERHEAD_BYTES
         self._leads += keys[self._next_lead :: LEAD_SPACING]
         self._next_lead = (self._next_lead - len(keys)) % LEAD_SPACING
+
+    def _add(self, low: bytes, high: bytes, *samples: Sequence[bytes]) -> None:
+        """No key of a range has a value; each sample has ascending keys of it between which there is no mark yet."""
+        first, last = bisect_left(self._bounds, low), bisect_right(self._bounds, high)
+        self._bounds[first:last] = ([] if first & 1 else [low]) + ([] if last & 1 else [high])
+        self._bytes += _size((low, high))
+        for sample in filter(None, samples):
+            self._marks[bisect_left(self._marks, sample[0]) : bisect_right(self._marks, sample[0])] = sample
+            self._bytes += _size(sample)
+        self._keep_bounded()
 
     def _cut(self, key: bytes) -> None:
         """A key has a value: of a gap around it, the parts before and behind it stay if they have a mark."""
@@ -179,7 +204,7 @@ class Gaps:
                 position = key + b"\0"
                 _, keys, ends = read_changes(row)
                 starts = zip(keys, (0, *ends), strict=False)
-                deleted = [written for written, start in starts if row[start + ROW_HEAD_BYTES] != _SET]
+                deleted = [written for written, start in starts if row[start + ROW_HEAD_BYTES] not in (_SET, _CLEAR)]
                 self._leads += deleted[::LEAD_SPACING]
                 size += len(row)
                 if size >= PENDING_BYTES_MAX:
@@ -189,8 +214,7 @@ class Gaps:
     def _follow_leads(self, rows_max: int) -> None:
         leads, self._leads = self._leads, []
         for lead in leads:
-            # The record of a clear has no key; a key in a gap is known.
-            if lead < _CLEARS and not bisect_right(self._bounds, lead) & 1:
+            if not bisect_right(self._bounds, lead) & 1:
                 for rows in self._explore(lead, CURRENT, HISTORY):
                     rows_max -= rows
                     if rows_max <= 0:
@@ -202,7 +226,7 @@ class Gaps:
 
         Safety: a slice reads the store as it is and takes in what it has found before anything else can happen.
         """
-        bounds, marks = self._bounds, self._marks
+        bounds = self._bounds
         while (store := self._store) is not None:
             if self._pending:
                 self._take_pending()
@@ -222,15 +246,7 @@ class Gaps:
             if low == high or (first == last and rows < RUN_MIN and not joins_lower and not joins_upper):
                 yield rows + 2 * JUMP_ROWS
                 return
-            # A bound that two gaps share goes.
-            bounds[first - joins_lower : last + joins_upper] = [low, high][joins_lower : 2 - joins_upper]
-            for found in (below[::-RUN_MIN], above[::RUN_MIN]):
-                if found:
-                    at = bisect_left(marks, found[0])
-                    marks[at:at] = found
-                    self._bytes += _size(found)
-            self._bytes += _size((low, high))
-            self._keep_bounded()
+            self._add(low, high, below[::-RUN_MIN], above[::RUN_MIN])
             kept = bisect_right(bounds, key := low) & 1
             yield rows + 2 * JUMP_ROWS
             down = (joins_lower or len(below) == SLICE_ROWS) and low > begin
@@ -244,13 +260,13 @@ class Gaps:
         self, view: View, begin: bytes, end: bytes, version: Index, taken_at: Index, *, reverse: bool
     ) -> Iterator[tuple[bytes, bytes] | None]:
         """
-        Rows of `current` in a view, but for many that say that their key has no value; None where the reader may pause.
+        Rows of `current` in a view, but for most tombstones up to a version; None where the reader may pause.
 
         Args:
             view: The store as it was at some moment.
             begin: First key.
             end: The key after the last one.
-            version: At which the reader wants the values. No clear above it may have hit the range.
+            version: Keys that were deleted one by one above it are not left out.
             taken_at: Applied index of the view.
             reverse: From the end down.
         """

@@ -119,8 +119,9 @@ def test_large_clear_looks_at_few_rows_and_so_does_the_next_one(store):
     assert [] == store.scan().pairs
 
 
-def test_tombstones_that_only_wait_for_the_sweep_are_passed_over_once(store):
+def test_tombstones_that_only_wait_for_the_sweep_are_passed_over_once(store, monkeypatch):
     """They must not decide, for replicas differ in them; and a clear that is repeated must not pay for them again."""
+    monkeypatch.setattr("kvorum.statemachine.clearing.JUMPING_PARTS_MAX", 0)
     fill(store, 2 * GARBAGE_PASSED_MAX)
     store.one(store.commit(0, *[store.delete(b"k%06d" % number) for number in range(2 * GARBAGE_PASSED_MAX)]))
     index = store.executor.applied_index + 1

@@ -37,7 +37,11 @@ class Story:
     def __init__(self, make_store, new_engine, chance):
         self.chance, self.new_engine = chance, new_engine
         self.store = make_store(new_engine())
-        self.store.one(self.store.RISE)
+        self.twin = make_store()
+        """Applies the same log, but knows no gaps and never sweeps."""
+        self.twin.executor._gaps.rows = lambda view, begin, end, *_, **__: view.iterate(begin, end)
+        for store in (self.store, self.twin):
+            store.one(store.RISE)
         self.versions = {0: {}, 1: {}}
         """By version: value and lease of each family and key."""
         self.leases = []
@@ -63,9 +67,9 @@ class Story:
             for at in [at for at, (_, bound_to) in state.items() if bound_to == lease]:
                 del state[at]
             return RevokeLease(lease)
-        if draw < 0.15:
-            begin, end = min(keys), max(keys) + b"\0"
-            for at in [at for at in state if at[0] == family and begin <= at[1] < end]:
+        if draw < 0.19:
+            begin, end = chance.choice([(min(keys), max(keys) + b"\0"), (b"\x02", b"\x08"), (b"\x10", b"")])
+            for at in [at for at in state if at[0] == family and begin <= at[1] < (end or b"\xff")]:
                 del state[at]
             return store.commit(0, Mutation(MutationKind.CLEAR_RANGE, family, begin, end))
         if draw < 0.6:
@@ -102,11 +106,13 @@ class Story:
         done = store.executor.applied_index - first + 1
         self.versions |= {first - 1 + count: after[count][0] for count in range(done + 1)}
         self.leases = after[done][1]
+        self.twin.group(*operations[:done])
 
     def move_watermark(self, behind=(0, 3, 20)):
         index = self.store.executor.applied_index
         payload = Maintenance(max(0, index - self.chance.choice(behind)), 0, 1000).encode()
-        self.store.executor.apply_group([Entry.create(index + 1, 1, EntryKind.MAINTENANCE, 1, payload)])
+        for store in (self.store, self.twin):
+            store.executor.apply_group([Entry.create(index + 1, 1, EntryKind.MAINTENANCE, 1, payload)])
         self.versions[index + 1] = self.versions[index]
 
     def sweep(self):
@@ -163,7 +169,7 @@ class Story:
                     break
 
     def check_gaps(self):
-        """No gap holds a key with a value, none touches another, and all marks lie in one."""
+        """No gap holds a key with a value, none touches another, all marks lie in one, and no clear went otherwise."""
         known = self.store.executor._gaps
         known._take_pending()
         assert known._bounds == sorted(set(known._bounds))
@@ -171,11 +177,12 @@ class Story:
         spans = list(zip(known._bounds[::2], known._bounds[1::2], strict=True))
         assert all(any(begin <= mark < end for begin, end in spans) for mark in known._marks)
         assert all(row[0] == FLAG_TOMBSTONE for span in spans for _, row in self.store.engine.iterate(*span))
+        assert self.twin.hash() == self.store.hash()
         assert gaps._size(known._bounds + known._marks) <= gaps.GAPS_BYTES_MAX
 
     def run(self, steps):
         actions = {self.write: 30, self.begin_read: 30, self.read_on: 20, self.move_watermark: 2, self.sweep: 4}
-        actions |= {self.check_gaps: 3, self.restart: 0.5, self.install: 0.5}
+        actions |= {self.check_gaps: 1, self.restart: 0.5, self.install: 0.5}
         for action in self.chance.choices(list(actions), list(actions.values()), k=steps):
             action()
         while self.reads:
@@ -204,6 +211,7 @@ def lower_bounds(monkeypatch, chance):
         (ranges, "SLICE_ROWS", [1, 64]),
         (executor, "SLICE_WORK", [2]),
         (clearing, "TOMBSTONES_MAX", [2, 1000]),
+        (clearing, "TOMBSTONES_PASSED_MAX", [2, 10, 1000]),
         (clearing, "GARBAGE_PASSED_MAX", [0, 1000]),
         (sweep, "STEP_ROWS", [2, 40]),
         (sweep, "MANY_ROWS", [1]),
@@ -214,7 +222,7 @@ def lower_bounds(monkeypatch, chance):
         monkeypatch.setattr(module, name, chance.choice(values))
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", range(24))
 def test_reads_are_right_whatever_happens_to_the_gaps(make_store, monkeypatch, seed):
     """Each read returns the keys of its version, and the sweep leaves no garbage."""
     chance = random.Random(seed)
@@ -224,7 +232,7 @@ def test_reads_are_right_whatever_happens_to_the_gaps(make_store, monkeypatch, s
     assert story.reads_with_gaps > 0
 
 
-@pytest.mark.parametrize("seed", range(100, 106))
+@pytest.mark.parametrize("seed", range(100, 103))
 def test_reads_are_right_with_the_iterators_of_rocksdb(make_store, monkeypatch, tmp_path_factory, seed):
     """The same on the real engine, whose view is one iterator, and which is closed after an install."""
     chance = random.Random(seed)

@@ -147,6 +147,30 @@ def test_busy_queue_is_cheap_for_readers_some_commits_behind(rocks, priorities):
         assert steps(rocks) - before <= 3 * FEW_STEPS
 
 
+@pytest.mark.parametrize("before", ["alive", "deleted", "swept"])
+def test_clears_and_reads_step_over_nothing_that_is_gone(rocks, monkeypatch, before):
+    """Neither over what a large clear has left in RocksDB's memory, nor over what the sweep has."""
+    monkeypatch.setattr(rocks.engine, "compact", lambda **_: None)
+    clear = rocks.commit(0, Mutation(MutationKind.CLEAR_RANGE, b"", b"q/", b"q0"))
+    commit_all(rocks, [rocks.set(key, b"v") for key in [b"a", *map(job, range(JOBS))]])
+    if before != "alive":
+        commit_all(rocks, [rocks.delete(job(number)) for number in range(JOBS)])
+    if before == "swept":
+        pass_watermark(rocks)
+        sweep(rocks)
+    else:
+        rocks.one(clear)
+
+    for number in (JOBS, 7):
+        rocks.one(rocks.set(job(number), b"v"))
+        assert read(rocks) == read(rocks, reverse=True) == [job(number)]
+        counted = steps(rocks)
+        rocks.one(clear)
+        assert steps(rocks) - counted <= FEW_STEPS
+        assert read(rocks) == []
+        assert read(rocks, begin=b"a", end=b"b") == [b"a"]
+
+
 def test_large_clear_asks_for_a_pass_whose_flush_makes_reads_and_clears_cheap(rocks):
     """Until then RocksDB steps over what it has deleted in memory."""
     clear = rocks.commit(0, Mutation(MutationKind.CLEAR_RANGE, b"", b"q/", b"q0"))
