@@ -260,7 +260,7 @@ class KvStoreExecutor:
             self._families.adopt(group.new_families)
         self.entry_time_ms = entries[-1].time_ms
         self.sweeper.note(self._state, len(entries), group.mutations)
-        self._gaps.note(group._changes)  # noqa: SLF001
+        self._gaps.note(group.changes)
         self._groups += 1
         self._entries += len(entries)
         self._mutations += group.mutations

@@ -128,7 +128,7 @@ def test_clients_that_read_the_key_conflict_and_those_that_add_do_not(store):
     store.one(store.set(b"q", b"a"))
     read = store.executor.applied_index
     store.one(store.commit(0, atomic("COMPARE_AND_CLEAR", b"other", b"q")))
-    assert "CONFLICT" == store.code(store.commit(read, keys=[b"q"]))
+    assert None is store.code(store.commit(read, keys=[b"q"])), "an operation that changes nothing is no write"
 
 
 def test_repeated_request_adds_once(store):
