@@ -120,7 +120,7 @@ def simulated(nodes: int):
                 able = lambda: (it := world.leader()) and it.executor.cluster_version >= EXTENDED_OPERATIONS  # noqa: E731
                 await world.until(able, within_s=10, what="a leader that knows leases")
                 link = Link(world)
-                async with asyncio.timeout(300):
+                async with asyncio.timeout(1000):
                     await story(link, **arguments)
                 for client in link.clients:
                     await client.close()
@@ -267,6 +267,22 @@ async def test_watch_of_any_age_outlasts_an_outage(link, resumed, age_s):
             await asyncio.sleep(age_s)
         await link.outage(20)
         await link.client().set(b"after", b"1")
+
+        assert (await waiting).key == b"after"
+
+
+@simulated(nodes=1)
+async def test_watch_outlasts_an_outage_that_is_longer_than_history_is_kept(link):
+    """Writes to other keys have moved the cluster beyond the watch's position just before."""
+    client = link.client()
+    async with client.watch(b"after") as events:
+        waiting = asyncio.ensure_future(anext(events))
+        for _ in range(5):
+            await client.set(b"other", b"1")
+            await asyncio.sleep(1)
+        await link.outage(400)
+        await asyncio.sleep(30)
+        await client.set(b"after", b"1")
 
         assert (await waiting).key == b"after"
 
