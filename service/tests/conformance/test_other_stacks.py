@@ -76,7 +76,9 @@ def command(stack: str, made: dict[str, list[str]]) -> list[str]:
 @pytest.fixture(scope="session")
 def endpoints(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, str]]:
     """A node that is alone, and a leader and a follower of three."""
-    clusters = [Cluster(tmp_path_factory.mktemp("nodes"), size, "") for size in (1, 3)]
+    clusters = [
+        Cluster(tmp_path_factory.mktemp("nodes"), size, "[mvcc]\nfuture_version_wait_ms = 50") for size in (1, 3)
+    ]
     try:
         for cluster in clusters:
             cluster.start()
