@@ -14,7 +14,7 @@ from kvorum.cli.admin_client import AdminClient, AdminError, end, http_endpoints
 from kvorum.cli.output import OutputFormat, console, fail, print_json
 from kvorum.cli.snapshot_files import SnapshotFileError, SnapshotSummary, read_chunks, verify_file, write_file
 from kvorum.config.endpoints import join_endpoint
-from kvorum.core.errors import KvorumError
+from kvorum.core.errors import KvorumError, StartupError
 from kvorum.core.exit_codes import ExitCode
 from kvorum.core.life import BIRTH_TERM
 
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from rich.console import Console
     from rich.progress import Progress, TaskID
 
-    from kvorum.config.settings import Settings
+    from kvorum.config.settings import Flags, Settings
 
 READ_TIMEOUT_S: Final = 60.0
 """How long a node may send nothing before the transfer counts as broken."""
@@ -117,16 +117,9 @@ def restore(
     """Fill the data directory of a new cluster's first node; the flags are those with which the node will start."""
     from kvorum.app.node import first_configuration
     from kvorum.app.restore import restore as fill
-    from kvorum.config.load import Flags, load_settings
-    from kvorum.core.errors import StartupError
+    from kvorum.config.settings import Flags
 
-    flags = Flags(port=port, node_id=node_id, db_path=db_path)
-    try:
-        settings, warnings = load_settings(config_file=config, environment=os.environ, flags=flags)
-    except StartupError as problem:
-        fail(str(problem))
-    for warning in warnings:
-        print(f"kvorum: {warning}", file=sys.stderr)
+    settings = _settings(config, Flags(port=port, node_id=node_id, db_path=db_path))
     directory = settings.data_directory
     _must_be_free(directory)
     if not force:
@@ -165,6 +158,18 @@ def restore(
             document, settings.node_id, others=len(settings.client_endpoints) > 1 or settings.pod is not None
         )
     raise SystemExit(ExitCode.DONE)
+
+
+def _settings(config: Path | None, flags: Flags) -> Settings:
+    from kvorum.config.load import load_settings
+
+    try:
+        settings, warnings = load_settings(config_file=config, environment=os.environ, flags=flags)
+    except StartupError as problem:
+        fail(str(problem))
+    for warning in warnings:
+        print(f"kvorum: {warning}", file=sys.stderr)
+    return settings
 
 
 def _must_be_free(directory: Path) -> None:
