@@ -141,6 +141,21 @@ class Node:
         with ExitStack() as undo:
             self._open_files(undo)
             undo.pop_all()
+        self.descriptors = descriptors or raise_limit()
+        self._connect_parts()
+        self.encryption = Encryption.of(settings, self.server, self.links)
+        self.pauses = CollectorPauses()
+        self._warning = ALGORITHMS[settings.consensus.algorithm].warning
+        self.started = False
+        """Whether the ports are open. The log may still be replayed: readiness tells."""
+        self.http: ObserveServer | None = None
+        self._flushing: asyncio.Future[None] | None = None
+        self._space_timer: asyncio.TimerHandle | None = None
+        self._store_stuck_since: float | None = None
+
+    def _connect_parts(self) -> None:
+        """Make what stands between the files and the ports."""
+        settings, loop = self.settings, self._loop
         peers = dict(enumerate(settings.peer_endpoints))
         self.links = (
             TcpPeerLinks(settings.node_id, settings.peer_port or 0, peers, chance=random.Random())
@@ -151,10 +166,9 @@ class Node:
         if settings.pod is not None:
             api = KubernetesApi(settings.pod.namespace, settings.pod.statefulset) if settings.discovery.api else None
             self.scaler = Scaler(settings, settings.pod, api, loop, time.monotonic, random.Random())
-        self.descriptors = descriptors or raise_limit()
         self.scheduler = Scheduler(time.monotonic, loop.call_soon)
         self.consensus, self.cluster, self.routing = connect_rooms(
-            _consensus_settings(settings, embedded=embedded),
+            _consensus_settings(settings, embedded=self._embedded),
             self._dependencies(),
             self.executor,
             _routing_settings(settings),
@@ -170,15 +184,6 @@ class Node:
             on_defect=self._defect,
             logger=self._logger,
         )
-        self.encryption = Encryption.of(settings, self.server, self.links)
-        self.pauses = CollectorPauses()
-        self._warning = ALGORITHMS[settings.consensus.algorithm].warning
-        self.started = False
-        """Whether the ports are open. The log may still be replayed: readiness tells."""
-        self.http: ObserveServer | None = None
-        self._flushing: asyncio.Future[None] | None = None
-        self._space_timer: asyncio.TimerHandle | None = None
-        self._store_stuck_since: float | None = None
 
     def _open_files(self, undo: ExitStack) -> None:
         """Open data directory, store and log; ``undo`` closes them again if a later one fails."""
