@@ -46,28 +46,28 @@ def until(condition):
         time.sleep(0.05)
 
 
-def descriptors():
-    """What this process has open; a number may be used again, the name of a socket is not."""
-    return {os.path.realpath(path) for path in Path("/proc/self/fd").iterdir()} - {f"/proc/{os.getpid()}/fd"}
+def sockets():
+    """Those that this process has open; a descriptor's number may be used again, the name of a socket is not."""
+    return {name for name in map(os.path.realpath, Path("/proc/self/fd").iterdir()) if "socket:" in name}
 
 
 def test_dropped_databases_free_their_sockets(server):
     """Also those of their watches, and on a loop of the program."""
 
     async def dropped_in_a_loop():
-        before = descriptors()
+        before = sockets()
         await kvorum.connect_async(server).get("k")
-        await asyncio.to_thread(until, lambda: descriptors() <= before)
+        await asyncio.to_thread(until, lambda: sockets() <= before)
 
-    before = descriptors()
+    before = sockets()
     for _ in range(5):
         db = kvorum.connect(server)
         changes = db.watch("dropped")
         db.set("dropped", 1)
         assert next(changes).value == 1
-    assert not descriptors() <= before
+    assert not sockets() <= before
     del db, changes
-    until(lambda: descriptors() <= before)
+    until(lambda: sockets() <= before)
     asyncio.run(dropped_in_a_loop())
 
 
