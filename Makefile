@@ -76,15 +76,15 @@ restart: $(READY) ## restart nodes with a million entries, and measure how soon 
 	@$(NEED_C)
 	@$(BIN)/python e2e/bench/restart.py $(RESTART)
 
-# How many histories must count, after how many minutes to stop in any case, and a file for the report.
-SIM_SEEDS ?= 2000
-SIM_MINUTES ?= 20
+# How many histories must count (2000 for a release), after how many minutes to give up, and a file for the report.
+SIM_SEEDS ?= 150
+SIM_MINUTES ?=
 SIM_JSON ?=
 # The consensus algorithm to simulate: raft or paxos.
 ALGORITHM ?= raft
 
 sim: $(READY) ## simulate clusters with random faults and check everything
-	@PYTHONPATH=service:client $(BIN)/python -m kvorum_sim.campaign --algorithm $(ALGORITHM) --seeds $(SIM_SEEDS) --minutes $(SIM_MINUTES) $(if $(SIM_JSON),--json $(SIM_JSON))
+	@PYTHONPATH=service:client $(BIN)/python -m kvorum_sim.campaign --algorithm $(ALGORITHM) --seeds $(SIM_SEEDS) $(if $(SIM_MINUTES),--minutes $(SIM_MINUTES)) $(if $(SIM_JSON),--json $(SIM_JSON))
 
 # Files for the report and the page, and further options: TEETH="--only quorum --all-layers".
 TEETH_JSON ?=
