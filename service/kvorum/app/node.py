@@ -301,9 +301,7 @@ class Node:
         if self.links is None:
             # A single node elects itself within milliseconds; then its first client need not wait (contract section
             # 11).
-            end = self._loop.time() + ALONE_WAIT_S
-            while not self.consensus.timekeeper.is_current(time.monotonic()) and self._loop.time() < end:  # noqa: ASYNC110
-                await asyncio.sleep(ALONE_POLL_S)
+            await self._until_current()
         if listen:
             await self.server.start()
         else:
@@ -313,6 +311,14 @@ class Node:
         if self.settings.pod is not None and self.settings.discovery.api:
             self._recognise_pods(self.settings.pod, self.settings.discovery)
         self.started = True
+
+    async def _until_current(self) -> None:
+        """Wait a moment; embedded, as long as it gets on with its log or with keys that ran out: calls would fail."""
+        end, applied = self._loop.time() + ALONE_WAIT_S, self.executor.applied_index
+        while not self.consensus.timekeeper.is_current(time.monotonic()) and self._loop.time() < end:
+            await asyncio.sleep(ALONE_POLL_S)
+            if self._embedded and self.executor.applied_index > applied:
+                end, applied = self._loop.time() + ALONE_WAIT_S, self.executor.applied_index
 
     def _recognise_pods(self, pod: Pod, discovery: Discovery) -> None:
         file, reviewed = self.directory.path / KEYS_FILE, discovery.review_tokens

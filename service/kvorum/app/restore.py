@@ -21,7 +21,7 @@ from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.errors import RemoteError, StartupError, WriteStalledError
 from kvorum.core.life import BIRTH_TERM, FIRST_INDEX_MAX, first_index, make_cluster_id
 from kvorum.core.snapshot import Manifest
-from kvorum.statemachine.expiry import CLOCK_AT_KEY, CLOCK_KEY
+from kvorum.statemachine.expiry import CLOCK_AT_KEY, Lifetimes
 from kvorum.statemachine.layout import STATE_KEY, pack_state, pack_u64, unpack_state
 from kvorum.statemachine.transfer import Import
 from kvorum.storage.data_directory import RESTORING, DataDirectory, sync_directory
@@ -184,7 +184,8 @@ def _date_clock(engine: StorageEngine, time_ms: int | None) -> None:
     batch = engine.batch()
     if time_ms is None:
         batch.delete(CLOCK_AT_KEY)
-    elif engine.get(CLOCK_KEY) is not None and engine.get(CLOCK_AT_KEY) is None:
+    elif (lifetimes := Lifetimes(engine)).deadlines and not lifetimes.clock_at_ms:
+        # Safety: without deadlines the clock stands, and the time would count for the first key that is written.
         batch.put(CLOCK_AT_KEY, pack_u64(time_ms))
     engine.write(batch)
 

@@ -117,7 +117,7 @@ class Consensus:
             manager.propose_entry,
             partial(dependencies.loop.call_soon, self._serve_waiting),
         )
-        self.stale_deadlines = StaleDeadlines(standing, store, self.timekeeper)
+        self.stale_deadlines = StaleDeadlines(standing, store, self.timekeeper, self.clock)
         self.proposals = Proposals(
             standing,
             self.applier,
@@ -252,7 +252,7 @@ class Consensus:
         self.proposals.flush()
         self.renewals.flush()
         self.reads.flush()
-        self.retention.tick(now, busy=self.applier.stalled)
+        self.retention.tick(now, busy=self.applier.stalled or self.timekeeper.has_backlog)
         self.stale_deadlines.tick(now, urgent=self.retention.urgent)
         if now >= self._forget_at:
             self._forget_at = now + FORGET_S

@@ -190,8 +190,8 @@ class Retention:
 
         Args:
             now: Monotonic seconds.
-            busy: The storage engine is behind: sweeping would only add to it. Nothing else keeps maintenance from
-                being proposed: under a load that always fills the log it must go on all the same.
+            busy: The storage engine is behind, or clients wait for keys to end: sweeping would only add to it. Nothing
+                else keeps maintenance from being proposed: under a load that always fills the log it must go on.
         """
         if busy:
             return

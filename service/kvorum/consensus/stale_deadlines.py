@@ -13,13 +13,18 @@ from kvorum.core.cluster_version import DOWNTIME
 from kvorum.statemachine.expiry import look_for_stale
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from kvorum.consensus.standing import Standing
     from kvorum.consensus.timekeeper import Timekeeper
     from kvorum.core.ids import Index
     from kvorum.statemachine.executor import KvStoreExecutor
 
 PAUSE_S: Final = 0.25
-"""Between two slices that hold few: a thousand deadlines a second, for about a hundredth of a core."""
+"""Between two slices that hold few: a thousand deadlines a second."""
+
+SHARE: Final = 0.01
+"""Of the time, at most: a slice may have to step over many deleted rows, one for each time to live that was renewed."""
 
 MANY: Final = 25
 """With so many in one slice, the next one is looked at without a pause."""
@@ -28,10 +33,13 @@ MANY: Final = 25
 class StaleDeadlines:
     """See the module text."""
 
-    def __init__(self, standing: Standing, state: KvStoreExecutor, keeper: Timekeeper) -> None:
+    def __init__(
+        self, standing: Standing, state: KvStoreExecutor, keeper: Timekeeper, clock: Callable[[], float]
+    ) -> None:
         self._standing = standing
         self._state = state
         self._keeper = keeper
+        self._clock = clock
         self._begin: bytes | None = None
         """Where the walk goes on; None between two."""
         self._walked_at: Index = 0
@@ -52,8 +60,8 @@ class StaleDeadlines:
             if self._walked_at == state.last_commit_version:
                 return
             self._begin, self._walked_at = b"", state.last_commit_version
-        begin = self._begin
+        begin, began = self._begin, self._clock()
         stale, self._begin = look_for_stale(state.view(), state.lifetimes, begin)
+        self._next_look = now if stale >= MANY else now + max(PAUSE_S, (self._clock() - began) / SHARE)
         if stale:
             self._proposed = standing.term, self._keeper.forget_deadlines(begin)
-        self._next_look = now if stale >= MANY else now + PAUSE_S

@@ -204,8 +204,11 @@ class Standing:
 
     @property
     def has_empty_log(self) -> bool:
-        """Whether nothing was written since the log begins, as after a restore."""
-        return self.machine is not None and self.machine.last_index == self.machine.base_index
+        """Whether the log begins with a list of members and nothing has followed it, as after a restore."""
+        machine = self.machine
+        if machine is None:
+            return False
+        return machine.base_index == machine.last_index == machine.configuration_at(machine.last_index)[0]
 
     @property
     def membership(self) -> str:

@@ -34,6 +34,9 @@ RATE: Final = 0.998
 PAUSE_S: Final = 0.25
 """However long the process stood still, leases lose no more than this: renewals of that time are still to be read."""
 
+STOOD_STILL_S: Final = 1.0
+"""After a longer pause clients wait for the keys that ran out in it. A loop that is only slow must go on serving."""
+
 LOOK_S: Final = 0.1
 """How often this looks whether the time of a key has come."""
 
@@ -92,7 +95,8 @@ class Timekeeper:
         self._took_over = False
         self._behind_ms: int | None = 0
         """Clients wait until no key is due at this time of the cluster's clock; None: they don't."""
-        self._backlog = False
+        self.has_backlog = False
+        """Whether clients have waited for more than one entry."""
         self.took_over_ms = 0
         """The attested time at which this leadership began to count; 0 if downtime does not count."""
         self.clock_due = inf
@@ -119,7 +123,8 @@ class Timekeeper:
         # Safety: only after it has applied its own first entry does a leader know all leases, and nobody else can renew
         # any.
         if not self._standing.may_serve:
-            if self._term is not None:
+            # Safety: a silent leader may go on in the same term, and must still know which ends it has proposed.
+            if self._term is not None and self._standing.is_participating:
                 self._begin(None)
             return False
         if self._term != self._standing.term:
@@ -139,14 +144,14 @@ class Timekeeper:
         self._run_for_keys()
         if self._settings.machine_clock:
             self._follow_machine()
-        if now - self._looked > PAUSE_S:
+        if now - self._looked > STOOD_STILL_S:
             self._behind_ms = self._keys.now_ms()
         self._looked = now
         if self._behind_ms is not None:
             if self._is_behind(self._behind_ms):
                 standing.current_until = -inf
                 return False
-            self._behind_ms, self._backlog = None, False
+            self._behind_ms, self.has_backlog = None, False
             self._on_current()
         if not self._settings.machine_clock:  # whose jumps no monotonic clock shows
             standing.current_until = now + LOOK_S
@@ -233,7 +238,9 @@ class Timekeeper:
         lifetimes = self._state.lifetimes
         self._leases.take_in(lifetimes.leases, now, self._used_s)
         self._run_for_keys()
-        self._look_at_stamp()
+        late_ms = self._stamp_late_ms()
+        if not -STAMP_EARLY_MS <= late_ms <= AGREE_MS:
+            self.clock_due = -inf
         machine = self._standing.machine
         if machine is None or machine.transferring_to is not None or self._standing.applied_index < self.proposed:
             return
@@ -241,12 +248,12 @@ class Timekeeper:
             self.extend(self._undated)
             self._undated = []
         leases = self._leases.run_out(lifetimes.leases, now)
-        if leases or not is_current or self._clock_is_due():
+        if leases or not is_current or self._clock_is_due(late_ms):
             self._ending = frozenset(leases)
             self.proposed = self._propose(leases)
-            for _ in range(BACKLOG_ENTRIES - 1 if self._backlog else 0):
+            for _ in range(BACKLOG_ENTRIES - 1 if self.has_backlog else 0):
                 self.proposed = self._propose()
-            self._backlog = not is_current
+            self.has_backlog = not is_current
 
     def move_clock(self) -> None:
         """Have what is appended next find the clock at its present time."""
@@ -261,10 +268,13 @@ class Timekeeper:
     ) -> Index:
         machine = self._standing.machine
         assert machine is not None
+        if machine.transferring_to is not None:
+            return machine.last_index  # nothing is appended now, so the clock must not count as moved
         if self._settings.machine_clock:
             self._follow_machine()
         # Safety: only here, so that the time of a write tells exactly how late the clock in the log is.
-        self._wall.set_stamp(self._wall.attested().latest_ms)
+        if (attested := self._wall.attested()).by_quorum:
+            self._wall.set_stamp(attested.latest_ms)
         self._followed_ms = 0
         clock_ms = max(self._state.lifetimes.clock_ms, self._keys.propose(self._wall.stamp_ms()))
         self.clock_due = self._clock() + CLOCK_STEP_MS / 1000 if self._keys.runs else inf
@@ -281,18 +291,18 @@ class Timekeeper:
         elif keys.runs and not lifetimes.deadlines:
             keys.stop()
 
-    def _look_at_stamp(self) -> None:
-        """The time of entries follows the attested one, from the next EXPIRY entry on."""
-        if self._standing.cluster_version >= DOWNTIME:
-            late_ms = self._wall.stamp_ms() - self._wall.attested().latest_ms
-            if not -STAMP_EARLY_MS <= late_ms <= AGREE_MS:
-                self.clock_due = -inf
+    def _stamp_late_ms(self) -> int:
+        """How far the time of entries is after the attested one, which it follows from the next EXPIRY entry on."""
+        attested = self._wall.attested()
+        counts = self._standing.cluster_version >= DOWNTIME and attested.by_quorum
+        return self._wall.stamp_ms() - attested.latest_ms if counts else 0
 
-    def _clock_is_due(self) -> bool:
+    def _clock_is_due(self, stamp_late_ms: int) -> bool:
         if not self._keys.runs:
             return False
         undated = self._standing.cluster_version >= DOWNTIME and not self._state.lifetimes.clock_at_ms
-        if undated or self._keys.is_old:
+        # Safety: the next leader would take the correction of a clock that was behind for downtime.
+        if undated or self._keys.is_old or stamp_late_ms < -AGREE_MS:
             return True
         if self._clock() < self._next_look:
             return False

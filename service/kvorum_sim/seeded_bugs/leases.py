@@ -17,7 +17,7 @@ BUGS: Final = (
         (
             edit(
                 "consensus.timekeeper:Timekeeper.counts",
-                ("if self._term is not None:", "if False:"),
+                ("if self._term is not None and self._standing.is_participating:", "if False:"),
                 ("if self._term != self._standing.term:", "if self._term is None:"),
             ),
         ),
