@@ -13,17 +13,20 @@ A node that cannot be reached rests for a growing, jittered time; `rest_s` says 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 import re
+import socket
+import ssl
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from kvorum_client.connection import Connection
 from kvorum_client.errors import ClientClosedError, KvorumError, UnavailableError
+from kvorum_client.lookup import in_own_thread
 from kvorum_client.results import node_status
 from kvorum_client.retry import Backoff, Deadline
 
 if TYPE_CHECKING:
-    import ssl
     from collections.abc import Callable
     from random import Random
 
@@ -56,7 +59,21 @@ async def connect_tcp(
     protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int, tls: ssl.SSLContext | None = None
 ) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
     """Open a TCP connection on the running loop, trying every address of a name in turn; with ``tls`` encrypted."""
-    return await asyncio.get_running_loop().create_connection(protocol_factory, host, port, ssl=tls)
+    loop = asyncio.get_running_loop()
+    # The loop's pool of threads takes no lookup once the main thread has ended, though other threads go on.
+    with contextlib.suppress(RuntimeError):
+        return await loop.create_connection(protocol_factory, host, port, ssl=tls)
+    found = await in_own_thread(lambda: socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
+    *others, last = (str(each[4][0]) for each in found)
+    name = host if tls else None
+    for address in others:
+        try:
+            return await loop.create_connection(protocol_factory, address, port, ssl=tls, server_hostname=name)
+        except ssl.SSLError:
+            raise  # says more than the refusal of another address
+        except OSError:
+            continue
+    return await loop.create_connection(protocol_factory, last, port, ssl=tls, server_hostname=name)
 
 
 def split_endpoint(endpoint: str) -> tuple[str, int]:

@@ -7,6 +7,9 @@ modules of this package are the server's, and private. Who wants to know how it 
 
 from __future__ import annotations
 
+import atexit
+import contextlib
+import sys
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -14,6 +17,17 @@ if TYPE_CHECKING:
 
 __version__ = "0.3.0"
 _FUNCTIONS = ("connect", "connect_async", "transactional")
+
+# An embedded node needs this module, which cannot be imported any more once the main thread has ended.
+with contextlib.suppress(RuntimeError):
+    __import__("concurrent.futures.thread")
+
+
+@atexit.register
+def _halt_embedded() -> None:
+    """Registered at the import, so that it runs after the program's own exit handlers, which may use a database."""
+    if halt_all := getattr(sys.modules.get("kvorum.app.embedded"), "halt_all", None):
+        halt_all()
 
 
 def __getattr__(name: str) -> Any:

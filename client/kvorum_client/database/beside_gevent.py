@@ -12,6 +12,8 @@ import sys
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from kvorum_client.lookup import in_own_thread
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
@@ -42,22 +44,7 @@ class RealLoop(asyncio.SelectorEventLoop):
 
     async def getaddrinfo(self, host: Any, port: Any, **options: int) -> Any:
         """Look a name up in a real thread; asyncio would take one of its pool, which is a greenlet."""
-        found: asyncio.Future[Any] = self.create_future()
-
-        def tell(settle: Callable[[Any], None], outcome: object) -> None:
-            if not found.done():
-                settle(outcome)
-
-        def look_up() -> None:
-            try:
-                addresses = _original("socket", "getaddrinfo")(host, port, **options)
-            except Exception as problem:  # noqa: BLE001 - belongs to whoever waits
-                self.call_soon_threadsafe(tell, found.set_exception, problem)
-            else:
-                self.call_soon_threadsafe(tell, found.set_result, addresses)
-
-        start_thread(look_up)
-        return await found
+        return await in_own_thread(lambda: _original("socket", "getaddrinfo")(host, port, **options), start_thread)
 
 
 def wait_for(loop: asyncio.AbstractEventLoop, work: Coroutine[Any, Any, T]) -> T:

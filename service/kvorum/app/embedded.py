@@ -8,7 +8,6 @@ a directory open; within it, everybody who opens the same directory shares one n
 from __future__ import annotations
 
 import asyncio
-import atexit
 import contextlib
 import ctypes
 import logging
@@ -185,8 +184,9 @@ class EmbeddedNode:
         port: int,  # noqa: ARG002
     ) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
         """Connect a client on the running loop."""
-        if self._failure is not None:
-            msg = f"the embedded database has stopped: {self._failure}"
+        if self._failure is not None or self._ended.done():
+            reason = self._failure or "the program is ending; register exit handlers after importing kvorum"
+            msg = f"the embedded database has stopped: {reason}"
             raise ConnectionRefusedError(msg)
         assert self._node is not None, "it was opened"
         ours, theirs = socket.socketpair()
@@ -306,7 +306,8 @@ def _new_memory() -> Path:
     return Path(tempfile.mkdtemp(prefix="kvorum-", dir=MEMORY if roomy else None))
 
 
-def _halt_all() -> None:
+def halt_all() -> None:
+    """Stop every node; the package calls this at the end of the program."""
     for node in list(_nodes.values()):
         node.halt()
 
@@ -330,6 +331,5 @@ def _abandon_all() -> None:
         libc.on_exit(libc._exit, None)  # noqa: SLF001 - the C function of that name
 
 
-atexit.register(_halt_all)
 # Nobody may be half open during a fork: the child would keep the lock of a directory that it knows nothing of.
 os.register_at_fork(before=_lock.acquire, after_in_parent=_lock.release, after_in_child=_abandon_all)
