@@ -9,7 +9,8 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
-from concurrent.futures import ThreadPoolExecutor
+import threading
+from concurrent.futures import Future
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
@@ -105,9 +106,19 @@ def opened(path: Path, database: Callable[[], Database]) -> Database:
         OutOfSpaceError: The disk is full; opening needs a little space too.
         StorageFailedError: It cannot be created, is damaged, or another process has it open.
     """
+    outcome: Future[Database] = Future()
+
+    def open_nicely() -> None:
+        be_nice()
+        try:
+            outcome.set_result(database())
+        except BaseException as error:  # noqa: BLE001 - belongs to whoever waits for it
+            outcome.set_exception(error)
+
+    # No pool: those take no work once the main thread of a program has ended.
+    threading.Thread(target=open_nicely, name="rocksdb-open").start()
     try:
-        with ThreadPoolExecutor(1, "rocksdb-open", be_nice) as opener:
-            return opener.submit(database).result()
+        return outcome.result()
     except Exception as error:
         if _is_full(str(error)):
             msg = f"cannot open the RocksDB directory {path}: {error}; free space or enlarge the volume"

@@ -43,6 +43,12 @@ def test_thread_dials_a_name_after_the_main_thread_has_ended(tmp_path):
         assert run(LATE_THREAD, url) == (["1"], "")
 
 
+@needs_late_threads
+def test_thread_opens_a_directory_after_the_main_thread_has_ended(tmp_path):
+    """Nothing but the package itself was imported by then."""
+    assert run(LATE_THREAD, f"file:{tmp_path}?timeout=60") == (["1"], "")
+
+
 def test_exit_handlers_use_a_directory_that_was_opened_after_they_were_registered(tmp_path):
     """One that is older than the import of kvorum runs after the node has stopped, and is told so."""
     program = """
