@@ -1,15 +1,16 @@
 """
 ``make sim``: plays many seeds on all processor cores, prints a summary line and writes a JSON report.
 
-Each seed runs in its own process. One in a hundred runs again in another process and must give exactly the same trace.
-The run ends when enough histories are counted or the time is up. It fails if a history failed, a trace differed, too
-many histories were inconclusive, or a rare state was never reached.
+One seed in fifty runs a second time and must give exactly the same trace. The run ends when enough histories are
+counted, or too many were not. It fails if a history failed, a trace differed, too many histories were inconclusive, or
+a rare state was never reached.
 """
 
 from __future__ import annotations
 
 import argparse
 import json
+import math
 import multiprocessing
 import os
 import subprocess
@@ -21,17 +22,22 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.core.algorithms import DEFAULT
 from kvorum_sim.cores.world import MACHINES
-from kvorum_sim.probes import missing
+from kvorum_sim.probes import FREQUENT, PROBES, missing
 from kvorum_sim.scenario import Verdict, examine, totals
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-TWICE_EVERY: Final = 100
+SEEDS: Final = 150
+"""A few minutes on two cores."""
+TWICE_EVERY: Final = 50
 """One seed in this many runs twice."""
 INCONCLUSIVE_MAX: Final = 0.05
+"""Share of the histories that may be inconclusive; it is about a third of this."""
+INCONCLUSIVE_FREE: Final = 10
+"""So many may be in any case, or a short run would fail by chance."""
 PROBES_FROM: Final = 1_000
-"""A run with this many histories must have reached every probe."""
+"""A run with this many histories must have reached every probe; one with `SEEDS`, the frequent ones."""
 PROGRESS_S: Final = 10.0
 FAILURES_SHOWN: Final = 10
 
@@ -65,6 +71,16 @@ class Campaign:
         return sum(verdict.verdict == "counted" for verdict in self.verdicts)
 
     @property
+    def spare(self) -> float:
+        """How many histories may be inconclusive."""
+        return max(INCONCLUSIVE_FREE, INCONCLUSIVE_MAX * self.wanted)
+
+    @property
+    def is_over(self) -> bool:
+        """Whether enough histories count, or so many don't that the run has failed."""
+        return self.counted >= self.wanted or len(self.verdicts) - self.counted > self.spare
+
+    @property
     def minutes(self) -> float:
         """Minutes since the start."""
         return (time.monotonic() - self.started) / 60
@@ -96,10 +112,11 @@ class Campaign:
             found.append(f"{len(self.differing)} seeds were not repeatable")
         if self.counted < self.wanted:
             found.append(f"only {self.counted} of {self.wanted} histories were counted")
-        if histories["inconclusive"] > INCONCLUSIVE_MAX * max(1, len(self.verdicts)):
+        if histories["inconclusive"] > self.spare:
             found.append(f"{histories['inconclusive']} histories were inconclusive")
-        if self.counted >= PROBES_FROM:
-            found += [f"never reached: {probe}" for probe in missing(totals(self.verdicts)["probes"])]
+        if self.counted >= SEEDS:
+            wanted = PROBES if self.counted >= PROBES_FROM else FREQUENT
+            found += [f"never reached: {probe}" for probe in missing(totals(self.verdicts)["probes"], wanted)]
         return found
 
     def report(self, first_seed: int) -> dict[str, Any]:
@@ -160,10 +177,10 @@ def commit() -> str:
 
 
 def _seeds(first: int, campaign: Campaign, end: float) -> Iterator[int]:
-    """New seeds, and some of them a second time, until enough histories count or the time is up."""
+    """New seeds, and some of them a second time, until the run or its time is over."""
     seed = first
     waiting: list[int] = []
-    while time.monotonic() < end and campaign.counted < campaign.wanted:
+    while time.monotonic() < end and not campaign.is_over:
         if seed % TWICE_EVERY == TWICE_EVERY // 2 and waiting:
             yield waiting.pop(0)
         yield seed
@@ -197,15 +214,15 @@ def run(seeds: int, minutes: float, first: int, jobs: int, algorithm: str = DEFA
                 under_way[0].wait(0.2)
             if time.monotonic() - said > PROGRESS_S:
                 said = time.monotonic()
-                _say(f"{campaign.counted} of {seeds} histories, {campaign.minutes:.1f} of {minutes:g} minutes")
+                _say(f"{campaign.counted} of {seeds} histories, {campaign.minutes:.1f} minutes")
     return campaign
 
 
 def main(arguments: list[str]) -> int:
     """Play the seeds; returns 0 if nothing is wrong."""
     parser = argparse.ArgumentParser(prog="python -m kvorum_sim.campaign", description="Play many seeds.")
-    parser.add_argument("--seeds", type=int, default=2_000, help="how many histories must count")
-    parser.add_argument("--minutes", type=float, default=20.0, help="stop after this time in any case")
+    parser.add_argument("--seeds", type=int, default=SEEDS, help="how many histories must count")
+    parser.add_argument("--minutes", type=float, default=math.inf, help="give up after this time")
     parser.add_argument("--first", type=int, default=0, help="first seed")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1)
     parser.add_argument("--algorithm", choices=sorted(MACHINES), default=DEFAULT, help="of all nodes")

@@ -12,8 +12,8 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
 
 
-class Probe:
-    """Names of the rare states."""
+class _Frequent:
+    """Each is reached in a tenth of the histories or more, so that no short campaign misses one by chance."""
 
     TAIL_OVERWRITTEN: Final = "uncommitted tail overwritten"
     LEADER_DEPOSED: Final = "leader deposed"
@@ -21,19 +21,10 @@ class Probe:
     OLD_TERM_COMMITTED: Final = "entries of an earlier term committed by a later leader"
     COMMIT_BEFORE_OWN_SYNC: Final = "entry committed before the leader's own disk had it"
     VOTE_AFTER_RESTART: Final = "vote given by a restarted node"
-    CONFIGURATION_ROLLED_BACK: Final = "uncommitted configuration rolled back"
-    TORN_TAIL: Final = "torn tail cut at a restart"
     UNTOLD_GROUP: Final = "group found durable that nobody was told of"
     REPLAY: Final = "state machine replayed the log after a restart"
     SEGMENT_BEGUN: Final = "log went on in a new segment"
-    DISK_FULL: Final = "node silent while its disk is full"
-    DISK_FULL_LEADER: Final = "leader silent while its disk is full"
-    STORE_FULL: Final = "node silent while its store has no space"
-    STORE_FULL_LEADER: Final = "leader silent while its store has no space"
     DISK_FAILED: Final = "node ended by a failing disk"
-    DAMAGE_REFUSED: Final = "damaged log refused at the start"
-    START_REFUSED: Final = "start refused because the disk is full"
-    SYNC_HANGS: Final = "node silent while a sync hangs"
     WRITE_UNKNOWN: Final = "write with an unknown outcome"
     UNKNOWN_APPLIED: Final = "write with an unknown outcome that took effect"
     UNKNOWN_LOST: Final = "write with an unknown outcome that never took effect"
@@ -42,23 +33,23 @@ class Probe:
     SNAPSHOT_INSTALLED: Final = "snapshot installed"
     SNAPSHOT_OVER_TAIL: Final = "snapshot installed over an uncommitted tail"
     LOG_CUT: Final = "log cut"
-    MEMBER_CHANGED: Final = "committed change of the members"
     VERSION_RAISED: Final = "cluster version raised"
     UPGRADED: Final = "node of an earlier release upgraded"
-    TRANSFERRED: Final = "leadership handed over on request"
     DEDUPLICATED: Final = "retry answered from its session"
     CLIENT_DEDUPLICATED: Final = "retry of a client answered from the recorded outcome"
     CLIENT_FAILOVER: Final = "client went to another node in the middle of a commit"
     WATCH_MOVED: Final = "watch went on at another node"
-    WATCH_TOO_OLD: Final = "watch was told that history is gone"
     CLIENT_RESOLVED: Final = "unknown outcome resolved by a retry of the client"
-    COPY_DOUBTED: Final = "node on an older copy of its disk told that it has promised more"
     PLACE_REFUSED: Final = "directory refused to start at another endpoint"
-    RECORD_CLEARED: Final = "genesis record of a cluster that never was cleared by an operator"
     LEASE_ENDED: Final = "lease ended by its time"
     LEASE_OUTLIVED_LEADER: Final = "lease renewed by leaders of different terms"
     KEY_ENDED: Final = "key ended by its time"
     REPLY_TORN: Final = "connection of a client cut in the middle of a reply"
+
+
+class _OfPrograms:
+    """Reached by `kvorum_sim.programs`."""
+
     HOLDER_DIED: Final = "program died while it held a lock or a lease"
     HOLDER_REVOKED: Final = "lease of a lock's holder revoked"
     WAITER_REVOKED: Final = "lease of a lock's waiter revoked"
@@ -74,7 +65,32 @@ class Probe:
     CLOCK_BEHIND: Final = "outage while a wall clock is behind"
 
 
-PROBES: Final = tuple(value for name, value in vars(Probe).items() if name.isupper())
+class Probe(_Frequent, _OfPrograms):
+    """Names of all the states."""
+
+    CONFIGURATION_ROLLED_BACK: Final = "uncommitted configuration rolled back"
+    TORN_TAIL: Final = "torn tail cut at a restart"
+    DISK_FULL: Final = "node silent while its disk is full"
+    DISK_FULL_LEADER: Final = "leader silent while its disk is full"
+    STORE_FULL: Final = "node silent while its store has no space"
+    STORE_FULL_LEADER: Final = "leader silent while its store has no space"
+    DAMAGE_REFUSED: Final = "damaged log refused at the start"
+    START_REFUSED: Final = "start refused because the disk is full"
+    SYNC_HANGS: Final = "node silent while a sync hangs"
+    MEMBER_CHANGED: Final = "committed change of the members"
+    TRANSFERRED: Final = "leadership handed over on request"
+    WATCH_TOO_OLD: Final = "watch was told that history is gone"
+    COPY_DOUBTED: Final = "node on an older copy of its disk told that it has promised more"
+    RECORD_CLEARED: Final = "genesis record of a cluster that never was cleared by an operator"
+
+
+def _names(group: type) -> tuple[str, ...]:
+    return tuple(getattr(group, name) for name in dir(group) if name.isupper())
+
+
+PROBES: Final = _names(Probe)
+FREQUENT: Final = _names(_Frequent)
+OF_PROGRAMS: Final = _names(_OfPrograms)
 
 
 def missing(reached: Mapping[str, int], wanted: tuple[str, ...] = PROBES) -> list[str]:

@@ -9,9 +9,10 @@ import pytest
 
 from kvorum.storage.wal.sectors import SECTOR_BYTES
 from kvorum_sim import nemesis
-from kvorum_sim.campaign import Campaign
+from kvorum_sim.campaign import INCONCLUSIVE_FREE, PROBES_FROM, SEEDS, Campaign
 from kvorum_sim.disk import LogDisk, Shadow
 from kvorum_sim.filesystem import SimulatedFiles
+from kvorum_sim.probes import FREQUENT, PROBES
 from kvorum_sim.process import _WatchedExecutor
 from kvorum_sim.scenario import DECIDED_MIN, Scenario, Verdict, examine
 
@@ -120,3 +121,34 @@ def test_campaign_run_with_failures_is_no_proof() -> None:
     report = campaign.report(100)
     assert [102] == [failure["seed"] for failure in report["failures"]]
     assert 2 == report["histories"]["counted"]
+
+
+@pytest.mark.parametrize(
+    ("histories", "reached", "passes"),
+    [
+        (SEEDS - 1, (), True),
+        (SEEDS, FREQUENT[1:], False),
+        (SEEDS, FREQUENT, True),
+        (PROBES_FROM, FREQUENT, False),
+        (PROBES_FROM, PROBES, True),
+    ],
+)
+def test_campaign_must_reach_the_more_states_the_longer_it_is(
+    histories: int, reached: tuple[str, ...], *, passes: bool
+) -> None:
+    """The default run needs the frequent ones, a long one all."""
+    campaign = Campaign(histories)
+    campaign.verdicts = [Verdict(seed, "crash", 3, probes=dict.fromkeys(reached, 1)) for seed in range(histories)]
+
+    assert passes == (not campaign.problems())
+
+
+def test_campaign_whose_histories_do_not_count_ends_and_fails() -> None:
+    """It has no time limit, so it must not go on for ever."""
+    campaign = Campaign(SEEDS)
+    for seed in range(INCONCLUSIVE_FREE + 1):
+        assert not campaign.is_over
+        campaign.take(Verdict(seed, "crash", 3, "inconclusive"))
+
+    assert campaign.is_over
+    assert f"{INCONCLUSIVE_FREE + 1} histories were inconclusive" in campaign.problems()
