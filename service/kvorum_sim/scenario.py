@@ -143,7 +143,7 @@ def _has_edge(seed: int, kinds: tuple[str, ...] | None) -> bool:
 
 def _has_programs(seed: int, kinds: tuple[str, ...] | None) -> bool:
     """By the seed's number, or for chosen kinds if one of them is a fault of programs."""
-    return seed < 0 if kinds is None else any(kind in story.KINDS for kind in kinds)
+    return seed % PROGRAMS_EVERY == 2 if kinds is None else any(kind in story.KINDS for kind in kinds)
 
 
 def _faults_of_programs(seed: int) -> tuple[str, ...]:

@@ -69,7 +69,7 @@ class Story:
         await world.until(lambda: is_upgraded(world), within_s=5, what="the newest cluster version")
         # The name of the real process would change the bytes of a history.
         with (
-            patch.object(leases, "holder_name", lambda: "a simulated program", create=True),
+            patch.object(leases, "holder_name", lambda: "a simulated program"),
             patch.object(logging.getLogger("kvorum"), "disabled", new=True),
         ):
             await asyncio.gather(self._holders.run(), self._sessions.run(), self._copies.run(), self._direct())
@@ -118,7 +118,7 @@ class Story:
                 await asyncio.gather(self._holders.until_locks_are_taken(), self._sessions.until_due_keys_end())
             await world.until(world.converged, within_s=ENDED_S, what="all nodes to agree")
             self._calm_since = world.now()
-        await asyncio.sleep(1.0 if kinds else 15.0)
+        await asyncio.sleep(1.0 if kinds else 6.0 * self._rounds)
         self._striking = False
 
     # --- outages ---

@@ -1,12 +1,13 @@
-"""Bugs in locks, and in how time is counted, that the histories of `kvorum_sim.programs` notice."""
+"""Bugs in locks, in watches and in how time is counted, which the histories of `kvorum_sim.programs` notice."""
 
 from __future__ import annotations
 
 from typing import Final
 
-from kvorum_sim.seeded_bugs.mutation import Bug, Edit
+from kvorum_sim.seeded_bugs.mutation import Bug, Edit, edit
 
 _LOCK: Final = "kvorum_client.database.leases:AsyncLock"
+_IS_CURRENT: Final = "consensus.timekeeper:Timekeeper.is_current"
 
 BUGS: Final = (
     Bug(
@@ -46,5 +47,40 @@ BUGS: Final = (
         "A waiter without a timeout raises the error of a single call.",
         (Edit(f"{_LOCK}._acquire", (("self._timeout == 0 or not is_transient(problem)", "True"),)),),
         kinds=("downtime",),
+    ),
+    Bug(
+        "downtime forgotten",
+        0,
+        "A new leader goes on with the clock in the log, however long ago that was written.",
+        (edit("consensus.key_clock:KeyClock.take_over", ("if lifetimes.clock_at_ms:", "if False:")),),
+        kinds=("downtime",),
+    ),
+    Bug(
+        "served before the downtime is counted",
+        0,
+        "A new leader answers reads while the end of the keys that ran out is still on its way.",
+        (edit(_IS_CURRENT, ("if self._is_behind(self._behind_ms):", "if False:")),),
+        kinds=("downtime",),
+    ),
+    Bug(
+        "leader's own wall clock believed",
+        0,
+        "One wrong wall clock decides how long the cluster was down.",
+        (edit("consensus.wall_clocks:WallClocks.attested", ("if standing.is_sole_voter:", "if True:")),),
+        kinds=("downtime", "clock jump"),
+    ),
+    Bug(
+        "leases wait for the clock of the keys",
+        0,
+        "No lease ends while an entry that moves the clock is on its way; with slow syncs there is always one.",
+        (edit("consensus.timekeeper:Timekeeper.move_clock", ("self._propose()", "self.proposed = self._propose()")),),
+        kinds=("slow syncs",),
+    ),
+    Bug(
+        "read from before its watch",
+        0,
+        "After a watch has begun, a node that lags answers a local read: a change is in neither.",
+        (Edit("kvorum_client.starts:Starts.may_lag", (("connection.applied_index >= self._version", "True"),)),),
+        kinds=("slow syncs",),
     ),
 )

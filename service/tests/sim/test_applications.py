@@ -83,9 +83,9 @@ def test_applications_same_seed_twice_gives_the_identical_run() -> None:
 
 
 def test_share_of_seeds_with_the_edge() -> None:
-    """Every third seed has it, whatever else it draws; the others draw what they always did."""
+    """Every third seed has it, whatever else it draws, and so have those with programs."""
     drawn = [Scenario.drawn(seed) for seed in range(30)]
-    assert [not seed % EDGE_EVERY for seed in range(30)] == [scenario.edge for scenario in drawn]
+    assert [not each.seed % EDGE_EVERY or each.programs for each in drawn] == [scenario.edge for scenario in drawn]
     assert not any(set(scenario.kinds) & set(nemesis.CLIENT_KINDS) for scenario in drawn if not scenario.edge)
     without = Scenario.drawn(3, edge=False)
     assert Scenario.drawn(3).nodes == without.nodes

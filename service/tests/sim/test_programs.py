@@ -1,0 +1,69 @@
+"""Histories of programs with locks, leases, TTLs and watches: every promise holds, and the checks can fail."""
+
+from __future__ import annotations
+
+from functools import cache
+
+import pytest
+
+from kvorum_sim.probes import OF_PROGRAMS, missing
+from kvorum_sim.scenario import PROGRAMS_EVERY, Scenario, Verdict, examine, totals
+from kvorum_sim.seeded_bugs.programs import BUGS
+
+MIXES = (
+    ("downtime", "clock jump", "revoked lease"),
+    ("lost majority", "clock jump", "revoked lease"),
+    ("downtime",),
+    ("frozen cluster",),
+    ("slow syncs",),
+)
+FINDINGS = {
+    "revoked waiter enters": "but did not hold it",
+    "waiter gives up in an outage": "gives up waiting",
+    "served before the downtime is counted": "ran out during an outage",
+}
+"""The bugs that show soonest; `make teeth` tries all."""
+
+
+@cache
+def played(seed: int, kinds: tuple[str, ...]) -> Verdict:
+    """A short history; several tests look at it."""
+    return examine(seed, kinds, short=True)
+
+
+@pytest.mark.parametrize("kinds", MIXES, ids=" + ".join)
+def test_programs_are_told_the_truth_and_get_what_is_due(kinds: tuple[str, ...]) -> None:
+    """The faults take effect and cost no promise; see the verdict for the replay command."""
+    verdict = played(0, kinds)
+
+    assert verdict.verdict == "counted", f"{verdict.reason}\nreplay with: {verdict.replay}"
+
+
+def test_programs_meet_every_situation_that_their_checks_are_for() -> None:
+    """A handful of seeds reaches each of them."""
+    verdicts: list[Verdict] = []
+    for seed, kinds in ((seed, kinds) for seed in range(20) for kinds in MIXES[:2]):
+        verdicts.append(played(seed, kinds))
+        if not (unreached := missing(totals(verdicts)["probes"], OF_PROGRAMS)):
+            break
+
+    assert unreached == []
+    assert [verdict.replay for verdict in verdicts if verdict.verdict == "failed"] == []
+
+
+def test_programs_same_seed_twice_gives_the_identical_run() -> None:
+    """Locks, renewals and watches draw on nothing but the seed."""
+    assert played(0, MIXES[0]).trace == played.__wrapped__(0, MIXES[0]).trace
+
+
+def test_share_of_seeds_with_programs() -> None:
+    """A campaign plays them without being asked to."""
+    assert sum(Scenario.drawn(seed).programs for seed in range(10 * PROGRAMS_EVERY)) == 10
+
+
+@pytest.mark.parametrize("name", FINDINGS)
+def test_bug_of_locks_or_time_is_noticed_by_the_check_that_is_meant(name: str) -> None:
+    """Some short history shows the bug, and says what is wrong."""
+    (bug,) = (bug for bug in BUGS if bug.name == name)
+    with bug.seeded():
+        assert any(FINDINGS[name] in examine(seed, bug.kinds, short=True).reason for seed in range(20))
