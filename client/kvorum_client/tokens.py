@@ -68,7 +68,8 @@ class Token:
     @classmethod
     def of_environment(cls) -> Token | None:
         """That of the environment: KVORUM_TOKEN_FILE, KVORUM_TOKEN, or the pod's own; None if there is none."""
-        if file := clean(os.environ.get(FILE_VARIABLE, "")):
+        said = os.environ.get(FILE_VARIABLE, "")
+        if file := said if os.path.exists(said) else clean(said):  # noqa: PTH110 - never raises
             return cls(file=file)
         if text := os.environ.get(TEXT_VARIABLE):
             found = cls(text)

@@ -73,3 +73,12 @@ def test_file_with_two_tokens_is_refused():
     """Neither of them is guessed."""
     with pytest.raises(PermissionDeniedError, match="one line"):
         Token("kvorum_a\nkvorum_b\n").check()
+
+
+def test_what_only_looks_stray_is_kept(tmp_path, monkeypatch):
+    """An escape in an option, a character that is newer than this Python, and the name of a file that is there."""
+    address = parse("kvorums://a/\U0001faff?ca_file=/team%20%232/ca.pem&token_file=%22t%22+")
+    assert (address.path, address.tls.ca_file, address.token_file) == (("\U0001faff",), "/team #2/ca.pem", '"t" ')
+    (tmp_path / "token #2").write_text("kvorum_a-1")
+    monkeypatch.setenv("KVORUM_TOKEN_FILE", f"{tmp_path}/token #2")
+    assert Token.of_environment().current() == "kvorum_a-1"

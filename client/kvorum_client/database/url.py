@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import os
 import re
+import unicodedata
 import warnings
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
-from urllib.parse import SplitResult, parse_qsl, quote, unquote, urlsplit
+from urllib.parse import SplitResult, quote, unquote, unquote_plus, urlsplit
 
 from kvorum_client.tls import Tls
 from kvorum_client.tokens import BLANK, clean
 
 VARIABLE: Final = "KVORUM_URL"
 DEFAULT_PORT: Final = 9090
+_INVISIBLE: Final = frozenset({"Zs", "Zl", "Zp", "Cc", "Cf", "Cs"})
 FORMS: Final = "kvorum://host1,host2/app, file:./app-data or memory:"
 LEVELS: Final = ("read_index", "leader", "local")
 FILES: Final = ("ca_file", "cert_file", "key_file")
@@ -56,7 +58,7 @@ def parse(url: str | None = None) -> Address:
         # The URL itself may hold a secret, so it is not shown.
         msg = "the URL has something before an @: leave that out, and put a token into a file: ?token_file=/path"
         raise ValueError(msg)
-    options = {clean(name): clean(text) for name, text in parse_qsl(parts.query.strip(), keep_blank_values=True)}
+    options = _options(parts.query)
     if unknown := sorted(options.keys() - set(OPTIONS)):  # perhaps with a token in it, so it is not shown
         msg = f"{url.partition('?')[0]!r}: unknown option {unknown[0]!r}; there are {', '.join(OPTIONS)}"
         raise ValueError(msg)
@@ -107,7 +109,8 @@ def stray_in(name: str) -> str | None:
     if re.search(r"\s#", name):
         return "a comment"
     for sign, where in ((name[-1:], "end"), (name[:1], "beginning")):
-        if sign == " " or not sign.isprintable() or sign in {*"\"'“”"}:
+        # Not `isprintable`, which also refuses letters and emoji that are newer than this Python.
+        if sign and (unicodedata.category(sign) in _INVISIBLE or sign in "\"'“”"):
             return f"{'a space' if sign == ' ' else ascii(sign)} at its {where}"
     return None
 
@@ -126,6 +129,12 @@ def _parts(url: str) -> SplitResult:
     if re.match(r"[^#]*[^#\s]#", text):
         warnings.warn("all after the # in the URL is ignored; if it belongs to a name, write %23", stacklevel=4)
     return split(text)
+
+
+def _options(query: str) -> dict[str, str]:
+    """Stray characters are dropped before escapes are read: what is escaped belongs to the value."""
+    pairs = (pair.partition("=") for pair in query.split("&") if pair.strip())
+    return {unquote_plus(clean(name)): unquote_plus(clean(text)) for name, _, text in pairs}
 
 
 def _directory(text: str, url: str) -> str:

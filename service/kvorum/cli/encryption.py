@@ -15,7 +15,7 @@ from ipaddress import ip_address
 from typing import TYPE_CHECKING, Final
 
 from kvorum.config.endpoints import local_socket
-from kvorum.config.text import clean
+from kvorum.config.text import clean_path
 from kvorum_client import Tls, Token, split_endpoint
 
 if TYPE_CHECKING:
@@ -50,7 +50,7 @@ def use_files(**given: Path | None) -> None:
 
 def tls() -> Tls | None:
     """Files for encrypted connections; None: they are plain. Flags and variables give what a URL leaves out."""
-    found = Tls(**{name: clean(os.environ.get(variable, "")) or None for name, variable in VARIABLES.items()})
+    found = Tls(**{name: clean_path(os.environ.get(variable, "")) or None for name, variable in VARIABLES.items()})
     if not _urls:
         return None if found.ca_file is None else found
     url = _urls[-1].tls

@@ -8,7 +8,6 @@ each other, and whether a node may do without what was meant.
 from __future__ import annotations
 
 import contextlib
-import os
 import re
 import tomllib
 from typing import TYPE_CHECKING, Final, NamedTuple, get_origin
@@ -18,7 +17,7 @@ from pydantic import ValidationError
 from kvorum.config.describe import allowed, base_type
 from kvorum.config.names import SECTIONS, TUNING_SECTIONS, Name, intended, intended_section
 from kvorum.config.settings import FALSE, TRUE
-from kvorum.config.text import clean, decode_text
+from kvorum.config.text import clean, clean_path, decode_text
 from kvorum.core.errors import StartupError
 
 if TYPE_CHECKING:
@@ -200,8 +199,7 @@ def _from_text(text: str, field: FieldInfo) -> object:
     if get_origin(kind) is tuple:
         listed = word[1:-1] if re.fullmatch(r"\[\s*[\"'].*\]", word, re.DOTALL) else word  # as in the file
         return tuple(filter(None, map(clean, listed.split(","))))
-    # Earlier releases took the text as it is, and may have put data into a directory of that name.
-    return text if kind is str and os.path.isdir(text) else word  # noqa: PTH112 - never raises
+    return clean_path(text) if kind is str else word
 
 
 def build_sections(values: Values, warnings: list[str]) -> dict[str, Section]:

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import os
 import re
+from pathlib import PurePath
 from typing import Final
 
 _BLANK: Final = r"[\s\ufeff\u200b\udcfe\udcff]*"  # the last two: the mark of UTF-16, after $(cat FILE)
@@ -19,6 +21,13 @@ def clean(value: str) -> str:
     assert found is not None
     assert found.lastindex is not None
     return found[found.lastindex].strip()
+
+
+def clean_path(value: str) -> str:
+    """Like `clean`, unless what would be dropped is in the name of an existing file or directory: ``/srv/a #2/b``."""
+    paths = (value, *map(str, PurePath(value).parents))
+    is_meant = any(clean(path) != path and os.path.exists(path) for path in paths)  # noqa: PTH110 - never raises
+    return value if is_meant else clean(value)
 
 
 def decode_text(data: bytes) -> str:

@@ -13,6 +13,7 @@ from typer.testing import CliRunner
 import kvorum
 from kvorum.cli.access import check_place
 from kvorum.cli.commands import app
+from kvorum.cli.encryption import tls
 from kvorum.cli.escapes import escape, unescape
 from kvorum.cli.notation import read_json
 from kvorum.cli.output import read_endpoints
@@ -150,3 +151,10 @@ def test_certificate_in_utf16_is_named(tmp_path):
     authority.file.write_text(authority.file.read_text(), encoding="utf-16")
     with pytest.raises(StartupError, match=r"ca\.crt is UTF-16"):
         Credentials(files)
+
+
+def test_certificate_whose_name_looks_like_a_comment_is_found(tmp_path, monkeypatch):
+    """The flags go through these variables too."""
+    (tmp_path / "ca #2.pem").touch()
+    monkeypatch.setenv("KVORUM_TLS__CA_FILE", f"{tmp_path}/ca #2.pem")
+    assert tls().ca_file == f"{tmp_path}/ca #2.pem"

@@ -128,3 +128,17 @@ def test_node_that_has_run_alone_starts_despite_mistyped_peers():
         load(content)
     Path("data/kvorum/node_0").mkdir(parents=True)
     assert not load(content)[0].multi_node
+
+
+def test_path_in_a_directory_that_looks_like_a_comment_is_kept():
+    """Also that of a file which is not there yet. A real comment after it is dropped."""
+    Path("team #2").mkdir()
+    Path("team").mkdir()
+    settings, _ = load(
+        KVORUM_DATABASE__BASE_PATH="team #2/new/data",
+        KVORUM_TLS__CERT_FILE="team #2/cert.pem",
+        KVORUM_TLS__KEY_FILE="team/key.pem # from a/b",
+    )
+
+    assert settings.database.base_path == "team #2/new/data"
+    assert (settings.tls.cert_file, settings.tls.key_file) == ("team #2/cert.pem", "team/key.pem")
