@@ -95,7 +95,6 @@ class TcpPeerLinks:
         self._callers: dict[NodeId, AcceptedConnection] = {}
         self._frames_received: dict[NodeId, int] = {}
         self._bytes_received: dict[NodeId, int] = {}
-        self._refused = 0
         self.encryption: PeerEncryption | None = None
         """Set before `start`; None: all connections are plain."""
         self._server: asyncio.Server | None = None
@@ -241,11 +240,6 @@ class TcpPeerLinks:
         """Dials that failed because a peer's name was not found, by reason."""
         return {peer: link.dns_failures for peer, link in self._links.items()}
 
-    @property
-    def callers_refused(self) -> int:
-        """Refused connections since the start."""
-        return self._refused
-
     # --- listening ---
 
     async def _serve(self) -> None:
@@ -308,7 +302,6 @@ class TcpPeerLinks:
             return
         if greeting is None:
             self._strangers.discard(connection)
-            self._refused += 1
             if not self._stopping:
                 host = connection.address.rpartition(":")[0]
                 self._log.warning(

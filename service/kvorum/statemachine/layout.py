@@ -1,7 +1,7 @@
 """
 The rows of the store, byte by byte; docs/formats/store.md is the same in prose.
 
-Layout "blind" (docs/decisions/0010): a write puts its value into `current` and into `history` and reads nothing. Four
+Writes are blind (DESIGN.md): a write puts its value into `current` and into `history` and reads nothing. Four
 key spaces, told apart by the first byte::
 
     00  meta      00 "format"                                 -> format version u8
