@@ -47,7 +47,7 @@ def needs(*programs: str) -> None:
             pytest.skip(f"{program} is not installed")
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def made(tmp_path_factory: pytest.TempPathFactory) -> dict[str, list[str]]:
     """The command of each stack, without its last arguments; filled when one is wanted first."""
     return {"folder": [str(tmp_path_factory.mktemp("stacks"))]}
@@ -73,7 +73,7 @@ def command(stack: str, made: dict[str, list[str]]) -> list[str]:
     return made[stack]
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def endpoints(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, str]]:
     """A node that is alone, and a leader and a follower of three."""
     clusters = [
