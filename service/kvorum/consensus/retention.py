@@ -12,10 +12,12 @@ The sweep is local: each node removes from disk what its watermark covers, slice
 
 from __future__ import annotations
 
+import contextlib
 from collections import deque
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from kvorum.core.entries import EntryKind
+from kvorum.core.errors import OutOfSpaceError
 from kvorum.core.maintenance import Maintenance
 
 if TYPE_CHECKING:
@@ -214,10 +216,11 @@ class Retention:
     def sweep_for(self, seconds: float) -> None:
         """Sweep what is due without a pause, up to a time: a node that lives for moments has no other chance."""
         sweeper, end = self._state.sweeper, self._clock() + seconds
-        while self._clock() < end and (sweeper.active or sweeper.due()):
-            if not sweeper.active:
-                sweeper.start()
-            sweeper.step()
+        with contextlib.suppress(OutOfSpaceError):
+            while self._clock() < end and (sweeper.active or sweeper.due()):
+                if not sweeper.active:
+                    sweeper.start()
+                sweeper.step()
 
     def _sweep(self) -> None:
         sweeper = self._state.sweeper
@@ -225,9 +228,11 @@ class Retention:
             return
         clock = self._clock
         end = clock() + SWEEP_STEP_S
-        while sweeper.step():
-            if clock() >= end:
-                return
+        # A full disk ends the pass; the flush then meets it too, and has this node wait for space.
+        with contextlib.suppress(OutOfSpaceError):
+            while sweeper.step():
+                if clock() >= end:
+                    return
         self._flush_due = not self._flush()
 
     def _ago_ms(self, now: float, seconds: float) -> int:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import time
 
+import pytest
+
 import kvorum
 from kvorum.app.embedded import open_embedded
 from kvorum.app.restore import _date_clock
@@ -152,6 +154,24 @@ def test_log_that_was_cut_to_its_end_is_not_taken_for_a_restored_one():
     node.run_until(lambda: machine.base_index == machine.last_index)
 
     assert not node.subject.standing.has_empty_log
+
+
+@pytest.mark.parametrize("closing", [False, True])
+def test_sweep_that_meets_a_full_disk_goes_on_when_there_is_space(closing):
+    """It may be the first to hear that a flush has failed which the engine began by itself."""
+    node = Node(retention=RetentionSettings(retention_s=5))
+    engine, sweeper = node.state._engine, node.state.sweeper
+    node.write(put(b"k"))
+    node.write(put(b"k"))
+    node.run_until(lambda: sweeper.active)
+    engine.refusing = True
+    if closing:
+        node.subject.retention.sweep_for(1)
+    node.run(3)
+    engine.refusing = False
+
+    assert not sweeper.removed_total
+    node.run_until(lambda: sweeper.removed_total)
 
 
 def test_file_opens_only_when_its_backlog_has_ended(tmp_path, monkeypatch):
