@@ -357,7 +357,7 @@ class Node:
 
     def halt(self) -> None:
         """Close the files at once, as the process is about to end: what was acknowledged is in the log."""
-        self.consensus.applier.halt()
+        self.consensus.halt()
         try:
             self._sweep_last()
             self.stores.close()

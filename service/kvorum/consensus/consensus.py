@@ -197,7 +197,10 @@ class Consensus:
         self.renewals.shut_down(self.standing.gone())
         self.proposals.abandon()
         await self.manager.stop()
-        # The loop goes on for a moment, but storage closes now: a replay under way must not run into it.
+        self.halt()
+
+    def halt(self) -> None:
+        """Storage closes now, but the loop goes on for a moment: neither a tick nor a replay may run into it."""
         self.ticker.stop()
         self.applier.halt()
         self._stopped = True

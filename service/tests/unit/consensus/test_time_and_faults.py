@@ -187,3 +187,24 @@ def test_file_opens_only_when_its_backlog_has_ended(tmp_path, monkeypatch):
     asyncio.run(embedded.close())
 
     assert left == 0
+
+
+def test_no_tick_looks_at_the_store_after_the_end_of_a_program(tmp_path):
+    """One may be due in the turn of the loop that closes it."""
+    with kvorum.connect(f"file:{tmp_path}") as db:
+        db.set("k", 1, ttl=3600)
+    embedded = open_embedded(str(tmp_path))
+    soon, consensus, errors = embedded._soon, embedded._node.consensus, []
+    embedded._loop.set_exception_handler(lambda _, context: errors.append(context["exception"]))
+
+    def last_turn(halt):
+        halt()
+        consensus.timekeeper._next_look = 0
+        for _ in range(2):  # the first may be put off
+            consensus.ticker._tick()
+
+    embedded._soon = lambda halt: soon(lambda: last_turn(halt))
+    embedded.halt()
+    embedded._node.log.halt()
+
+    assert not errors
