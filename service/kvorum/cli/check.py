@@ -7,6 +7,7 @@ import secrets
 import time
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
+from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
 from kvorum.cli.encryption import tls, token
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Mapping
     from typing import NoReturn
 
-    from kvorum_client import Member
+    from kvorum_client import Member, NodeStatus
 
 PAUSE_S: Final = 0.25
 REACH_S: Final = 5.0
@@ -31,6 +32,8 @@ LEARNERS_S: Final = 10.0
 """How long the check waits for learners to become voters, as they do soon after a restore."""
 
 LINEARIZABLE: Final = "read_index"
+
+FOREIGN: Final = "from here its address leads to another cluster; behind a tunnel, run the check at the other end"
 
 
 @dataclass(slots=True)
@@ -53,9 +56,9 @@ class Report:
         return head + f"ok, written in {self.write_s * 1000:.0f} ms, read back by itself and through {by}"
 
 
-async def find_members(asked: Asked, timeout_s: float) -> tuple[Member, ...]:
+async def find_view(asked: Asked, timeout_s: float) -> NodeStatus:
     """
-    The members of the cluster, from a node that knows a leader.
+    The id and the members of the cluster, from a node that knows a leader.
 
     Raises:
         KvorumError: No node knew a leader in time, or the nodes belong to different clusters.
@@ -67,7 +70,8 @@ async def find_members(asked: Asked, timeout_s: float) -> tuple[Member, ...]:
         view = newest_view(node.answer for node in nodes)
         if view is not None and view.leader_id is not None:
             must_be_one_cluster(await read_pages(nodes))
-            return view.members
+            must_be_one_cluster({node.endpoint: {"cluster_id": node.cluster_id} for node in nodes})
+            return view
         reason = without_leader(nodes)
         if time.monotonic() >= deadline:
             problem = next((f"; {node.answer}" for node in nodes if isinstance(node.answer, KvorumError)), "")
@@ -81,8 +85,9 @@ async def find_members(asked: Asked, timeout_s: float) -> tuple[Member, ...]:
 class Check:
     """One check of all voters; each has a client of its own."""
 
-    def __init__(self, members: tuple[Member, ...], clients: Mapping[int, KvorumClient], timeout_s: float) -> None:
-        self.reports = {member.node_id: Report(member) for member in sorted(members, key=lambda one: one.node_id)}
+    def __init__(self, view: NodeStatus, clients: Mapping[int, KvorumClient], timeout_s: float) -> None:
+        self._cluster_id = view.cluster_id
+        self.reports = {member.node_id: Report(member) for member in sorted(view.members, key=attrgetter("node_id"))}
         self._clients = clients
         self._deadline = time.monotonic() + timeout_s
 
@@ -100,13 +105,15 @@ class Check:
         deadline = time.monotonic() + min(REACH_S, self._left_s)
         while True:
             try:
-                await self._clients[node_id].status()
+                status = await self._clients[node_id].status()
             except KvorumError as problem:
                 if time.monotonic() >= deadline:
                     self.reports[node_id].problems.append(f"does not answer: {problem}")
                     return False
             else:
-                return True
+                if self._cluster_id and status.cluster_id and status.cluster_id != self._cluster_id:
+                    self.reports[node_id].problems.append(FOREIGN)
+                return not self.reports[node_id].problems
             await asyncio.sleep(PAUSE_S)
 
     async def _prove(self, node_id: int, up: list[int]) -> None:
@@ -148,25 +155,25 @@ async def check_cluster(asked: Asked, timeout_s: float) -> list[Report]:
     One report for each member, ordered by node id.
 
     Raises:
-        KvorumError: As `find_members`.
+        KvorumError: As `find_view`.
     """
     deadline = time.monotonic() + min(LEARNERS_S, timeout_s)
-    members = await find_members(asked, timeout_s)
-    if not all(member.voter for member in members):
+    view = await find_view(asked, timeout_s)
+    if not all(member.voter for member in view.members):
         say_waiting("some members do not vote yet")
-    while not all(member.voter for member in members) and time.monotonic() < deadline:
+    while not all(member.voter for member in view.members) and time.monotonic() < deadline:
         await asyncio.sleep(PAUSE_S)
-        members = await find_members(asked, timeout_s)
+        view = await find_view(asked, timeout_s)
     async with AsyncExitStack() as open_clients:
         clients = {
             member.node_id: await open_clients.enter_async_context(
                 # With one endpoint, the client sends everything through this node.
                 KvorumClient([member.kv_endpoint], timeout_s=timeout_s, tls=tls(), token=token())
             )
-            for member in members
+            for member in view.members
             if member.voter
         }
-        check = Check(members, clients, timeout_s)
+        check = Check(view, clients, timeout_s)
         await check.run()
     return list(check.reports.values())
 

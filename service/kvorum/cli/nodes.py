@@ -30,6 +30,11 @@ class Node:
     """Possible HTTP endpoints. If a name stands for several nodes, another one may answer there."""
     answer: NodeStatus | KvorumError
 
+    @property
+    def cluster_id(self) -> str | None:
+        """As it has said on its client port; None if it has not."""
+        return self.answer.cluster_id or None if isinstance(self.answer, NodeStatus) else None
+
 
 class Asked:
     """The nodes given on the command line, with their HTTP endpoints."""

@@ -39,9 +39,12 @@ def visit(node: Node, timeout_s: float = PAGE_TIMEOUT_S) -> tuple[HTTPConnection
                 connection.close()
                 continue
             page = json.loads(response.read())
-            if node.node_id in {None, page["node_id"]}:
+            if node.node_id not in {None, page["node_id"]}:
+                problems.append(f"{http} is node {page['node_id']}")
+            elif node.cluster_id and page.get("cluster_id") and page["cluster_id"] != node.cluster_id:
+                problems.append(f"{http} is a node of another cluster")
+            else:
                 return connection, page
-            problems.append(f"{http} is node {page['node_id']}")
         except OSError as problem:
             problems.append(f"{http}: {problem.strerror or problem}")
         except (HTTPException, ValueError, KeyError, TypeError):
@@ -75,7 +78,8 @@ def different_clusters(pages: Mapping[str, Mapping[str, Any]]) -> str | None:
     if len(clusters) < 2:
         return None
     parts = "; ".join(f"{', '.join(endpoints)} to {cluster}" for cluster, endpoints in clusters.items())
-    return f"these nodes belong to different clusters: {parts}. Was a snapshot restored on more than one node?"
+    causes = "Was a snapshot restored on more than one node? Behind a tunnel, a member's address may lead elsewhere"
+    return f"these nodes belong to different clusters: {parts}. {causes}"
 
 
 def must_be_one_cluster(pages: Mapping[str, Mapping[str, Any]]) -> None:
