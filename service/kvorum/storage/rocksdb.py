@@ -28,8 +28,7 @@ MEMTABLES_MAX: Final = 16
 """
 A write buffer consists of up to this many memtables of about this size; one flush writes them as one file.
 
-An insert searches a skip list. In one that fits the processor's cache it takes a third of the time that it takes in one
-of 64 MiB (decision 0020).
+An insert searches a skip list. In one that fits the processor's cache it takes much less time than in one of 64 MiB.
 """
 MEMTABLE_BLOOM_RATIO: Final = 0.01
 """Share of a memtable's memory for its bloom filter: 14 bits a row of 60 bytes; a larger filter misses the cache."""
@@ -40,7 +39,7 @@ DELETIONS_TRIGGER: Final = 2_500
 A file is compacted if it has this many deletions within that many entries.
 
 A higher number would do while writes go on. But after the last writes, the disk space of expired versions would not be
-reclaimed: with 7,500 it was not (decision 0022).
+reclaimed: with 7,500 it was not.
 """
 
 DELETIONS_SHARE: Final = 0.5
@@ -50,8 +49,7 @@ COMPACTION_BYTES_MAX: Final = 256 * MEBIBYTE
 """Input of one step of a compaction: it needs as much free space, and other compactions may have to wait for it."""
 
 _BACKGROUND_NICENESS: Final = 10
-"""Of RocksDB's threads: they get a tenth of a processor that the event loop needs, and all of an idle one (decision
-0022)."""
+"""Of RocksDB's threads: they get a tenth of a processor that the event loop needs, and all of an idle one."""
 
 _FULL: Final = ("No space left on device", "Disk quota exceeded")
 """
