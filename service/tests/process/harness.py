@@ -89,6 +89,11 @@ class Node(NodeProcess):
     page = NodeProcess.status
 
     @property
+    def pid(self) -> int:
+        """Process id of its latest start, also after the end."""
+        return self.process.pid
+
+    @property
     def last_words(self) -> str:
         """What it has printed since its latest start."""
         return self.text[self._start_of_output :]
