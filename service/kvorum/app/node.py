@@ -315,10 +315,16 @@ class Node:
     async def _until_current(self) -> None:
         """Wait a moment; embedded, as long as it gets on with its log or with keys that ran out: calls would fail."""
         end, applied = self._loop.time() + ALONE_WAIT_S, self.executor.applied_index
-        while not self.consensus.timekeeper.is_current(time.monotonic()) and self._loop.time() < end:
+        while not self._is_current() and self._loop.time() < end:
             await asyncio.sleep(ALONE_POLL_S)
             if self._embedded and self.executor.applied_index > applied:
                 end, applied = self._loop.time() + ALONE_WAIT_S, self.executor.applied_index
+
+    def _is_current(self) -> bool:
+        """Raises the cluster version first: a short program would end before the periodic check."""
+        if not self.consensus.standing.may_serve or self.cluster.membership.versions.rise():
+            return False
+        return self.consensus.timekeeper.is_current(time.monotonic())
 
     def _recognise_pods(self, pod: Pod, discovery: Discovery) -> None:
         file, reviewed = self.directory.path / KEYS_FILE, discovery.review_tokens

@@ -1,0 +1,21 @@
+"""A `file:` database of an earlier release, used by programs that end within moments."""
+
+from __future__ import annotations
+
+import tarfile
+import time
+
+import kvorum
+from tests.releases.released import FIXTURES, SECOND
+
+
+def test_ttl_runs_out_between_two_short_programs(tmp_path):
+    """The cluster version rises at the first opening: no program lives long enough for the periodic check."""
+    with tarfile.open(FIXTURES / SECOND.name / "file.tar.xz") as archive:
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)
+        archive.extractall(tmp_path)
+    with kvorum.connect(f"file:{tmp_path}/data") as db:
+        db.set("brief", 1, ttl=1)
+    time.sleep(2)
+    with kvorum.connect(f"file:{tmp_path}/data") as db:
+        assert db.get("brief") is None
