@@ -30,8 +30,9 @@ TIMEOUT_S_MAX: Final = 600.0
 POLL_S: Final = 0.02
 
 _CUT_OFF: Final = (
-    "no majority confirms that the state of this node is the newest; ask another node, or, if the majority is lost for "
-    "good, save what this one has: kvorum snapshot save --stale (over HTTP: /snapshot?stale=true)"
+    "no majority confirms that the state of this node is the newest; ask another node. If the majority is lost for "
+    "good, stop this node and save its directory: kvorum snapshot save --from-directory. For a copy that may lack "
+    "acknowledged writes: kvorum snapshot save --stale (over HTTP: /snapshot?stale=true)"
 )
 
 _CHANGES: Final = {

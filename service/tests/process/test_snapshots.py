@@ -223,7 +223,8 @@ async def test_snapshot_of_a_node_without_a_quorum_is_refused_unless_a_stale_one
     refused = await asyncio.to_thread(kvorum, "snapshot", "save", str(file), "-e", last.endpoint)
     assert refused.returncode == 4
     assert "no majority confirms" in refused.stderr
-    assert "kvorum snapshot save --stale" in refused.stderr
+    assert "lost for good, stop this node and save its directory" in refused.stderr
+    assert "may lack acknowledged writes: kvorum snapshot save --stale" in refused.stderr
     assert not file.exists()
 
     saved = await asyncio.to_thread(kvorum, "snapshot", "save", str(file), "--stale", "-e", last.endpoint)
