@@ -29,7 +29,8 @@ def relocate_nodes(config: Path | None, flags: Flags, *, force: bool, output: Ou
     """Relocate the node that flags or settings name, or else every listed one whose data is on this machine."""
     done = []
     try:
-        for settings in _nodes_here(config, flags):
+        here = _nodes_here(config, flags)
+        for settings in here:
             cluster_id, changed = relocate(settings, (lambda _: None) if force else _must_be_stopped)
             path, node_id = str(settings.data_directory), settings.node_id
             done.append(
@@ -43,7 +44,8 @@ def relocate_nodes(config: Path | None, flags: Flags, *, force: bool, output: Ou
     if output is OutputFormat.JSON:
         print_json({"nodes": done})
     elif any(each["changed"] for each in done):
-        print("next: do the same for every other member, with the same list; then start all nodes")
+        others = "do the same for every other member, with the same list; then "
+        print(f"next: {others if len(here) < len(here[0].client_endpoints) else ''}start all nodes")
 
 
 def _nodes_here(config: Path | None, flags: Flags) -> list[Settings]:

@@ -486,8 +486,8 @@ def _locked(path: Path) -> int:
         holder = os.read(descriptor, 32).decode(errors="replace").strip() or "unknown"
         os.close(descriptor)
         msg = (
-            f"data directory {path} is in use by process {holder}; stop that node first, "
-            "or give this one a [database] base_path of its own"
+            f"data directory {path} is in use by process {holder}; stop that node first. "
+            "A second node needs a [database] base_path of its own"
         )
         raise DirectoryInUseError(msg, holder) from error
     except OSError:

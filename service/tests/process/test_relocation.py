@@ -31,10 +31,12 @@ async def test_cluster_starts_at_new_addresses_with_every_acknowledged_write(alg
     assert new.nodes[0].wait() == 1
     assert "kvorum member relocate --config FILE" in new.nodes[0].last_words
 
-    assert relocate(new, "--node-id", "1").returncode == 0
+    assert "next: do the same for every other member" in relocate(new, "--node-id", "1").stdout
+    assert json.loads(relocate(new, "--node-id", "0", "-o", "json").stdout)["nodes"][0]["changed"]
+    assert relocate(new).stdout.endswith("next: start all nodes\n")
     nodes = json.loads(relocate(new, "-o", "json").stdout)["nodes"]
 
-    assert [node["changed"] for node in nodes] == [True, False, True]
+    assert [node["changed"] for node in nodes] == [False, False, False]
     for number, node in enumerate(new.nodes):
         if old.nodes[number] is not leader:
             node.start()
