@@ -100,12 +100,15 @@ def cluster_version(pages: Mapping[str, Mapping[str, Any]], leader: str | None) 
     if not telling:
         return []
     algorithm, warning = telling[0].get("algorithm"), telling[0].get("warning")
-    held_back = telling[0].get("cluster_version_held_back_by", {})
+    version = max(page["cluster_version"] for page in telling)  # an empty node says 1
+    # A leader of an earlier release knows no higher version, so it names nobody.
+    named = (page.get("cluster_version_held_back_by") for page in telling if page["cluster_version"] == version)
+    held_back: Mapping[str, str] = next(filter(None, named), {})
     lines = [f"it is held back by node {node}: {why}" for node, why in held_back.items()]
     running = [] if algorithm is None else [f"consensus algorithm {algorithm}" + (f": {warning}" if warning else "")]
     engines = ", ".join(sorted({page["engine"] for page in pages.values() if "engine" in page}))
     running += [f"storage engine {engines}"] if engines else []
-    return [f"cluster version {telling[0]['cluster_version']}", *lines, *running]
+    return [f"cluster version {version}", *lines, *running]
 
 
 def is_full(page: Mapping[str, Any]) -> bool:
