@@ -98,6 +98,7 @@ class EmbeddedNode:
         self._temporary = temporary
         self._loop = uvloop.new_event_loop()
         self._loop.set_default_executor(_Executor())
+        self._loop.set_exception_handler(self._unhandled)
         self._failure: BaseException | None = None
         self._node: Node | None = None
         self._opened: Future[None] = Future()
@@ -165,6 +166,13 @@ class EmbeddedNode:
         self._failure = error
         _log.critical("the embedded database stops", reason=str(error))
         self._soon(self._hang_up)
+
+    def _unhandled(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
+        """After a callback that failed, the node might serve on without its timers, and nothing would end any more."""
+        if "handle" in context and "exception" in context:
+            self._fail(context["exception"])
+        else:
+            loop.default_exception_handler(context)
 
     def _hang_up(self) -> None:
         """End the calls under way, which else would wait for their timeouts, and then the loop."""

@@ -199,6 +199,14 @@ def test_failed_database_raises_without_waiting_for_its_timeout(tmp_path):
             assert again.get("k") is None
 
 
+def test_embedded_node_whose_timer_has_failed_serves_no_more(monkeypatch):
+    """Without it no key or lease would end."""
+    with kvorum.connect("memory:") as db, db.watch() as changes:
+        monkeypatch.setattr("kvorum.consensus.timekeeper.Timekeeper.tick", lambda _: 1 / 0)
+        with pytest.raises(kvorum.DatabaseFailedError, match="division by zero"):
+            next(changes)
+
+
 @pytest.mark.parametrize(("counts", "left"), [("true", None), ("false", 1)])
 def test_environment_says_whether_downtime_counts(counts, left, tmp_path, monkeypatch):
     """The machine's clock is an hour further at the second opening; a value that is no boolean is named."""
