@@ -395,7 +395,7 @@ def _judge(world: World, workload: Workload, holders: Holders | None) -> None:
 
 
 def totals(verdicts: list[Verdict]) -> dict[str, Any]:
-    """Sums over many histories, for the summary and the ledger."""
+    """Sums over many histories, for the summary and the report."""
     sums: dict[str, Counter[str]] = {name: Counter() for name in ("outcomes", "faults", "probes")}
     for verdict in verdicts:
         for name, counts in sums.items():
