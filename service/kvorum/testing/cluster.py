@@ -8,6 +8,7 @@ import ssl
 import sys
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
 from urllib.parse import quote
 
@@ -16,15 +17,16 @@ from kvorum.testing.process import START_S, Process, stop_all, wait_for
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
-    from pathlib import Path
+    from os import PathLike
 
 
 class Certificates:
     """A new CA and one certificate for this machine, as files in a directory."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: str | PathLike[str]) -> None:
         from kvorum.security import authority  # noqa: PLC0415 - slow to import, and part of the server only
 
+        directory = _made(directory)
         made = authority.keep_certificate({}, authority.keep_authority({}, "local"), ["127.0.0.1", "localhost"])
         for name, content in made.items():
             (directory / name).write_bytes(content)
@@ -105,7 +107,12 @@ class LocalCluster:
     """Nodes of one cluster below one directory. As a context manager it stops what still runs."""
 
     def __init__(
-        self, directory: Path, *, size: int = 3, settings: str = "", certificates: Certificates | None = None
+        self,
+        directory: str | PathLike[str],
+        *,
+        size: int = 3,
+        settings: str = "",
+        certificates: Certificates | None = None,
     ) -> None:
         """
         Choose ports and write the configuration file; nothing is started.
@@ -116,9 +123,8 @@ class LocalCluster:
             settings: More TOML, appended to the configuration file, whose last table is ``[database]``.
             certificates: With them, all ports require TLS.
         """
-        directory.mkdir(parents=True, exist_ok=True)
-        self.directory = directory
-        self.config = directory / "kvorum.toml"
+        self.directory = _made(directory)
+        self.config = self.directory / "kvorum.toml"
         self.certificates = certificates
         self.nodes = [self.make_node(node_id, port) for node_id, port in enumerate(find_free_ports(size))]
         text = f"[deployment]\nreplica_endpoints = {_toml(self.endpoints)}\n\n"
@@ -168,6 +174,12 @@ class LocalCluster:
 
     def __exit__(self, *_: object) -> None:
         self.stop()
+
+
+def _made(directory: str | PathLike[str]) -> Path:
+    path = Path(directory).absolute()
+    path.mkdir(parents=True, exist_ok=True)
+    return path
 
 
 def _toml(value: str | list[str]) -> str:
