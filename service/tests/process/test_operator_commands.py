@@ -253,6 +253,7 @@ def restore_in_a_pod_beside(node: LocalNode, file: Path, monkeypatch: pytest.Mon
                 port=int(node.endpoint.rpartition(":")[2]),
                 db_path=file.parent / "pod",
                 force=False,
+                keep_expired=False,
                 output=OutputFormat.TEXT,
             )
     assert not (file.parent / "pod").exists()

@@ -158,9 +158,10 @@ def test_logging_survives_a_stream_that_fails(monkeypatch: pytest.MonkeyPatch) -
     os.close(read_end)
     with os.fdopen(write_end, "w") as pipe:
         monkeypatch.setattr(sys, "stderr", pipe)
+        others = threading.enumerate()  # the writer of an earlier test may still be ending
         configure_logging("info", None)
         structlog.get_logger().info("lost")
-        (writer,) = [thread for thread in threading.enumerate() if "_monitor" in thread.name]
+        (writer,) = [thread for thread in threading.enumerate() if "_monitor" in thread.name and thread not in others]
         structlog.get_logger().info("lost too")
         writer.join(0.05)
         assert writer.is_alive()

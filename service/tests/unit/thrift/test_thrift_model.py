@@ -130,7 +130,10 @@ class Story:
         state = {name: self.model.at(self.version, name) for name in FAMILIES}
         changes: dict[tuple[str, bytes], bytes | None] = {}
         for kind, name, k, v in operations:
-            new = changes[name, k] = OPERATIONS[kind](state[name].get(k), v)
+            new = OPERATIONS[kind](state[name].get(k), v)
+            if kind.isupper() and new is not None and new == state[name].get(k):
+                continue  # an atomic operation that leaves a value as it is counts as no write
+            changes[name, k] = new
             state[name].pop(k, None)
             if new is not None:
                 state[name][k] = new
