@@ -38,6 +38,15 @@ async def test_operations_that_tell_of_the_value_need_to_read_it(edge, line, tel
     assert await commit(line, Operation(telling, b"mine/k", b"1")) is None
 
 
+async def test_right_ends_on_an_open_connection_as_the_change_is_applied(edge, line) -> None:
+    """No timer lies in between, so a revocation takes as long as its commit."""
+    close(edge, ana=user(MINE))
+    assert (await line.call("authenticate", token="secret")).success
+    assert await commit(line, Operation("set", b"mine/k", b"1")) is None
+    close(edge, ana=user(OURS))
+    assert await commit(line, Operation("set", b"mine/k", b"2")) == "PERMISSION_DENIED"
+
+
 async def test_lease_ends_for_those_who_may_write_all_its_keys(edge, line) -> None:
     """Also one that is nobody's, is older than the loss of a right, or belonged to a user of the same name."""
     close(edge, ana=user(MINE, OURS))
