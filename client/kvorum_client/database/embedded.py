@@ -17,6 +17,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from kvorum_client.calls import Caller
+    from kvorum_client.database.url import Address
     from kvorum_client.observer import Observer
 
 ENDPOINT = "embedded:1"
@@ -39,6 +40,11 @@ class EmbeddedNode(Protocol):
     def leave_soon(self) -> None:
         """Leave it without waiting for anything."""
         ...
+
+
+def embedded_client(address: Address, observer: Observer | None) -> EmbeddedClient:
+    """The client of a ``file:`` or ``memory:`` URL; raises what `open_embedded` does."""
+    return EmbeddedClient(open_embedded(address.directory), timeout_s=address.timeout_s, observer=observer)
 
 
 def open_embedded(directory: str | None) -> EmbeddedNode:
