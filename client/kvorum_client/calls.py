@@ -155,6 +155,8 @@ class Caller:
         """Grows with whatever this client learns of the data: see `moments.Moments`."""
         self._starts = Starts()
         self._waiting = None if on_wait is None else Waiting(self.nodes.look, on_wait)
+        self.diagnose: Callable[[], str | None] = lambda: None
+        """Says why calls may run out of time, where whoever made the connector knows more than the nodes tell."""
 
     def _make_pool(self, endpoint: str, learned: bool) -> NodePool:  # noqa: FBT001 - a callback's only flag
         return NodePool(
@@ -378,7 +380,7 @@ class Caller:
             unknown = False
         survey = self.nodes.survey
         fault = survey.fault if survey is not None and survey.at >= deadline.begun else None
-        raise _final(problem, answer, method.name, kind, unknown=unknown, fault=fault)
+        raise _final(problem, answer, method.name, kind, unknown=unknown, fault=self.diagnose() or fault)
 
     async def _choose(
         self, kind: CallKind, avoid: set[str], deadline: Deadline, *, prefer_leader: bool, again: bool
