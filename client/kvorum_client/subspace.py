@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import Final, TypeAlias
 
-from kvorum_client.tuples import Element, pack, unpack
+from kvorum_client.tuples import Element, Versionstamp, pack, unpack
+from kvorum_client.watch import end_of_prefix
 
 Key: TypeAlias = Element
 """A tuple, or one of what a tuple may hold, which stands for the tuple of that alone."""
@@ -42,17 +43,43 @@ class Subspace:
         items = unpack(key, len(self.prefix))
         return items[0] if len(items) == 1 and type(items[0]) is not tuple else items
 
-    def range(self, start: Key = ()) -> tuple[bytes, bytes]:
-        """First bytes, and the end, of all keys that go on after ``start``; it is not among them itself."""
+    def range(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> tuple[bytes, bytes]:
+        """
+        First bytes, and the end, of all keys that go on after ``start``; it is not among them itself.
+
+        Args:
+            start: Whole elements with which the keys begin.
+            begin: Only keys from this one on.
+            end: Only keys before this one.
+            prefix: Only keys that begin like this one, whose last element is the beginning of a string or of bytes.
+        """
         stem = pack(_items(start), self.prefix)
-        return stem + b"\x00", stem + BEHIND_ALL
+        low, high = stem + b"\x00", stem + BEHIND_ALL
+        if begin is not None:
+            low = max(low, self._bound("begin", begin, start))
+        if end is not None:
+            high = min(high, self._bound("end", end, start))
+        if prefix is not None:
+            if not any(isinstance(last, str | bytes) for last in _items(prefix)[-1:]):
+                msg = f"prefix must be a string or bytes, or a tuple that ends with one, not {prefix!r}"
+                raise TypeError(msg)
+            unfinished = self._bound("prefix", prefix, start)[:-1]
+            low, high = max(low, unfinished), min(high, end_of_prefix(unfinished) or high)
+        return low, max(low, high)
+
+    def _bound(self, name: str, key: Key, start: Key) -> bytes:
+        packed = self.pack(key)
+        if not packed.startswith(self.pack(start)):
+            msg = f"{name}={key!r} does not begin with {start!r}: give the whole key, such as {(*_items(start), key)!r}"
+            raise ValueError(msg)
+        return packed
 
     def __repr__(self) -> str:
         return f"Subspace(prefix={self.prefix!r})"
 
 
 def _items(part: Element) -> tuple[Element, ...]:
-    if isinstance(part, tuple | list):
+    if isinstance(part, tuple | list) and type(part) is not Versionstamp:
         return tuple(part)
     if part is None:
         msg = "None is no key: is a variable not set? Inside a tuple it may stand"

@@ -7,10 +7,14 @@ Underneath is `kvorum_client.KvorumClient`, which speaks bytes and the contract.
 
 from __future__ import annotations
 
-from kvorum_client.database.aio import AsyncDatabase, AsyncTransaction, connect_async
-from kvorum_client.database.blocking import Changes, Database, Lease, Lock, Transaction, connect
+from kvorum_client.database.aio import AsyncDatabase, connect_async
+from kvorum_client.database.aio_transaction import AsyncReadTransaction, AsyncTransaction
+from kvorum_client.database.blocking import Changes, Database, connect
+from kvorum_client.database.blocking_leases import Lease, Lock
+from kvorum_client.database.blocking_transaction import ReadTransaction, Transaction
 from kvorum_client.database.changes import AsyncChanges, Change
-from kvorum_client.database.leases import AsyncLease, AsyncLock
+from kvorum_client.database.codecs import Codec
+from kvorum_client.database.leases import AsyncLease, AsyncLock, LockHolder
 from kvorum_client.database.transactional import transactional
 from kvorum_client.errors import (
     ClientClosedError,
@@ -40,16 +44,19 @@ from kvorum_client.errors import (
 )
 from kvorum_client.observer import Observer
 from kvorum_client.subspace import Subspace
+from kvorum_client.tuples import Versionstamp
 
 __all__ = [
     "AsyncChanges",
     "AsyncDatabase",
     "AsyncLease",
     "AsyncLock",
+    "AsyncReadTransaction",
     "AsyncTransaction",
     "Change",
     "Changes",
     "ClientClosedError",
+    "Codec",
     "ConflictError",
     "Database",
     "DatabaseFailedError",
@@ -62,6 +69,7 @@ __all__ = [
     "LeaseLostError",
     "LeaseNotFoundError",
     "Lock",
+    "LockHolder",
     "NotOfferedError",
     "Observer",
     "OutcomeUnknownError",
@@ -70,6 +78,7 @@ __all__ = [
     "ProtocolViolationError",
     "QuotaExceededError",
     "ReadTimeoutError",
+    "ReadTransaction",
     "StaleReadError",
     "Subspace",
     "TooLargeError",
@@ -78,6 +87,7 @@ __all__ = [
     "TransactionTooOldError",
     "UnavailableError",
     "UnreadableError",
+    "Versionstamp",
     "WrongPortError",
     "connect",
     "connect_async",

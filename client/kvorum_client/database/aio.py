@@ -7,13 +7,13 @@ import contextlib
 import inspect
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
-from kvorum_client.arguments import check_seconds
+from kvorum_client.database.aio_transaction import AsyncTransaction
 from kvorum_client.database.changes import AsyncChanges
-from kvorum_client.database.codecs import codec_named, decode_pair, decode_value
-from kvorum_client.database.embedded import EmbeddedClient, open_embedded
+from kvorum_client.database.codecs import as_codec, decode_pair, decode_value, encode_pairs, encode_value
+from kvorum_client.database.embedded import embedded_client
+from kvorum_client.database.given import age_of, lifetime, pairs_of, timeout_of, to_be_stamped, ttl_of
 from kvorum_client.database.leases import AsyncLease, AsyncLock
 from kvorum_client.database.owned import OwnedClient
-from kvorum_client.database.pending import to_await
 from kvorum_client.database.url import parse
 from kvorum_client.errors import ConflictError
 from kvorum_client.subspace import Key, Subspace
@@ -25,14 +25,19 @@ if TYPE_CHECKING:
 
     from kvorum_client.client import KvorumClient
     from kvorum_client.database.codecs import Codec
+    from kvorum_client.database.given import Pairs, Seconds
     from kvorum_client.database.url import Address
     from kvorum_client.observer import Observer
     from kvorum_client.transaction import Transaction as ClientTransaction
 
+__all__ = ["AsyncDatabase", "AsyncTransaction", "connect_async", "open_database"]
+
 T = TypeVar("T")
 
 
-def connect_async(url: str | None = None, *, observer: Observer | None = None) -> AsyncDatabase:
+def connect_async(
+    url: str | None = None, *, codec: Codec | str | None = None, observer: Observer | None = None
+) -> AsyncDatabase:
     """
     Open a database for asyncio; nothing is sent before the first call. `connect` says what a URL may be.
 
@@ -47,14 +52,18 @@ def connect_async(url: str | None = None, *, observer: Observer | None = None) -
             address.tls.context()
         except OSError as problem:  # else every call would end as if the cluster were down
             raise ValueError(str(problem)) from None
-    return open_database(address, observer=observer)
+    return open_database(address, codec=codec, observer=observer)
 
 
 def open_database(
-    address: Address, *, observer: Observer | None = None, on_wait: Callable[[str], None] | None = None
+    address: Address,
+    *,
+    codec: Codec | str | None = None,
+    observer: Observer | None = None,
+    on_wait: Callable[[str], None] | None = None,
 ) -> AsyncDatabase:
     """Do what `connect_async` does for a URL that was read already; ``on_wait`` is as for `KvorumClient`."""
-    codec = codec_named(address.values)
+    codec = as_codec(address.values if codec is None else codec)
     if address.endpoints:
         client = OwnedClient(
             address.endpoints,
@@ -68,7 +77,7 @@ def open_database(
             observer=observer,
         )
     else:
-        client = EmbeddedClient(open_embedded(address.directory), timeout_s=address.timeout_s, observer=observer)
+        client = embedded_client(address, observer)
     return AsyncDatabase(client, Subspace(address.path), codec)
 
 
@@ -106,9 +115,13 @@ class AsyncDatabase:
         """The part whose keys begin like this."""
         return AsyncDatabase(self.client, self.space / part, self.codec)
 
+    def with_codec(self, codec: Codec | str) -> AsyncDatabase:
+        """The same keys, on the same connections, with other values; ``codec`` is as for `connect`."""
+        return AsyncDatabase(self.client, self.space, as_codec(codec))
+
     # --- single keys --------------------------------------------------------------------------------------------------
 
-    async def get(self, key: Key, default: Any = None, *, max_age: float | None = None) -> Any:
+    async def get(self, key: Key, default: Any = None, *, max_age: Seconds | None = None) -> Any:
         """
         Value of a key; ``default`` if there is none.
 
@@ -116,10 +129,10 @@ class AsyncDatabase:
         the last so many seconds, but none that this database has made or shown: it never goes back in time. Any node
         can answer that, so more nodes answer more reads; see ``strategy`` in `connect`.
         """
-        found = await self.client.get(self.space.pack(key), max_age_s=max_age)
+        found = await self.client.get(self.space.pack(key), max_age_s=age_of(max_age))
         return default if found is None else decode_value(self.codec, key, found)
 
-    async def set(self, key: Key, value: Any, *, ttl: float | None = None, lease: AsyncLease | None = None) -> None:
+    async def set(self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: AsyncLease | None = None) -> None:
         """
         Write a key; returns once a majority of the nodes has it on disk.
 
@@ -129,7 +142,16 @@ class AsyncDatabase:
             ttl: Seconds after which the key is deleted, unless it was written again.
             lease: Delete the key when this ends, unless it was written again.
         """
-        await self.client.set(self.space.pack(key), self.codec.encode(value), ttl_s=ttl, lease=id_of(lease))
+        await self.client.set(self.space.pack(key), encode_value(self.codec, key, value), **lifetime(ttl, lease))
+
+    async def set_versionstamped_key(self, start: Key, value: Any) -> Any:
+        """
+        Write a new key, which is ``start`` and then a `Versionstamp`, and return it.
+
+        Such keys are unique and sort in the order of their commits, and their writers never conflict.
+        """
+        encoded = encode_value(self.codec, start, value)
+        return self.space.unpack(await self.client.set_versionstamped_key(to_be_stamped(self.space, start), encoded))
 
     async def delete(self, key: Key) -> None:
         """Remove a key; a missing one is no error."""
@@ -150,28 +172,57 @@ class AsyncDatabase:
 
     # --- many keys ----------------------------------------------------------------------------------------------------
 
+    async def set_many(self, pairs: Pairs, *, ttl: Seconds | None = None, lease: AsyncLease | None = None) -> None:
+        """Write the keys of a dict, or a list of (key, value), in one moment; the rest is as for `set`."""
+        await self._write(encode_pairs(self.space, self.codec, pairs_of(pairs)), lifetime(ttl, lease))
+
+    async def _write(self, pairs: list[tuple[bytes, bytes]], ends: dict[str, Any]) -> None:
+        async with self.client.transaction() as transaction:
+            for packed, encoded in pairs:
+                transaction.set(packed, encoded, **ends)
+
     async def items(
-        self, start: Key = (), *, limit: int | None = None, reverse: bool = False, max_age: float | None = None
+        self,
+        start: Key = (),
+        *,
+        begin: Key = None,
+        end: Key = None,
+        prefix: Key = None,
+        limit: int | None = None,
+        reverse: bool = False,
+        max_age: Seconds | None = None,
     ) -> AsyncGenerator[tuple[Any, Any], None]:
         """
         Keys that begin with ``start``, and their values, in order.
 
         A long result comes in pages, each of its own moment. Read in a transaction what must be of one, or with
-        ``max_age``, which means what it does in `get`.
+        ``max_age``.
+
+        Args:
+            start: Whole elements: ``"user"`` finds ``("user", 7)``, but neither ``"user"`` nor ``"user:7"``.
+            begin: Only keys from this one on.
+            end: Only keys before this one.
+            prefix: Only keys that begin with this text: ``"user:"`` finds ``"user:7"``, and ``("user", "a")`` finds
+                ``("user", "ana")``.
+            limit: At most so many.
+            reverse: The last one first.
+            max_age: As for `get`.
         """
-        begin, end = self.space.range(start)
-        async for key, value in self.client.scan(begin, end, limit=limit, reverse=reverse, max_age_s=max_age):
+        span = self.space.range(start, begin=begin, end=end, prefix=prefix)
+        async for key, value in self.client.scan(*span, limit=limit, reverse=reverse, max_age_s=age_of(max_age)):
             yield decode_pair(self.space, self.codec, key, value)
 
-    async def clear(self, start: Key = ()) -> None:
-        """Delete all keys that begin with ``start``, in one moment, however many there are."""
+    async def clear(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> None:
+        """Delete all keys that `items` would give, in one moment, however many there are."""
 
         async def cleared(tr: AsyncTransaction) -> None:
-            tr.clear(start)
+            tr.clear(start, begin=begin, end=end, prefix=prefix)
 
         await self.run(cleared)
 
-    def watch(self, start: Key = (), *, from_version: int | None = None) -> AsyncChanges:
+    def watch(
+        self, start: Key = (), *, prefix: Key = None, initial: bool = False, from_version: int | None = None
+    ) -> AsyncChanges:
         """
         Follow every change of keys that begin with ``start``, and of that key itself, in order and without a gap.
 
@@ -181,14 +232,20 @@ class AsyncDatabase:
                 async for change in changes:
                     ...
 
-        It goes on over failures of nodes. ``from_version`` is `AsyncChanges.version` of an earlier watch, to go on
-        after it.
+        It goes on over failures of nodes.
+
+        Args:
+            start: As for `items`.
+            prefix: As for `items`.
+            initial: Begin with one change for each key that is there, all of one moment. `AsyncChanges.version` is
+                None until the last of them was handed out.
+            from_version: `AsyncChanges.version` of an earlier watch, to go on after it.
         """
-        return AsyncChanges(self.client, self.space, self.codec, start, from_version)
+        return AsyncChanges(self.client, self.space, self.codec, start, from_version, prefix=prefix, initial=initial)
 
     # --- transactions -------------------------------------------------------------------------------------------------
 
-    async def run(self, body: Callable[[AsyncTransaction], Awaitable[T]], *, timeout: float | None = None) -> T:  # noqa: ASYNC109 - a budget of many calls
+    async def run(self, body: Callable[[AsyncTransaction], Awaitable[T]], *, timeout: Seconds | None = None) -> T:  # noqa: ASYNC109 - a budget of many calls
         """
         Run an async function in a transaction, commit, and start it again if others changed what it read.
 
@@ -211,7 +268,7 @@ class AsyncDatabase:
             return result
 
         try:
-            return await self.client.run(attempt, timeout_s=timeout)
+            return await self.client.run(attempt, timeout_s=timeout_of(timeout))
         except ConflictError as problem:
             self.name_conflict(problem)
             raise
@@ -224,7 +281,7 @@ class AsyncDatabase:
 
     # --- what ends by itself ------------------------------------------------------------------------------------------
 
-    def lease(self, ttl: float = 10.0) -> AsyncLease:
+    def lease(self, ttl: Seconds = 10.0) -> AsyncLease:
         """
         Make a lease: keys that are set with it are deleted soon after this program stopped living.
 
@@ -233,9 +290,9 @@ class AsyncDatabase:
             async with db.lease(ttl=10) as lease:
                 await db.set(("workers", name), address, lease=lease)
         """
-        return AsyncLease(self.client, ttl)
+        return AsyncLease(self.client, ttl_of(ttl))
 
-    def lock(self, name: Key, *, ttl: float = 10.0, timeout: float | None = None) -> AsyncLock:
+    def lock(self, name: Key, *, ttl: Seconds = 10.0, timeout: Seconds | None = None) -> AsyncLock:
         """
         Make a lock that one program holds at a time, in the whole cluster.
 
@@ -254,89 +311,4 @@ class AsyncDatabase:
             timeout: How long to wait for it, also in an outage; after that a TimeoutError is raised. 0: only if it is
                 free. None: for ever.
         """
-        if timeout is not None:
-            check_seconds("timeout", timeout)
-        return AsyncLock(self.client, self.space / name, ttl, timeout)
-
-
-class AsyncTransaction:
-    """One attempt of a transaction: all reads show one moment, all writes happen at once, at the end."""
-
-    def __init__(
-        self, transaction: ClientTransaction, space: Subspace, codec: Codec, counted: dict[bytes, Key] | None = None
-    ) -> None:
-        self.client = transaction
-        """The same in bytes, for what is not here."""
-        self.space = space
-        self.codec = codec
-        self._counted = {} if counted is None else counted
-        """Keys that something is added to, and their names."""
-
-    def __truediv__(self, part: Key) -> AsyncTransaction:
-        """The same transaction for the part whose keys begin like this."""
-        return AsyncTransaction(self.client, self.space / part, self.codec, self._counted)
-
-    @to_await
-    async def get(self, key: Key, default: Any = None) -> Any:
-        """Value of a key; ``default`` if there is none. The transaction now depends on it."""
-        found = await self.client.get(self.space.pack(key))
-        return default if found is None else decode_value(self.codec, key, found)
-
-    @to_await
-    async def items(self, start: Key = (), *, limit: int | None = None, reverse: bool = False) -> list[tuple[Any, Any]]:
-        """Keys that begin with ``start``, and their values, in order."""
-        begin, end = self.space.range(start)
-        pairs = await self.client.get_range(begin, end, limit=limit, reverse=reverse)
-        return [decode_pair(self.space, self.codec, key, value) for key, value in pairs]
-
-    def set(self, key: Key, value: Any, *, ttl: float | None = None, lease: AsyncLease | None = None) -> None:
-        """Write a key; see `AsyncDatabase.set`."""
-        packed, encoded = self.space.pack(key), self.codec.encode(value)
-        self.client.set(packed, encoded, ttl_s=ttl, lease=id_of(lease))
-
-    def delete(self, key: Key) -> None:
-        """Remove a key; a missing one is no error."""
-        self.client.delete(self.space.pack(key))
-
-    def add(self, key: Key, amount: int = 1) -> None:
-        """Add to an integer: no other transaction has to start again because of this. See `AsyncDatabase.add`."""
-        if not self.codec.is_number(bytes(8)):
-            msg = "values are strings here (values=str): nothing can be added to them"
-            raise TypeError(msg)
-        packed = self.space.pack(key)
-        is_written, value = self.client.written(packed)
-        if is_written:
-            self._check_number(key, value)
-        else:
-            self._counted[packed] = key
-        self.client.add(packed, amount)
-
-    async def check_numbers(self) -> None:
-        """Refuse to add to what is no integer; the commit would make garbage of it. `AsyncDatabase.run` does this."""
-        if not self._counted or self.client.closed:
-            return
-        counted, self._counted = self._counted, {}
-        found = await asyncio.gather(*map(self.client.stored, counted))
-        for key, value in zip(counted.values(), found, strict=True):
-            self._check_number(key, value)
-
-    def _check_number(self, key: Key, value: bytes | None) -> None:
-        if value is not None and not self.codec.is_number(value):
-            msg = f"{key!r} holds {value[:40]!r}, which is no integer: nothing can be added to it"
-            raise TypeError(msg)
-
-    def clear(self, start: Key = ()) -> None:
-        """Delete all keys that begin with ``start``."""
-        self.client.clear_range(*self.space.range(start))
-
-    def cancel(self) -> None:
-        """Write nothing."""
-        self.client.cancel()
-
-
-def id_of(lease: Any) -> int | None:
-    """The id of a lease of either face, if there is one."""
-    if lease is not None and not hasattr(lease, "id"):
-        msg = f"lease must be what db.lease(...) gives, not {type(lease).__name__}"
-        raise TypeError(msg)
-    return None if lease is None else lease.id
+        return AsyncLock(self.client, self.space / name, ttl_of(ttl), timeout_of(timeout))

@@ -1,10 +1,4 @@
-"""
-How values become bytes.
-
-JSON takes what programs use every day. Integers are the exception: they are stored as eight bytes, the lowest first,
-so that `add` can count without reading. Eight bytes that happen to be JSON are taken for JSON; such an integer, one in
-many millions, is stored as text.
-"""
+"""How values become bytes: the built-in codecs, and those of programs."""
 
 from __future__ import annotations
 
@@ -15,12 +9,10 @@ import re
 import warnings
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
+from kvorum_client.database.counters import COUNTER_BYTES, as_counter, is_counter
+
 if TYPE_CHECKING:
     from kvorum_client.subspace import Key, Subspace
-
-_INTEGER_BYTES: Final = 8
-_INTEGER_LIMIT: Final = 1 << 63
-"""Integers from here on are stored as text."""
 
 # Made once: `json.dumps` makes an encoder for every call with options, and `json.loads` looks for other encodings.
 _to_json: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), allow_nan=False).encode
@@ -30,18 +22,19 @@ _MAY_BE_NO_STRING: Final = re.compile(r'"(?:[-0-9][-+.0-9e]*|true|false|null)":'
 
 
 class Codec(Protocol):
-    """Turns values into bytes and back."""
+    """
+    Turns values into bytes and back; give any object with these two methods to `connect` or `Database.with_codec`.
 
-    def encode(self, value: Any) -> bytes:
-        """Encode; raises TypeError for a value that it does not take."""
+    Its bytes are stored as they are. What it raises becomes the cause of a TypeError from a write, or of a ValueError
+    from a read, which names the key. Counters need a built-in codec.
+    """
+
+    def encode(self, value: Any, /) -> bytes:
+        """The bytes of a value."""
         ...
 
-    def decode(self, value: bytes) -> Any:
-        """Decode what `encode` made."""
-        ...
-
-    def is_number(self, value: bytes) -> bool:
-        """Whether the cluster can add to a stored value."""
+    def decode(self, value: bytes, /) -> Any:
+        """The value of what `encode` made."""
         ...
 
 
@@ -50,19 +43,15 @@ class JsonCodec:
 
     def encode(self, value: Any) -> bytes:
         """Encode; None is refused, because a missing key reads as None."""
-        if type(value) is int and -_INTEGER_LIMIT <= value < _INTEGER_LIMIT:
-            number = value.to_bytes(_INTEGER_BYTES, "little", signed=True)
-            if _is_integer(number):
-                return number
+        if (counter := as_counter(value)) is not None:
+            return counter
         if value is None:
             msg = "None cannot be stored: a missing key reads as None; delete the key instead"
             raise TypeError(msg)
         try:
             text = _to_json(value)
         except TypeError as error:
-            msg = (
-                f"{error}: store a string or a number instead, or connect with values=bytes to store bytes of your own"
-            )
+            msg = f"{error}: connect with values=cbor for more types, or with values=bytes to store bytes of your own"
             raise TypeError(msg) from None
         if type(value) is not str and _MAY_BE_NO_STRING.search(text):
             _check_dict_keys(value)
@@ -70,7 +59,7 @@ class JsonCodec:
 
     def decode(self, value: bytes) -> Any:
         """Decode; raises ValueError for what no such codec has written."""
-        if _is_integer(value):
+        if is_counter(value):
             return int.from_bytes(value, "little", signed=True)
         with contextlib.suppress(ValueError):
             text = value.decode()
@@ -85,7 +74,7 @@ class JsonCodec:
 
     def is_number(self, value: bytes) -> bool:
         """Whether it is an integer."""
-        return _is_integer(value)
+        return is_counter(value)
 
 
 def _check_dict_keys(value: Any) -> None:
@@ -115,19 +104,6 @@ def _level_of_program() -> int:
     while frame is not None and frame.f_globals.get("__package__") == __package__:
         frame, level = frame.f_back, level + 1
     return level
-
-
-def _is_integer(value: bytes) -> bool:
-    """Whether these bytes are a stored integer, and no text."""
-    if len(value) != _INTEGER_BYTES:
-        return False
-    if value[-1] in (0x00, 0xFF):
-        return True  # no text ends like this, and nearly every integer does
-    try:
-        json.loads(value)
-    except ValueError:
-        return True
-    return False
 
 
 class StringCodec:
@@ -165,22 +141,67 @@ class BytesCodec:
 
     def is_number(self, value: bytes) -> bool:
         """Whether it has the length of a counter; adding would cut or pad any other."""
-        return len(value) == _INTEGER_BYTES
+        return len(value) == COUNTER_BYTES
 
 
 CODECS: Final[dict[str, Codec]] = {"json": JsonCodec(), "str": StringCodec(), "bytes": BytesCodec()}
 
 
+def is_number(codec: Codec, value: bytes) -> bool:
+    """Whether the cluster can add to a stored value, and the codec could read the sum."""
+    return hasattr(codec, "is_number") and bool(codec.is_number(value))
+
+
+def must_count(codec: Codec) -> None:
+    """Refuse to count where the number could not be read."""
+    if not is_number(codec, bytes(COUNTER_BYTES)):
+        kind = (
+            "strings here (values=str)" if isinstance(codec, StringCodec) else f"those of {type(codec).__name__} here"
+        )
+        msg = f'values are {kind}: nothing can be added to them; count in db.with_codec("json")'
+        raise TypeError(msg)
+
+
+def encode_value(codec: Codec, key: Key, value: Any) -> bytes:
+    """Encode the value of a key; an error then names that key."""
+    try:
+        encoded: object = codec.encode(value)
+    except Exception as error:
+        if _name_key(codec, key, error):
+            raise
+        msg = f"key {key!r}: {type(codec).__name__} cannot encode the value: {error}"
+        raise TypeError(msg) from error
+    if not isinstance(encoded, bytes):
+        msg = f"key {key!r}: {type(codec).__name__}.encode must return bytes, not {type(encoded).__name__}"
+        raise TypeError(msg)
+    return encoded
+
+
 def decode_value(codec: Codec, key: Key, value: bytes) -> Any:
-    """Decode the value of a key; the codec's error then names that key."""
+    """Decode the value of a key; an error then names that key."""
     try:
         return codec.decode(value)
-    except UnicodeDecodeError as error:  # makes its text of its fields
+    except Exception as error:
+        if _name_key(codec, key, error):
+            raise
+        msg = f"key {key!r}: {type(codec).__name__} cannot decode the value: {error}"
+        raise ValueError(msg) from error
+
+
+def _name_key(codec: Codec, key: Key, error: Exception) -> bool:
+    """Put the key into an error of a built-in codec; those of others may make their text in any way."""
+    if not type(codec).__module__.startswith(f"{__package__}."):
+        return False
+    if isinstance(error, UnicodeDecodeError | UnicodeEncodeError):  # makes its text of its fields
         error.reason += f", in the value of the key {key!r}"
-        raise
-    except (ValueError, RecursionError) as error:
+    else:
         error.args = (f"key {key!r}: {error}",)
-        raise
+    return True
+
+
+def encode_pairs(space: Subspace, codec: Codec, pairs: list[tuple[Key, Any]]) -> list[tuple[bytes, bytes]]:
+    """Keys and their values as the cluster takes them."""
+    return [(space.pack(key), encode_value(codec, key, value)) for key, value in pairs]
 
 
 def decode_pair(space: Subspace, codec: Codec, packed: bytes, value: bytes) -> tuple[Key, Any]:
@@ -190,8 +211,25 @@ def decode_pair(space: Subspace, codec: Codec, packed: bytes, value: bytes) -> t
 
 
 def codec_named(name: str) -> Codec:
-    """The codec that a URL names; raises ValueError if there is none."""
+    """The codec that a URL names; raises ValueError if there is none, ImportError if its library is missing."""
+    if name == "cbor":
+        try:
+            from kvorum_client.database.cbor import CborCodec  # noqa: PLC0415 - its library is an extra
+        except ImportError as error:
+            msg = f"values=cbor needs the library cbor2 ({error}): pip install '.[cbor]' in the clone"
+            raise ImportError(msg) from error
+        return CborCodec()
     if name not in CODECS:
-        msg = f"values={name}: there are {', '.join(CODECS)}"
+        msg = f"values={name}: there are {', '.join(CODECS)}, cbor"
         raise ValueError(msg)
     return CODECS[name]
+
+
+def as_codec(given: Codec | str) -> Codec:
+    """What a program gave as its codec: one of its own, or the name of a built-in one."""
+    if isinstance(given, str):
+        return codec_named(given)
+    if issubclass(type(given), type) or not all(callable(getattr(given, name, None)) for name in ("encode", "decode")):
+        msg = f"a codec is a name such as 'cbor', or an instance with the methods encode and decode; not {given!r}"
+        raise TypeError(msg)
+    return given

@@ -8,20 +8,23 @@ import json
 import logging
 import os
 import socket
-from typing import TYPE_CHECKING, Any, Final, Protocol, Self
+import threading
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Self, cast
 
+from kvorum_client.database.given import timeout_of
 from kvorum_client.database.pending import MayBeAwaited
-from kvorum_client.database.renewal import PAUSE_S, Renewal, is_transient
+from kvorum_client.database.renewal import PAUSE_S, Holding, Renewal, is_transient
 from kvorum_client.errors import KvorumError, LeaseLostError, LeaseNotFoundError, UnavailableError
 from kvorum_client.results import WatchRange
 from kvorum_client.subspace import Subspace
 from kvorum_client.transaction import Transaction
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine
+    from collections.abc import Coroutine, Iterator
     from types import TracebackType
 
     from kvorum_client.client import KvorumClient
+    from kvorum_client.database.given import Seconds
 
 LOOK_S: Final = 2.0
 """How often a program that waits for a lock asks the leader too: the node at which it watches may hang."""
@@ -100,6 +103,15 @@ def holder_name() -> str:
     return f"{socket.gethostname()}, process {os.getpid()}"
 
 
+class LockHolder(NamedTuple):
+    """Who holds a lock."""
+
+    name: str
+    """Its host and its process."""
+    token: int
+    """What `AsyncLock.token` is there."""
+
+
 class HasTransaction(Protocol):
     """An `AsyncTransaction`, as far as a lock needs it."""
 
@@ -123,10 +135,13 @@ class AsyncLock:
 
     def __init__(self, client: KvorumClient, name: Subspace, ttl: float, timeout: float | None) -> None:
         self._client = client
+        self._name = name
         self._queue = Subspace(prefix=name.prefix + END_OF_NAME)
         self._ttl = ttl
         self._timeout = timeout
-        self._entered = False
+        self._in_use = threading.Lock()
+        """Held from `acquire` to `release`, and for ever once a block has begun."""
+        self._acquired: Holding | None = None
         self._lease: Renewal | None = None
         """Keeps its place in the queue; None while it has none."""
         self._number = 0
@@ -142,9 +157,8 @@ class AsyncLock:
         return lease is not None and lease.lost
 
     async def __aenter__(self) -> Self:
-        if self._entered:
+        if not self._in_use.acquire(blocking=False):
             raise RuntimeError(ENTERED_BEFORE)
-        self._entered = True
         # The client's own timeout ends a single try: an outage must not look as if somebody else did the work.
         limit = asyncio.timeout(max(self._timeout, ASK_S) if self._timeout else None)
         try:
@@ -166,6 +180,80 @@ class AsyncLock:
         assert self._lease is not None
         await self._lease.end_block(kind, problem, traceback)
 
+    async def acquire(self, blocking: bool = True, timeout: Seconds | None = None) -> bool:  # noqa: ASYNC109, FBT001, FBT002 - as in threading
+        """
+        Take it until `release`, where ``async with`` does not fit. Nothing is cancelled if it is lost: look at `lost`.
+
+        Args:
+            blocking: False: only if it is free.
+            timeout: Instead of that of `AsyncDatabase.lock`.
+
+        Returns:
+            False if somebody else held it for all that time.
+
+        Raises:
+            TimeoutError: The cluster did not say in that time whether it is free.
+        """
+        taken = False
+        with self._acquiring(blocking=blocking, timeout=timeout) as holding:
+            try:
+                await holding.begin()
+            except asyncio.CancelledError:
+                await holding.given_up(LEAVE_S)
+                raise
+            taken = True
+        return taken
+
+    async def release(self) -> None:
+        """End what `acquire` began, from any task; raises LeaseLostError if the lock was lost before."""
+        await self._let_go().finish()
+
+    @contextlib.contextmanager
+    def _acquiring(self, *, blocking: bool, timeout: Seconds | None) -> Iterator[Holding]:
+        """Around the wait of `acquire`, on both faces; ends without an error if somebody else holds the lock."""
+        if not blocking and timeout is not None:
+            msg = "blocking=False does not wait: give no timeout"
+            raise ValueError(msg)
+        wait_s = self._timeout if timeout is None else timeout_of(timeout)
+        if not self._in_use.acquire(blocking=False):
+            msg = "this lock object is in use, and not reentrant: call db.lock() for each thread or task"
+            raise RuntimeError(msg)
+        # One of its own: that of an interrupted call may still be leaving the queue.
+        turn = AsyncLock(self._client, self._name, self._ttl, wait_s if blocking else 0)
+        holding = Holding(turn)
+        try:
+            yield holding
+        except BaseException as problem:
+            self._in_use.release()
+            if not isinstance(problem, TimeoutError) or turn._obstacle != HELD:
+                raise
+        else:
+            self._acquired, self._lease, self.token = holding, turn._lease, turn.token
+
+    def _let_go(self) -> Holding:
+        """What `release` has to end; from now on it can be taken again."""
+        holding, self._acquired = self._acquired, None
+        if holding is None:
+            msg = "this lock was not taken with acquire(), or was released already"
+            raise RuntimeError(msg)
+        self._lease, self.token = None, 0
+        self._in_use.release()
+        return holding
+
+    async def holder(self) -> LockHolder | None:
+        """Who holds it now, this program or another one; None if it is free."""
+
+        async def first(tr: Transaction) -> LockHolder | None:
+            for key, name in await tr.get_range(*self._queue.range(), limit=1, family=LOCKS):
+                return LockHolder(json.loads(name), cast("int", self._queue.unpack(key)))
+            return None
+
+        return await self._client.run(first)
+
+    async def locked(self) -> bool:
+        """Whether anybody holds it now."""
+        return await self.holder() is not None
+
     def confirm(self, tr: HasTransaction) -> Coroutine[Any, Any, None]:
         """
         Have a transaction commit only if this program holds the lock; raises LeaseLostError if it does not.
@@ -175,6 +263,9 @@ class AsyncLock:
         must_be_transaction(tr.client, Transaction)
         # A program that only waits has the token 0, which is no place in any queue.
         text = "the lock was lost: its lease has ended" if self.token else "this program does not hold the lock"
+        if self.token and tr.client._caller is not self._client._caller:  # noqa: SLF001 - of this package
+            # It may be the same cluster, through another `connect`.
+            text = "the transaction's database does not have this lock: it is another database, or the lock was lost"
         tr.client.require(self._queue.pack(self.token), family=LOCKS, otherwise=LeaseLostError(text))
         return MayBeAwaited(tr.client.check_required)
 

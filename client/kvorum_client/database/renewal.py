@@ -16,6 +16,7 @@ from kvorum_client.errors import (
 )
 
 if TYPE_CHECKING:
+    from contextlib import AbstractAsyncContextManager
     from types import TracebackType
 
     from kvorum_client.client import KvorumClient
@@ -147,6 +148,48 @@ class Renewal:
                 if not is_transient(problem):
                     return None
             await asyncio.sleep(PAUSE_S)
+
+
+class Holding:
+    """The block of a lease or a lock in a task of its own, so that any task or thread can begin and end it."""
+
+    def __init__(self, held: AbstractAsyncContextManager[object]) -> None:
+        self._held = held
+        self._task: asyncio.Task[None] | None = None
+        self.end = asyncio.Event()
+        """Ends the block."""
+
+    async def begin(self) -> None:
+        """Wait until the block has begun."""
+        begun = asyncio.Event()
+        self._task = asyncio.create_task(self._hold(begun))
+        self._task.add_done_callback(lambda task: task.cancelled() or task.exception())  # the block may never end
+        waiting = asyncio.create_task(begun.wait())
+        try:
+            await asyncio.wait((waiting, self._task), return_when=asyncio.FIRST_COMPLETED)
+        except asyncio.CancelledError:
+            self._task.cancel()
+            raise
+        finally:
+            waiting.cancel()
+        if self._task.done():
+            await self._task
+
+    async def _hold(self, begun: asyncio.Event) -> None:
+        async with self._held:
+            begun.set()
+            await self.end.wait()
+
+    async def given_up(self, within_s: float) -> None:
+        """Wait until it is out of the queue: the program may close the database next."""
+        if self._task is not None:
+            await asyncio.wait((self._task,), timeout=within_s)
+
+    async def finish(self) -> None:
+        """End the block; raises LeaseLostError if it was lost before."""
+        assert self._task is not None
+        self.end.set()
+        await asyncio.shield(self._task)
 
 
 def _lost(text: str) -> LeaseLostError:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import codecs
 import json
+import math
 import os
 import sys
 import warnings
@@ -42,8 +43,10 @@ class ProgramKeyCommand:
             self._values, self._codec = address.values, codec_named(address.values)
             # Values are decoded here, one by one, so that a bad one does not end a range or a watch.
             self._address = replace(address, timeout_s=timeout_s, tls=tls(), values="bytes")
-        except ValueError as problem:
+        except (ValueError, ImportError) as problem:
             usage_error(str(problem))
+        self._as_json = self._values in ("json", "cbor")
+        """Whether values are typed and shown as JSON."""
         self._json = output is OutputFormat.JSON
         self._ending = ExitCode.DONE
 
@@ -80,9 +83,9 @@ class ProgramKeyCommand:
         try:
             # Without a byte order mark, only JSON is known not to hold zeros of its own.
             marked = data.startswith((codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-            is_file = marked or (self._values == "json" and data.lstrip(b"\0").startswith((b"{", b"[")))
+            is_file = marked or (self._as_json and data.lstrip(b"\0").startswith((b"{", b"[")))
             text = decode_text(data) if is_file else data.decode()
-            return read_json(text) if self._values == "json" else text
+            return read_json(text) if self._as_json else text
         except UnicodeDecodeError as problem:
             usage_error(
                 f"the value is not UTF-8, at byte {problem.start}: save it as that, or add values=bytes to the URL"
@@ -93,10 +96,11 @@ class ProgramKeyCommand:
     def _decoded(self, key: Key, stored: bytes) -> dict[str, Any]:
         """``value``; or ``error``, which is told on stderr too, and makes the command end with exit code 1."""
         try:
-            return {"value": self._codec.decode(stored)}
+            value = self._codec.decode(stored)
         except ValueError as problem:
             self._cannot(f"key {show_key(key)}: {problem}")
             return {"error": str(problem)}
+        return {"value": _for_json(value) if self._values == "cbor" else value}
 
     def _cannot(self, message: str) -> None:
         note(message)
@@ -109,7 +113,7 @@ class ProgramKeyCommand:
     def _shown(self, value: Any) -> bytes:
         if isinstance(value, bytes):
             return value
-        return (show_json(value) if self._values == "json" else str(value)).encode()
+        return (show_json(value) if self._as_json else str(value)).encode()
 
     def _object(self, key: Key, **value: Any) -> dict[str, Any]:
         """A key and its value for JSON; bytes as the other commands write them."""
@@ -235,3 +239,13 @@ class ProgramKeyCommand:
             line |= {"expired": True} if change.expired else {}
             return json.dumps(line, ensure_ascii=False).encode("utf-8", "backslashreplace")
         return kind.encode() + b"\t" + self._line(change.key, value)
+
+
+def _for_json(value: Any) -> Any:
+    """A value of CBOR, in which what JSON does not have is a string, as Python writes it."""
+    if isinstance(value, dict):
+        return {key if isinstance(key, str) else repr(key): _for_json(each) for key, each in value.items()}
+    if isinstance(value, list):
+        return [*map(_for_json, value)]
+    is_json = isinstance(value, str | int | None) or (isinstance(value, float) and math.isfinite(value))
+    return value if is_json else repr(value)

@@ -1,0 +1,150 @@
+"""`AsyncTransaction`: what the function that `AsyncDatabase.run` runs reads and writes with."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import TYPE_CHECKING, Any, TypeAlias
+
+from kvorum_client.database.codecs import (
+    as_codec,
+    decode_pair,
+    decode_value,
+    encode_pairs,
+    encode_value,
+    is_number,
+    must_count,
+)
+from kvorum_client.database.given import keys_of, lifetime, pairs_of, to_be_stamped
+from kvorum_client.database.pending import to_await
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from kvorum_client.database.codecs import Codec
+    from kvorum_client.database.given import HasId, Pairs, Seconds
+    from kvorum_client.subspace import Key, Subspace
+    from kvorum_client.transaction import SnapshotReads
+    from kvorum_client.transaction import Transaction as ClientTransaction
+
+_Counted: TypeAlias = "dict[bytes, tuple[Codec, Key]]"
+"""Keys that something is added to, with their codecs and their names."""
+
+
+class AsyncReadTransaction:
+    """The reads of a transaction. It depends on what they show, unless they are those of its ``snapshot``."""
+
+    def __init__(self, reads: ClientTransaction | SnapshotReads, space: Subspace, codec: Codec) -> None:
+        self._reads = reads
+        self.space = space
+        self.codec = codec
+
+    @to_await
+    async def get(self, key: Key, default: Any = None) -> Any:
+        """Value of a key; ``default`` if there is none."""
+        found = await self._reads.get(self.space.pack(key))
+        return default if found is None else decode_value(self.codec, key, found)
+
+    @to_await
+    async def items(
+        self,
+        start: Key = (),
+        *,
+        begin: Key = None,
+        end: Key = None,
+        prefix: Key = None,
+        limit: int | None = None,
+        reverse: bool = False,
+    ) -> list[tuple[Any, Any]]:
+        """Keys that begin with ``start``, and their values, in order; see `AsyncDatabase.items`."""
+        span = self.space.range(start, begin=begin, end=end, prefix=prefix)
+        pairs = await self._reads.get_range(*span, limit=limit, reverse=reverse)
+        return [decode_pair(self.space, self.codec, key, value) for key, value in pairs]
+
+
+class AsyncTransaction(AsyncReadTransaction):
+    """One attempt of a transaction: all reads show one moment, all writes happen at once, at the end."""
+
+    def __init__(
+        self, transaction: ClientTransaction, space: Subspace, codec: Codec, counted: _Counted | None = None
+    ) -> None:
+        super().__init__(transaction, space, codec)
+        self.client = transaction
+        """The same in bytes, for what is not here."""
+        self._counted = {} if counted is None else counted
+
+    def __truediv__(self, part: Key) -> AsyncTransaction:
+        """The same transaction for the part whose keys begin like this."""
+        return AsyncTransaction(self.client, self.space / part, self.codec, self._counted)
+
+    def with_codec(self, codec: Codec | str) -> AsyncTransaction:
+        """The same transaction with other values; see `AsyncDatabase.with_codec`."""
+        return AsyncTransaction(self.client, self.space, as_codec(codec), self._counted)
+
+    @property
+    def snapshot(self) -> AsyncReadTransaction:
+        """The same reads, of the same moment, but the transaction commits also if others change what they show."""
+        return AsyncReadTransaction(self.client.snapshot, self.space, self.codec)
+
+    def set(self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: HasId | None = None) -> None:
+        """Write a key; see `AsyncDatabase.set`."""
+        self.client.set(self.space.pack(key), encode_value(self.codec, key, value), **lifetime(ttl, lease))
+
+    def set_many(self, pairs: Pairs, *, ttl: Seconds | None = None, lease: HasId | None = None) -> None:
+        """Write several keys; none of them if one cannot be encoded."""
+        ends = lifetime(ttl, lease)
+        for packed, encoded in encode_pairs(self.space, self.codec, pairs_of(pairs)):
+            self.client.set(packed, encoded, **ends)
+
+    def set_versionstamped_key(self, start: Key, value: Any) -> None:
+        """Write a new key below ``start``; see `AsyncDatabase.set_versionstamped_key`. Only the commit decides it."""
+        self.client.set_versionstamped_key(to_be_stamped(self.space, start), encode_value(self.codec, start, value))
+
+    def delete(self, key: Key) -> None:
+        """Remove a key; a missing one is no error."""
+        self.client.delete(self.space.pack(key))
+
+    def delete_many(self, keys: Iterable[Key]) -> None:
+        """Remove several keys."""
+        for packed in [*map(self.space.pack, keys_of(keys))]:
+            self.client.delete(packed)
+
+    def add(self, key: Key, amount: int = 1) -> None:
+        """Add to an integer: no other transaction has to start again because of this. See `AsyncDatabase.add`."""
+        must_count(self.codec)
+        packed = self.space.pack(key)
+        is_written, value = self.client.written(packed)
+        if is_written:
+            _check_number(self.codec, key, value)
+        self.client.add(packed, amount)
+        if not is_written:
+            self._counted[packed] = self.codec, key
+
+    async def check_numbers(self) -> None:
+        """Refuse to add to what is no integer; the commit would make garbage of it. `AsyncDatabase.run` does this."""
+        if not self._counted or self.client.closed:
+            return
+        counted = self._counted.copy()
+        self._counted.clear()
+        found = await asyncio.gather(*map(self.client.stored, counted))
+        for (codec, key), value in zip(counted.values(), found, strict=True):
+            _check_number(codec, key, value)
+
+    def clear(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> None:
+        """Delete all keys that `items` would give."""
+        self.client.clear_range(*self.space.range(start, begin=begin, end=end, prefix=prefix))
+
+    def cancel(self) -> None:
+        """Write nothing."""
+        self.client.cancel()
+
+
+def _check_number(codec: Codec, key: Key, value: bytes | None) -> None:
+    if value is None or is_number(codec, value):
+        return
+    with contextlib.suppress(ValueError):
+        if type(number := codec.decode(value)) is int:
+            msg = f"{key!r} holds {number}, which is too large for a counter: nothing can be added to it"
+            raise TypeError(msg)
+    msg = f"{key!r} holds {value[:40]!r}, which is no integer: nothing can be added to it"
+    raise TypeError(msg)

@@ -1,0 +1,123 @@
+"""`Lease` and `Lock`: the same as `AsyncLease` and `AsyncLock` for code without asyncio."""
+
+from __future__ import annotations
+
+import os
+import threading
+from typing import TYPE_CHECKING, Self
+
+from kvorum_client.database import leases
+from kvorum_client.database.blocking_transaction import Transaction
+from kvorum_client.database.leases import ENTERED_BEFORE, must_be_transaction
+from kvorum_client.database.renewal import Holding
+from kvorum_client.errors import KvorumError
+
+if TYPE_CHECKING:
+    from types import TracebackType
+
+    from kvorum_client.database.given import Seconds
+    from kvorum_client.database.leases import AsyncLease, AsyncLock, LockHolder
+    from kvorum_client.database.loop_thread import LoopThread
+
+
+class _Held:
+    """Something that lasts for a block, held by a task on the loop while the block runs in its own thread."""
+
+    def __init__(self, held: AsyncLease | AsyncLock, thread: LoopThread) -> None:
+        self._held = held
+        self._thread = thread
+        self._holding = Holding(held)
+        self._entered = threading.Lock()
+
+    @property
+    def lost(self) -> bool:
+        """Whether it has ended although the block still runs: stop what must not be done twice."""
+        return self._held.lost
+
+    def __enter__(self) -> Self:
+        if not self._entered.acquire(blocking=False):
+            raise RuntimeError(ENTERED_BEFORE)
+        self._begin(self._holding)
+        return self
+
+    def _begin(self, holding: Holding) -> None:
+        self._thread = self._thread.here()
+        try:
+            self._thread.call(holding.begin())
+        except BaseException:
+            # Ctrl-C or a gevent timeout may come when it is held already; it would be renewed for ever.
+            self._thread.loop.call_soon_threadsafe(holding.end.set)
+            self._thread.call(holding.given_up(leases.LEAVE_S))
+            raise
+
+    def __exit__(
+        self, kind: type[BaseException] | None, problem: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        """End it; raises LeaseLostError if it was lost before, unless the block failed for another reason."""
+        try:
+            self._finish(self._holding)
+        except KvorumError:
+            if problem is None:
+                raise
+
+    def _finish(self, holding: Holding) -> None:
+        if self._thread.process != os.getpid():
+            return  # a forked child leaves the block; its parent still holds this
+        self._thread.loop.call_soon_threadsafe(holding.end.set)  # also if the wait below is interrupted
+        self._thread.call(holding.finish())
+
+
+class Lease(_Held):
+    """A lease that is renewed for as long as the ``with`` block runs; see `Database.lease`."""
+
+    def __init__(self, lease: AsyncLease, thread: LoopThread) -> None:
+        super().__init__(lease, thread)
+        self.lease = lease
+
+    @property
+    def id(self) -> int:
+        """Its name in the cluster, once the block has begun."""
+        return self.lease.id
+
+    @property
+    def ttl(self) -> float:
+        """Seconds that the cluster waits for a renewal."""
+        return self.lease.ttl
+
+
+class Lock(_Held):
+    """A lock that one program holds at a time; see `Database.lock`."""
+
+    def __init__(self, lock: AsyncLock, thread: LoopThread) -> None:
+        super().__init__(lock, thread)
+        self.lock = lock
+
+    @property
+    def token(self) -> int:
+        """Larger for every later holder: other systems can refuse whoever shows a smaller one."""
+        return self.lock.token
+
+    def acquire(self, blocking: bool = True, timeout: Seconds | None = None) -> bool:  # noqa: FBT001, FBT002 - as in threading
+        """Take it until `release`; False if somebody else holds it for too long. See `AsyncLock.acquire`."""
+        taken = False
+        with self.lock._acquiring(blocking=blocking, timeout=timeout) as holding:  # noqa: SLF001 - one class in two faces
+            self._begin(holding)
+            taken = True
+        return taken
+
+    def release(self) -> None:
+        """End what `acquire` began, from any thread; raises LeaseLostError if the lock was lost before."""
+        self._finish(self.lock._let_go())  # noqa: SLF001 - one class in two faces
+
+    def holder(self) -> LockHolder | None:
+        """Who holds it now, this program or another one; None if it is free."""
+        return self._thread.here().call(self.lock.holder())
+
+    def locked(self) -> bool:
+        """Whether anybody holds it now."""
+        return self.holder() is not None
+
+    def confirm(self, tr: Transaction) -> None:
+        """Have a transaction commit only if this program holds the lock; raises LeaseLostError if it does not."""
+        must_be_transaction(tr, Transaction)
+        self._thread.here().call(self.lock.confirm(tr.transaction))

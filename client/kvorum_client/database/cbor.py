@@ -1,0 +1,125 @@
+"""
+Values as `CBOR <https://cbor.io>`_, which has more types than JSON. Reading one runs no code of its writer.
+
+Integers of 64 bits are stored as `JsonCodec` stores them, so that the cluster can count. What CBOR has no tag for is
+written with tag 27, as the name of a type and its arguments.
+"""
+
+from __future__ import annotations
+
+import io
+import re
+from collections.abc import Mapping, Sequence
+from datetime import date, datetime, time, timedelta
+from decimal import Decimal
+from typing import Any, Final
+from uuid import UUID
+
+from cbor2 import CBORDecoder, CBORError, CBORTag, dumps
+
+from kvorum_client.database.counters import COUNTER_BYTES, as_counter, is_counter
+
+NESTING_MAX: Final = 100
+"""Containers in containers; the library's encoder has no limit, and would overflow the stack."""
+
+_OBJECT: Final = 27
+_MADE_BY: Final[dict[str, Any]] = {
+    "datetime": datetime.fromisoformat,
+    "time": time.fromisoformat,
+    "timedelta": timedelta,
+    "Decimal": Decimal,
+}
+_SELF_DESCRIBED: Final = b"\xd9\xd9\xf7"
+"""A tag that means nothing. It lengthens what would have the length of a counter."""
+_COUNTER_AS_TEXT: Final = re.compile(rb"-?[0-9]{17,19}")
+_SCALARS: Final = (str, int, float, bytes, type(None), bytearray, memoryview, date, time, timedelta, Decimal, UUID)
+
+
+class CborCodec:
+    """What JSON takes, and bytes, dates and times, UUID, Decimal, sets, and dicts with any of these as keys."""
+
+    def encode(self, value: Any) -> bytes:
+        """Encode; None is refused, because a missing key reads as None."""
+        if (counter := as_counter(value)) is not None:
+            return counter
+        if value is None:
+            msg = "None cannot be stored: a missing key reads as None; delete the key instead"
+            raise TypeError(msg)
+        _check((value,), 0)
+        try:
+            encoded = dumps(value, encoders=_ENCODERS)
+        except CBORError as error:
+            raise TypeError(str(error)) from None
+        return _SELF_DESCRIBED + encoded if len(encoded) == COUNTER_BYTES else encoded
+
+    def decode(self, value: bytes) -> Any:
+        """Decode; raises ValueError for what no such codec has written."""
+        if is_counter(value):
+            return int.from_bytes(value, "little", signed=True)
+        if _COUNTER_AS_TEXT.fullmatch(value):
+            return int(value)
+        stream = io.BytesIO(value.removeprefix(_SELF_DESCRIBED))
+        try:
+            found = CBORDecoder(stream, tag_hook=_from_tag).decode()
+        except CBORError as error:
+            cause = str(error)
+        else:
+            if not stream.read(1):
+                return found
+            cause = "more follows its end"
+        msg = f"the value {value[:40]!r} is not CBOR ({cause}): was it written with other values=, or another client?"
+        raise ValueError(msg)
+
+    def is_number(self, value: bytes) -> bool:
+        """Whether it is an integer."""
+        return is_counter(value)
+
+
+def _check(items: Any, depth: int) -> None:
+    """Refuse what is nested too deeply, and types that are not promised to come back."""
+    if depth > NESTING_MAX:
+        msg = f"a value may be nested {NESTING_MAX} deep, and must not contain itself"
+        raise ValueError(msg)
+    for item in items:
+        if isinstance(item, _SCALARS):
+            continue
+        if isinstance(item, Mapping):
+            _check(item.values(), depth + 1)
+        elif not isinstance(item, Sequence | set | frozenset):
+            msg = f"values=cbor cannot store a {type(item).__name__}: make a dict of it, or use a codec of your own"
+            raise TypeError(msg)
+        _check(item, depth + 1)
+
+
+def _write_datetime(encoder: Any, value: datetime) -> None:
+    if value.utcoffset() is None:
+        encoder.encode_semantic(_OBJECT, ["datetime", value.isoformat()])
+    else:
+        encoder.encode_datetime(value)
+
+
+def _write_decimal(encoder: Any, value: Decimal) -> None:
+    if value.is_finite() and (value or not value.is_signed()):
+        encoder.encode_decimal(value)
+    else:  # would come back as a float, or without its sign
+        encoder.encode_semantic(_OBJECT, ["Decimal", str(value)])
+
+
+_ENCODERS: Final[dict[type, Any]] = {
+    datetime: _write_datetime,
+    Decimal: _write_decimal,
+    time: lambda encoder, value: encoder.encode_semantic(_OBJECT, ["time", value.isoformat()]),
+    timedelta: lambda encoder, value: encoder.encode_semantic(
+        _OBJECT, ["timedelta", value.days, value.seconds, value.microseconds]
+    ),
+    memoryview: lambda encoder, value: encoder.encode(bytes(value)),
+}
+
+
+def _from_tag(tag: CBORTag, _immutable: bool) -> Any:  # noqa: FBT001 - called by the library
+    """The library reports whatever this raises as an error of its own."""
+    if tag.tag != _OBJECT:
+        msg = f"unknown tag {tag.tag}"
+        raise ValueError(msg)
+    name, *arguments = tag.value
+    return _MADE_BY[name](*arguments)

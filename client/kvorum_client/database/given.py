@@ -1,0 +1,103 @@
+"""What programs pass to a database, in the form that the client takes. Errors use the names that the program wrote."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Mapping
+from datetime import timedelta
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
+
+from kvorum_client.arguments import check_seconds, milliseconds
+from kvorum_client.client import AGE_MAX_S
+from kvorum_client.errors import InvalidRequestError
+from kvorum_client.tuples import Versionstamp, pack
+
+if TYPE_CHECKING:
+    from kvorum_client.subspace import Key, Subspace
+
+Seconds: TypeAlias = float | timedelta
+Pairs: TypeAlias = Mapping[Any, Any] | Iterable[tuple[Any, Any]]
+"""A dict, or keys with their values."""
+
+_STAMP: Final = pack((Versionstamp(bytes(10)),))
+"""The cluster writes over its last ten bytes: the commit's version ends ``transaction``, the position is ``user``."""
+
+
+class HasId(Protocol):
+    """A lease of either face."""
+
+    @property
+    def id(self) -> int:
+        """Its name in the cluster."""
+        ...
+
+
+def _seconds(name: str, given: Seconds) -> float:
+    if isinstance(given, timedelta):
+        return given.total_seconds()
+    check_seconds(name, given)
+    return given
+
+
+def ttl_of(ttl: Seconds) -> float:
+    """Seconds that a key, a lease or a lock lives."""
+    seconds = _seconds("ttl", ttl)
+    milliseconds("ttl", seconds)
+    return seconds
+
+
+def timeout_of(timeout: Seconds | None) -> float | None:
+    """Seconds to wait."""
+    if timeout is None:
+        return None
+    seconds = _seconds("timeout", timeout)
+    if math.isnan(seconds):
+        msg = "timeout is nan; it must be a number of seconds, or None"
+        raise InvalidRequestError(msg)
+    return seconds
+
+
+def age_of(max_age: Seconds | None) -> float | None:
+    """Seconds that an answer may be old."""
+    if max_age is None:
+        return None
+    seconds = _seconds("max_age", max_age)
+    if not 0 <= seconds <= AGE_MAX_S:
+        msg = f"max_age must be 0 to {AGE_MAX_S:g} seconds, not {seconds}"
+        raise InvalidRequestError(msg)
+    return seconds
+
+
+def lifetime(ttl: Seconds | None, lease: HasId | None) -> dict[str, Any]:
+    """The options of a write that say what its key ends with."""
+    if lease is None:
+        return {} if ttl is None else {"ttl_s": ttl_of(ttl)}
+    if not hasattr(lease, "id"):
+        msg = f"lease must be what db.lease(...) gives, not {type(lease).__name__}"
+        raise TypeError(msg)
+    if ttl is not None:
+        msg = "a key ends with a lease or after ttl: give one of them"
+        raise InvalidRequestError(msg)
+    return {"lease": lease.id}
+
+
+def keys_of(keys: Iterable[Key]) -> list[Key]:
+    """Several keys. One key must not be taken apart into several."""
+    if isinstance(keys, str | bytes | tuple):
+        msg = f"give a list of keys: a {type(keys).__name__} is one key"
+        raise TypeError(msg)
+    return [*keys]
+
+
+def pairs_of(pairs: Pairs) -> list[tuple[Key, Any]]:
+    """Keys with their values."""
+    found: list[Any] = [*(pairs.items() if isinstance(pairs, Mapping) else pairs)]
+    if not all(isinstance(pair, tuple | list) and len(pair) == 2 for pair in found):
+        msg = "give a dict, or a list of (key, value)"
+        raise TypeError(msg)
+    return found
+
+
+def to_be_stamped(space: Subspace, start: Key) -> bytes:
+    """A key whose last element the commit makes a versionstamp."""
+    return space.pack(start) + _STAMP

@@ -1,0 +1,310 @@
+"""The calls that users of Redis, etcd and FoundationDB expect, each on both faces of a database in memory."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import math
+import os
+import threading
+from datetime import timedelta
+
+import pytest
+
+import kvorum
+from kvorum_client.database import changes
+from kvorum_client.database.loop_thread import loop_thread
+
+MINUTE = timedelta(minutes=1)
+
+
+class Requests(kvorum.Observer):
+    def __init__(self):
+        self.made = []
+
+    def call_begun(self, method, family):
+        self.made.append(method)
+
+
+class Awaited:
+    """Lets one test drive the async face, too: waits for whatever an object returns."""
+
+    def __init__(self, thing):
+        self.thing = thing
+
+    def __getattr__(self, name):
+        member = getattr(self.thing, name)
+        if not callable(member):
+            return Awaited(member) if isinstance(member, kvorum.AsyncReadTransaction) else member
+
+        async def called(*arguments, **options):
+            result = member(*arguments, **options)
+            if inspect.isasyncgen(result):
+                return [each async for each in result]
+            if isinstance(result, kvorum.AsyncChanges):
+                return Awaited(await result.__aenter__())
+            if isinstance(result, kvorum.AsyncLock):
+                return Awaited(result)
+            return await result if inspect.isawaitable(result) else result
+
+        return lambda *arguments, **options: loop_thread().call(called(*arguments, **options))
+
+    def __next__(self):
+        return self.__getattr__("__anext__")()
+
+    def run(self, body, **options):
+        return self.__getattr__("run")(lambda tr: asyncio.to_thread(body, Awaited(tr)), **options)
+
+
+@pytest.fixture(scope="module")
+def shared():
+    requests = Requests()
+    with kvorum.connect("memory:", observer=requests) as db:
+        yield db, requests.made
+
+
+@pytest.fixture(params=["blocking", "async"])
+def db(shared, request):
+    part = shared[0] / request.node.name
+    return part if request.param == "blocking" else Awaited(part.db)
+
+
+@pytest.fixture
+def once(shared):
+    """Makes a call, which must be one request."""
+
+    def call(function, *arguments, **options):
+        shared[1].clear()
+        result = function(*arguments, **options)
+        result = [*result] if inspect.isgenerator(result) else result
+        assert len(shared[1]) == 1, shared[1]
+        return result
+
+    return call
+
+
+def keys(pairs):
+    return [key for key, _ in pairs]
+
+
+# --- durations ---
+
+
+def test_timedelta_stands_wherever_seconds_do(db):
+    """A lease reaches the cluster with that time."""
+    db.set("a", 1, ttl=MINUTE)
+    db.run(lambda tr: tr.set("b", 2, ttl=MINUTE), timeout=MINUTE)
+    assert db.get("a", max_age=MINUTE) == 1
+    assert keys(db.items(max_age=MINUTE)) == ["a", "b"]
+    assert db.lease(MINUTE).ttl == 60
+    lock = db.lock("job", ttl=MINUTE, timeout=MINUTE)
+    assert lock.acquire(timeout=MINUTE)
+    lock.release()
+
+
+@pytest.mark.parametrize("bad", [0, -MINUTE, math.nan, math.inf, "5"])
+def test_errors_name_ttl_as_the_program_does(db, bad):
+    """Not as the byte-level client does."""
+    for call in (
+        lambda: db.set("a", 1, ttl=bad),
+        lambda: db.set_many({"a": 1}, ttl=bad),
+        lambda: db.run(lambda tr: tr.set("a", 1, ttl=bad)),
+        lambda: db.lease(bad),
+        lambda: db.lock("a", ttl=bad),
+    ):
+        with pytest.raises(TypeError if bad == "5" else kvorum.InvalidRequestError, match=r"^ttl "):
+            call()
+
+
+def test_errors_name_other_times_as_the_program_does(db):
+    """A timeout of nan is none."""
+    for name, call in (
+        ("timeout", lambda: db.lock("a", timeout=math.nan)),
+        ("timeout", lambda: db.lock("a").acquire(timeout=math.nan)),
+        ("timeout", lambda: db.run(print, timeout=math.nan)),
+        ("max_age", lambda: db.get("a", max_age=2 * MINUTE)),
+    ):
+        with pytest.raises(kvorum.InvalidRequestError, match=f"^{name} "):
+            call()
+
+
+# --- many keys ---
+
+
+def test_set_many_writes_all_or_nothing(db, once):
+    """From a dict or from pairs."""
+    once(db.set_many, {"a": 1, ("b", 2): [2]})
+    db.set_many((name, 3) for name in "cd")
+    db.set_many({})
+    for bad in ({"e": 1, "f": None}, ["ef"], "ef"):
+        with pytest.raises(TypeError):
+            db.set_many(bad)
+    assert dict(db.items()) == {"a": 1, ("b", 2): [2], "c": 3, "d": 3}
+    db.run(lambda tr: (tr.set_many({"e": 5}), tr.delete_many(["a", ("b", 2), "missing"])))
+    assert keys(db.items()) == ["c", "d", "e"]
+
+
+STORED = ["u", ("u", "a"), ("u", "an", 1), ("u", "ana"), ("u", "b"), ("u", 1), ("u", 2), ("u", 10), "u\0", "u:1", "v"]
+RANGES = [
+    ({"begin": ("u", 2), "end": "u:1"}, [("u", 2), ("u", 10), "u\0"]),
+    ({"start": "u", "begin": ("u", 2)}, [("u", 2), ("u", 10)]),
+    ({"start": "u", "end": ("u", "ana")}, [("u", "a"), ("u", "an", 1)]),
+    ({"begin": "v", "end": "u"}, []),
+    ({"prefix": "u:"}, ["u:1"]),
+    ({"prefix": "u\0"}, ["u\0"]),
+    ({"prefix": "u"}, STORED[:-1]),
+    ({"prefix": ""}, STORED),
+    ({"prefix": b"u"}, []),
+    ({"prefix": ("u", "an")}, [("u", "an", 1), ("u", "ana")]),
+    ({"prefix": ("u", "a"), "begin": ("u", "an", 1, None)}, [("u", "ana")]),
+]
+
+
+@pytest.mark.parametrize(("span", "inside"), RANGES)
+def test_ranges_go_from_key_to_key_or_by_text(db, once, span, inside):
+    """Every call that takes a range means the same keys by it."""
+    db.set_many(dict.fromkeys(STORED, 1))
+    assert keys(once(db.items, **span)) == inside
+    assert keys(db.items(**span, reverse=True, limit=2)) == inside[::-1][:2]
+    assert keys(db.run(lambda tr: tr.items(**span))) == inside
+    db.clear(**span)
+    assert keys(db.items()) == [key for key in STORED if key not in inside]
+
+
+def test_bounds_that_cannot_be_meant_are_refused(db):
+    """They would take everything, or nothing."""
+    with pytest.raises(ValueError, match=r"give the whole key, such as \('u', 5\)"):
+        db.clear("u", end=5)
+    for prefix in (5, ("u", 5), ()):
+        with pytest.raises(TypeError, match="prefix must be a string"):
+            db.clear(prefix=prefix)
+
+
+def test_versionstamped_keys_sort_as_they_were_written(db, once):
+    """Also those of one commit; each is an ordinary key afterwards."""
+    first = once(db.set_versionstamped_key, "log", 0)
+    db.run(lambda tr: [tr.set_versionstamped_key("log", number) for number in range(1, 300)])
+    last = db.set_versionstamped_key("log", 300)
+    found = [*db.items("log")]
+    assert [value for _, value in found] == [*range(301)]
+    assert keys(found) == sorted(keys(found)) == [first, *keys(found)[1:-1], last]
+    assert isinstance(first[1], kvorum.Versionstamp)
+    assert db.get(db.set_versionstamped_key((), "alone")) == "alone"
+
+
+@pytest.mark.parametrize("read", [lambda reads: reads.get(("a", 1)), lambda reads: reads.items("a")[0][1]])
+@pytest.mark.parametrize(("snapshot", "seen"), [(True, [1]), (False, [1, 2])])
+def test_snapshot_reads_do_not_conflict(db, read, snapshot, seen):
+    """Ordinary ones make the function run again."""
+    db.set(("a", 1), 1)
+    attempts = []
+
+    def body(tr):
+        attempts.append(read(tr.snapshot if snapshot else tr))
+        if len(attempts) == 1:
+            db.set(("a", 1), 2)
+        tr.set("b", 1)
+
+    db.run(body)
+    assert attempts == seen
+
+
+# --- watches ---
+
+
+@pytest.mark.parametrize("count", [0, 1, 16, 17, 40])
+def test_watch_begins_with_the_values_of_one_moment(db, monkeypatch, count):
+    """What is written while its pages are read follows as changes, once; the version says when they begin."""
+    monkeypatch.setattr(changes, "PAGE_PAIRS", 4)
+    present = [("c" if number == 0 else ("c", number), number) for number in range(count)]
+    db.set_many([*present, ("other", 1)])
+    watch = db.watch("c", initial=True)
+    db.set(("c", 39), "new")
+    seen = []
+    while watch.version is None:
+        seen.append(next(watch)[:2])
+        db.set(("c", 39), len(seen))
+    assert seen == present
+    resumed = db.watch("c", from_version=watch.version)
+    for each in (watch, resumed):
+        assert [next(each).value for _ in range(count + 1)] == ["new", *range(1, count + 1)]
+        each.close()
+
+
+def test_watch_takes_a_prefix_and_ends_among_present_values(db):
+    """A watch that is resumed has no present values."""
+    db.set_many({"a:1": 1, "a:2": 2, "b": 3})
+    watch, closed = db.watch(prefix="a:", initial=True), db.watch(initial=True)
+    db.set_many({"a": 4, "a:3": 5})
+    assert [next(watch).value for _ in range(3)] == [1, 2, 5]
+    for each in (watch, closed):
+        each.close()
+        with pytest.raises((StopIteration, StopAsyncIteration)):
+            next(each)
+    with pytest.raises(ValueError, match="give one of them"):
+        db.watch(initial=True, from_version=1)
+
+
+# --- locks ---
+
+
+def test_lock_is_acquired_and_released_again_and_again(db):
+    """Who gave up has left the queue, and everybody sees who holds it."""
+    mine, other = db.lock("job"), db.lock("job")
+    assert (mine.holder(), mine.locked()) == (None, False)
+    tokens = []
+    for holder, waiter in ((mine, other), (other, mine), (mine, other)):
+        assert holder.acquire(blocking=False) is True
+        assert waiter.acquire(blocking=False) is waiter.acquire(timeout=0.02) is False
+        assert waiter.locked()
+        assert waiter.holder().token == holder.token
+        assert waiter.holder().name.endswith(f"process {os.getpid()}")
+        tokens.append(holder.token)
+        holder.release()
+    assert tokens == sorted(set(tokens))
+    assert not mine.locked()
+
+
+def test_lock_is_released_by_another_thread_to_a_waiter(db):
+    """Misuse is told, and changes nothing."""
+    mine, other = db.lock("job"), db.lock("job")
+    with pytest.raises(RuntimeError, match="not taken with acquire"):
+        mine.release()
+    with pytest.raises(ValueError, match="give no timeout"):
+        mine.acquire(blocking=False, timeout=1)
+    mine.acquire()
+    with pytest.raises(RuntimeError, match="not reentrant"):
+        mine.acquire()
+    releasing = threading.Timer(0.05, mine.release)
+    releasing.start()
+    assert other.acquire()
+    releasing.join()
+    other.release()
+
+
+async def test_acquired_lock_that_is_lost_says_so_and_cancels_nobody():
+    """It fences until then, and can be taken again afterwards; a cancelled waiter leaves the queue."""
+    async with kvorum.connect_async("memory:") as db:
+        lock = db.lock("job", ttl=1)
+        await lock.acquire()
+        await db.run(lock.confirm)
+        (lease,) = await db.client.list_leases()
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(db.lock("job").acquire(), 0.1)
+        await db.client.revoke_lease(lease.lease_id)
+        while not lock.lost:
+            await asyncio.sleep(0.02)
+        with pytest.raises(kvorum.LeaseLostError):
+            await db.run(lock.confirm)
+        with pytest.raises(kvorum.LeaseLostError):
+            await lock.release()
+        assert await lock.acquire(timeout=5)
+        await lock.release()
+
+
+def test_confirm_names_a_transaction_of_another_database(shared):
+    """The lease has not ended."""
+    with kvorum.connect("memory:") as other, shared[0].lock("elsewhere") as lock:
+        with pytest.raises(kvorum.LeaseLostError, match="it is another database"):
+            other.run(lock.confirm)
+        assert not lock.lost
