@@ -103,7 +103,7 @@ class Lock(_Held):
         with self.lock._acquiring(blocking=blocking, timeout=timeout) as holding:  # noqa: SLF001 - one class in two faces
             self._begin(holding)
             taken = True
-        return taken
+        return taken  # noqa: RET504 - the context may end the block early
 
     def release(self) -> None:
         """End what `acquire` began, from any thread; raises LeaseLostError if the lock was lost before."""

@@ -202,7 +202,7 @@ class AsyncLock:
                 await holding.given_up(LEAVE_S)
                 raise
             taken = True
-        return taken
+        return taken  # noqa: RET504 - the context may end the block early
 
     async def release(self) -> None:
         """End what `acquire` began, from any task; raises LeaseLostError if the lock was lost before."""
