@@ -8,6 +8,7 @@ out; every error is a ``KvorumError`` that says whether it may be retried and wh
 from __future__ import annotations
 
 from kvorum_client.client import KvorumClient
+from kvorum_client.counters import CounterOverflowError, NotACounterError
 from kvorum_client.errors import (
     ClientClosedError,
     ConflictError,
@@ -54,6 +55,7 @@ __all__ = [
     "ClusterHealth",
     "ConflictError",
     "Connector",
+    "CounterOverflowError",
     "DatabaseInUseError",
     "FutureVersionError",
     "HistoryGoneError",
@@ -67,6 +69,7 @@ __all__ = [
     "Member",
     "NodeHealth",
     "NodeStatus",
+    "NotACounterError",
     "Observer",
     "OutcomeUnknownError",
     "OverloadedError",

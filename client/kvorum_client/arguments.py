@@ -8,6 +8,7 @@ one; a ``bytearray`` or ``memoryview`` may still change after the call.
 from __future__ import annotations
 
 import math
+from collections.abc import Iterable
 from numbers import Real
 from typing import Final, TypeAlias
 
@@ -18,7 +19,7 @@ Data: TypeAlias = bytes | bytearray | memoryview | str
 
 FAMILY_BYTES_MAX: Final = 255
 SECONDS_MAX: Final = 1e12
-"""Whatever is above has no place in the request; the cluster's own bound is a year."""
+"""Whatever is above has no place in the request; the cluster's own bound is ten years."""
 
 
 def as_bytes(name: str, value: object) -> bytes:
@@ -41,6 +42,19 @@ def as_bytes(name: str, value: object) -> bytes:
     except UnicodeEncodeError as problem:
         text = f"{name} cannot be written as UTF-8: {problem}"
         raise InvalidRequestError(text) from problem
+
+
+def as_keys(keys: object) -> list[bytes]:
+    """
+    Several keys as the cluster takes them.
+
+    Raises:
+        TypeError: It is a single key, or no collection of keys.
+    """
+    if isinstance(keys, bytes | bytearray | memoryview | str) or not isinstance(keys, Iterable):
+        text = f"keys must be a list of keys, not {type(keys).__name__}"
+        raise TypeError(text)
+    return [as_bytes("key", key) for key in keys]
 
 
 def as_range(begin: object, end: object, limit: int | None = None) -> tuple[bytes, bytes | None]:
@@ -115,19 +129,24 @@ def milliseconds(name: str, seconds: float) -> int:
     """
     check_seconds(name, seconds)
     if not 0 < seconds < SECONDS_MAX:
-        text = f"{name} is {seconds}; it must be a number of seconds above 0, and at most a year"
+        text = (
+            f"{name} is {seconds}; it must be a number of seconds above 0, at most a year for a lease and ten for a key"
+        )
         raise InvalidRequestError(text)
     return math.ceil(seconds * 1000)
 
 
-def binding(lease: object, ttl_s: float | None) -> dict[str, object]:
+def binding(lease: object, ttl_s: float | None, *, keep_ttl: bool = False) -> dict[str, object]:
     """
     Fields that say what a key ends with; none if nothing does.
 
     Raises:
         TypeError: One of them is no number.
-        InvalidRequestError: Both are given.
+        InvalidRequestError: Several are given.
     """
+    if keep_ttl and (lease is not None or ttl_s is not None):
+        text = "keep_ttl excludes lease and ttl_s: give one of them"
+        raise InvalidRequestError(text)
     if lease is None:
         return {} if ttl_s is None else {"ttl_ms": milliseconds("ttl_s", ttl_s)}
     if ttl_s is not None:

@@ -9,6 +9,8 @@ from __future__ import annotations
 import operator
 from typing import TYPE_CHECKING, Final
 
+from kvorum_client.counters import incremented
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
@@ -49,6 +51,8 @@ _COMBINE: Final[Mapping[str, Callable[[bytes, bytes], bytes | None]]] = {
 
 def combined(kind: str, found: bytes | None, operand: bytes) -> bytes | None:
     """Value after an operation on the one before; None is a key that does not exist."""
+    if kind == "INCREMENT":
+        return incremented(found, operand)
     if found is None:
         return None if kind == COMPARE_AND_CLEAR else operand
     return _COMBINE[kind](found, operand)

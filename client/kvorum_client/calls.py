@@ -43,7 +43,9 @@ With less time left no further attempt begins, unless the whole call has little:
 became of it, and that would hide what the earlier attempts were told.
 """
 
-_DECIDED_BY_APPLY: Final = frozenset({"CONFLICT", "TRANSACTION_TOO_OLD", "FUTURE_VERSION", "LEASE_NOT_FOUND"})
+_DECIDED_BY_APPLY: Final = frozenset(
+    {"CONFLICT", "TRANSACTION_TOO_OLD", "FUTURE_VERSION", "LEASE_NOT_FOUND", "NOT_A_COUNTER", "OVERFLOW"}
+)
 """Refusals of a write that only the log can give: they stand for the whole request, whatever its attempts said."""
 
 _NOTHING_NEW: Final = frozenset({"getReadVersion", "snapshotGet", "snapshotGetRange", "renewLease"})
@@ -63,6 +65,8 @@ _METHODS: Final = {
     "getReadVersion": ("GetReadVersion", _READ),
     "get": ("Get", _READ),
     "getRange": ("GetRange", _READ),
+    "getMany": ("GetMany", _READ),
+    "getKeys": ("GetKeys", _READ),
     "snapshotGet": ("SnapshotGet", CallKind.SNAPSHOT),
     "snapshotGetRange": ("SnapshotGetRange", CallKind.SNAPSHOT),
     "setKey": ("Set", CallKind.WRITE),

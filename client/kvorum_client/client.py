@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import inspect
 import math
+from functools import partial
 from random import Random
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar, cast
 
 from kvorum_client.arguments import (
     as_bytes,
+    as_keys,
     as_range,
     binding,
     check_family,
@@ -18,9 +20,11 @@ from kvorum_client.arguments import (
     milliseconds,
 )
 from kvorum_client.attempts import Attempts
+from kvorum_client.batches import commit, key_pages, look_up, operation
 from kvorum_client.calls import Caller, Settings
 from kvorum_client.connection import REQUEST_BYTES_MAX
 from kvorum_client.contention import Contention
+from kvorum_client.counters import as_amount
 from kvorum_client.errors import InvalidRequestError, KvorumError
 from kvorum_client.leader import Strategy
 from kvorum_client.moments import Moments
@@ -33,10 +37,11 @@ from kvorum_client.transaction import Transaction, means_unknown_family
 from kvorum_client.watch import Watch, end_of_prefix
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
+    from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
     from types import TracebackType
 
     from kvorum_client.arguments import Data
+    from kvorum_client.batches import Ask
     from kvorum_client.observer import Observer
     from kvorum_client.pool import Connector
     from kvorum_client.results import NodeStatus
@@ -230,6 +235,7 @@ class KvorumClient:
         family: str | None = None,
         lease: int | None = None,
         ttl_s: float | None = None,
+        keep_ttl: bool = False,
         retry_unknown: bool = False,
         timeout_s: float | None = None,
     ) -> None:
@@ -241,7 +247,8 @@ class KvorumClient:
             value: May be empty.
             family: Column family; None is the default one.
             lease: Delete the key when this lease ends (`grant_lease`), unless somebody writes it before.
-            ttl_s: Delete the key after this time, unless somebody writes it before; a second to a year.
+            ttl_s: Delete the key after this time, unless somebody writes it before; 0.1 s to ten years.
+            keep_ttl: Leave the key the lease or the time that it has; any other write takes them away.
             retry_unknown: Matters only without ``exactly_once``: repeat the write also if an attempt may have been
                 done. Harmless unless somebody else writes the key in between: then the repetition overwrites theirs.
             timeout_s: Time budget instead of the client's.
@@ -254,7 +261,11 @@ class KvorumClient:
         key = as_bytes("key", key)
         value = as_bytes("value", value)
         check_family(family)
-        fields: dict[str, object] = {"key": key, "value": value, "column_family": family, **binding(lease, ttl_s)}
+        ends = binding(lease, ttl_s, keep_ttl=keep_ttl)
+        if keep_ttl:
+            await self._commit([operation("SET_KEEP_TTL", key, value, family)], timeout_s, retry_unknown=retry_unknown)
+            return
+        fields: dict[str, object] = {"key": key, "value": value, "column_family": family, **ends}
         await self._caller.call("setKey", fields, timeout_s=timeout_s, retry_unknown=retry_unknown)
 
     async def delete(
@@ -287,6 +298,188 @@ class KvorumClient:
         fields: dict[str, object] = {"key": key, "value_prefix": value_buffer, "column_family": family}
         reply = await self._caller.call("setVersionstampedValue", fields, timeout_s=timeout_s)
         return _bytes(reply.generated_value)
+
+    # --- writes that answer: each is one request, and a repeated one gets the answer of the first --------------------
+
+    async def increment(
+        self,
+        key: Data,
+        amount: int = 1,
+        *,
+        family: str | None = None,
+        ttl_s: float | None = None,
+        timeout_s: float | None = None,
+    ) -> int:
+        """
+        Add to a counter and return the sum; any number of clients may do so at once.
+
+        A counter is a signed integer in eight bytes, the lowest first. A missing key counts as 0 and gets ``ttl_s``;
+        one that exists keeps its lease or its time.
+
+        Raises:
+            NotACounterError: The key has another value.
+            CounterOverflowError: The sum does not fit.
+        """
+        check_family(family)
+        step = operation("INCREMENT", as_bytes("key", key), as_amount(amount), family, **binding(None, ttl_s))
+        return int((await self._commit([step], timeout_s)).numbers[0])
+
+    async def set_if_absent(
+        self,
+        key: Data,
+        value: Data,
+        *,
+        family: str | None = None,
+        lease: int | None = None,
+        ttl_s: float | None = None,
+        timeout_s: float | None = None,
+    ) -> bool:
+        """Like `set`, unless the key exists; returns whether it was written."""
+        value = as_bytes("value", value)
+        return await self.compare_and_set(
+            key, None, value, family=family, lease=lease, ttl_s=ttl_s, timeout_s=timeout_s
+        )
+
+    async def compare_and_set(
+        self,
+        key: Data,
+        expected: Data | None,
+        value: Data | None,
+        *,
+        family: str | None = None,
+        lease: int | None = None,
+        ttl_s: float | None = None,
+        keep_ttl: bool = False,
+        timeout_s: float | None = None,
+    ) -> bool:
+        """Like `set` if the key has the ``expected`` bytes; returns whether it had. On both sides None is no key."""
+        key = as_bytes("key", key)
+        check_family(family)
+        ends = binding(lease, ttl_s, keep_ttl=keep_ttl)
+        if expected is None:
+            condition = operation("IF_ABSENT", key, None, family)
+        else:
+            condition = operation("IF_EQUAL", key, as_bytes("expected", expected), family)
+        if value is None:
+            write = operation("REMOVE", key, None, family, **ends)
+        else:
+            write = operation("SET_KEEP_TTL" if keep_ttl else "set", key, as_bytes("value", value), family, **ends)
+        return not (await self._commit([condition, write], timeout_s)).unmet
+
+    async def remove(self, key: Data, *, family: str | None = None, timeout_s: float | None = None) -> bool:
+        """Like `delete`; returns whether the key was there."""
+        return bool(await self.remove_many([key], family=family, timeout_s=timeout_s))
+
+    async def remove_many(
+        self, keys: Iterable[Data], *, family: str | None = None, timeout_s: float | None = None
+    ) -> int:
+        """Delete keys at one version, up to 10,000 as in any transaction; returns how many of them were there."""
+        check_family(family)
+        steps = [operation("REMOVE", key, None, family) for key in as_keys(keys)]
+        return int((await self._commit(steps, timeout_s)).existed or 0) if steps else 0
+
+    async def expire(
+        self, key: Data, ttl_s: float | None, *, family: str | None = None, timeout_s: float | None = None
+    ) -> bool:
+        """
+        Have a key end after this time from now, or with None never; returns whether there is such a key.
+
+        It leaves its lease. The value is not written: no transaction conflicts, and no watch hears of it.
+        """
+        check_family(family)
+        step = operation("EXPIRE", as_bytes("key", key), None, family, **binding(None, ttl_s))
+        return bool((await self._commit([step], timeout_s)).existed)
+
+    async def _commit(self, operations: list[object], timeout_s: float | None, *, retry_unknown: bool = False) -> Any:
+        fields: dict[str, object] = {"read_version": 0, "operations": operations, "read_conflict_keys": []}
+        return await commit(self._caller, fields, timeout_s, retry_unknown=retry_unknown)
+
+    # --- many keys, and keys without their values -------------------------------------------------------------------
+
+    async def get_many(
+        self,
+        keys: Iterable[Data],
+        *,
+        family: str | None = None,
+        consistency: str | None = None,
+        timeout_s: float | None = None,
+    ) -> list[bytes | None]:
+        """Value or None for each key, all of one moment; one request for a thousand keys or 8 MiB."""
+        ask, fields = self._reader(family, consistency, timeout_s)
+        return [found.value for found in await look_up(ask, as_keys(keys), fields)]
+
+    async def exists(
+        self, key: Data, *, family: str | None = None, consistency: str | None = None, timeout_s: float | None = None
+    ) -> bool:
+        """Whether a key has a value, which is not fetched."""
+        ask, fields = self._reader(family, consistency, timeout_s)
+        (found,) = await look_up(ask, as_keys([key]), fields | {"keys_only": True})
+        return bool(found.found)
+
+    async def ttl(
+        self, key: Data, *, family: str | None = None, consistency: str | None = None, timeout_s: float | None = None
+    ) -> float | None:
+        """Seconds that a key has left: None if there is no such key, ``math.inf`` if it stays, or all of its lease."""
+        ask, fields = self._reader(family, consistency, timeout_s)
+        (found,) = await look_up(ask, as_keys([key]), fields | {"keys_only": True, "with_ttl": True})
+        if not found.found:
+            return None
+        return math.inf if found.ttl_ms is None else int(found.ttl_ms) / 1000
+
+    async def get_keys(
+        self,
+        begin: Data = b"",
+        end: Data | None = None,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        family: str | None = None,
+        consistency: str | None = None,
+        timeout_s: float | None = None,
+    ) -> list[bytes]:
+        """The keys of `get_range`, all of one moment; one request for 10,000 of them or 256 KiB."""
+        ask, fields = self._reader(family, consistency, timeout_s)
+        pages = key_pages(ask, fields | _bounds(begin, end, limit, reverse=reverse), limit, one_moment=True)
+        return [key async for page in pages for key in page.keys]
+
+    def scan_keys(
+        self,
+        begin: Data = b"",
+        end: Data | None = None,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        family: str | None = None,
+        consistency: str | None = None,
+        timeout_s: float | None = None,
+    ) -> AsyncIterator[bytes]:
+        """Like `get_keys`, key by key, with one page in memory at a time; each page is of its own moment."""
+        ask, fields = self._reader(family, consistency, timeout_s)
+        pages = key_pages(ask, fields | _bounds(begin, end, limit, reverse=reverse), limit, one_moment=False)
+        return (key async for page in pages for key in page.keys)
+
+    async def count(
+        self,
+        begin: Data = b"",
+        end: Data | None = None,
+        *,
+        family: str | None = None,
+        consistency: str | None = None,
+        timeout_s: float | None = None,
+    ) -> int:
+        """How many keys `get_keys` would find; they are walked through on the node, and not sent."""
+        ask, fields = self._reader(family, consistency, timeout_s)
+        pages = key_pages(ask, fields | _bounds(begin, end) | {"count_only": True}, None, one_moment=True)
+        return sum([page.count async for page in pages])
+
+    def _reader(
+        self, family: str | None, consistency: str | None, timeout_s: float | None
+    ) -> tuple[Ask, dict[str, object]]:
+        """How these reads are asked, and their common fields. A client with ``max_age_s`` must not go back in time."""
+        check_family(family)
+        level = consistency or (self._consistency if self._max_age_s is None else "read_index")
+        ask = partial(self._caller.call, timeout_s=timeout_s, prefer_leader=_wants_leader(level))
+        return ask, {"column_family": family, "consistency": level}
 
     # --- ranges -----------------------------------------------------------------------------------------------------
 
@@ -489,6 +682,10 @@ class KvorumClient:
         )
         return int(reply.read_version)
 
+    async def ping(self, *, timeout_s: float | None = None) -> None:
+        """Return once a leader and a majority have answered; raises what a read would if the cluster serves nobody."""
+        await self.get_read_version(consistency="read_index", timeout_s=timeout_s)
+
     @property
     def endpoints(self) -> tuple[str, ...]:
         """The endpoints this client was given."""
@@ -600,6 +797,11 @@ class KvorumClient:
         return Attempts(
             self._caller, self._contention, attempts=attempts, retry_unknown=retry_unknown, timeout_s=timeout_s
         )
+
+
+def _bounds(begin: Data, end: Data | None, limit: int | None = None, *, reverse: bool = False) -> dict[str, object]:
+    begin, end = as_range(begin, end, limit)
+    return {"begin_key": begin, "end_key": end, "reverse": bool(reverse)}
 
 
 def _strategy(name: str) -> Strategy:

@@ -328,13 +328,11 @@ class Connection(asyncio.Protocol):
         try:
             reply = call.method.decode(message, call.sequence)
         except Exception as problem:
-            if call.sequence == _OWN and isinstance(problem, NotOfferedError):
-                call.reply.set_exception(problem)
-                return  # such as a release that asks nobody who they are
             violation = _as_violation(problem, self._endpoint)
             if not call.reply.done():
                 call.reply.set_exception(violation)
-            raise violation from problem
+            if not isinstance(problem, NotOfferedError):  # an older release; the other calls go on
+                raise violation from problem
         if not call.reply.done():
             call.reply.set_result(reply)
         self._on_room()

@@ -122,6 +122,10 @@ class Overlay:
         """Whether what the server has of this key was cleared."""
         return any(begin <= key and (end is None or key < end) for begin, end in self._cleared.get(family, ()))
 
+    def needs_values(self, family: str, begin: bytes, end: bytes) -> bool:
+        """Whether own operations in begin <= key < end make something of the values that the server has."""
+        return any(isinstance(written, Pending) for _, written in self.between(family, begin, end))
+
     def over(self, family: str, key: bytes, found: bytes | None) -> bytes | None:
         """The value of a key that the server was asked for: its answer and the own operations on it."""
         written = self._written.get(family, {}).get(key)

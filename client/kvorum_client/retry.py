@@ -9,6 +9,7 @@ from enum import Enum
 from typing import TYPE_CHECKING, Final
 
 from kvorum_client.arguments import check_seconds
+from kvorum_client.counters import CounterOverflowError, NotACounterError
 from kvorum_client.errors import (
     ConflictError,
     FutureVersionError,
@@ -79,6 +80,8 @@ RULES: Final[dict[str, Rule]] = {
     "CONFLICT": Rule(ConflictError, Retry.FAIL, Retry.FAIL),
     "TRANSACTION_TOO_OLD": Rule(TransactionTooOldError, Retry.FAIL, Retry.FAIL),
     "LEASE_NOT_FOUND": Rule(LeaseNotFoundError, Retry.FAIL, Retry.FAIL),
+    "NOT_A_COUNTER": Rule(NotACounterError, Retry.FAIL, Retry.FAIL),
+    "OVERFLOW": Rule(CounterOverflowError, Retry.FAIL, Retry.FAIL),
     "FUTURE_VERSION": Rule(FutureVersionError, Retry.ELSEWHERE, Retry.FAIL),
     "NOT_LEADER": Rule(UnavailableError, Retry.AT_LEADER, Retry.AT_LEADER),
     "UNAVAILABLE": Rule(UnavailableError, Retry.PAUSE, Retry.PAUSE),

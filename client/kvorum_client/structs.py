@@ -61,6 +61,8 @@ class Codec:
             problem = TApplicationException()
             protocol.read_struct(problem)
             text = f"the server cannot do {self.name}: {problem.message or 'unknown application error'}"
+            if problem.type == TApplicationException.UNKNOWN_METHOD:
+                text += "; upgrade all members"
             raise NotOfferedError(text)
         if kind != TMessageType.REPLY:
             text = f"expected a reply, got message type {kind}"

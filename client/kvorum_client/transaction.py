@@ -9,7 +9,9 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any, Final, Self
 
-from kvorum_client.arguments import as_bytes, as_range, binding, check_family
+from kvorum_client.arguments import as_bytes, as_keys, as_range, binding, check_family
+from kvorum_client.batches import commit, look_up, operation
+from kvorum_client.counters import as_amount
 from kvorum_client.errors import InvalidRequestError, KvorumError, OutcomeUnknownError, TransactionClosedError
 from kvorum_client.overlay import (
     DEFAULT_END,
@@ -24,6 +26,7 @@ from kvorum_client.overlay import (
 from kvorum_client.wire import new_struct
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable
     from types import TracebackType
 
     from kvorum_client.arguments import Data
@@ -95,6 +98,8 @@ class Transaction:
         """Final keys of the versionstamped keys, in the order of the calls, after the commit."""
         self.generated_values: tuple[bytes, ...] = ()
         """Final values of the versionstamped values, in the order of the calls, after the commit."""
+        self.incremented: tuple[int, ...] = ()
+        """What the increments came to, in the order of the calls, after the commit."""
         self.snapshot: Final = SnapshotReads(self)
         """The same reads, without entering the conflict set."""
 
@@ -162,6 +167,49 @@ class Transaction:
         """
         return await self._get_range(begin, end, limit, family, reverse=reverse, conflict=True)
 
+    async def get_many(self, keys: Iterable[Data], *, family: str | None = None) -> list[bytes | None]:
+        """Like `get` for each key, in their order, with one request for a thousand."""
+        check_family(family)
+        return await self._get_many(as_keys(keys), family, keys_only=False)
+
+    async def exists(self, key: Data, *, family: str | None = None) -> bool:
+        """Whether `get` would find a value, which is not fetched; the transaction depends on the key all the same."""
+        key = as_bytes("key", key)
+        check_family(family)
+        keys_only = not self._overlay.needs_values(family_name(family), key, key + b"\x00")
+        return await self._get_many([key], family, keys_only=keys_only) != [None]
+
+    async def get_keys(
+        self,
+        begin: Data = b"",
+        end: Data | None = None,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        family: str | None = None,
+    ) -> list[bytes]:
+        """Like `get_range`, without fetching the values."""
+        pairs = await self._get_range(begin, end, limit, family, reverse=reverse, conflict=True, keys_only=True)
+        return [pair.key for pair in pairs]
+
+    async def count(self, begin: Data = b"", end: Data | None = None, *, family: str | None = None) -> int:
+        """How many keys `get_keys` finds."""
+        return len(await self.get_keys(begin, end, family=family))
+
+    async def _get_many(self, keys: list[bytes], family: str | None, *, keys_only: bool) -> list[bytes | None]:
+        self._must_be_open()
+        name = family_name(family)
+        own = {key: self._overlay.lookup(name, key) for key in keys}
+        values = {key: value for key, (decided, value) in own.items() if decided}
+        if asked := [key for key in own if key not in values]:
+            for key in asked[:FIRST_READS_MAX]:
+                await self._begin_read((name, key, key + b"\x00"))
+            fields = {"column_family": family, "keys_only": keys_only, "read_version": await self._fix_read_version()}
+            for key, found in zip(asked, await look_up(self._ask, asked, fields), strict=True):
+                self._conflicts.add_key(name, key)
+                values[key] = self._overlay.over(name, key, (found.value or b"") if found.found else None)
+        return [values[key] for key in keys]
+
     async def stored(self, key: Data, *, family: str | None = None) -> bytes | None:
         """Value of a key at the read version, without own writes; the transaction does not depend on it."""
         self._must_be_open()
@@ -201,7 +249,15 @@ class Transaction:
         return self._overlay.over(name, key, reply.value if reply is not None and reply.found else None)
 
     async def _get_range(
-        self, begin: Data, end: Data | None, limit: int | None, family: str | None, *, reverse: bool, conflict: bool
+        self,
+        begin: Data,
+        end: Data | None,
+        limit: int | None,
+        family: str | None,
+        *,
+        reverse: bool,
+        conflict: bool,
+        keys_only: bool = False,
     ) -> list[KeyValue]:
         self._must_be_open()
         begin, end = as_range(begin, end, limit)
@@ -217,6 +273,7 @@ class Transaction:
             page_pairs=PAGE_PAIRS,
             cleared=self._overlay.cleared(name, begin, stop),
         )
+        keys_only = keys_only and not self._overlay.needs_values(name, begin, stop)
         if conflict:
             await self._begin_read((name, begin, stop))
         while (page := read.next_page()) is not None:
@@ -228,11 +285,12 @@ class Transaction:
                 "column_family": family,
                 "read_version": await self._fix_read_version(),
             }
-            reply = await self._ask("snapshotGetRange", fields, family)
+            reply = await self._ask("getKeys" if keys_only else "snapshotGetRange", fields, family)
             if reply is None:
                 read.feed((), None)
                 continue
-            read.feed(((pair.key, pair.value) for pair in reply.key_values), reply.next_key if reply.has_more else None)
+            pairs = ((key, b"") for key in reply.keys) if keys_only else ((p.key, p.value) for p in reply.key_values)
+            read.feed(pairs, reply.next_key if reply.has_more else None)
         if conflict:
             self._conflicts.add_range(name, read.read_begin, read.read_end)
         return read.pairs
@@ -247,7 +305,7 @@ class Transaction:
     @property
     def collides_on(self) -> Read | None:
         """The first thing read that is also written: others that do the same are in conflict with this one."""
-        written = [(family_name(operation.column_family), operation.key) for operation in self._operations]
+        written = [(family_name(each.column_family), each.key) for each in self._operations]
         for family, begin, end in self._first_reads:
             if any(family == at and begin <= key < end for at, key in written):
                 return family, begin, end
@@ -263,15 +321,31 @@ class Transaction:
         family: str | None = None,
         lease: int | None = None,
         ttl_s: float | None = None,
+        keep_ttl: bool = False,
     ) -> None:
-        """Write a key at commit; own reads see it at once. ``lease`` and ``ttl_s`` are as for `KvorumClient.set`."""
+        """Write a key at commit; own reads see it at once. What it ends with is given as for `KvorumClient.set`."""
         self._must_be_open()
         key = as_bytes("key", key)
         value = as_bytes("value", value)
         check_family(family)
-        ends = binding(lease, ttl_s)
+        ends = binding(lease, ttl_s, keep_ttl=keep_ttl)
         self._overlay.write(family_name(family), key, value)
-        self._operations.append(_operation("set", key, value, family, **ends))
+        self._operations.append(operation("SET_KEEP_TTL" if keep_ttl else "set", key, value, family, **ends))
+
+    def expire(self, key: Data, ttl_s: float | None, *, family: str | None = None) -> None:
+        """Do `KvorumClient.expire` at commit; nothing happens if there is no such key then."""
+        self._must_be_open()
+        key = as_bytes("key", key)
+        check_family(family)
+        self._operations.append(operation("EXPIRE", key, None, family, **binding(None, ttl_s)))
+
+    def increment(self, key: Data, amount: int = 1, *, family: str | None = None, ttl_s: float | None = None) -> None:
+        """
+        Do `KvorumClient.increment` at commit, which fails if that does; see `incremented` afterwards.
+
+        The key is not read, so it conflicts with nobody. A transaction has up to 30 of these; `add` has no limit.
+        """
+        self._operate("INCREMENT", key, as_amount(amount), family, **binding(None, ttl_s))
 
     def delete(self, key: Data, *, family: str | None = None) -> None:
         """Remove a key at commit; own reads see it at once."""
@@ -279,7 +353,7 @@ class Transaction:
         key = as_bytes("key", key)
         check_family(family)
         self._overlay.write(family_name(family), key, None)
-        self._operations.append(_operation("delete", key, None, family))
+        self._operations.append(operation("delete", key, None, family))
 
     def clear_range(self, begin: Data, end: Data | None, *, family: str | None = None) -> None:
         """
@@ -293,7 +367,7 @@ class Transaction:
         if end is not None and begin >= end:
             return
         self._overlay.clear(family_name(family), begin, end)
-        self._operations.append(_operation("CLEAR_RANGE", begin, end or b"", family))
+        self._operations.append(operation("CLEAR_RANGE", begin, end or b"", family))
 
     def add(self, key: Data, amount: int | bytes, *, family: str | None = None) -> None:
         """
@@ -341,13 +415,13 @@ class Transaction:
         """Delete the key at commit if it has this value."""
         self._operate("COMPARE_AND_CLEAR", key, operand, family)
 
-    def _operate(self, kind: str, key: Data, operand: Data, family: str | None) -> None:
+    def _operate(self, kind: str, key: Data, operand: Data, family: str | None, **ends: object) -> None:
         self._must_be_open()
         key = as_bytes("key", key)
         operand = as_bytes("operand", operand)
         check_family(family)
         self._overlay.operate(family_name(family), key, kind, operand)
-        self._operations.append(_operation(kind, key, operand, family))
+        self._operations.append(operation(kind, key, operand, family, **ends))
 
     def set_versionstamped_key(
         self, key_buffer: Data, value: Data, *, family: str | None = None, lease: int | None = None
@@ -360,7 +434,7 @@ class Transaction:
         must_be_stampable(key_buffer)
         ends = binding(lease, None)
         self._overlay.write_stamped_key(family_name(family), key_buffer)
-        self._operations.append(_operation("SET_VERSIONSTAMPED_KEY", key_buffer, value, family, **ends))
+        self._operations.append(operation("SET_VERSIONSTAMPED_KEY", key_buffer, value, family, **ends))
 
     def set_versionstamped_value(self, key: Data, value_buffer: Data, *, family: str | None = None) -> None:
         """Write a value whose last 10 bytes become the versionstamp; see `generated_values` after the commit."""
@@ -370,7 +444,7 @@ class Transaction:
         check_family(family)
         must_be_stampable(value_buffer)
         self._overlay.write(family_name(family), key, UNDECIDED)
-        self._operations.append(_operation("SET_VERSIONSTAMPED_VALUE", key, value_buffer, family))
+        self._operations.append(operation("SET_VERSIONSTAMPED_VALUE", key, value_buffer, family))
 
     def add_read_conflict_key(self, key: Data, *, family: str | None = None) -> None:
         """Depend on a key without reading it."""
@@ -458,10 +532,11 @@ class Transaction:
             ]
             or None,
         }
-        reply = await self._caller.call("atomicCommit", fields, timeout_s=self._timeout_s)
+        reply = await commit(self._caller, fields, self._timeout_s)
         self.committed_version = int(reply.committed_version)
         self.generated_keys = tuple(reply.generated_keys or ())
         self.generated_values = tuple(reply.generated_values or ())
+        self.incremented = tuple(reply.numbers or ())
         return self.committed_version
 
     async def finish(self) -> None:
@@ -535,11 +610,6 @@ class SnapshotReads:
         return await self._transaction._get_range(  # noqa: SLF001 - one class in two faces
             begin, end, limit, family, reverse=reverse, conflict=False
         )
-
-
-def _operation(kind: str, key: bytes, value: bytes | None, family: str | None, **more: object) -> object:
-    operation: object = new_struct("Operation", type=kind, key=key, value=value, column_family=family, **more)
-    return operation
 
 
 def _number(name: str, number: object) -> bytes:

@@ -22,12 +22,21 @@ struct KeyValue {
  * One step of a transaction. `type`: set, delete, SET_VERSIONSTAMPED_KEY, SET_VERSIONSTAMPED_VALUE, or an atomic
  * operation: ADD, MIN, MAX, BYTE_MIN, BYTE_MAX, AND, OR, XOR, APPEND_IF_FITS, COMPARE_AND_CLEAR.
  * CLEAR_RANGE deletes all keys from `key` up to but without `value`; an empty `value` is the end of the family.
+ * IF_ABSENT and IF_EQUAL are conditions of the whole commit; INCREMENT, SET_KEEP_TTL, REMOVE and EXPIRE look at their key.
  */
 struct Operation {
   1: required string type,
   2: required binary key,
   3: optional binary value,
   4: optional string column_family,
+  31: optional i64 lease_id,
+  32: optional i64 ttl_ms,
+}
+
+/** What getMany found of one key. `ttl_ms`: what is left of its own time, or the whole time of its lease. */
+struct Found {
+  1: required bool found,
+  2: optional binary value,
   31: optional i64 lease_id,
   32: optional i64 ttl_ms,
 }
@@ -269,6 +278,57 @@ struct SnapshotGetRangeResponse {
   23: optional binary next_key,
 }
 
+// --- many keys -----------------------------------------------------------------------------------------------------
+
+/** With `read_version` it reads at that version, and `consistency` does not matter. */
+struct GetManyRequest {
+  1: required list<binary> keys,
+  2: optional string column_family,
+  3: optional i64 read_version,
+  4: optional bool keys_only = false,
+  5: optional bool with_ttl = false,
+  20: optional i64 deadline_ms,
+  21: optional string consistency,
+}
+
+/** `results` are in the order of the keys; fewer of them if the reply is full. */
+struct GetManyResponse {
+  1: required list<Found> results,
+  2: required bool success,
+  3: optional string error,
+  4: required i64 read_version,
+  20: optional string error_code,
+  21: optional i32 leader_id,
+  22: optional string leader_endpoint,
+}
+
+/** Keys with begin_key <= key < end_key. With `read_version` as for getMany. */
+struct GetKeysRequest {
+  1: optional binary begin_key,
+  2: optional binary end_key,
+  3: optional i32 limit = 0,
+  4: optional string column_family,
+  5: optional i64 read_version,
+  6: optional bool count_only = false,
+  20: optional i64 deadline_ms,
+  21: optional string consistency,
+  24: optional bool reverse = false,
+}
+
+/** `count` is of this page. */
+struct GetKeysResponse {
+  1: required list<binary> keys,
+  2: required bool success,
+  3: optional string error,
+  4: required bool has_more = false,
+  5: required i32 count,
+  6: required i64 read_version,
+  20: optional string error_code,
+  21: optional i32 leader_id,
+  22: optional string leader_endpoint,
+  23: optional binary next_key,
+}
+
 // --- transactions --------------------------------------------------------------------------------------------------
 
 struct AtomicCommitRequest {
@@ -282,6 +342,10 @@ struct AtomicCommitRequest {
   25: optional list<ConflictRange> read_conflict_ranges,
 }
 
+/**
+ * `unmet`: a condition did not hold, and nothing was written. `existed`: how many operations REMOVE and EXPIRE found their
+ * key. `numbers`: what the increments came to. Each is absent if it is false, 0 or empty.
+ */
 struct AtomicCommitResponse {
   1: required bool success,
   2: optional string error,
@@ -291,6 +355,9 @@ struct AtomicCommitResponse {
   6: optional list<binary> generated_values,
   21: optional i32 leader_id,
   22: optional string leader_endpoint,
+  34: optional bool unmet,
+  35: optional i32 existed,
+  36: optional list<i64> numbers,
 }
 
 struct SetVersionstampedKeyRequest {
@@ -556,6 +623,8 @@ service TransactionalKV {
   SetResponse setKey(1: SetRequest request),
   DeleteResponse deleteKey(1: DeleteRequest request),
   GetRangeResponse getRange(1: GetRangeRequest request),
+  GetManyResponse getMany(1: GetManyRequest request),
+  GetKeysResponse getKeys(1: GetKeysRequest request),
   SnapshotGetResponse snapshotGet(1: SnapshotGetRequest request),
   SnapshotGetRangeResponse snapshotGetRange(1: SnapshotGetRangeRequest request),
   AddReadConflictResponse addReadConflict(1: AddReadConflictRequest request),

@@ -7,18 +7,15 @@ It runs while keys have deadlines, and EXPIRY entries carry it into the log. Eve
 from __future__ import annotations
 
 from math import inf
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
-from kvorum.core.expiry import CLOCK_STEP_MS
-from kvorum.core.limits import TTL_MS_MAX
+from kvorum.core.expiry import CLOCK_AGE_MS, CLOCK_STEP_MS
+from kvorum.core.limits import KEY_TTL_MS_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from kvorum.statemachine.expiry import Lifetimes
-
-AGE_S: Final = 5.0
-"""While keys have deadlines the clock in the log is never older."""
 
 
 class KeyClock:
@@ -39,7 +36,7 @@ class KeyClock:
     @property
     def is_old(self) -> bool:
         """Whether the log should hear of it, although no key is due."""
-        return self._counted() - self._moved_at >= AGE_S
+        return self._counted() - self._moved_at >= CLOCK_AGE_MS / 1000
 
     def now_ms(self) -> int:
         """Its time; 0 while it stands, which moves nothing."""
@@ -70,7 +67,7 @@ class KeyClock:
     def skip(self, passed_ms: int) -> None:
         """Count time that only wall clocks have seen; no key lives longer than the bound."""
         if self._base is not None:
-            self._base -= min(max(passed_ms, 0), 2 * TTL_MS_MAX) / 1000
+            self._base -= min(max(passed_ms, 0), 2 * KEY_TTL_MS_MAX) / 1000
 
     def propose(self, stamp_ms: int) -> int:
         """Its time, for an entry with this stamp."""

@@ -39,7 +39,14 @@ The store knows the wall time of its clock, its leases and its versions, so that
 Also, deadlines of deleted keys are removed, and an atomic operation that changes nothing is no write.
 """
 
-NEWEST: Final = DOWNTIME
+RESULTS: Final = 7
+"""
+Commits have conditions and results, and can keep or change what a key ends with; so a key knows its lease.
+
+Also, the time to live of a key may be shorter than a second, and longer than a year.
+"""
+
+NEWEST: Final = RESULTS
 """The highest one that this release can apply."""
 
 _PAYLOAD: Final = struct.Struct(">I")

@@ -19,7 +19,7 @@ Body of opcode 5: flags u8 (1 = existing-style), read version i64, count u32 of 
 length u8, family, key length u32, key, value length u32, value; count u32 of conflict keys, each length u32, key;
 count u32 of conflict ranges, each family length u8, family, begin length u32, begin, end length u32, end.
 A mutation of a commit has one of the opcodes 1 to 4, 6 to 15 for an atomic operation, or 16 to clear
-a range: then the value is its end (`MutationKind`).
+a range: then the value is its end (`MutationKind`). 17 to 22 look at their key first; 19 and 22 may be plus 64.
 
 Body of opcode 30, a new lease: time to live in ms u64. Of 31, the end of a lease: its id u64.
 28 and 29 are the same, with the name of a user after it: the owner, and who wants the end.
@@ -40,6 +40,8 @@ from kvorum.core.limits import TRANSACTION_OPERATIONS_CEILING
 from kvorum.core.operations import (
     ATOMIC_KINDS,
     BINDABLE_KINDS,
+    LOOKUP_KINDS,
+    TIMED_KINDS,
     AccessChange,
     AtomicCommit,
     GrantLease,
@@ -85,8 +87,18 @@ _MUTATION_KINDS: Final = frozenset(
         *(kind | MutationKind.EXPIRING for kind in BINDABLE_KINDS),
     )
 )
-_COMMITTED_KINDS: Final = _MUTATION_KINDS | ATOMIC_KINDS | {MutationKind.CLEAR_RANGE}
+_COMMITTED_KINDS: Final = _MUTATION_KINDS.union(
+    ATOMIC_KINDS, LOOKUP_KINDS, {MutationKind.CLEAR_RANGE}, (kind | MutationKind.EXPIRING for kind in TIMED_KINDS)
+)
 """Those that a commit may hold."""
+_SETTING_NOTHING: Final = (
+    MutationKind.DELETE,
+    MutationKind.CLEAR_RANGE,
+    MutationKind.COMPARE_AND_CLEAR,
+    MutationKind.REMOVE,
+    MutationKind.IF_ABSENT,
+    MutationKind.IF_EQUAL,
+)
 _FREEING: Final = (MutationKind.DELETE, OPCODE_REVOKE, OPCODE_REVOKE_BY, OPCODE_ACCESS)
 _LOCKS: Final = b"kvorum.locks"
 """The family in which the Python client queues for locks, each with a few words on who waits."""
@@ -306,8 +318,7 @@ def only_deletes(data: bytes, offset: int) -> bool:
         return data[offset] & ~IDENTIFIED in _FREEING
     operation = decode_operation(data, offset)
     assert isinstance(operation, AtomicCommit)
-    deleting = (MutationKind.DELETE, MutationKind.CLEAR_RANGE, MutationKind.COMPARE_AND_CLEAR)
-    return all(mutation.kind in deleting for mutation in operation.mutations)
+    return all(mutation.kind in _SETTING_NOTHING for mutation in operation.mutations)
 
 
 def passes_quota(data: bytes, offset: int) -> bool:

@@ -15,6 +15,9 @@ from kvorum.core.errors import LocalError
 CLOCK_STEP_MS: Final = 500
 """While keys have deadlines, no write enters the log longer than this after the last EXPIRY entry."""
 
+CLOCK_AGE_MS: Final = 5000
+"""While keys have deadlines the clock in the log is never older."""
+
 _U64: Final = struct.Struct(">Q")
 _RENEWED: Final = 1 << 56
 _TIDY: Final = 2

@@ -22,10 +22,25 @@ CONFLICT_ITEMS_MAX = 100_000
 """Default for conflict keys plus conflict ranges of one commit (contract section 9)."""
 
 TTL_MS_MIN = 1000
-"""Shortest time to live of leases and keys: below it a client could hardly renew in time."""
+"""Shortest time to live of leases: below it a client could hardly renew in time."""
 
 TTL_MS_MAX = 366 * 24 * 3600 * 1000
-"""Longest time to live, a year: larger numbers are nearly always given in a smaller unit by mistake."""
+"""The longest, a year: larger numbers are nearly always given in a smaller unit by mistake."""
+
+KEY_TTL_MS_MIN = 100
+"""Shortest time to live of a key, which is how often the leader looks. Before cluster version 7 that of a lease."""
+
+KEY_TTL_MS_MAX = 10 * TTL_MS_MAX
+"""The longest, ten years; before cluster version 7 that of a lease. Part of the format."""
+
+INCREMENTS_MAX = 30
+"""Increments of one commit: its session keeps their numbers for a retry, in 255 bytes. Part of the format."""
+
+GET_MANY_KEYS_MAX = 1000
+"""Keys of one getMany, which are looked up without a pause: some milliseconds."""
+
+LISTED_KEYS_MAX = 10_000
+"""Keys that one getKeys lists or counts: a megabyte of memory."""
 
 WATCH_RANGES_MAX = 100
 """Ranges of one watch (contract section 9)."""

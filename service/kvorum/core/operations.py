@@ -39,6 +39,8 @@ REQUEST_CLASS: Final[dict[str, str]] = {
     "getReadVersion": RequestClass.READ,
     "get": RequestClass.READ,
     "getRange": RequestClass.READ,
+    "getMany": RequestClass.READ,
+    "getKeys": RequestClass.READ,
     "snapshotRead": RequestClass.SNAPSHOT,
     "snapshotGet": RequestClass.SNAPSHOT,
     "snapshotGetRange": RequestClass.SNAPSHOT,
@@ -105,6 +107,15 @@ class MutationKind:
     COMPARE_AND_CLEAR: Final = 15
     CLEAR_RANGE: Final = 16
     """Deletes what lies between two keys, ``key`` and ``value``; only inside a commit. An empty value is no bound."""
+    IF_ABSENT: Final = 17
+    IF_EQUAL: Final = 18
+    """Conditions: unless they hold, the commit writes nothing."""
+    INCREMENT: Final = 19
+    SET_KEEP_TTL: Final = 20
+    """Both leave a key that exists its lease or deadline."""
+    REMOVE: Final = 21
+    EXPIRE: Final = 22
+    """Both are counted if the key exists. The second changes only what it ends with, and is no write."""
 
     LEASED: Final = 32
     """Added to a kind that sets a value: the key ends with a lease, whose id the value begins with (`bound`)."""
@@ -114,6 +125,15 @@ class MutationKind:
 
 ATOMIC_KINDS: Final = frozenset(range(MutationKind.ADD, MutationKind.COMPARE_AND_CLEAR + 1))
 """Their result depends on the value that is there; only inside a commit, from `EXTENDED_OPERATIONS` on."""
+
+LOOKUP_KINDS: Final = frozenset(range(MutationKind.IF_ABSENT, MutationKind.EXPIRE + 1))
+"""They look at their key first; only inside a commit, from `RESULTS` on."""
+
+TIMED_KINDS: Final = (MutationKind.INCREMENT, MutationKind.EXPIRE)
+"""Those of them that take a time to live."""
+
+COUNTER_BYTES: Final = 8
+"""Of the amount of an increment, and of nearly every counter."""
 
 
 class Mutation(NamedTuple):
@@ -236,7 +256,15 @@ class Applied(NamedTuple):
     generated_values: tuple[bytes, ...] = ()
     version: int = 0
     """The version at which it took effect, if that is not the index of this entry but of its first attempt; else 0."""
+    unmet: bool = False
+    """A condition did not hold, and the effect is none."""
+    existed: int = 0
+    """How many operations REMOVE and EXPIRE found their key."""
+    numbers: tuple[int, ...] = ()
+    """What the increments came to, in their order."""
 
 
 APPLIED: Final = Applied()
 """The outcome of nearly every write, shared, so that apply allocates nothing for it."""
+
+UNMET: Final = Applied(unmet=True)

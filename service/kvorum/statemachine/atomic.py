@@ -17,7 +17,7 @@ from kvorum.core.entries import HEADER_BYTES, EntryKind
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.limits import ATOMIC_BYTES_MAX, ATOMIC_VALUE_BYTES_MAX
 from kvorum.core.operations import Mutation, MutationKind
-from kvorum.statemachine.ranges import value_now
+from kvorum.statemachine.ranges import emptied, value_now
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -104,8 +104,12 @@ class NewestValues:
         self._nets = nets
         self._family_of = family_of
 
-    def get(self, name: bytes, key: bytes, clears: CommitClears | None) -> bytes | None:
-        """Value of a key in a family, or None; what the commit at hand has cleared before is given."""
+    def get(self, name: bytes, key: bytes, clears: CommitClears | None, *, whole: bool = True) -> bytes | None:
+        """
+        Value of a key in a family, or None; what the commit at hand has cleared before is given.
+
+        Without ``whole`` it may be empty instead, which saves reading a large one.
+        """
         family = self._family_of(name)
         if clears is not None:
             decided, value = clears.newest(name, key, family)
@@ -117,7 +121,7 @@ class NewestValues:
         version = self._overlay.newest().get(current_key)
         if version is None:
             row = self._view.get(current_key)
-            return None if row is None else value_now(self._view, current_key, row)
+            return None if row is None else value_now(self._view, current_key, row if whole else emptied(row))
         net = self._nets.get(version)
         if net is not None:
             return net[name, key]

@@ -124,6 +124,10 @@ class CommitClears:
         self.large: list[LargeClear] = []
         self.swept: list[Swept] = []
 
+    def has_written(self, at: tuple[bytes, bytes]) -> bool:
+        """Whether the commit wrote a key before its latest clear, and no clear took that back."""
+        return at in self._written
+
     def stage(
         self,
         position: int,

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum.core.cluster_version import ACCESS_CONTROL, BASE, decode_version, encode_version, too_new
 from kvorum.core.errors import REBUILD, ErrorCode, LocalError, Refusal, StartupError
-from kvorum.core.operations import AccessChange
+from kvorum.core.operations import AccessChange, MutationKind
 from kvorum.statemachine.access import ACCESS_KEY, AccessRecords
 from kvorum.statemachine.clears import Clears, PastView, value_before
-from kvorum.statemachine.expiry import LEASES_MAX, Lifetimes, leased_keys
+from kvorum.statemachine.expiry import LEASES_MAX, Lifetimes, binding_of, leased_keys
 from kvorum.statemachine.families import FAMILIES_KEPT_MAX, FamilyCatalogue
 from kvorum.statemachine.feed import ChangeFeed
 from kvorum.statemachine.gaps import Gaps
@@ -37,9 +37,11 @@ from kvorum.statemachine.layout import (
     STATE_KEY,
     StateRow,
     pack_state,
+    pack_u64,
+    row_version,
     unpack_state,
 )
-from kvorum.statemachine.ranges import RangeQuery, RangeResult, bounds, scan_range, value_at, value_now
+from kvorum.statemachine.ranges import RangeQuery, RangeResult, bounds, emptied, scan_range, value_at, value_now
 from kvorum.statemachine.recent import RecentChanges
 from kvorum.statemachine.sessions import JOURNAL_BOUNDS, Sessions
 from kvorum.statemachine.sweep import Sweeper
@@ -316,8 +318,12 @@ class KvStoreExecutor:
             return row[ROW_HEAD_BYTES:]
         return value_now(self._engine, current_key, row)
 
-    def read_at(self, family: bytes, key: bytes, version: Index) -> bytes | None:
-        """Newest value of a key at or below a readable version (`check_readable`); None if it is missing there."""
+    def read_at(self, family: bytes, key: bytes, version: Index, *, whole: bool = True) -> bytes | None:
+        """
+        Newest value of a key at or below a readable version (`check_readable`); None if it is missing there.
+
+        Without ``whole`` it may be empty instead, which saves reading a large one.
+        """
         entry = self._families.by_name.get(family)
         if entry is None:
             return None
@@ -326,7 +332,19 @@ class KvStoreExecutor:
         if row is None:
             # It may have existed before its range was cleared.
             return value_before(self._engine, current_key, version, self._clears.remembered) if self._clears else None
-        return value_at(self._engine, current_key, row, version, self._clears.remembered)
+        return value_at(self._engine, current_key, row if whole else emptied(row), version, self._clears.remembered)
+
+    def time_left(self, family: bytes, key: bytes, wall_ms: int) -> tuple[Index | None, int | None]:
+        """Of a key that exists: its lease and the whole time of that, or None and its own time in ms, if it has one."""
+        current_key = self._families.by_name[family].current + key
+        row = self._read_row(current_key)
+        assert row is not None, "the key exists"
+        binding = binding_of(self._read_row, current_key[1:], pack_u64(row_version(row)))
+        if binding is None:
+            return None, None
+        if binding.kind == MutationKind.LEASED:
+            return binding.number, self.lifetimes.leases[binding.number].ttl_ms
+        return None, max(0, binding.number - self.lifetimes.clock_about(max(wall_ms, self.entry_time_ms)))
 
     def family_exists_at(self, family: bytes, version: Index) -> bool:
         """Whether a family had been created at or before a version."""

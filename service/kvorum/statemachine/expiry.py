@@ -12,6 +12,7 @@ The rows, all in the space of `layout.META`::
     00 "clock-at"                                          -> wall time in ms u64 at which the clock showed that
     00 "lease" 00 lease id u64                             -> time to live in ms u64, its keys u32, where to look next
     00 "lease-long" 00 lease id u64                        -> bytes of its long keys u32; without the row 0
+    00 "lease-of" 00 version u64, family id u32, key       -> lease id u64: each row "leased" the other way round
     00 "lease-owner" 00 lease id u64                       -> name of the user it belongs to; without the row nobody
     00 "lease-time" 00 lease id u64                        -> wall time in ms u64 of its grant, or of a noted renewal
     00 "leased" 00 lease id u64, family id u32, key        -> version u64
@@ -26,10 +27,10 @@ from bisect import bisect_right
 from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from kvorum.core.cluster_version import BASE, BOUNDED_KEY_BYTES, DOWNTIME
+from kvorum.core.cluster_version import BASE, BOUNDED_KEY_BYTES, DOWNTIME, RESULTS
 from kvorum.core.errors import ErrorCode, Refusal
-from kvorum.core.expiry import CLOCK_STEP_MS
-from kvorum.core.limits import TTL_MS_MAX
+from kvorum.core.expiry import CLOCK_AGE_MS, CLOCK_STEP_MS
+from kvorum.core.limits import KEY_TTL_MS_MAX, TTL_MS_MAX
 from kvorum.core.operations import BOUND_BYTES, MutationKind
 from kvorum.statemachine.ages import AGES_KEY, Ages
 from kvorum.statemachine.layout import (
@@ -96,6 +97,8 @@ LEASE_PREFIX: Final = META + b"lease\x00"
 LEASE_PREFIX_END: Final = META + b"lease\x01"
 LONG_PREFIX: Final = META + b"lease-long\x00"
 LONG_PREFIX_END: Final = META + b"lease-long\x01"
+LEASE_OF_PREFIX: Final = META + b"lease-of\x00"
+LEASE_OF_PREFIX_END: Final = META + b"lease-of\x01"
 OWNER_PREFIX: Final = META + b"lease-owner\x00"
 OWNER_PREFIX_END: Final = META + b"lease-owner\x01"
 TIME_PREFIX: Final = META + b"lease-time\x00"
@@ -112,6 +115,7 @@ ROWS: Final = (
     (EXPIRES_PREFIX, EXPIRES_PREFIX_END),
     (LEASE_PREFIX, LEASE_PREFIX_END),
     (LONG_PREFIX, LONG_PREFIX_END),
+    (LEASE_OF_PREFIX, LEASE_OF_PREFIX_END),
     (OWNER_PREFIX, OWNER_PREFIX_END),
     (TIME_PREFIX, TIME_PREFIX_END),
     (LEASED_PREFIX, LEASED_PREFIX_END),
@@ -136,9 +140,15 @@ class Binding(NamedTuple):
     """What a key that is written ends with."""
 
     kind: int
-    """`MutationKind.LEASED` or `MutationKind.EXPIRING`."""
+    """`MutationKind.LEASED`, `MutationKind.EXPIRING`, `AT_DEADLINE`, or 0 for nothing."""
     number: int
-    """Id of the lease, or time to live in ms."""
+    """Id of the lease, time to live in ms, or the deadline."""
+
+
+AT_DEADLINE: Final = 1
+"""Kind of the binding of a key that keeps the deadline which it has."""
+
+ENDLESS: Final = Binding(0, 0)
 
 
 class _Ending(NamedTuple):
@@ -156,6 +166,21 @@ def unbound(kind: int, value: bytes) -> tuple[int, bytes, Binding]:
     """Kind and value that are written, and what the key ends with (`core.operations.bound`)."""
     binding = kind & (MutationKind.LEASED | MutationKind.EXPIRING)
     return kind - binding, value[BOUND_BYTES:], Binding(binding, int.from_bytes(value[:BOUND_BYTES], "big"))
+
+
+def binding_of(get: Callable[[bytes], bytes | None], key: bytes, version: bytes) -> Binding | None:
+    """What a key ends with, given with the id of its family and with its newest version; from `RESULTS` on."""
+    if (lease_id := get(LEASE_OF_PREFIX + version + key)) is not None:
+        return Binding(MutationKind.LEASED, int.from_bytes(lease_id, "big"))
+    deadline = get(EXPIRES_PREFIX + key)
+    if deadline is None or get(DEADLINE_PREFIX + deadline + key) != version:
+        return None
+    return Binding(AT_DEADLINE, int.from_bytes(deadline, "big"))
+
+
+def _lease_of(row: bytes, version: bytes) -> tuple[bytes, bytes]:
+    """The row that leads from a key to its lease, made of the one that leads from the lease to the key."""
+    return LEASE_OF_PREFIX + version + row[_LEASED_KEY_AT:], row[len(LEASED_PREFIX) : _LEASED_KEY_AT]
 
 
 class Lifetimes:
@@ -187,6 +212,11 @@ class Lifetimes:
         ids = list(self.leases)
         begin = bisect_right(ids, after)
         return [(lease_id, self.leases[lease_id]) for lease_id in ids[begin : begin + limit]]
+
+    def clock_about(self, wall_ms: int) -> int:
+        """What the leader's clock shows at a wall time; a wrong one misleads by no more than the log can be behind."""
+        since_ms = wall_ms - self.clock_at_ms if self.clock_at_ms else 0
+        return int(self.clock_ms) + min(max(since_ms, 0), CLOCK_AGE_MS + CLOCK_STEP_MS)
 
     def due(self, view: View, clock_ms: int) -> bool:
         """Whether a key has a deadline at or before a time of the cluster's clock."""
@@ -384,15 +414,24 @@ class StagedLifetimes:
         key = key[1:]
         if binding.kind == MutationKind.LEASED:
             row = LEASED_PREFIX + pack_u64(binding.number) + key
-            if self._rows.get(row) is None:
+            before = self._rows.get(row)
+            if before is None:
                 lease = self._lease(binding.number)
                 assert lease is not None, "`refusal` has seen it"
                 look = (self._rows.get(LEASE_PREFIX + pack_u64(binding.number)) or b"")[_LEASE.size :]
                 self._put_lease(binding.number, lease._replace(keys=lease.keys + 1), look)
                 self._add_long_bytes(binding.number, self._counted(len(key) - FAMILY_ID_BYTES))
+            else:
+                self._drop_row(row, before)
             self._rows.put(row, version)
+            if self.cluster_version >= RESULTS:
+                self._rows.put(*_lease_of(row, version))
             return
-        deadline = pack_u64(self.clock_ms + self._late_ms(time_ms) + min(binding.number, TTL_MS_MAX))
+        if binding.kind == AT_DEADLINE:
+            deadline = pack_u64(binding.number)
+        else:
+            longest = KEY_TTL_MS_MAX if self.cluster_version >= RESULTS else TTL_MS_MAX
+            deadline = pack_u64(self.clock_ms + self._late_ms(time_ms) + min(binding.number, longest))
         before = self._rows.get(EXPIRES_PREFIX + key)
         if before is None:
             self._deadlines += 1
@@ -400,6 +439,43 @@ class StagedLifetimes:
             self._rows.put(DEADLINE_PREFIX + before + key, None)
         self._rows.put(EXPIRES_PREFIX + key, deadline)
         self._rows.put(DEADLINE_PREFIX + deadline + key, version)
+
+    def binding(self, key: bytes) -> Binding | None:
+        """What a key that exists, as it lies in `current`, ends with."""
+        return binding_of(self._rows.get, key[1:], pack_u64(self._versions([key])[0]))
+
+    def rebind(self, key: bytes, binding: Binding, time_ms: int) -> None:
+        """Have a key that exists, and is not written now, end after another time or `ENDLESS`."""
+        version = pack_u64(self._versions([key])[0])
+        kind, number = binding_of(self._rows.get, key[1:], version) or ENDLESS
+        if kind == MutationKind.LEASED:
+            lease = self._lease(number)
+            assert lease is not None, "its rows end with it"
+            look = (self._rows.get(LEASE_PREFIX + pack_u64(number)) or b"")[_LEASE.size :]
+            self._put_lease(number, lease._replace(keys=lease.keys - 1), look)
+            self._add_long_bytes(number, -self._counted(len(key) - 1 - FAMILY_ID_BYTES))
+            self._drop_row(LEASED_PREFIX + pack_u64(number) + key[1:], version)
+        if binding.kind:
+            self.bind(key, version, binding, time_ms)
+        elif kind == AT_DEADLINE:
+            self._rows.put(DEADLINE_PREFIX + pack_u64(number) + key[1:], None)
+            self._rows.put(EXPIRES_PREFIX + key[1:], None)
+            self._deadlines -= 1
+
+    def _drop_row(self, row: bytes, version: bytes) -> None:
+        """Remove the row by which a key ends, with the one that leads from the key to its lease."""
+        self._rows.put(row, None)
+        if self.cluster_version >= RESULTS and row.startswith(LEASED_PREFIX):
+            self._rows.put(_lease_of(row, version)[0], None)
+
+    def index_leases(self) -> Generator[None, None, int]:
+        """Let the keys that were bound before `RESULTS` know their lease; how many. Only the next group sees it."""
+        count = 0
+        for count, (row, version) in enumerate(self._rows.iterate(LEASED_PREFIX, LEASED_PREFIX_END), 1):
+            self._put(*_lease_of(row, version))
+            if count % SLICE_ROWS == 0:
+                yield
+        return count
 
     def _late_ms(self, time_ms: int) -> int:
         """How late the clock is for a write of this time, which must not lose by it; a whole step if unknown."""
@@ -423,9 +499,9 @@ class StagedLifetimes:
         for start in range(0, len(found), SLICE_ROWS):
             some = found[start : start + SLICE_ROWS]
             bound = self._still_bound([(row[_LEASED_KEY_AT:], version) for row, version in some])
-            for row, _ in some:
+            for row, version in some:
                 if row[_LEASED_KEY_AT:] not in bound:
-                    self._rows.put(row, None)
+                    self._drop_row(row, version)
                     self._add_long_bytes(lease_id, -self._counted(len(row) - _LEASED_KEY_AT - FAMILY_ID_BYTES))
                     free += 1
             yield
@@ -499,8 +575,8 @@ class StagedLifetimes:
         """Delete those keys that are still what the bound writes made of them, and the rows of all."""
         for start in range(0, len(ending), SLICE_ROWS):
             some = ending[start : start + SLICE_ROWS]
-            for row, _, _ in some:
-                self._rows.put(row, None)
+            for row, _, bound_at in some:
+                self._drop_row(row, bound_at)
                 self.ended_bytes += len(row)
             for key in self._still_bound([(key, bound_at) for _, key, bound_at in some]):
                 family, name = key[:FAMILY_ID_BYTES], key[FAMILY_ID_BYTES:]

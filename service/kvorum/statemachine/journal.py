@@ -89,7 +89,7 @@ class Outcomes:
         self.ring = bytearray(pack_ring(row[:OUTCOME_CODE_AT] for row in (*rows[split:], *rows[:split])))
         """The n-th outcome in slot n modulo `OUTCOMES_KEPT`, without its code: as in a row of the store, but turned."""
         self.codes = {request_of(row): row[OUTCOME_CODE_AT:] for row in rows if len(row) > OUTCOME_CODE_AT}
-        """Of requests that were refused."""
+        """Of requests that were refused; the results of those that have some."""
         self.highest = max(map(request_of, rows), default=-1)
         """No request above this one is in here."""
 

@@ -77,7 +77,11 @@ USE_APPLIED: Final = b"\x01"
 USE_REFUSED: Final = b"\x02"
 USE_REPEATED: Final = b"\x03"
 USE_FORGOTTEN: Final = b"\x04"
-"""What a use was: a request applied or refused for the first time, one that was known, or the end of the session."""
+"""
+What a use was: a request applied or refused for the first time, one that was known, or the end of the session.
+
+One with results has the record of a refusal, and them in place of the code.
+"""
 
 OUTCOMES_KEPT: Final = 128
 """Outcomes that a session keeps (contract section 5.4); its n-th one is in slot n modulo this."""
@@ -189,6 +193,8 @@ class Outcome(NamedTuple):
     digest: bytes
     code: str
     """Why it was refused; empty if it was applied."""
+    results: bytes = b""
+    """What it found out, if it was applied (`retries`); the first byte is below all of a code."""
 
 
 class Use(NamedTuple):
@@ -218,15 +224,18 @@ def unpack_head(row: bytes) -> Head:
     return Head(*_HEAD.unpack(row))
 
 
-def pack_outcome(request_id: int, version: Index, digest: bytes, code: str) -> bytes:
+def pack_outcome(request_id: int, version: Index, digest: bytes, code: str, results: bytes = b"") -> bytes:
     """An outcome as it lies in a ring."""
-    return _OUTCOME.pack(request_id, version, digest) + code.encode("ascii")
+    return _OUTCOME.pack(request_id, version, digest) + code.encode("ascii") + results
 
 
 def unpack_outcome(row: bytes) -> Outcome:
     """Inverse of `pack_outcome`."""
     request_id, version, digest = _OUTCOME.unpack_from(row)
-    return Outcome(request_id, version, digest, row[OUTCOME_CODE_AT:].decode("ascii"))
+    rest = row[OUTCOME_CODE_AT:]
+    if rest < b" ":
+        return Outcome(request_id, version, digest, "", rest)
+    return Outcome(request_id, version, digest, rest.decode("ascii"))
 
 
 def request_of(outcome: bytes) -> int:

@@ -56,6 +56,8 @@ class RangeQuery:
     reverse: bool = False
     bytes_max: int = 8 * 1024 * 1024
     """Bound on keys plus values; at least one pair is returned if any qualifies."""
+    keys_only: bool = False
+    """Values are not wanted: those that come all the same mean nothing."""
 
 
 class RangeResult(NamedTuple):
@@ -117,6 +119,11 @@ def value_now(view: View, current_key: bytes, row: bytes) -> bytes | None:
     return value
 
 
+def emptied(row: bytes) -> bytes:
+    """A `current` row as if its value, if it has one, were empty."""
+    return row if row[0] == FLAG_TOMBSTONE else b"\0" + row[1:ROW_HEAD_BYTES]
+
+
 def value_at(
     view: View, current_key: bytes, row: bytes, version: Index, clears: Collection[Clear] = ()
 ) -> bytes | None:
@@ -144,6 +151,8 @@ def scan_range(
     limit = query.limit if query.limit > 0 else -1
     bytes_left = query.bytes_max
     work = 0
+    if query.keys_only:
+        rows = (found and (found[0], emptied(found[1])) for found in rows)
     for found in rows:
         work += 1
         if work >= SLICE_ROWS or found is None:

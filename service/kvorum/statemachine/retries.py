@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import struct
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Final
 
@@ -17,6 +18,16 @@ if TYPE_CHECKING:
 
 new_digest: Final = blake2b(digest_size=15).copy
 """The hash of a body at its beginning: a copy costs a fifth less than a new one."""
+
+_UNMET: Final = b"\x00"
+_FOUND: Final = b"\x01"
+
+
+def results_of(applied: Applied) -> bytes:
+    """What a session must keep of an outcome, because the request does not tell it (docs/formats/store.md)."""
+    if applied.existed or applied.numbers:
+        return _FOUND + struct.pack(f">I{len(applied.numbers)}q", applied.existed, *applied.numbers)
+    return _UNMET if applied.unmet else b""
 
 
 def digest_of(record: bytes, opcode_at: int) -> bytes:
@@ -48,6 +59,9 @@ def known_outcome(
     if first.code:
         text = f"this repeats request {request_id}, which version {first.version} refused with {first.code}"
         return Refusal(first.code, text)
+    if first.results == _UNMET:
+        return Applied(version=first.version, unmet=True)
+    existed, *numbers = struct.unpack(f">xI{len(first.results) // 8}q", first.results) if first.results else (0,)
     keys: list[bytes] = []
     values: list[bytes] = []
     version = pack_u64(first.version)
@@ -62,4 +76,4 @@ def known_outcome(
             keys.append(stamped(key, version, len(keys) + len(values)))
         elif kind == MutationKind.VERSIONSTAMPED_VALUE:
             values.append(stamped(value, version, len(keys) + len(values)))
-    return Applied(tuple(keys), tuple(values), first.version)
+    return Applied(tuple(keys), tuple(values), first.version, existed=existed, numbers=tuple(numbers))

@@ -52,7 +52,7 @@ SESSIONS_MAX: Final = 100_000
 """Sessions kept until the log says otherwise. Part of the format: every replica must count the same."""
 
 RINGS_LOADED_MAX: Final = 2048
-"""Sessions whose outcomes are in memory: 5 KB each, or a few more if requests were refused."""
+"""Sessions whose outcomes are in memory: 5 KB each, or a few more if requests were refused or have results."""
 
 FORGET_ROWS_MAX: Final = 4096
 """
@@ -325,11 +325,11 @@ class Sessions:
             missing.outcomes = found.outcomes
             self._loaded[client_id] = missing
 
-    def record(self, session: Session, request_id: int, digest: bytes, code: str) -> None:
+    def record(self, session: Session, request_id: int, digest: bytes, code: str, results: bytes = b"") -> None:
         """Keep the outcome of a request that the newest use of its session decided: no ``code`` if it was applied."""
         index = session.last_index
-        row = pack_outcome(request_id, index, digest, code)
-        kind = USE_REFUSED if code else USE_APPLIED
+        row = pack_outcome(request_id, index, digest, code, results)
+        kind = USE_REFUSED if code or results else USE_APPLIED
         self.uses.append(pack_use(kind, index, session.last_time_ms, session.client_id, row))
         session.note(request_id, row)
 

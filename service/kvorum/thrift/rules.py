@@ -39,6 +39,8 @@ _FAILURES: Final[dict[str, dict[str, object]]] = {
     "snapshotGet": {"value": b"", "found": False},
     "getRange": {"key_values": [], "success": False, "has_more": False},
     "snapshotGetRange": {"key_values": [], "success": False, "has_more": False},
+    "getMany": {"results": [], "success": False, "read_version": 0},
+    "getKeys": {"keys": [], "success": False, "count": 0, "has_more": False, "read_version": 0},
     "getCommittedVersion": {"version": 0, "success": False},
     "watch": {"events": [], "success": False, "resume_version": 0},
     "setVersionstampedKey": {"generated_key": b"", "success": False},

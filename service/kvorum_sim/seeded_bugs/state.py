@@ -179,10 +179,7 @@ BUGS: Final = (
         (
             edit(
                 "statemachine.group:ApplyGroup._effect_of",
-                (
-                    "final = stamped(buffer, version, len(keys) + len(values))",
-                    "final = stamped(buffer, version, len(self._changes))",
-                ),
+                ("ordinal = len(effect.keys) + len(effect.values)", "ordinal = len(self._changes)"),
             ),
         ),
     ),

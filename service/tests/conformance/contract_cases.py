@@ -172,6 +172,13 @@ def steps(k: bytes) -> Iterator[Step]:
         "3.5", "atomicCommit", {**commit, "operations": [set_(k + b"n", one, "ADD"), set_(k + b"n", one, "ADD")]}, OK
     )
     yield Step("3.5", "get", {"key": k + b"n"}, {"value": (2).to_bytes(8, "little")})
+    counted = [set_(k + b"n", one, "INCREMENT")]
+    yield Step("3.5", "atomicCommit", {**commit, "operations": counted}, {**OK, "numbers": [3]})
+    guarded = [set_(k + b"n", one, "IF_EQUAL"), *counted]
+    yield Step("3.5", "atomicCommit", {**commit, "operations": guarded}, {**OK, "unmet": True})
+    found = [{"found": True, "value": (3).to_bytes(8, "little")}, {"found": False}]
+    yield Step("3.2", "getMany", {"keys": [k + b"n", k + b"nn"]}, {**OK, "results": found})
+    yield Step("3.3", "getKeys", {"begin_key": k + b"n", "end_key": k + b"o"}, {**OK, "keys": [k + b"n"], "count": 1})
     yield Step("3.5", "atomicCommit", {**commit, "operations": [set_(k + b"n", k + b"o", "CLEAR_RANGE")]}, OK)
     yield Step("3.5", "get", {"key": k + b"n"}, {"found": False})
 

@@ -4,11 +4,21 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar, cast
 
-from kvorum.core.cluster_version import EXTENDED_OPERATIONS
+from kvorum.core.cluster_version import EXTENDED_OPERATIONS, RESULTS
 from kvorum.core.codec import STEP_ITEMS, encode_commit, identified
 from kvorum.core.errors import ErrorCode
 from kvorum.core.limits import ATOMIC_VALUE_BYTES_MAX
-from kvorum.core.operations import ATOMIC_KINDS, AtomicCommit, KeyRange, Mutation, MutationKind, merged
+from kvorum.core.operations import (
+    APPLIED,
+    ATOMIC_KINDS,
+    COUNTER_BYTES,
+    LOOKUP_KINDS,
+    AtomicCommit,
+    KeyRange,
+    Mutation,
+    MutationKind,
+    merged,
+)
 from kvorum.thrift.adapter.long_writes import LongWriteCall
 from kvorum.thrift.adapter.permissions import ForWriters, forbidden_commit
 from kvorum.thrift.adapter.validation import (
@@ -72,7 +82,14 @@ _KINDS: Final = {
     "APPEND_IF_FITS": MutationKind.APPEND_IF_FITS,
     "COMPARE_AND_CLEAR": MutationKind.COMPARE_AND_CLEAR,
     CLEAR_RANGE: MutationKind.CLEAR_RANGE,
+    "IF_ABSENT": MutationKind.IF_ABSENT,
+    "IF_EQUAL": MutationKind.IF_EQUAL,
+    "INCREMENT": MutationKind.INCREMENT,
+    "SET_KEEP_TTL": MutationKind.SET_KEEP_TTL,
+    "REMOVE": MutationKind.REMOVE,
+    "EXPIRE": MutationKind.EXPIRE,
 }
+_WITHOUT_VALUE: Final = (MutationKind.DELETE, MutationKind.IF_ABSENT, MutationKind.REMOVE, MutationKind.EXPIRE)
 _INTEGERS: Final = (MutationKind.ADD, MutationKind.MIN, MutationKind.MAX)
 _INTEGER_BYTES_MAX: Final = 16
 _REQUIRED: Final = required_fields("atomicCommit")
@@ -128,15 +145,18 @@ class CommitCall(ForWriters, LongWriteCall):
         edge.routing.write(body, self, self.received, deadline)
 
     def success_reply(self, index: Index, applied: Applied) -> bytes:
-        """Encode the commit version, for a known retry that of its first attempt, and the generated data if known."""
+        """Encode the commit version, for a known retry that of its first attempt, and whatever else came of it."""
         index = applied.version or index
-        if not self.appended or not (applied.generated_keys or applied.generated_values):
+        if applied is APPLIED:
             return commit_reply(self.seqid, index)
         fields: dict[str, object] = {"success": True, "committed_version": index}
-        if applied.generated_keys:
+        if self.appended and applied.generated_keys:
             fields["generated_keys"] = list(applied.generated_keys)
-        if applied.generated_values:
+        if self.appended and applied.generated_values:
             fields["generated_values"] = list(applied.generated_values)
+        fields["unmet"] = applied.unmet or None
+        fields["existed"] = applied.existed or None
+        fields["numbers"] = list(applied.numbers) or None
         return encode_reply(self.method.name, self.seqid, fields)
 
 
@@ -257,7 +277,9 @@ def _mutation(index: int, operation: Mapping[str, object], family: bytes, cluste
     if kind is None:
         text = f"operations[{index}]: unknown operation type; allowed: {', '.join(_KINDS)}"
         refuse(ErrorCode.INVALID_OPERATION, text)
-    if kind == MutationKind.DELETE:
+    if kind in LOOKUP_KINDS:
+        check_cluster_version(cluster_version, RESULTS, str(name))
+    if kind in _WITHOUT_VALUE:
         return Mutation(kind, family, key)
     if value is None:
         what = "missing value prefix" if kind == MutationKind.VERSIONSTAMPED_VALUE else "missing value"
@@ -268,6 +290,9 @@ def _mutation(index: int, operation: Mapping[str, object], family: bytes, cluste
         check_stamp(value, f"operations[{index}].value")
     elif kind == MutationKind.CLEAR_RANGE:
         check_cluster_version(cluster_version, EXTENDED_OPERATIONS, CLEAR_RANGE)
+    elif kind == MutationKind.INCREMENT and len(value) != COUNTER_BYTES:
+        text = f"operations[{index}]: {name} takes a signed integer of {COUNTER_BYTES} bytes, not of {len(value)}"
+        refuse(ErrorCode.INVALID_OPERATION, text)
     elif kind in ATOMIC_KINDS:
         check_cluster_version(cluster_version, EXTENDED_OPERATIONS, str(name))
         if kind in _INTEGERS and not 0 < len(value) <= _INTEGER_BYTES_MAX:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from kvorum.core.limits import WATCH_RANGES_MAX
+from kvorum.core.limits import GET_MANY_KEYS_MAX, WATCH_RANGES_MAX
+from kvorum.thrift.adapter.batches import GetManyCall, KeysCall
 from kvorum.thrift.adapter.commits import CommitCall
 from kvorum.thrift.adapter.identity import AuthenticateCall
 from kvorum.thrift.adapter.leases import GrantLeaseCall, ListLeasesCall, RenewLeaseCall, RevokeLeaseCall
@@ -54,6 +55,8 @@ CALL_TYPES: Final[dict[str, CallType]] = {
     "setKey": SetCall,
     "deleteKey": DeleteCall,
     "getRange": RangeCall,
+    "getMany": GetManyCall,
+    "getKeys": KeysCall,
     "snapshotGet": SnapshotGetCall,
     "snapshotGetRange": SnapshotRangeCall,
     "addReadConflict": ReadConflictCall,
@@ -101,4 +104,8 @@ def list_rules_by_name(settings: ThriftSettings) -> dict[bytes, ListRules]:
     for field_id, name in field_names("atomicCommit").items():
         if name == "operations":
             rules[field_id] = rules[field_id]._replace(count_max=settings.transaction_operations_max)
-    return {b"atomicCommit": rules, b"watch": list_rules("watch", WATCH_RANGES_MAX)}
+    return {
+        b"atomicCommit": rules,
+        b"watch": list_rules("watch", WATCH_RANGES_MAX),
+        b"getMany": list_rules("getMany", GET_MANY_KEYS_MAX),
+    }

@@ -147,6 +147,10 @@ Limits on the size of values tell that length, and so whoever asks often enough 
 on integers make values as long as their operand.
 """
 
+_CONDITIONS: Final = (MutationKind.IF_ABSENT, MutationKind.IF_EQUAL)
+_ANSWERING: Final = (MutationKind.INCREMENT, MutationKind.REMOVE, MutationKind.EXPIRE)
+"""They tell the client what they found, and so need that right too."""
+
 
 def _forbidden_mutation(mutation: Mutation, rights: Rights, edge: Edge) -> Refusal | None:
     kind, family, key, value = mutation
@@ -156,7 +160,11 @@ def _forbidden_mutation(mutation: Mutation, rights: Rights, edge: Edge) -> Refus
         refusal = foreign_binding(edge, rights, int.from_bytes(value[:BOUND_BYTES], "big"))
         if refusal is not None:
             return refusal
-    if kind & ~(MutationKind.LEASED | MutationKind.EXPIRING) == MutationKind.VERSIONSTAMPED_KEY:
+    kind &= ~(MutationKind.LEASED | MutationKind.EXPIRING)
+    if kind in _CONDITIONS:
+        return rights.key(Right.READ, family, key)
+    if kind == MutationKind.VERSIONSTAMPED_KEY:
         return rights.range(Right.WRITE, family, *stamped_key(key))
     refusal = rights.key(Right.WRITE, family, key)
-    return rights.key(Right.READ, family, key) if refusal is None and kind in _TELLING else refusal
+    reads = kind in _TELLING or kind in _ANSWERING
+    return rights.key(Right.READ, family, key) if refusal is None and reads else refusal

@@ -90,8 +90,12 @@ class AppliedState(Protocol):
         """Newest value."""
         ...
 
-    def read_at(self, family: bytes, key: bytes, version: Index) -> bytes | None:
-        """Value at a readable version."""
+    def read_at(self, family: bytes, key: bytes, version: Index, *, whole: bool = True) -> bytes | None:
+        """Value at a readable version; without ``whole`` it may be empty instead."""
+        ...
+
+    def time_left(self, family: bytes, key: bytes, wall_ms: int) -> tuple[Index | None, int | None]:
+        """Lease and time to live of a key that exists."""
         ...
 
     def family_exists_at(self, family: bytes, version: Index) -> bool:

@@ -8,10 +8,17 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NoReturn
 
-from kvorum.core.cluster_version import EXTENDED_OPERATIONS
+from kvorum.core.cluster_version import EXTENDED_OPERATIONS, RESULTS
 from kvorum.core.errors import ErrorCode, KvorumError, Refusal
-from kvorum.core.limits import FAMILY_BYTES_MAX, TTL_MS_MAX, TTL_MS_MIN
-from kvorum.core.operations import BINDABLE_KINDS, CONSISTENCY_ALIASES, DEFAULT_FAMILY, DEFAULT_FAMILY_NAME, bound
+from kvorum.core.limits import FAMILY_BYTES_MAX, KEY_TTL_MS_MAX, KEY_TTL_MS_MIN, TTL_MS_MAX, TTL_MS_MIN
+from kvorum.core.operations import (
+    BINDABLE_KINDS,
+    CONSISTENCY_ALIASES,
+    DEFAULT_FAMILY,
+    DEFAULT_FAMILY_NAME,
+    TIMED_KINDS,
+    bound,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -111,10 +118,10 @@ def check_version(version: int, name: str = "read_version") -> None:
         refuse(ErrorCode.INVALID_ARGUMENT, f"{name} is negative; take one from getReadVersion")
 
 
-def checked_ttl(ttl_ms: int, path: str = "ttl_ms") -> int:
-    """Refuse a time to live that is too short or too long."""
+def checked_ttl(ttl_ms: int) -> int:
+    """Refuse a time to live of a lease that is too short or too long."""
     if not TTL_MS_MIN <= ttl_ms <= TTL_MS_MAX:
-        text = f"{path} is {ttl_ms}; allowed are {TTL_MS_MIN} (a second) to {TTL_MS_MAX} (a year)"
+        text = f"ttl_ms is {ttl_ms}; allowed are {TTL_MS_MIN} (a second) to {TTL_MS_MAX} (a year)"
         refuse(ErrorCode.INVALID_ARGUMENT, text)
     return ttl_ms
 
@@ -133,13 +140,19 @@ def bind_checked(mutation: Mutation, binding: Binding | None, cluster_version: i
     lease_id, ttl_ms = binding
     if lease_id is not None and ttl_ms is not None:
         refuse(ErrorCode.INVALID_ARGUMENT, f"{path}lease_id and ttl_ms exclude each other: give one of them")
-    if mutation.kind not in BINDABLE_KINDS:
-        refuse(ErrorCode.INVALID_OPERATION, f"{path}lease_id and ttl_ms go with a key that is set, and with no other")
+    if mutation.kind not in BINDABLE_KINDS and (lease_id is not None or mutation.kind not in TIMED_KINDS):
+        text = f"{path}lease_id and ttl_ms go with a key that is set, ttl_ms also with INCREMENT and EXPIRE"
+        refuse(ErrorCode.INVALID_OPERATION, text)
     check_cluster_version(cluster_version, EXTENDED_OPERATIONS, "a key that ends by itself")
     if lease_id is not None:
         return bound(mutation, lease_id=checked_lease(lease_id, f"{path}lease_id"))
     assert ttl_ms is not None
-    return bound(mutation, ttl_ms=checked_ttl(ttl_ms, f"{path}ttl_ms"))
+    if not KEY_TTL_MS_MIN <= ttl_ms <= KEY_TTL_MS_MAX:
+        text = f"{path}ttl_ms is {ttl_ms}; allowed are {KEY_TTL_MS_MIN} (0.1 s) to {KEY_TTL_MS_MAX} (ten years)"
+        refuse(ErrorCode.INVALID_ARGUMENT, text)
+    if not TTL_MS_MIN <= ttl_ms <= TTL_MS_MAX:
+        check_cluster_version(cluster_version, RESULTS, "a time to live below a second or above a year")
+    return bound(mutation, ttl_ms=ttl_ms)
 
 
 def check_key(key: bytes, bytes_max: int, path: str = "key") -> None:

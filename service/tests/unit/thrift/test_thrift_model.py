@@ -171,6 +171,17 @@ class Story:
         expected = self.model.at(self.version, name).get(k)
         assert (reply.found, reply.value, reply.error) == (expected is not None, expected or b"", None)
 
+    async def get_many_and_keys(self, name: str, ago: int, begin: bytes, end: bytes, limit: int) -> None:
+        """At a version, and without values."""
+        at = {"column_family": name, "read_version": self.past(ago)}
+        state = self.model.at(self.past(ago), name)
+        reply = await self.line.call("getMany", keys=KEYS, **at)
+        assert [found.value for found in reply.results] == [state.get(k) for k in KEYS]
+        reply = await self.line.call("getKeys", begin_key=begin, end_key=end, limit=limit, **at)
+        found = [k for k in state if begin <= k < end]
+        assert (reply.keys, reply.count) == (found[:limit], len(found[:limit]))
+        assert reply.next_key == next(iter(found[limit:]), None)
+
     async def watch(self, ago: int, name: str, begin: bytes, end: bytes) -> None:
         """All that happened since, in order."""
         since = self.past(ago)
@@ -211,6 +222,7 @@ STEPS = st.one_of(
     st.tuples(st.just("get_range"), family, back, bound, bound, st.lists(st.booleans(), min_size=3, max_size=3),
               st.integers(0, 4)),
     st.tuples(st.just("get"), family, key),
+    st.tuples(st.just("get_many_and_keys"), family, back, bound, bound, st.integers(1, 4)),
     st.tuples(st.just("watch"), back, family, bound, bound),
     st.tuples(st.just("grant")),
     st.tuples(st.just("revoke"), st.integers(0, 5)),

@@ -1,0 +1,100 @@
+"""Operations that answer, getMany and getKeys at the edge: versions, rights, limits and pages."""
+
+from __future__ import annotations
+
+import pytest
+
+from kvorum.core.cluster_version import DOWNTIME, NEWEST, encode_version
+from kvorum.core.entries import Entry, EntryKind
+from kvorum.core.limits import GET_MANY_KEYS_MAX, KEY_TTL_MS_MAX, LISTED_KEYS_MAX, TTL_MS_MAX
+from kvorum.security.accounts import Account, Grant
+from kvorum_idl import Operation
+from tests.unit.thrift.test_thrift_authenticate import close
+
+ONE = (1).to_bytes(8, "little")
+NEEDS = {
+    "IF_ABSENT": {"read"},
+    "IF_EQUAL": {"read"},
+    "SET_KEEP_TTL": {"write"},
+    "INCREMENT": {"read", "write"},
+    "REMOVE": {"read", "write"},
+    "EXPIRE": {"read", "write"},
+}
+
+
+def rise(edge, version=NEWEST):
+    index = edge.executor.applied_index + 1
+    edge.executor.apply_group([Entry.create(index, 1, EntryKind.CLUSTER_VERSION, 0, encode_version(version))])
+
+
+async def commit(line, *operations):
+    return await line.call("atomicCommit", read_version=0, operations=list(operations), read_conflict_keys=[])
+
+
+async def test_nothing_new_enters_the_log_of_an_earlier_cluster_version(edge, line):
+    """The refusal names the version."""
+    rise(edge, DOWNTIME)
+    replies = [await commit(line, Operation(name, b"k", ONE)) for name in NEEDS]
+    replies += [await line.call("setKey", key=b"k", value=b"", ttl_ms=ms) for ms in (999, TTL_MS_MAX + 1)]
+    replies.append(await line.call("getMany", keys=[b"k"], with_ttl=True))
+    assert {(each.error_code, "needs cluster version 7" in each.error) for each in replies} == {("UNAVAILABLE", True)}
+    assert not edge.routing.proposed
+
+
+@pytest.mark.parametrize("name", NEEDS)
+async def test_what_is_compared_or_returned_needs_the_right_to_read(edge, line, name):
+    """And what is changed, the right to write."""
+    rise(edge)
+    for rights in ({"read"}, {"write"}, {"read", "write"}):
+        grants = [Grant(right, None, b"k", b"l") for right in rights]
+        close(edge, anonymous=Account(grants=(*grants, Grant("write", None, b"x", b"y"))))
+        for ttl_ms in (None, 5000) if name in ("INCREMENT", "EXPIRE") else (None,):
+            reply = await commit(line, Operation(name, b"k", ONE, ttl_ms=ttl_ms))
+            assert reply.error_code == (None if NEEDS[name] <= rights else "UNAUTHENTICATED")
+
+
+async def test_bad_arguments_are_refused(edge, line):
+    """None of them enters the log."""
+    rise(edge)
+    for operation, code in (
+        (Operation("INCREMENT", b"k", b"1"), "INVALID_OPERATION"),
+        (Operation("INCREMENT", b"k", ONE, lease_id=1), "INVALID_OPERATION"),
+        (Operation("IF_EQUAL", b"k"), "INVALID_OPERATION"),
+        (Operation("SET_KEEP_TTL", b"k", b"", ttl_ms=5000), "INVALID_OPERATION"),
+        (Operation("REMOVE", b""), "INVALID_KEY"),
+        (Operation("EXPIRE", b"k", ttl_ms=99), "INVALID_ARGUMENT"),
+        (Operation("EXPIRE", b"k", ttl_ms=KEY_TTL_MS_MAX + 1), "INVALID_ARGUMENT"),
+    ):
+        assert (await commit(line, operation)).error_code == code
+    for fields, code in (
+        ({"keys": [b"k"] * (GET_MANY_KEYS_MAX + 1)}, "TOO_LARGE"),
+        ({"keys": [b"k", b""]}, "INVALID_KEY"),
+        ({"keys": [b"k"], "read_version": -1}, "INVALID_ARGUMENT"),
+        ({"keys": [b"k"], "read_version": 1, "with_ttl": True}, "INVALID_ARGUMENT"),
+    ):
+        assert (await line.call("getMany", **fields)).error_code == code
+    assert not edge.routing.proposed
+
+
+async def test_get_many_fills_one_reply_and_goes_on_at_its_version(line):
+    """Without values all keys fit."""
+    keys, large = [b"a", b"b", b"c"], bytes(3 * 1024 * 1024)
+    await commit(line, *[Operation("set", key, large) for key in keys])
+    first = await line.call("getMany", keys=keys)
+    assert [found.value for found in first.results] == [large, large]
+    await line.call("deleteKey", key=b"c")
+    rest = await line.call("getMany", keys=keys[2:], read_version=first.read_version)
+    assert [found.value for found in rest.results] == [large]
+    bare = await line.call("getMany", keys=keys, keys_only=True)
+    assert [(found.found, found.value) for found in bare.results] == [(True, None), (True, None), (False, None)]
+
+
+async def test_a_page_of_keys_is_bounded_by_their_number_and_their_bytes(line):
+    """Values do not count."""
+    await line.call("setKey", key=b"a", value=bytes(1_000_000))
+    await commit(line, *[Operation("set", b"k%05d" % n, b"") for n in range(LISTED_KEYS_MAX)])
+    page = await line.call("getKeys", count_only=True, limit=2 * LISTED_KEYS_MAX)
+    assert (page.keys, page.count, page.next_key) == ([], LISTED_KEYS_MAX, b"k%05d" % (LISTED_KEYS_MAX - 1))
+    await commit(line, *[Operation("set", b"l%09999d" % n, b"") for n in range(30)])
+    page = await line.call("getKeys", begin_key=b"l")
+    assert (len(page.keys), page.has_more) == (26, True)
