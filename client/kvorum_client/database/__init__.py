@@ -7,6 +7,7 @@ Underneath is `kvorum_client.KvorumClient`, which speaks bytes and the contract.
 
 from __future__ import annotations
 
+from kvorum_client.counters import CounterOverflowError, NotACounterError
 from kvorum_client.database.aio import AsyncDatabase, connect_async
 from kvorum_client.database.aio_transaction import AsyncReadTransaction, AsyncTransaction
 from kvorum_client.database.blocking import Changes, Database, connect
@@ -58,6 +59,7 @@ __all__ = [
     "ClientClosedError",
     "Codec",
     "ConflictError",
+    "CounterOverflowError",
     "Database",
     "DatabaseFailedError",
     "DatabaseInUseError",
@@ -70,6 +72,7 @@ __all__ = [
     "LeaseNotFoundError",
     "Lock",
     "LockHolder",
+    "NotACounterError",
     "NotOfferedError",
     "Observer",
     "OutcomeUnknownError",

@@ -7,20 +7,39 @@ import contextlib
 import inspect
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
+from kvorum_client.counters import CounterOverflowError, NotACounterError
 from kvorum_client.database.aio_transaction import AsyncTransaction
 from kvorum_client.database.changes import AsyncChanges
-from kvorum_client.database.codecs import as_codec, decode_pair, decode_value, encode_pairs, encode_value
+from kvorum_client.database.codecs import (
+    as_codec,
+    decode_pair,
+    decode_value,
+    decode_values,
+    encode_pairs,
+    encode_value,
+    must_count,
+)
 from kvorum_client.database.embedded import embedded_client
-from kvorum_client.database.given import age_of, lifetime, pairs_of, timeout_of, to_be_stamped, ttl_of
+from kvorum_client.database.given import (
+    LEASE_TTL,
+    age_of,
+    keys_of,
+    lifetime,
+    pairs_of,
+    timeout_of,
+    to_be_stamped,
+    ttl_of,
+)
 from kvorum_client.database.leases import AsyncLease, AsyncLock
 from kvorum_client.database.owned import OwnedClient
+from kvorum_client.database.swap import Swap
 from kvorum_client.database.url import parse
 from kvorum_client.errors import ConflictError
 from kvorum_client.subspace import Key, Subspace
 from kvorum_client.tokens import Token
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncGenerator, Awaitable, Callable
+    from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable
     from types import TracebackType
 
     from kvorum_client.client import KvorumClient
@@ -111,6 +130,11 @@ class AsyncDatabase:
         """Close all connections; also those of the database of which this is a part."""
         await self.client.close()
 
+    async def ping(self) -> bool:
+        """True once a leader and a majority have answered; else it raises what a read would."""
+        await self.client.ping()
+        return True
+
     def __truediv__(self, part: Key) -> AsyncDatabase:
         """The part whose keys begin like this."""
         return AsyncDatabase(self.client, self.space / part, self.codec)
@@ -132,7 +156,19 @@ class AsyncDatabase:
         found = await self.client.get(self.space.pack(key), max_age_s=age_of(max_age))
         return default if found is None else decode_value(self.codec, key, found)
 
-    async def set(self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: AsyncLease | None = None) -> None:
+    async def exists(self, key: Key) -> bool:
+        """Whether there is such a key; its value is not fetched."""
+        return await self.client.exists(self.space.pack(key))
+
+    async def set(
+        self,
+        key: Key,
+        value: Any,
+        *,
+        ttl: Seconds | None = None,
+        lease: AsyncLease | None = None,
+        keep_ttl: bool = False,
+    ) -> None:
         """
         Write a key; returns once a majority of the nodes has it on disk.
 
@@ -141,8 +177,31 @@ class AsyncDatabase:
             value: What.
             ttl: Seconds after which the key is deleted, unless it was written again.
             lease: Delete the key when this ends, unless it was written again.
+            keep_ttl: Leave the key the time or the lease that it has.
         """
-        await self.client.set(self.space.pack(key), encode_value(self.codec, key, value), **lifetime(ttl, lease))
+        ends = lifetime(ttl, lease, keep_ttl=keep_ttl)
+        await self.client.set(self.space.pack(key), encode_value(self.codec, key, value), **ends)
+
+    async def set_if_absent(
+        self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: AsyncLease | None = None
+    ) -> bool:
+        """Like `set`, unless there is such a key; returns whether it wrote."""
+        encoded = encode_value(self.codec, key, value)
+        return await self.client.set_if_absent(self.space.pack(key), encoded, **lifetime(ttl, lease))
+
+    async def compare_and_set(
+        self,
+        key: Key,
+        expected: Any,
+        value: Any,
+        *,
+        ttl: Seconds | None = None,
+        lease: AsyncLease | None = None,
+        keep_ttl: bool = False,
+    ) -> bool:
+        """Like `set` if the key has the ``expected`` value; returns whether it had. On both sides None is no key."""
+        ends = lifetime(ttl, lease, keep_ttl=keep_ttl)
+        return await Swap(self.space, self.codec, key, expected, value, ends).alone(self.client)
 
     async def set_versionstamped_key(self, start: Key, value: Any) -> Any:
         """
@@ -157,9 +216,32 @@ class AsyncDatabase:
         """Remove a key; a missing one is no error."""
         await self.client.delete(self.space.pack(key))
 
+    async def remove(self, key: Key) -> bool:
+        """Like `delete`; returns whether the key was there."""
+        return await self.client.remove(self.space.pack(key))
+
+    async def increment(self, key: Key, amount: int = 1, *, ttl: Seconds | None = None) -> int:
+        """
+        Add to an integer and return the sum; any number of programs may do so at once.
+
+        A missing key counts as 0, and gets ``ttl``. A key that is there keeps its time or its lease.
+
+        Raises:
+            NotACounterError: The key holds something else.
+            CounterOverflowError: The sum does not fit into 64 bits.
+        """
+        must_count(self.codec)
+        try:
+            return await self.client.increment(self.space.pack(key), amount, **lifetime(ttl, None))
+        except (NotACounterError, CounterOverflowError) as problem:
+            problem.args = (f"key {key!r}: {problem}",)
+            raise
+
     async def add(self, key: Key, amount: int = 1) -> None:
         """
         Add to an integer; nobody who counts at the same time has to start again. A missing key counts as 0.
+
+        Unlike `increment`, it takes away the key's time to live, and works with nodes before 0.3.0.
 
         Raises:
             TypeError: The key holds something else.
@@ -170,7 +252,26 @@ class AsyncDatabase:
 
         await self.run(added)
 
+    # --- times to live ------------------------------------------------------------------------------------------------
+
+    async def ttl(self, key: Key) -> float | None:
+        """Seconds that a key has left: None if there is no such key, ``math.inf`` if it stays, or all of its lease."""
+        return await self.client.ttl(self.space.pack(key))
+
+    async def expire(self, key: Key, ttl: Seconds) -> bool:
+        """Have a key end after this time from now, instead of as before; returns whether there is such a key."""
+        return await self.client.expire(self.space.pack(key), ttl_of(ttl))
+
+    async def persist(self, key: Key) -> bool:
+        """Take a key's time or lease away, so that it stays; returns whether there is such a key."""
+        return await self.client.expire(self.space.pack(key), None)
+
     # --- many keys ----------------------------------------------------------------------------------------------------
+
+    async def get_many(self, keys: Iterable[Key], default: Any = None) -> list[Any]:
+        """The values of a list of keys, in its order and of one moment; ``default`` for each that is missing."""
+        keys = keys_of(keys)
+        return decode_values(self.codec, keys, await self.client.get_many(map(self.space.pack, keys)), default)
 
     async def set_many(self, pairs: Pairs, *, ttl: Seconds | None = None, lease: AsyncLease | None = None) -> None:
         """Write the keys of a dict, or a list of (key, value), in one moment; the rest is as for `set`."""
@@ -180,6 +281,16 @@ class AsyncDatabase:
         async with self.client.transaction() as transaction:
             for packed, encoded in pairs:
                 transaction.set(packed, encoded, **ends)
+
+    async def delete_many(self, keys: Iterable[Key]) -> None:
+        """Delete a list of keys in one moment."""
+        async with self.client.transaction() as transaction:
+            for key in keys_of(keys):
+                transaction.delete(self.space.pack(key))
+
+    async def remove_many(self, keys: Iterable[Key]) -> int:
+        """Like `delete_many`; returns how many of them were there."""
+        return await self.client.remove_many(map(self.space.pack, keys_of(keys)))
 
     async def items(
         self,
@@ -211,6 +322,25 @@ class AsyncDatabase:
         span = self.space.range(start, begin=begin, end=end, prefix=prefix)
         async for key, value in self.client.scan(*span, limit=limit, reverse=reverse, max_age_s=age_of(max_age)):
             yield decode_pair(self.space, self.codec, key, value)
+
+    async def keys(
+        self,
+        start: Key = (),
+        *,
+        begin: Key = None,
+        end: Key = None,
+        prefix: Key = None,
+        limit: int | None = None,
+        reverse: bool = False,
+    ) -> AsyncGenerator[Any, None]:
+        """The keys of `items`; their values are not fetched."""
+        span = self.space.range(start, begin=begin, end=end, prefix=prefix)
+        async for key in self.client.scan_keys(*span, limit=limit, reverse=reverse):
+            yield self.space.unpack(key)
+
+    async def count(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> int:
+        """How many keys `items` would give, in one moment; a node walks through them."""
+        return await self.client.count(*self.space.range(start, begin=begin, end=end, prefix=prefix))
 
     async def clear(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> None:
         """Delete all keys that `items` would give, in one moment, however many there are."""
@@ -290,7 +420,7 @@ class AsyncDatabase:
             async with db.lease(ttl=10) as lease:
                 await db.set(("workers", name), address, lease=lease)
         """
-        return AsyncLease(self.client, ttl_of(ttl))
+        return AsyncLease(self.client, ttl_of(ttl, LEASE_TTL))
 
     def lock(self, name: Key, *, ttl: Seconds = 10.0, timeout: Seconds | None = None) -> AsyncLock:
         """
@@ -311,4 +441,4 @@ class AsyncDatabase:
             timeout: How long to wait for it, also in an outage; after that a TimeoutError is raised. 0: only if it is
                 free. None: for ever.
         """
-        return AsyncLock(self.client, self.space / name, ttl_of(ttl), timeout_of(timeout))
+        return AsyncLock(self.client, self.space / name, ttl_of(ttl, LEASE_TTL), timeout_of(timeout))

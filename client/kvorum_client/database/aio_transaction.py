@@ -10,13 +10,15 @@ from kvorum_client.database.codecs import (
     as_codec,
     decode_pair,
     decode_value,
+    decode_values,
     encode_pairs,
     encode_value,
     is_number,
     must_count,
 )
-from kvorum_client.database.given import keys_of, lifetime, pairs_of, to_be_stamped
+from kvorum_client.database.given import keys_of, lifetime, pairs_of, to_be_stamped, ttl_of
 from kvorum_client.database.pending import to_await
+from kvorum_client.database.swap import Swap
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -86,9 +88,76 @@ class AsyncTransaction(AsyncReadTransaction):
         """The same reads, of the same moment, but the transaction commits also if others change what they show."""
         return AsyncReadTransaction(self.client.snapshot, self.space, self.codec)
 
-    def set(self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: HasId | None = None) -> None:
+    @to_await
+    async def exists(self, key: Key) -> bool:
+        """Whether there is such a key; its value is not fetched."""
+        return await self.client.exists(self.space.pack(key))
+
+    @to_await
+    async def get_many(self, keys: Iterable[Key], default: Any = None) -> list[Any]:
+        """The values of a list of keys, in its order; ``default`` for each that is missing."""
+        keys = keys_of(keys)
+        return decode_values(self.codec, keys, await self.client.get_many(map(self.space.pack, keys)), default)
+
+    @to_await
+    async def keys(
+        self,
+        start: Key = (),
+        *,
+        begin: Key = None,
+        end: Key = None,
+        prefix: Key = None,
+        limit: int | None = None,
+        reverse: bool = False,
+    ) -> list[Any]:
+        """The keys of `items`; their values are not fetched."""
+        span = self.space.range(start, begin=begin, end=end, prefix=prefix)
+        return [*map(self.space.unpack, await self.client.get_keys(*span, limit=limit, reverse=reverse))]
+
+    @to_await
+    async def count(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> int:
+        """How many keys `items` would give."""
+        return await self.client.count(*self.space.range(start, begin=begin, end=end, prefix=prefix))
+
+    @to_await
+    async def set_if_absent(
+        self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: HasId | None = None
+    ) -> bool:
+        """Like `set`, unless there is such a key; returns whether it wrote. This reads the key."""
+        packed, encoded, ends = self.space.pack(key), encode_value(self.codec, key, value), lifetime(ttl, lease)
+        if await self.client.get(packed) is not None:
+            return False
+        self.client.set(packed, encoded, **ends)
+        return True
+
+    @to_await
+    async def compare_and_set(
+        self,
+        key: Key,
+        expected: Any,
+        value: Any,
+        *,
+        ttl: Seconds | None = None,
+        lease: HasId | None = None,
+        keep_ttl: bool = False,
+    ) -> bool:
+        """See `AsyncDatabase.compare_and_set`. This reads the key."""
+        ends = lifetime(ttl, lease, keep_ttl=keep_ttl)
+        return await Swap(self.space, self.codec, key, expected, value, ends).within(self.client)
+
+    @to_await
+    async def remove(self, key: Key) -> bool:
+        """Like `delete`; returns whether the key was there. This reads the key."""
+        found = await self.exists(key)
+        self.delete(key)
+        return found
+
+    def set(
+        self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: HasId | None = None, keep_ttl: bool = False
+    ) -> None:
         """Write a key; see `AsyncDatabase.set`."""
-        self.client.set(self.space.pack(key), encode_value(self.codec, key, value), **lifetime(ttl, lease))
+        ends = lifetime(ttl, lease, keep_ttl=keep_ttl)
+        self.client.set(self.space.pack(key), encode_value(self.codec, key, value), **ends)
 
     def set_many(self, pairs: Pairs, *, ttl: Seconds | None = None, lease: HasId | None = None) -> None:
         """Write several keys; none of them if one cannot be encoded."""
@@ -108,6 +177,23 @@ class AsyncTransaction(AsyncReadTransaction):
         """Remove several keys."""
         for packed in [*map(self.space.pack, keys_of(keys))]:
             self.client.delete(packed)
+
+    def expire(self, key: Key, ttl: Seconds) -> None:
+        """Have a key end this long after the commit, if there is such a key then."""
+        self.client.expire(self.space.pack(key), ttl_of(ttl))
+
+    def persist(self, key: Key) -> None:
+        """Take a key's time or lease away at the commit."""
+        self.client.expire(self.space.pack(key), None)
+
+    def increment(self, key: Key, amount: int = 1, *, ttl: Seconds | None = None) -> None:
+        """
+        Have the commit do `AsyncDatabase.increment`, up to 30 times; it fails as a whole if one of them does.
+
+        The sum is not known before, unless `get` reads it; only then does the transaction depend on the key.
+        """
+        must_count(self.codec)
+        self.client.increment(self.space.pack(key), amount, **lifetime(ttl, None))
 
     def add(self, key: Key, amount: int = 1) -> None:
         """Add to an integer: no other transaction has to start again because of this. See `AsyncDatabase.add`."""

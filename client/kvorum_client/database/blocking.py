@@ -10,12 +10,13 @@ from kvorum_client.database.aio_transaction import AsyncTransaction
 from kvorum_client.database.blocking_leases import Lease, Lock
 from kvorum_client.database.blocking_transaction import Transaction
 from kvorum_client.database.codecs import decode_pair, encode_pairs, encode_value
-from kvorum_client.database.given import age_of, lifetime, pairs_of, timeout_of
+from kvorum_client.database.given import age_of, keys_of, lifetime, pairs_of, timeout_of
 from kvorum_client.database.loop_thread import loop_thread
+from kvorum_client.database.swap import Swap
 from kvorum_client.errors import ConflictError, KvorumError
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import AsyncIterator, Callable, Iterable, Iterator
     from types import TracebackType
 
     from kvorum_client.attempts import Attempts
@@ -24,7 +25,6 @@ if TYPE_CHECKING:
     from kvorum_client.database.given import Pairs, Seconds
     from kvorum_client.database.loop_thread import LoopThread
     from kvorum_client.observer import Observer
-    from kvorum_client.results import KeyValue
     from kvorum_client.subspace import Key
 
 __all__ = ["Changes", "Database", "Lease", "Lock", "Transaction", "connect"]
@@ -92,6 +92,10 @@ class Database:
         """Close all connections; also those of the database of which this is a part."""
         self._thread.call(self.db.close())
 
+    def ping(self) -> bool:
+        """True once a leader and a majority have answered; else it raises what a read would."""
+        return self._thread.call(self.db.ping())
+
     def __truediv__(self, part: Key) -> Database:
         """The part whose keys begin like this."""
         return Database(self.db / part, self._thread)
@@ -106,11 +110,38 @@ class Database:
         """Value of a key; ``default`` if there is none. ``max_age``: how many seconds old it may be."""
         return self._thread.call(self.db.get(key, default, max_age=max_age))
 
-    def set(self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: Lease | None = None) -> None:
-        """Write a key, perhaps one that is deleted after ``ttl`` seconds, or when ``lease`` ends."""
+    def exists(self, key: Key) -> bool:
+        """Whether there is such a key; its value is not fetched."""
+        return self._thread.call(self.db.exists(key))
+
+    def set(
+        self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: Lease | None = None, keep_ttl: bool = False
+    ) -> None:
+        """Write a key, perhaps one that is deleted after ``ttl`` seconds, when ``lease`` ends, or as before."""
         db = self.db
         encoded = encode_value(db.codec, key, value)  # here, so that a warning names the program's line
-        self._thread.call(db.client.set(db.space.pack(key), encoded, **lifetime(ttl, lease)))
+        self._thread.call(db.client.set(db.space.pack(key), encoded, **lifetime(ttl, lease, keep_ttl=keep_ttl)))
+
+    def set_if_absent(self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: Lease | None = None) -> bool:
+        """Like `set`, unless there is such a key; returns whether it wrote."""
+        db = self.db
+        encoded = encode_value(db.codec, key, value)
+        return self._thread.call(db.client.set_if_absent(db.space.pack(key), encoded, **lifetime(ttl, lease)))
+
+    def compare_and_set(
+        self,
+        key: Key,
+        expected: Any,
+        value: Any,
+        *,
+        ttl: Seconds | None = None,
+        lease: Lease | None = None,
+        keep_ttl: bool = False,
+    ) -> bool:
+        """Like `set` if the key has the ``expected`` value; returns whether it had. On both sides None is no key."""
+        db = self.db
+        swap = Swap(db.space, db.codec, key, expected, value, lifetime(ttl, lease, keep_ttl=keep_ttl))
+        return self._thread.call(swap.alone(db.client))
 
     def set_versionstamped_key(self, start: Key, value: Any) -> Any:
         """Write a new key, which is ``start`` and then a `Versionstamp`, and return it. They sort as they commit."""
@@ -120,17 +151,51 @@ class Database:
         """Remove a key; a missing one is no error."""
         self._thread.call(self.db.delete(key))
 
+    def remove(self, key: Key) -> bool:
+        """Like `delete`; returns whether the key was there."""
+        return self._thread.call(self.db.remove(key))
+
+    def increment(self, key: Key, amount: int = 1, *, ttl: Seconds | None = None) -> int:
+        """Add to an integer and return the sum. A missing key counts as 0 and gets ``ttl``; another keeps its time."""
+        return self._thread.call(self.db.increment(key, amount, ttl=ttl))
+
     def add(self, key: Key, amount: int = 1) -> None:
         """Add to an integer; nobody who counts at the same time has to start again. A missing key counts as 0."""
         self._thread.call(self.db.add(key, amount))
 
+    # --- times to live ------------------------------------------------------------------------------------------------
+
+    def ttl(self, key: Key) -> float | None:
+        """Seconds that a key has left: None if there is no such key, ``math.inf`` if it stays, or all of its lease."""
+        return self._thread.call(self.db.ttl(key))
+
+    def expire(self, key: Key, ttl: Seconds) -> bool:
+        """Have a key end after this time from now, instead of as before; returns whether there is such a key."""
+        return self._thread.call(self.db.expire(key, ttl))
+
+    def persist(self, key: Key) -> bool:
+        """Take a key's time or lease away, so that it stays; returns whether there is such a key."""
+        return self._thread.call(self.db.persist(key))
+
     # --- many keys ----------------------------------------------------------------------------------------------------
+
+    def get_many(self, keys: Iterable[Key], default: Any = None) -> list[Any]:
+        """The values of a list of keys, in its order and of one moment; ``default`` for each that is missing."""
+        return self._thread.call(self.db.get_many(keys_of(keys), default))
 
     def set_many(self, pairs: Pairs, *, ttl: Seconds | None = None, lease: Lease | None = None) -> None:
         """Write the keys of a dict, or a list of (key, value), in one moment; the rest is as for `set`."""
         db = self.db
         encoded = encode_pairs(db.space, db.codec, pairs_of(pairs))  # here: a generator may use the database itself
         self._thread.call(db._write(encoded, lifetime(ttl, lease)))  # noqa: SLF001 - one class in two faces
+
+    def delete_many(self, keys: Iterable[Key]) -> None:
+        """Delete a list of keys in one moment."""
+        self._thread.call(self.db.delete_many(keys_of(keys)))
+
+    def remove_many(self, keys: Iterable[Key]) -> int:
+        """Like `delete_many`; returns how many of them were there."""
+        return self._thread.call(self.db.remove_many(keys_of(keys)))
 
     def items(
         self,
@@ -148,22 +213,47 @@ class Database:
 
         Only those from the key ``begin`` on, before the key ``end``, and that begin with the text ``prefix``.
         """
-        db, thread = self.db, self._thread
+        db = self.db
         span = db.space.range(start, begin=begin, end=end, prefix=prefix)
         pairs = db.client.scan(*span, limit=limit, reverse=reverse, max_age_s=age_of(max_age))
+        for key, value in self._handed_over(pairs, lambda pair: len(pair.key) + len(pair.value)):
+            yield decode_pair(db.space, db.codec, key, value)
 
-        async def fetched() -> list[KeyValue]:
+    def keys(
+        self,
+        start: Key = (),
+        *,
+        begin: Key = None,
+        end: Key = None,
+        prefix: Key = None,
+        limit: int | None = None,
+        reverse: bool = False,
+    ) -> Iterator[Any]:
+        """The keys of `items`; their values are not fetched."""
+        db = self.db
+        span = db.space.range(start, begin=begin, end=end, prefix=prefix)
+        yield from map(
+            db.space.unpack, self._handed_over(db.client.scan_keys(*span, limit=limit, reverse=reverse), len)
+        )
+
+    def _handed_over(self, items: AsyncIterator[T], size_of: Callable[[T], int]) -> Iterator[T]:
+        thread = self._thread
+
+        async def fetched() -> list[T]:
             found, size = [], 0
-            async for pair in pairs:
-                found.append(pair)
-                size += len(pair.key) + len(pair.value)
+            async for item in items:
+                found.append(item)
+                size += size_of(item)
                 if len(found) == ITEMS_TOGETHER or size >= BYTES_TOGETHER:
                     break
             return found
 
         while found := thread.call(fetched()):
-            for key, value in found:
-                yield decode_pair(db.space, db.codec, key, value)
+            yield from found
+
+    def count(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> int:
+        """How many keys `items` would give, in one moment; a node walks through them."""
+        return self._thread.call(self.db.count(start, begin=begin, end=end, prefix=prefix))
 
     def clear(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> None:
         """Delete all keys that `items` would give, in one moment, however many there are."""

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from kvorum_client.database.given import keys_of
+
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
@@ -61,9 +63,60 @@ class Transaction(ReadTransaction):
         """The same reads, of the same moment, but the transaction commits also if others change what they show."""
         return ReadTransaction(self.transaction.snapshot, self._thread)
 
-    def set(self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: HasId | None = None) -> None:
+    def exists(self, key: Key) -> bool:
+        """Whether there is such a key; its value is not fetched."""
+        return self._thread.call(self.transaction.exists(key))
+
+    def get_many(self, keys: Iterable[Key], default: Any = None) -> list[Any]:
+        """The values of a list of keys, in its order; ``default`` for each that is missing."""
+        return self._thread.call(self.transaction.get_many(keys_of(keys), default))
+
+    def keys(
+        self,
+        start: Key = (),
+        *,
+        begin: Key = None,
+        end: Key = None,
+        prefix: Key = None,
+        limit: int | None = None,
+        reverse: bool = False,
+    ) -> list[Any]:
+        """The keys of `items`; their values are not fetched."""
+        return self._thread.call(
+            self.transaction.keys(start, begin=begin, end=end, prefix=prefix, limit=limit, reverse=reverse)
+        )
+
+    def count(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> int:
+        """How many keys `items` would give."""
+        return self._thread.call(self.transaction.count(start, begin=begin, end=end, prefix=prefix))
+
+    def set_if_absent(self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: HasId | None = None) -> bool:
+        """Like `set`, unless there is such a key; returns whether it wrote. This reads the key."""
+        return self._thread.call(self.transaction.set_if_absent(key, value, ttl=ttl, lease=lease))
+
+    def compare_and_set(
+        self,
+        key: Key,
+        expected: Any,
+        value: Any,
+        *,
+        ttl: Seconds | None = None,
+        lease: HasId | None = None,
+        keep_ttl: bool = False,
+    ) -> bool:
+        """See `Database.compare_and_set`. This reads the key."""
+        swap = self.transaction.compare_and_set(key, expected, value, ttl=ttl, lease=lease, keep_ttl=keep_ttl)
+        return self._thread.call(swap)
+
+    def remove(self, key: Key) -> bool:
+        """Like `delete`; returns whether the key was there. This reads the key."""
+        return self._thread.call(self.transaction.remove(key))
+
+    def set(
+        self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: HasId | None = None, keep_ttl: bool = False
+    ) -> None:
         """Write a key; see `Database.set`."""
-        self.transaction.set(key, value, ttl=ttl, lease=lease)
+        self.transaction.set(key, value, ttl=ttl, lease=lease, keep_ttl=keep_ttl)
 
     def set_many(self, pairs: Pairs, *, ttl: Seconds | None = None, lease: HasId | None = None) -> None:
         """Write several keys; none of them if one cannot be encoded."""
@@ -80,6 +133,22 @@ class Transaction(ReadTransaction):
     def delete_many(self, keys: Iterable[Key]) -> None:
         """Remove several keys."""
         self.transaction.delete_many(keys)
+
+    def expire(self, key: Key, ttl: Seconds) -> None:
+        """Have a key end this long after the commit, if there is such a key then."""
+        self.transaction.expire(key, ttl)
+
+    def persist(self, key: Key) -> None:
+        """Take a key's time or lease away at the commit."""
+        self.transaction.persist(key)
+
+    def increment(self, key: Key, amount: int = 1, *, ttl: Seconds | None = None) -> None:
+        """
+        Have the commit do `Database.increment`, up to 30 times; it fails as a whole if one of them does.
+
+        The sum is not known before, unless `get` reads it; only then does the transaction depend on the key.
+        """
+        self.transaction.increment(key, amount, ttl=ttl)
 
     def add(self, key: Key, amount: int = 1) -> None:
         """Add to an integer: no other transaction has to start again because of this."""

@@ -188,6 +188,12 @@ def decode_value(codec: Codec, key: Key, value: bytes) -> Any:
         raise ValueError(msg) from error
 
 
+def decode_values(codec: Codec, keys: list[Key], values: list[bytes | None], default: Any) -> list[Any]:
+    """Decode the values of several keys, of which some may be missing."""
+    pairs = zip(keys, values, strict=True)
+    return [default if value is None else decode_value(codec, key, value) for key, value in pairs]
+
+
 def _name_key(codec: Codec, key: Key, error: Exception) -> bool:
     """Put the key into an error of a built-in codec; those of others may make their text in any way."""
     if not type(codec).__module__.startswith(f"{__package__}."):

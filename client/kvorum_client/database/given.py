@@ -7,7 +7,7 @@ from collections.abc import Iterable, Mapping
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
 
-from kvorum_client.arguments import check_seconds, milliseconds
+from kvorum_client.arguments import check_seconds
 from kvorum_client.client import AGE_MAX_S
 from kvorum_client.errors import InvalidRequestError
 from kvorum_client.tuples import Versionstamp, pack
@@ -18,6 +18,10 @@ if TYPE_CHECKING:
 Seconds: TypeAlias = float | timedelta
 Pairs: TypeAlias = Mapping[Any, Any] | Iterable[tuple[Any, Any]]
 """A dict, or keys with their values."""
+
+KEY_TTL: Final = (0.1, 3660 * 86_400, "0.1 s to ten years")
+LEASE_TTL: Final = (1, 366 * 86_400, "a second to a year")
+"""The cluster's bounds, whose own error would speak of ``ttl_ms``."""
 
 _STAMP: Final = pack((Versionstamp(bytes(10)),))
 """The cluster writes over its last ten bytes: the commit's version ends ``transaction``, the position is ``user``."""
@@ -39,10 +43,13 @@ def _seconds(name: str, given: Seconds) -> float:
     return given
 
 
-def ttl_of(ttl: Seconds) -> float:
-    """Seconds that a key, a lease or a lock lives."""
+def ttl_of(ttl: Seconds, bounds: tuple[float, float, str] = KEY_TTL) -> float:
+    """Seconds that a key lives, or with `LEASE_TTL` a lease or a lock."""
     seconds = _seconds("ttl", ttl)
-    milliseconds("ttl", seconds)
+    shortest, longest, text = bounds
+    if not shortest - 0.001 < seconds <= longest:  # it is rounded up to milliseconds
+        msg = f"ttl is {seconds} s; it must be {text}"
+        raise InvalidRequestError(msg)
     return seconds
 
 
@@ -68,8 +75,13 @@ def age_of(max_age: Seconds | None) -> float | None:
     return seconds
 
 
-def lifetime(ttl: Seconds | None, lease: HasId | None) -> dict[str, Any]:
+def lifetime(ttl: Seconds | None, lease: HasId | None, *, keep_ttl: bool = False) -> dict[str, Any]:
     """The options of a write that say what its key ends with."""
+    if keep_ttl:
+        if ttl is not None or lease is not None:
+            msg = "keep_ttl excludes ttl and lease: give one of them"
+            raise InvalidRequestError(msg)
+        return {"keep_ttl": True}
     if lease is None:
         return {} if ttl is None else {"ttl_s": ttl_of(ttl)}
     if not hasattr(lease, "id"):

@@ -87,6 +87,124 @@ def keys(pairs):
     return [key for key, _ in pairs]
 
 
+# --- calls that answer ---
+
+
+@pytest.fixture(params=["alone", "in a transaction"])
+def call(db, once, request):
+    """Makes a call that a database and a transaction both have."""
+    if request.param == "alone":
+        return lambda name, *arguments, **options: once(getattr(db, name), *arguments, **options)
+    return lambda name, *arguments, **options: db.run(lambda tr: getattr(tr, name)(*arguments, **options))
+
+
+def test_conditional_writes_say_what_they_found(db, call):
+    """And write only then; None is a missing key."""
+    assert [call("exists", "k"), call("remove", "k"), call("compare_and_set", "k", 0, 1)] == [False] * 3
+    assert call("set_if_absent", "k", 0, ttl=MINUTE) is call("exists", "k") is True
+    assert call("set_if_absent", "k", 1) is call("compare_and_set", "k", None, 1) is False
+    assert call("compare_and_set", "k", 0, {"a": 1}, keep_ttl=True) is True
+    assert (db.get("k"), db.ttl("k") <= 60) == ({"a": 1}, True)
+    assert call("compare_and_set", "k", {"a": 1}, None) is call("compare_and_set", "k", None, "") is True
+    assert (db.get("k"), db.ttl("k")) == ("", math.inf)
+    assert [call("remove", "k"), call("exists", "k")] == [True, False]
+    with pytest.raises(TypeError, match="None cannot be stored"):
+        call("set_if_absent", "k", None)
+    with pytest.raises(kvorum.InvalidRequestError, match="None deletes"):
+        call("compare_and_set", "k", 1, None, ttl=5)
+
+
+def test_compare_and_set_compares_values_and_not_their_order(db):
+    """Equal dicts can be different bytes."""
+    db.set("k", {"a": 1, "b": [2]})
+    assert not db.compare_and_set("k", {"a": 1}, 0)
+    assert not db.run(lambda tr: tr.compare_and_set("k", {"a": 1}, 0))
+    assert not db.compare_and_set("missing", {"a": 1}, 0)
+    assert db.compare_and_set("k", {"b": (2,), "a": 1}, {"c": 3, "d": 4})
+    assert db.run(lambda tr: tr.compare_and_set("k", {"d": 4, "c": 3}, 5))
+    assert dict(db.items()) == {"k": 5}
+
+
+@pytest.mark.parametrize("values", ["json", "cbor"])
+async def test_those_who_count_at_once_lose_nothing(values):
+    """Each increment gets a number of its own, and one of those who set a key wins."""
+
+    async def swapped():
+        while not await db.compare_and_set("swapped", old := await db.get("swapped"), [*(old or ()), 1]):
+            pass
+
+    async with kvorum.connect_async("memory:", codec=values) as db:
+        assert sorted(await asyncio.gather(*(db.increment("n") for _ in range(20)))) == [*range(1, 21)]
+        assert sum(await asyncio.gather(*(db.set_if_absent("first", each) for each in range(20)))) == 1
+        await asyncio.gather(*(swapped() for _ in range(6)))
+        assert await db.get("swapped") == [1] * 6
+        like_text = int.from_bytes(b"12345678", "little")
+        await db.set_many({"large": like_text - 1, "eight bytes": "123456" if values == "json" else "1234567"})
+        for number in (like_text, like_text + 1):
+            assert await db.increment("large") == await db.get("large") == number
+        with pytest.raises(kvorum.NotACounterError, match="key 'eight bytes'"):
+            await db.increment("eight bytes")
+        with pytest.raises(kvorum.CounterOverflowError, match="key 'large'"):
+            await db.increment("large", 2**63 - 1)
+        with pytest.raises(TypeError, match="values are strings"):
+            await db.with_codec("str").increment("n")
+
+
+def test_increment_returns_the_sum_and_keeps_the_first_ttl(db, once):
+    """In a transaction it reads nothing, and a bad one takes all writes with it."""
+    assert once(db.increment, "n", ttl=MINUTE) == 1
+    assert once(db.increment, "n", -3, ttl=60 * MINUTE) == -2
+    once(db.run, lambda tr: tr.increment("n", 10))
+    assert db.run(lambda tr: (tr.increment("n"), tr.get("n"))) == (None, 9)
+    assert 0 < db.ttl("n") <= 60
+    with pytest.raises(kvorum.NotACounterError):
+        db.run(lambda tr: (tr.set("text", "a"), tr.increment("n"), tr.increment("text")))
+    assert dict(db.items()) == {"n": 9}
+
+
+def test_ttl_is_read_changed_and_kept(db, call, once):
+    """Without the value."""
+    assert (once(db.ttl, "k"), db.expire("k", 5), db.persist("k")) == (None, False, False)
+    db.set("k", 1)
+    call("expire", "k", timedelta(days=3650))
+    call("set", "k", 2, keep_ttl=True)
+    assert db.ttl("k") == pytest.approx(3650 * 86_400, abs=600)
+    call("persist", "k")
+    assert (db.ttl("k"), db.get("k")) == (math.inf, 2)
+    with pytest.raises(kvorum.InvalidRequestError, match="keep_ttl excludes ttl and"):
+        call("set", "k", 3, keep_ttl=True, ttl=5)
+    watch = db.watch("k")
+    assert db.expire("k", 0.1) is True
+    assert next(watch) == kvorum.Change("k", None, expired=True)
+    watch.close()
+
+
+def test_many_keys_are_read_and_deleted_at_once(db, call, once):
+    """One key is not taken for several."""
+    db.set_many({"a": 1, ("b", 2): 2, "c": 3, "d": 4})
+    assert call("get_many", [("b", 2), "x", "a", "a"]) == [2, None, 1, 1]
+    assert call("get_many", ["x"], 0) == [0]
+    assert db.get_many([]) == []
+    for name in ("get_many", "delete_many"):
+        for key in ("ac", ("a", "c")):
+            with pytest.raises(TypeError, match="is one key"):
+                call(name, key)
+    call("delete_many", ["a", "x"])
+    assert once(db.remove_many, ["a", "c", "c", ("b", 2)]) == 2
+    assert [*db.keys()] == ["d"]
+    assert once(db.ping) is True
+
+
+def test_keys_of_the_database_can_be_given_back_to_it(shared):
+    """The iterator runs in the caller's thread, also over several batches."""
+    db = shared[0] / "given back"
+    db.set_many(dict.fromkeys(range(1100), 1))
+    db.set_many((key, value + 1) for key, value in db.items())
+    assert db.get_many(db.keys()) == [2] * 1100
+    db.delete_many(db.keys(end=100))
+    assert db.remove_many(db.keys()) == 1000
+
+
 # --- durations ---
 
 
@@ -102,13 +220,15 @@ def test_timedelta_stands_wherever_seconds_do(db):
     lock.release()
 
 
-@pytest.mark.parametrize("bad", [0, -MINUTE, math.nan, math.inf, "5"])
+@pytest.mark.parametrize("bad", [0, 0.05, 1e9, -MINUTE, math.nan, math.inf, "5"])
 def test_errors_name_ttl_as_the_program_does(db, bad):
     """Not as the byte-level client does."""
     for call in (
         lambda: db.set("a", 1, ttl=bad),
         lambda: db.set_many({"a": 1}, ttl=bad),
         lambda: db.run(lambda tr: tr.set("a", 1, ttl=bad)),
+        lambda: db.increment("a", ttl=bad),
+        lambda: db.expire("a", bad),
         lambda: db.lease(bad),
         lambda: db.lock("a", ttl=bad),
     ):
@@ -167,6 +287,9 @@ def test_ranges_go_from_key_to_key_or_by_text(db, once, span, inside):
     assert keys(once(db.items, **span)) == inside
     assert keys(db.items(**span, reverse=True, limit=2)) == inside[::-1][:2]
     assert keys(db.run(lambda tr: tr.items(**span))) == inside
+    assert once(db.keys, **span) == db.run(lambda tr: tr.keys(**span)) == inside
+    assert [*db.keys(**span, reverse=True, limit=2)] == inside[::-1][:2]
+    assert once(db.count, **span) == db.run(lambda tr: tr.count(**span)) == len(inside)
     db.clear(**span)
     assert keys(db.items()) == [key for key in STORED if key not in inside]
 
