@@ -241,7 +241,7 @@ class AsyncDatabase:
         """
         Add to an integer; nobody who counts at the same time has to start again. A missing key counts as 0.
 
-        Unlike `increment`, it takes away the key's time to live, and works with nodes before 0.3.0.
+        Unlike `increment`, it takes away the key's time to live, and works with nodes of 0.2.0.
 
         Raises:
             TypeError: The key holds something else.

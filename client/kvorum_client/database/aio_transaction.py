@@ -16,9 +16,11 @@ from kvorum_client.database.codecs import (
     is_number,
     must_count,
 )
+from kvorum_client.database.counters import COUNTER_LIMIT
 from kvorum_client.database.given import keys_of, lifetime, pairs_of, to_be_stamped, ttl_of
 from kvorum_client.database.pending import to_await
 from kvorum_client.database.swap import Swap
+from kvorum_client.errors import InvalidRequestError
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -198,6 +200,9 @@ class AsyncTransaction(AsyncReadTransaction):
     def add(self, key: Key, amount: int = 1) -> None:
         """Add to an integer: no other transaction has to start again because of this. See `AsyncDatabase.add`."""
         must_count(self.codec)
+        if type(amount) is int and not -COUNTER_LIMIT <= amount < 2 * COUNTER_LIMIT:
+            msg = f"the amount {amount} is too large for a counter, which has 64 bits"
+            raise InvalidRequestError(msg)
         packed = self.space.pack(key)
         is_written, value = self.client.written(packed)
         if is_written:

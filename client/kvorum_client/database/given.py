@@ -98,7 +98,7 @@ def keys_of(keys: Iterable[Key]) -> list[Key]:
     if isinstance(keys, str | bytes | tuple):
         msg = f"give a list of keys: a {type(keys).__name__} is one key"
         raise TypeError(msg)
-    return [*keys]
+    return list(keys)
 
 
 def pairs_of(pairs: Pairs) -> list[tuple[Key, Any]]:

@@ -76,6 +76,8 @@ def test_cbor_counts_as_json_does(db):
         db.add("text")
     with pytest.raises(TypeError, match=f"'large' holds {2**70}, which is too large for a counter"):
         db.add("large")
+    with pytest.raises(kvorum.InvalidRequestError, match="too large for a counter"):
+        db.add("n", 2**70)
 
 
 def nested(depth, wrap):

@@ -257,3 +257,18 @@ async def test_lock_lost_during_a_commit_does_not_say_that_nothing_was_written(s
     with pytest.raises(kvorum.LeaseLostError) as error:
         await work()
     assert (error.value.outcome_known, await site.connect("B").get("k")) == (False, 1)
+
+
+@simulated
+async def test_acquire_tells_an_outage_from_a_lock_that_is_taken(site):
+    """False would mean that somebody else does the work. Afterwards the same object gets the lock."""
+    lock = site.connect("A").lock("job")
+    site.stop()
+    with pytest.raises(TimeoutError, match="did not say in time"):
+        await lock.acquire(timeout=3)
+    await site.start()
+    assert await lock.acquire(timeout=30)
+    await asyncio.sleep(60)
+    assert not lock.lost
+    await lock.release()
+    assert not await site.queue()
