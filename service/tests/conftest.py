@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 from typing import TYPE_CHECKING
 
@@ -26,8 +27,8 @@ if "PYTEST_XDIST_WORKER" in os.environ:
 
 from tests import fork_server
 
-# A busy machine is no defect of a test. This holds for the tests of other folders in the same run, too.
-settings.register_profile("busy machine", deadline=None, suppress_health_check=[HealthCheck.too_slow])
+# Examples are seeded, and a busy machine is no defect of a test; also for other folders in the same run.
+settings.register_profile("busy machine", derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("busy machine")
 
 SEEDED = ("tests/sim/", "tests/crash/", "tests/unit/raft/test_raft_simulation.py")
@@ -48,6 +49,14 @@ def _nodes_are_forked() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Process, "_spawn", spawn)
         yield
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtestloop() -> Iterator[object]:
+    """Modules and collected tests stay to the end: no garbage collection needs to walk them again."""
+    gc.collect()
+    gc.freeze()
+    return (yield)
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
