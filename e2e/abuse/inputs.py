@@ -41,10 +41,13 @@ NUMBERS: Final = (0, 1, 2, 10, 255, 1000, 2**15, 2**31 - 1, 2**31, 2**32 - 1, 2*
 WORDS: Final = (b"", b"k", b"key", b"key2", b"default", b"\xff", b"\xfe\xff", bytes(10), b"k" * 300)
 SENSIBLE: Final[dict[str, tuple[bytes | int, ...]]] = {
     "key": (b"k", b"key", b"key2", b"stamp" + bytes(10)),
-    "value": (b"v", b"value" + bytes(10)),
+    "value": (b"v", bytes(8), b"value" + bytes(10)),
     "column_family": (b"", b"default", b"one", b"two"),
     "consistency": (b"read_index", b"leader", b"local"),
-    "type": (b"set", b"delete", b"SET_VERSIONSTAMPED_KEY", b"SET_VERSIONSTAMPED_VALUE", b"CLEAR_RANGE"),
+    "type": (
+        *(b"set", b"delete", b"SET_VERSIONSTAMPED_KEY", b"SET_VERSIONSTAMPED_VALUE", b"CLEAR_RANGE"),
+        *(b"IF_ABSENT", b"IF_EQUAL", b"INCREMENT", b"SET_KEEP_TTL", b"REMOVE", b"EXPIRE"),
+    ),
     "fault_type": (b"none", b"timeout", b"conflict"),
     "key_prefix": (b"stamp" + bytes(10),),
     "value_prefix": (bytes(10),),

@@ -6,7 +6,7 @@ import itertools
 
 from abuse import parser
 from abuse.inputs import BLOCK, STREAM, client_inputs, http_inputs, peer_inputs, streams
-from kvorum.thrift.adapter import ranges
+from kvorum.thrift.adapter import batches, commits, points, ranges, writes
 
 
 def test_abuse_one_block_of_hostile_inputs_is_borne() -> None:
@@ -15,8 +15,9 @@ def test_abuse_one_block_of_hostile_inputs_is_borne() -> None:
 
 
 def test_abuse_a_missing_check_is_found_and_named(monkeypatch) -> None:
-    """Here nobody looks whether the family of a range is text."""
-    monkeypatch.setattr(ranges, "checked_family", lambda raw: raw.decode().encode())
+    """Here nobody looks whether the name of a family is text."""
+    for calls in (batches, commits, points, ranges, writes):
+        monkeypatch.setattr(calls, "checked_family", lambda raw: raw.decode().encode())
     found = parser.play(seed=1, block=1)
 
     assert found
