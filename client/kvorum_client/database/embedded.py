@@ -1,11 +1,11 @@
-"""A database in this process: a node of the service, without ports, in a thread of its own."""
+"""A database without a server: a node of the service, without ports, in this process or another one of the user."""
 
 from __future__ import annotations
 
 import functools
 import sys
 from importlib import import_module
-from typing import TYPE_CHECKING, NoReturn, Protocol, cast
+from typing import TYPE_CHECKING, Any, NoReturn, Protocol, cast
 
 from kvorum_client.database import beside_gevent
 from kvorum_client.database.owned import OwnedClient
@@ -15,6 +15,7 @@ from kvorum_client.tokens import Token
 if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable
+    from types import ModuleType
 
     from kvorum_client.calls import Caller
     from kvorum_client.database.url import Address
@@ -25,7 +26,7 @@ ENDPOINT = "embedded:1"
 
 
 class EmbeddedNode(Protocol):
-    """`kvorum.app.embedded.EmbeddedNode`, as far as the client needs it."""
+    """`kvorum.app.embedded.EmbeddedNode` or `kvorum.app.shared.SharedNode`, as far as the client needs it."""
 
     async def connect(
         self, protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int
@@ -44,18 +45,25 @@ class EmbeddedNode(Protocol):
 
 def embedded_client(address: Address, observer: Observer | None) -> EmbeddedClient:
     """The client of a ``file:`` or ``memory:`` URL; raises what `open_embedded` does."""
-    return EmbeddedClient(open_embedded(address.directory), timeout_s=address.timeout_s, observer=observer)
+    if address.directory is None or address.exclusive:
+        return EmbeddedClient(open_embedded(address.directory), timeout_s=address.timeout_s, observer=observer)
+    node = _open(address.directory, lambda service: service.SharedNode(address.directory, address.timeout_s))
+    return _SharedClient(node, timeout_s=address.timeout_s, observer=observer)
 
 
 def open_embedded(directory: str | None) -> EmbeddedNode:
     """
-    Start the node of a directory, or join it if this process has opened it already; None keeps it in memory.
+    Start the node of a directory for this process alone, or join it; None keeps it in memory.
 
     Raises:
         ImportError: Only the client is installed.
         DatabaseInUseError: Another process uses the directory.
         KvorumError: It cannot be opened; the text says why.
     """
+    return _open(directory, lambda service: service.open_embedded(directory))
+
+
+def _open(directory: str | None, opener: Callable[[ModuleType], object]) -> EmbeddedNode:
     if sys.platform == "win32":
         msg = "file: and memory: need Linux or macOS: connect to a server with kvorum://"
         raise KvorumError(msg)
@@ -67,16 +75,16 @@ def open_embedded(directory: str | None) -> EmbeddedNode:
         raise KvorumError(msg)
     try:
         # By name: the client can be installed without the service.
-        module = import_module("kvorum.app.embedded")
+        module = import_module("kvorum.app.shared")
     except ModuleNotFoundError as error:
         msg = f"a database in this process needs the whole of kvorum ({error}): pip install '.[server]' in the clone"
         raise ImportError(msg) from error
     try:
-        return cast("EmbeddedNode", module.open_embedded(directory))
+        return cast("EmbeddedNode", opener(module))
     except module.DirectoryInUseError as error:
         msg = (
-            f"process {error.holder} has opened {directory}. For several processes, start a server on it with "
-            f"KVORUM_DATABASE__BASE_PATH={directory} kvorum serve, and connect to kvorum://localhost"
+            f"process {error.holder} has opened {directory}. Programs of one user share a directory from kvorum 0.3 "
+            "on, unless one says exclusive=true. If that process is a server (kvorum serve), connect with kvorum://"
         )
         raise DatabaseInUseError(msg) from None
     except module.KvorumError as error:  # also of a full or broken disk
@@ -103,6 +111,17 @@ class EmbeddedClient(OwnedClient):
         self._caller = cast("Caller", _OfTheParent())
 
 
+class _SharedClient(EmbeddedClient):
+    """A client of whichever process owns a directory; like that of a cluster, it goes on in a forked child."""
+
+    def _open(self) -> None:
+        super()._open()
+        self._caller.diagnose = cast("Any", self._node).diagnose
+
+    def _after_fork(self) -> None:
+        OwnedClient._after_fork(self)  # noqa: SLF001 - a base class
+
+
 async def _connect(
     node: EmbeddedNode, protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int
 ) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
@@ -120,7 +139,7 @@ class _OfTheParent:
 
     def __getattr__(self, name: str) -> NoReturn:
         msg = (
-            "a file: or memory: database stays with the process that opened it, and cannot connect again after the "
-            "fork: for several processes, use a server (kvorum serve)"
+            "a memory: or exclusive file: database stays with the process that opened it, and cannot connect again "
+            "after the fork: for several processes, use file: without exclusive=true"
         )
         raise RuntimeError(msg)

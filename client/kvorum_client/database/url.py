@@ -21,7 +21,7 @@ FORMS: Final = "kvorum://host1,host2/app, file:./app-data or memory:"
 LEVELS: Final = ("read_index", "leader", "local")
 FILES: Final = ("ca_file", "cert_file", "key_file")
 """Options for encrypted connections."""
-OPTIONS: Final = ("consistency", "max_age", "strategy", "timeout", "token_file", "values", *FILES)
+OPTIONS: Final = ("consistency", "max_age", "strategy", "timeout", "exclusive", "token_file", "values", *FILES)
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,6 +43,8 @@ class Address:
     """Files for encrypted connections; None: they are plain."""
     token_file: str | None = None
     """Holds the token that says who the program is."""
+    exclusive: bool = False
+    """Whether other processes are kept out of the directory."""
 
 
 def parse(url: str | None = None) -> Address:
@@ -80,6 +82,7 @@ def parse(url: str | None = None) -> Address:
         timeout_s=timeout_s,
         values=options.get("values", "json"),
         token_file=options.get("token_file"),
+        exclusive=_exclusive(url, parts.scheme, options.get("exclusive")),
     )
     files = {name: options[name] for name in FILES if name in options}
     if files and parts.scheme != "kvorums":
@@ -173,6 +176,16 @@ def _path(text: str) -> tuple[str, ...]:
             )
             raise ValueError(msg)
     return tuple(unquote(part) for part in text.split("/") if part)
+
+
+def _exclusive(url: str, scheme: str, text: str | None) -> bool:
+    if text is not None and scheme in ("kvorum", "kvorums"):
+        msg = f"{url!r}: exclusive is for file: URLs; in a cluster, take a lock"
+        raise ValueError(msg)
+    if text is not None and text.lower() not in ("true", "false", "1", "0"):
+        msg = f"{url!r}: exclusive={text}; write true or false"
+        raise ValueError(msg)
+    return text is not None and text.lower() in ("true", "1")
 
 
 def _seconds(url: str, name: str, text: str) -> float:

@@ -1,8 +1,8 @@
 """
 A node inside somebody's program: the whole engine, without ports, on a thread of its own.
 
-Clients connect through pairs of sockets, so they get the same answers as from a cluster. One process at a time can have
-a directory open; within it, everybody who opens the same directory shares one node.
+Clients connect through pairs of sockets, so they get the same answers as from a cluster. Everybody in the process who
+opens the same directory shares one node; other processes reach it as `kvorum.app.shared` says.
 """
 
 from __future__ import annotations
@@ -13,19 +13,22 @@ import ctypes
 import logging
 import os
 import shutil
+import signal
 import socket
 import sys
 import tempfile
 import threading
+import weakref
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, NoReturn, ParamSpec, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, NoReturn, ParamSpec, Protocol, TypeVar, cast
 
 import structlog
 import uvloop
 
 from kvorum.app.descriptors import DESCRIPTORS_MAX
 from kvorum.app.node import Node
+from kvorum.app.owner_socket import Claim, Listener, close_inherited, no_fork
 from kvorum.config.settings import Database, Expiry, Settings, Wal
 from kvorum.config.sources import build_sections, read_environment
 from kvorum.core.errors import KvorumError, StartupError
@@ -36,10 +39,11 @@ if TYPE_CHECKING:
 
     from structlog.typing import EventDict
 
-__all__ = ["DirectoryInUseError", "EmbeddedNode", "KvorumError", "open_embedded"]
-
 P = ParamSpec("P")
 T = TypeVar("T")
+
+NODE: Final = "node_0"
+"""The data directory, inside the one that a URL names."""
 
 SEGMENT_BYTES: Final = 8 * 1024 * 1024
 """A file of the log is made in its full size, and a small program should not need 64 MiB."""
@@ -50,6 +54,8 @@ MEMORY_BYTES_MIN: Final = 256 * 1024 * 1024
 
 STOP_S: Final = 10.0
 """How long a program that ends waits for its node."""
+
+ENDING: Final = "the program is ending; register exit handlers after importing kvorum"
 
 
 def _to_program(_logger: object, level: str, event: EventDict) -> NoReturn:
@@ -93,8 +99,10 @@ class _Executor(ThreadPoolExecutor):
 class EmbeddedNode:
     """One node on a thread of its own; `open_embedded` makes or finds it."""
 
-    def __init__(self, directory: Path, *, temporary: bool) -> None:
+    def __init__(self, directory: Path, claim: Claim | None, *, temporary: bool) -> None:
         self.directory = directory
+        self._claim = claim
+        self._listener: Listener | None = None
         self._temporary = temporary
         self._loop = uvloop.new_event_loop()
         self._loop.set_default_executor(_Executor())
@@ -107,6 +115,11 @@ class EmbeddedNode:
         self._users = 1
         self._counting = threading.Lock()
         self._stopping: asyncio.Task[None] | None = None
+
+    @property
+    def is_shared(self) -> bool:
+        """Whether other processes can connect to it."""
+        return self._listener is not None
 
     def start(self) -> None:
         """Open the directory and begin to serve one user; raises what keeps it from doing so."""
@@ -129,17 +142,22 @@ class EmbeddedNode:
 
     def _run(self) -> None:
         _nodes[self.directory] = self
+        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGPIPE])  # a client that is gone must not end the program
         try:
             self._serve()
         except BaseException as error:  # noqa: BLE001 - belongs to whoever waits for it
             self._failure = self._failure or error
         try:
+            if self._listener is not None:
+                self._listener.close()
             if self._failure is not None and self._node is not None:
                 self._node.log.halt()
                 with contextlib.suppress(KvorumError):  # the first failure was reported
                     self._node.halt()  # so that the directory can be opened again
             self._loop.close()
         finally:
+            if self._claim is not None:
+                self._claim.close()
             if self._temporary:
                 shutil.rmtree(self.directory, ignore_errors=True)
             del _nodes[self.directory]
@@ -153,11 +171,16 @@ class EmbeddedNode:
             database=Database(base_path=str(self.directory), reserve_bytes=0),
             wal=Wal(segment_bytes=SEGMENT_BYTES),
             expiry=_expiry(),
-            data_directory=self.directory / "node_0",
+            data_directory=self.directory / NODE,
         )
-        # All connections are the program's own, and so is the limit on open files.
+        # The limit on open files is the program's, and all clients are trusted.
         self._node = Node(settings, self._loop, self._fail, logger=_log, descriptors=DESCRIPTORS_MAX, embedded=True)
         self._loop.run_until_complete(self._node.start(listen=False))
+        if self._claim is not None:
+            try:
+                self._listener = Listener(self.directory / NODE, self._claim, self._loop, self._node.server.connection)
+            except OSError:  # some file systems hold no sockets: other processes are refused at once
+                self._claim.close()
         self._opened.set_result(None)
         self._loop.run_forever()
 
@@ -193,8 +216,7 @@ class EmbeddedNode:
     ) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
         """Connect a client on the running loop."""
         if self._failure is not None or self._ended.done():
-            reason = self._failure or "the program is ending; register exit handlers after importing kvorum"
-            msg = f"the embedded database has stopped: {reason}"
+            msg = f"the embedded database has stopped: {self._failure or ENDING}"
             raise ConnectionRefusedError(msg)
         assert self._node is not None, "it was opened"
         ours, theirs = socket.socketpair()
@@ -236,6 +258,9 @@ class EmbeddedNode:
     async def _stop(self) -> None:
         assert self._node is not None, "it was opened"
         try:
+            if self._listener is not None:
+                self._listener.close()
+                self._node.server.abort()
             await self._node.stop()
         except Exception as error:  # noqa: BLE001 - `close` raises it, once the files are closed
             self._fail(error)
@@ -268,6 +293,13 @@ class EmbeddedNode:
             self._node.directory.close()  # the lock stays with the parent, and does not outlive it here
 
 
+class _Halting(Protocol):
+    def halt(self) -> None: ...
+
+
+halted_first: Final[weakref.WeakSet[_Halting]] = weakref.WeakSet()
+"""Those who might open a node while the program ends."""
+_process = os.getpid()
 _lock = threading.Lock()
 """Held while a node is looked for or opened."""
 _nodes: dict[Path, EmbeddedNode] = {}
@@ -278,35 +310,53 @@ _inherited = False
 """Whether that was the one it was forked from."""
 
 
-def open_embedded(directory: str | None) -> EmbeddedNode:
+def is_inherited() -> bool:
+    """Whether this process was forked from one that had used RocksDB, and so cannot run a node."""
+    leave_to_parent()
+    return _inherited
+
+
+def open_embedded(directory: str | None, claim: Callable[[Path], Claim | None] | None = None) -> EmbeddedNode:
     """
     Start the node of a directory, or join the one that this process has started; None: in memory, gone at exit.
 
+    With a way to ``claim`` its data directory, the node serves other processes too.
+
     Raises:
-        DirectoryInUseError: Another process has it open.
+        ClaimedError: Another process has the claim.
+        DirectoryInUseError: Another process has it open, or this one shares what it now wants for itself.
         StartupError: It cannot be used; the text says why.
     """
     global _used  # noqa: PLW0603 - a fact about the process
-    if _inherited:
+    if is_inherited():
         msg = (
             "this process was forked from one that had used an embedded database, and RocksDB does not survive that: "
-            "open it only after the fork, start processes with the method spawn, or use a server (kvorum serve)"
+            "open it only after the fork, start processes with the method spawn, or use file: without exclusive=true"
         )
         raise StartupError(msg)
     path = Path(directory).resolve() if directory is not None else _new_memory()
+    refuse_data_directory(path)
+    with _lock:
+        node = _nodes.get(path)
+        if node is None or not node.join():
+            node = EmbeddedNode(path, None if claim is None else claim(path / NODE), temporary=directory is None)
+            _used = True
+            node.start()
+        elif claim is None and node.is_shared:
+            node.leave_soon()
+            msg = f"this process shares {path} with others"
+            raise DirectoryInUseError(msg, str(os.getpid()))
+        return node
+
+
+def refuse_data_directory(path: Path) -> None:
+    """Raise StartupError if a URL names the data directory itself: a second one would be made inside it."""
     if is_data_directory(path):
         msg = (
             f"{path} is the data directory of a node. If a file: URL made it, name the directory above it; if a server "
             "did, connect to that with kvorum://"
         )
         raise StartupError(msg)
-    with _lock:
-        _used = True
-        node = _nodes.get(path)
-        if node is None or not node.join():
-            node = EmbeddedNode(path, temporary=directory is None)
-            node.start()
-        return node
 
 
 def _new_memory() -> Path:
@@ -316,18 +366,25 @@ def _new_memory() -> Path:
 
 def halt_all() -> None:
     """Stop every node; the package calls this at the end of the program."""
+    leave_to_parent()
+    for user in list(halted_first):
+        user.halt()
     for node in list(_nodes.values()):
         node.halt()
 
 
-def _abandon_all() -> None:
+def leave_to_parent() -> None:
     """
     Have a child process leave RocksDB alone, whose threads it does not have.
 
-    Its destructors would run at exit, and crash; so there the process ends before them, with the same status.
+    Its destructors would run at exit, and crash; so there the process ends before them, with the same status. Only
+    the first call after a fork does anything, and servers written in C fork without making it.
     """
-    global _inherited  # noqa: PLW0603 - a fact about the process
-    _lock.release()
+    global _inherited, _process  # noqa: PLW0603 - facts about the process
+    if _process == os.getpid():
+        return
+    _process = os.getpid()
+    close_inherited()
     if not _used:
         return
     _inherited = True
@@ -340,4 +397,6 @@ def _abandon_all() -> None:
 
 
 # Nobody may be half open during a fork: the child would keep the lock of a directory that it knows nothing of.
-os.register_at_fork(before=_lock.acquire, after_in_parent=_lock.release, after_in_child=_abandon_all)
+for _held in (no_fork, _lock):  # taken in reverse order
+    os.register_at_fork(before=_held.acquire, after_in_parent=_held.release, after_in_child=_held.release)
+os.register_at_fork(after_in_child=leave_to_parent)

@@ -486,9 +486,9 @@ MAY_FORK = "-Wignore:This process:DeprecationWarning"
 """From 3.12 on, Python warns if a process with threads forks."""
 
 
-def test_directory_belongs_to_one_process(tmp_path: Path) -> None:
+def test_exclusive_directory_belongs_to_one_process(tmp_path: Path) -> None:
     """A second one is told who has it and what to do; a forked child touches nothing, and ends as it wants to."""
-    with kvorum.connect(f"file:{tmp_path}/data") as db:
+    with kvorum.connect(f"file:{tmp_path}/data?exclusive=true") as db:
         db.set("x", 1)
         again = f"import kvorum; kvorum.connect('file:{tmp_path}/data')"
         refused = subprocess.run(
@@ -498,7 +498,7 @@ def test_directory_belongs_to_one_process(tmp_path: Path) -> None:
         assert "kvorum serve" in refused.stderr
     program = f"""
 import os, sys, kvorum
-db = kvorum.connect("file:{tmp_path}/data")
+db = kvorum.connect("file:{tmp_path}/data?exclusive=true")
 if not os.fork():
     for attempt in (lambda: db.get("x"), lambda: kvorum.connect("memory:")):
         try:

@@ -1,0 +1,198 @@
+"""
+How the processes that share a data directory find its owner (docs/design.md#one-directory-several-processes).
+
+The owner has a `Claim`: a lock on the directory itself, from before it opens the files until it has closed them. While
+it serves, it listens on a Unix socket in there.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import socket
+import tempfile
+import threading
+import weakref
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from kvorum.core.errors import StartupError
+from kvorum.storage.data_directory import sync_directory
+
+if TYPE_CHECKING:
+    import asyncio
+    from collections.abc import Callable, Iterator
+
+SOCKET: Final = "kvorum.sock"
+ADDRESS_BYTES_MAX: Final = 103
+"""The longest path of a socket on macOS; Linux takes four bytes more."""
+DESCRIPTORS: Final = Path("/proc/self/fd")
+BACKLOG: Final = 1024
+ACCEPT_PAUSE_S: Final = 0.1
+"""After a connection could not be accepted, as when the program has used up its descriptors."""
+
+no_fork: Final = threading.Lock()
+"""Held from making a descriptor until it is in `not_for_children`."""
+not_for_children: Final[weakref.WeakSet[socket.socket | Claim]] = weakref.WeakSet()
+"""If a forked child kept these open, the other processes would not notice the end of its parent."""
+
+
+def close_inherited() -> None:
+    """Close the copies that a forked child has got."""
+    for inherited in list(not_for_children):
+        if (descriptor := inherited.detach()) >= 0:
+            os.close(descriptor)
+
+
+class ClaimedError(StartupError):
+    """Another process owns the directory and shares it; it may still be opening it, or closing it."""
+
+
+class Claim:
+    """The right to own a shared data directory; it ends with `close`, or with the process."""
+
+    def __init__(self, descriptor: int) -> None:
+        self.descriptor = descriptor
+        not_for_children.add(self)
+
+    @classmethod
+    def take(cls, path: Path) -> Claim | None:
+        """
+        Lock a data directory, creating it if it is missing; None if it cannot be made, or locked on this file system.
+
+        Raises:
+            ClaimedError: Another process has the claim.
+        """
+        try:
+            if not path.exists():
+                path.mkdir(parents=True, exist_ok=True)
+                sync_directory(path.parent)
+            with no_fork:
+                claim = cls(os.open(path, os.O_RDONLY | os.O_DIRECTORY))
+        except OSError:
+            return None
+        try:
+            fcntl.flock(claim.descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except OSError as error:
+            claim.close()
+            if isinstance(error, BlockingIOError):
+                raise ClaimedError(str(path)) from None
+            return None
+        return claim
+
+    def detach(self) -> int:
+        """Give up the descriptor without closing it; -1 if there is none any more."""
+        descriptor, self.descriptor = self.descriptor, -1
+        return descriptor
+
+    def close(self) -> None:
+        """Let another process have it."""
+        with no_fork:
+            if self.descriptor >= 0:
+                os.close(self.detach())
+
+
+class Listener:
+    """The owner's socket, and the connections of other processes."""
+
+    def __init__(
+        self, path: Path, claim: Claim, loop: asyncio.AbstractEventLoop, protocol: Callable[[], asyncio.Protocol]
+    ) -> None:
+        """Listen in a data directory; raises OSError if it cannot hold a socket."""
+        self._claim = claim
+        self._loop = loop
+        self._protocol = protocol
+        self._accepted: weakref.WeakSet[socket.socket] = weakref.WeakSet()
+        self._adopting: set[asyncio.Task[object]] = set()
+        self._socket = socket.socket(socket.AF_UNIX)
+        not_for_children.add(self._socket)
+        try:
+            self._unlink()  # that of an owner that was killed
+            with _address(path) as address:
+                self._socket.bind(address)
+            # Safety: nobody can connect before `listen`, and whoever does has all rights.
+            (path / SOCKET).chmod(0o600)
+            if os.geteuid() == 0:
+                with contextlib.suppress(OSError):
+                    os.chown(path / SOCKET, path.stat().st_uid, -1, follow_symlinks=False)
+            self._socket.listen(BACKLOG)
+        except OSError:
+            self._socket.close()
+            raise
+        self._socket.setblocking(False)
+        self._resume()
+
+    def _unlink(self) -> None:
+        """Not by its path, which may lead to a new directory with another owner by now."""
+        with contextlib.suppress(OSError):
+            os.unlink(SOCKET, dir_fd=self._claim.descriptor)
+
+    def _resume(self) -> None:
+        if self._socket.fileno() >= 0:
+            self._loop.add_reader(self._socket.fileno(), self._accept)
+
+    def _accept(self) -> None:
+        try:
+            with no_fork:
+                accepted, _ = self._socket.accept()
+                not_for_children.add(accepted)
+        except BlockingIOError:
+            return
+        except OSError:
+            self._loop.remove_reader(self._socket.fileno())
+            self._loop.call_later(ACCEPT_PAUSE_S, self._resume)
+            return
+        self._accepted.add(accepted)
+        adopting = self._loop.create_task(self._loop.connect_accepted_socket(self._protocol, accepted))
+        self._adopting.add(adopting)
+        adopting.add_done_callback(self._adopting.discard)
+
+    def close(self) -> None:
+        """Hang up on all processes. They make their calls again at the next owner, so nobody waits for them here."""
+        if self._socket.fileno() < 0:
+            return
+        self._unlink()
+        self._loop.remove_reader(self._socket.fileno())
+        with no_fork:
+            self._socket.close()
+        for accepted in list(self._accepted):
+            with contextlib.suppress(OSError):
+                accepted.shutdown(socket.SHUT_RDWR)
+
+
+def dial(path: Path) -> socket.socket | None:
+    """
+    Connect to the owner of a data directory, without waiting; None if none takes a connection now.
+
+    Raises:
+        OSError: It is another user's, or this process has no descriptor left.
+    """
+    connection = socket.socket(socket.AF_UNIX)
+    try:
+        connection.setblocking(False)
+        with _address(path) as address:
+            connection.connect(address)
+    except OSError as error:
+        connection.close()
+        if isinstance(error, FileNotFoundError | ConnectionError | BlockingIOError):
+            return None
+        raise
+    return connection
+
+
+@contextlib.contextmanager
+def _address(path: Path) -> Iterator[str]:
+    """A name of the socket in a data directory that is short enough, however long its path is."""
+    if len(os.fsencode(path / SOCKET)) <= ADDRESS_BYTES_MAX:
+        yield str(path / SOCKET)
+    elif DESCRIPTORS.is_dir():
+        descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            yield f"{DESCRIPTORS}/{descriptor}/{SOCKET}"
+        finally:
+            os.close(descriptor)
+    else:
+        with tempfile.TemporaryDirectory(prefix="kvorum-", dir="/tmp") as short:  # TMPDIR may be long too
+            Path(short, "to").symlink_to(path)
+            yield f"{short}/to/{SOCKET}"

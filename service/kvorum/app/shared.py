@@ -1,0 +1,244 @@
+"""
+A directory that several processes have open: one runs the node, and the others are its clients.
+
+Each of those has a thread that waits for the owner's end, and then tries to take over. To calls, watches and leases,
+that is the restart of a server (docs/design.md#one-directory-several-processes).
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import socket
+import threading
+import time
+from concurrent.futures import Future, wait
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from kvorum.app import embedded
+from kvorum.app.embedded import NODE, STOP_S, EmbeddedNode, open_embedded
+from kvorum.app.owner_socket import SOCKET, Claim, ClaimedError, dial
+from kvorum.core.errors import KvorumError, StartupError
+from kvorum.storage.data_directory import DataDirectory, DirectoryInUseError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from kvorum.app.owner_process import OwnerProcess
+
+__all__ = ["DirectoryInUseError", "KvorumError", "SharedNode", "open_embedded"]
+
+POLL_S: Final = 0.01
+"""How often a process looks for the next owner while there is none."""
+
+DYING_S: Final = 0.25
+"""An owner that is killed loses its claim and the lock of its files one after the other, within this time."""
+
+
+class SharedNode:
+    """One user's way to the node of a directory, in whichever process that runs."""
+
+    def __init__(self, directory: str, timeout_s: float) -> None:
+        """
+        Open the directory, or find its owner within the time.
+
+        Raises:
+            DirectoryInUseError: A process has it that does not share it with this one.
+            StartupError: It cannot be used; the text says why.
+        """
+        self._directory = Path(directory).resolve()
+        self._path = self._directory / NODE
+        self._timeout_s = timeout_s
+        self._left = False
+        self._incarnation: int | None = None
+        self._begin()
+        try:
+            self._find_owner(DYING_S if (self._path / SOCKET).is_socket() else 0.0, timeout_s)
+            identity = DataDirectory.look(self._path)
+            self._incarnation = identity and identity.incarnation
+            if self._node is None:
+                self._stand_by_in_thread()
+        except BaseException:
+            self._let_go()
+            self.leave_soon()
+            raise
+
+    def _begin(self) -> None:
+        """Know of no owner; a forked child begins like this too."""
+        self._process = os.getpid()
+        self._node: EmbeddedNode | None = None
+        """Set once this process is the owner."""
+        self._helper: OwnerProcess | None = None
+        self._line: socket.socket | None = None
+        """A connection to the owner that carries nothing, and ends with it."""
+        self._closing_line = threading.RLock()
+        self._standing_by: Future[None] | None = None
+        """Done when the thread has ended."""
+        self._failure: str | None = None
+
+    def _notice_fork(self) -> None:
+        if self._process != os.getpid():
+            embedded.leave_to_parent()
+            if self._line is not None:
+                self._line.close()
+            self._begin()
+
+    # --- finding the owner ------------------------------------------------------------------------------------------
+
+    def _find_owner(self, in_use_s: float, claimed_s: float) -> None:
+        """Become the owner or connect to it; wait so long for one that does not share, and one that does not listen."""
+        began = time.monotonic()
+        while not self._left:
+            if not self._is_there():
+                msg = f"{self._directory} was deleted or moved while it was open"
+                raise StartupError(msg)
+            try:
+                self._take_over()
+            except ClaimedError:
+                if time.monotonic() - began >= claimed_s:
+                    raise StartupError(self.diagnose()) from None
+            except DirectoryInUseError:
+                if time.monotonic() - began >= in_use_s:
+                    raise
+            if self._node is not None or self._dial_line():
+                return
+            time.sleep(POLL_S)
+
+    def _take_over(self) -> None:
+        if not embedded.is_inherited():
+            self._node = open_embedded(str(self._directory), Claim.take)
+            return
+        from kvorum.app.owner_process import OwnerProcess  # noqa: PLC0415 - few programs need it
+
+        self._let_go()
+        self._helper = OwnerProcess(self._directory)
+
+    def _dial_line(self) -> bool:
+        try:
+            self._line = dial(self._path)
+        except PermissionError:
+            msg = f"{self._directory} is open in a process of another user"
+            raise DirectoryInUseError(msg, self._holder()) from None
+        except OSError as error:
+            msg = f"cannot connect to {self._path / SOCKET}: {error}"
+            raise StartupError(msg) from error
+        return self._line is not None
+
+    def _is_there(self) -> bool:
+        """Whether the path still leads to the database that was opened: an empty one must not take its place."""
+        if self._incarnation is None:
+            return True
+        identity = DataDirectory.look(self._path)
+        return identity is not None and identity.incarnation == self._incarnation
+
+    def _holder(self) -> str:
+        try:
+            return (self._path / "kvorum.lock").read_text().strip() or "unknown"
+        except OSError:
+            return "unknown"
+
+    def diagnose(self) -> str | None:
+        """What to tell a program whose call has run out of time; None if this process is the owner."""
+        if self._node is not None:
+            return None
+        return f"process {self._holder()} owns {self._directory} and does not answer: is it stopped, or does it hang?"
+
+    # --- standing by ------------------------------------------------------------------------------------------------
+
+    def _stand_by_in_thread(self) -> None:
+        ended: Future[None] = Future()
+        threading.Thread(target=self._stand_by, args=[ended], name="kvorum standby", daemon=True).start()
+        self._standing_by = ended
+        embedded.halted_first.add(self)
+
+    def _stand_by(self, ended: Future[None]) -> None:
+        try:
+            while not self._left and self._node is None:
+                if self._line is None:
+                    self._find_owner(self._timeout_s, float("inf"))
+                    continue
+                with contextlib.suppress(OSError):
+                    self._line.setblocking(True)
+                    self._line.recv(1)
+                self._close_line()
+        except Exception as error:  # noqa: BLE001 - every later call fails with the reason
+            self._failure = str(error)
+        finally:
+            self._let_go()
+            ended.set_result(None)
+
+    def _close_line(self) -> None:
+        with self._closing_line:
+            line, self._line = self._line, None
+            if line is not None:
+                line.close()
+
+    def _let_go(self) -> None:
+        self._close_line()
+        helper, self._helper = self._helper, None
+        if helper is not None:
+            helper.stop()
+
+    # --- for the client ---------------------------------------------------------------------------------------------
+
+    async def connect(
+        self, protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int
+    ) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
+        """Connect a client on the running loop, once there is an owner; the caller bounds the time."""
+        self._notice_fork()
+        if self._node is None and self._standing_by is None and not self._left:
+            self._stand_by_in_thread()  # only now: most forked children never use their parent's database
+        while self._node is None:
+            if self._failure is not None or self._left:
+                msg = f"the embedded database has stopped: {self._failure or embedded.ENDING}"
+                raise ConnectionRefusedError(msg)
+            if self._line is not None and (connection := self._dial()) is not None:
+                try:
+                    return await asyncio.get_running_loop().create_connection(protocol_factory, sock=connection)
+                except BaseException:
+                    connection.close()
+                    raise
+            await asyncio.sleep(POLL_S)
+        return await self._node.connect(protocol_factory, host, port)
+
+    def _dial(self) -> socket.socket | None:
+        try:
+            return dial(self._path) if self._is_there() else None
+        except StartupError:
+            return None  # the thread reports it
+
+    async def close(self) -> None:
+        """Leave; the last user in the owner's process waits until the directory is free."""
+        self._stop_standing_by()
+        if self._standing_by is not None:
+            await asyncio.shield(asyncio.wrap_future(self._standing_by))
+        if self._node is not None:
+            await self._node.close()
+
+    def leave_soon(self) -> None:
+        """Leave without waiting, from any thread; the garbage collector may call it."""
+
+        def leave(_: object = None) -> None:
+            if self._node is not None:
+                self._node.leave_soon()
+
+        self._stop_standing_by()
+        if self._standing_by is None:
+            leave()
+        else:
+            self._standing_by.add_done_callback(leave)
+
+    def halt(self) -> None:
+        """Take over no more, as the program ends."""
+        self._stop_standing_by()
+        if self._standing_by is not None:
+            wait((self._standing_by,), STOP_S)
+
+    def _stop_standing_by(self) -> None:
+        self._notice_fork()
+        self._left = True
+        with self._closing_line, contextlib.suppress(OSError):
+            if self._line is not None:
+                self._line.shutdown(socket.SHUT_RDWR)

@@ -1,0 +1,350 @@
+"""Several processes on one `file:` directory, whose owner closes, ends, hangs or is killed."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import os
+import shutil
+import signal
+import socket
+import stat
+import subprocess
+import sys
+import threading
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+import kvorum
+from kvorum.app import embedded, owner_socket
+from kvorum.testing import LocalCluster
+
+PYTHON = [sys.executable, "-Wignore:This process:DeprecationWarning", "-c"]
+
+OWNER = """
+import os, sys, kvorum
+db = kvorum.connect(sys.argv[1])
+db.set("k", 1)
+print("open", flush=True)
+exec(sys.stdin.readline())
+"""
+
+
+def run(program, *arguments):
+    """The lines on standard output of a program that ends well, and quietly."""
+    ended = subprocess.run(
+        [*PYTHON, program, *map(str, arguments)], capture_output=True, text=True, timeout=180, check=False
+    )
+    assert (ended.returncode, ended.stderr) == (0, "")
+    return ended.stdout.splitlines()
+
+
+@contextlib.contextmanager
+def owner_of(url):
+    """A process that has opened the directory, and does what `tell` says."""
+    with subprocess.Popen([*PYTHON, OWNER, url], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+        try:
+            assert process.stdout.readline() == "open\n"
+            yield process
+        finally:
+            process.kill()
+
+
+def tell(process, statement):
+    print(statement, file=process.stdin, flush=True)
+
+
+def until(condition):
+    end = time.monotonic() + 60
+    while not condition():
+        assert time.monotonic() < end
+        time.sleep(0.01)
+
+
+def test_four_workers_count_exactly_while_the_owner_is_killed_twenty_times(tmp_path):
+    """The owner is a worker, killed between two of its own calls and during those of the others; a new one follows."""
+    program = """
+import multiprocessing, os, signal, sys, time, kvorum, kvorum.app.shared, kvorum.storage.rocksdict_engine
+fork, url = multiprocessing.get_context("fork"), f"file:{sys.argv[1]}?timeout=120"
+counts, victim, done = fork.RawArray("q", 4), fork.RawValue("q"), fork.RawValue("b")
+def work(number):
+    with kvorum.connect(url) as db:
+        while not done.value:
+            if victim.value == os.getpid():
+                os.kill(os.getpid(), signal.SIGKILL)
+            if number % 2:
+                db.add("n")
+            else:
+                db.run(lambda tr: (tr.set(number, tr.get(number, 0) + 1), tr.add("n")))
+            counts[number] += 1
+def started(number):
+    worker = fork.Process(target=work, args=[number], daemon=True)
+    worker.start()
+    return worker
+workers = [started(number) for number in range(4)]
+for _ in range(20):
+    before = counts[:]
+    while any(now < was + 2 for now, was in zip(counts, before)):
+        assert all(worker.is_alive() for worker in workers)
+        time.sleep(0.002)
+    victim.value = int(open(f"{sys.argv[1]}/node_0/kvorum.lock").read())
+    number = [worker.pid for worker in workers].index(victim.value)
+    workers[number].join()
+    assert workers[number].exitcode == -signal.SIGKILL
+    workers[number] = started(number)
+done.value = 1
+for worker in workers:
+    worker.join()
+with kvorum.connect(url) as db:
+    print(db.get("n"), db.get(0), db.get(2))
+print(sum(counts), counts[0], counts[2])
+print([worker.exitcode for worker in workers])
+"""
+    stored, counted, statuses = run(program, tmp_path)
+    assert stored == counted
+    assert statuses == "[0, 0, 0, 0]"
+
+
+@pytest.mark.parametrize("end", ["db.close()", "sys.exit()", "os.kill(os.getpid(), 9)"])
+def test_locks_leases_and_watches_outlast_the_owner(end, tmp_path):
+    """This process takes over unasked; the lock stays its own, and the watch misses and repeats nothing."""
+    url = f"file:{tmp_path}?timeout=60"
+    with (
+        owner_of(url) as owner,
+        kvorum.connect(url) as db,
+        kvorum.connect(url) as rival,
+        db.watch("n") as changes,
+        db.lease(60) as lease,
+        db.lock("job", ttl=60) as lock,
+    ):
+        db.set("alive", 1, lease=lease)
+        tell(owner, f"[db.add('n') for _ in range(10)]; {end}")
+        for _ in range(20):
+            db.add("n")
+        until(lambda: tmp_path in embedded._nodes)
+        db.add("n")
+        assert [next(changes).value for _ in range(31)] == list(range(1, 32))
+        with pytest.raises(TimeoutError), rival.lock("job", timeout=0):
+            pass
+        db.run(lock.confirm)
+        assert (rival.get("alive"), lock.lost) == (1, False)
+    assert not (tmp_path / "node_0" / owner_socket.SOCKET).exists()
+
+
+def test_processes_that_start_at_once_and_leave_one_by_one_lose_no_write(tmp_path):
+    """They race for a directory that is not there yet, and each hands it on to whoever is still busy."""
+    program = """
+import multiprocessing, sys, kvorum, kvorum.app.shared
+fork, url = multiprocessing.get_context("fork"), f"file:{sys.argv[1]}/new/data?timeout=120"
+start = fork.Barrier(8)
+def work(number):
+    start.wait()
+    with kvorum.connect(url) as db:
+        for _ in range(5 * number):
+            with db.lock("job", ttl=60):
+                db.set("n", db.get("n", 0) + 1)
+workers = [fork.Process(target=work, args=[number]) for number in range(8)]
+[worker.start() for worker in workers]
+[worker.join() for worker in workers]
+print(kvorum.connect(url).get("n"))
+"""
+    assert run(program, tmp_path) == ["140"]
+
+
+@pytest.mark.parametrize("closed", [False, True], ids=["open", "closed"])
+def test_forked_pool_uses_the_directory_of_its_parent(closed, tmp_path):
+    """Its workers cannot run RocksDB; if the parent has closed the database, a process of its own runs it for them."""
+    program = """
+import multiprocessing, sys, kvorum
+url = f"file:{sys.argv[1]}?timeout=120"
+db = kvorum.connect(url)
+db.set("n", 100)
+if sys.argv[2] == "True":
+    db.close()
+def begin():
+    global db
+    if sys.argv[2] == "True":
+        db = kvorum.connect(url)
+def work(_):
+    db.add("n")
+with multiprocessing.get_context("fork").Pool(3, begin) as pool:
+    pool.map(work, range(30))
+print(kvorum.connect(url).get("n"))
+"""
+    assert run(program, tmp_path, closed) == ["130"]
+
+
+@pytest.mark.parametrize("hooks", ["", "os.register_at_fork = lambda **hooks: None"], ids=["by Python", "by C"])
+def test_forked_child_outlives_the_owner(hooks, tmp_path):
+    """It goes on with the inherited database, and leaves the directory free when it has closed that."""
+    program = f"""
+import asyncio, concurrent.futures.thread, os, sys
+{hooks}
+import kvorum
+db = kvorum.connect(sys.argv[1])
+db.set("n", 1)
+(used, has_used), (ended, lives) = os.pipe(), os.pipe()
+if os.fork():
+    os.read(used, 1)
+    os._exit(0)
+os.close(lives)
+with db:
+    db.add("n")
+    os.write(has_used, b".")
+    os.read(ended, 1)
+    db.add("n")
+    print(db.get("n"))
+"""
+    assert run(program, f"file:{tmp_path}?timeout=120") == ["3"]
+    with kvorum.connect(f"file:{tmp_path}?exclusive=true") as db:
+        assert db.get("n") == 3
+
+
+def test_idle_child_of_a_killed_owner_holds_nobody_up(tmp_path):
+    """It has copies of the owner's locks and connections, which must not keep them alive."""
+    url = f"file:{tmp_path}?timeout=60"
+    with owner_of(url) as owner, kvorum.connect(url) as db:
+        db.get("k")
+        tell(owner, "os.kill(os.getpid(), 9) if os.fork() else (sys.stdin.read(), os._exit(0))")
+        until(lambda: tmp_path in embedded._nodes)
+        assert db.get("k") == 1
+
+
+def test_stopped_owner_is_named_and_holds_up_neither_close_nor_later_calls(tmp_path):
+    """Calls end within their timeout; once it runs again, so do they."""
+    url = f"file:{tmp_path}"
+    with owner_of(url) as owner, kvorum.connect(f"{url}?timeout=60") as patient:
+        owner.send_signal(signal.SIGSTOP)
+        os.waitpid(owner.pid, os.WUNTRACED)
+        with kvorum.connect(f"{url}?timeout=0.3") as db, pytest.raises(kvorum.UnavailableError) as raised:
+            db.get("k")
+        assert f"process {owner.pid} owns {tmp_path} and does not answer" in str(raised.value)
+        owner.send_signal(signal.SIGCONT)
+        assert patient.get("k") == 1
+
+
+def test_owner_that_hangs_while_it_opens_ends_connect_with_an_error(tmp_path):
+    """It has the claim, and does not listen yet."""
+    with (
+        contextlib.closing(owner_socket.Claim.take(tmp_path / "node_0")),
+        pytest.raises(kvorum.KvorumError, match="does not answer"),
+    ):
+        kvorum.connect(f"file:{tmp_path}?timeout=0.1")
+
+
+def test_owner_closes_without_waiting_for_a_process_that_reads_no_replies(tmp_path, monkeypatch):
+    """A server would wait for it during its whole grace period, here longer than the test may take."""
+    monkeypatch.setattr("kvorum.app.node.STOP_GRACE_S", 3600)
+    program = """
+import asyncio, os, signal, sys, kvorum
+async def main():
+    db = kvorum.connect_async(sys.argv[1])
+    await db.set("large", "x" * 90_000)
+    reads = asyncio.gather(*(db.get("large") for _ in range(100)))
+    for _ in range(3):
+        await asyncio.sleep(0)
+    os.kill(os.getpid(), signal.SIGSTOP)
+    print({len(value) for value in await reads})
+asyncio.run(main())
+"""
+    url = f"file:{tmp_path}?timeout=120"
+    db = kvorum.connect(url)
+    with subprocess.Popen([*PYTHON, program, url], stdout=subprocess.PIPE, text=True) as reader:
+        try:
+            os.waitpid(reader.pid, os.WUNTRACED)
+            db.get("large")
+            db.close()
+        finally:
+            reader.send_signal(signal.SIGCONT)
+        assert reader.stdout.read() == "{90000}\n"
+
+
+async def test_event_loop_runs_during_a_takeover(tmp_path, monkeypatch):
+    """The node cannot open before the program's loop has let it."""
+    url, opening, may_open = f"file:{tmp_path}?timeout=60", threading.Event(), threading.Event()
+    serve = embedded.EmbeddedNode._serve
+    monkeypatch.setattr(embedded.EmbeddedNode, "_serve", lambda node: (opening.set(), may_open.wait(), serve(node)))
+    with owner_of(url) as owner:
+        async with kvorum.connect_async(url) as db:
+            owner.kill()
+            await asyncio.to_thread(opening.wait, 60)
+            reading = asyncio.create_task(db.get("k"))
+            done, _ = await asyncio.wait([reading], timeout=0.05)
+            may_open.set()
+            assert (done, await reading) == (set(), 1)
+
+
+def test_deleted_directory_is_not_made_anew_by_a_takeover(tmp_path):
+    """The program would go on with an empty database, as if nothing had happened."""
+    url = f"file:{tmp_path}/data?timeout=3600"
+    with owner_of(url), kvorum.connect(url) as db, ThreadPoolExecutor() as threads:
+        waiting = threads.submit(next, db.watch())
+        shutil.rmtree(tmp_path / "data")
+        for call in (waiting.result, lambda: db.set("k", 2)):
+            with pytest.raises(kvorum.DatabaseFailedError, match="was deleted or moved"):
+                call()
+        assert not (tmp_path / "data").exists()
+
+
+def test_exclusive_open_is_refused_where_the_directory_is_shared(tmp_path):
+    """By another process, or by this one."""
+    url = f"file:{tmp_path}"
+    with owner_of(url) as owner, pytest.raises(kvorum.DatabaseInUseError, match=f"process {owner.pid} has opened"):
+        kvorum.connect(f"{url}?exclusive=true")
+    with kvorum.connect(url), pytest.raises(kvorum.DatabaseInUseError, match=f"process {os.getpid()} has opened"):
+        kvorum.connect(f"{url}?exclusive=true")
+
+
+@pytest.mark.parametrize(
+    "url", ["file:data?exclusive=yes%20please", "file:data?exclusive", "kvorum://a?exclusive=true"]
+)
+def test_exclusive_is_true_or_false_and_for_directories(url):
+    """A program must not believe that it is alone."""
+    with pytest.raises(ValueError, match=r"write true or false|is for file: URLs"):
+        kvorum.connect(url)
+
+
+def test_server_opens_what_a_killed_owner_left_and_shares_it_with_nobody(tmp_path):
+    """The socket is still there; a program is refused long before its timeout."""
+    with LocalCluster(tmp_path, size=1) as cluster:
+        url = f"file:{cluster.data_directory(0).parent}?timeout=3600"
+        with owner_of(url):
+            pass
+        assert (cluster.data_directory(0) / owner_socket.SOCKET).is_socket()
+        cluster.start()
+        with kvorum.connect(f"{cluster.url}?timeout=60") as db:
+            assert db.get("k") == 1
+        with pytest.raises(kvorum.DatabaseInUseError, match="kvorum serve"):
+            kvorum.connect(url)
+
+
+@pytest.mark.parametrize("has_proc", [True, False], ids=["Linux", "macOS"])
+def test_socket_is_the_users_alone_however_long_the_path_is(has_proc, tmp_path, monkeypatch):
+    """An address has room for about a hundred bytes; macOS is imitated by taking /proc away."""
+    if not has_proc:
+        monkeypatch.setattr(owner_socket, "DESCRIPTORS", tmp_path / "none")
+    path = tmp_path / ("long" * 50) / "node_0"
+    with kvorum.connect(f"file:{path.parent}"), owner_socket.dial(path):
+        assert stat.S_IMODE((path / owner_socket.SOCKET).stat().st_mode) == 0o600
+
+
+def test_file_system_without_sockets_serves_one_process(tmp_path, monkeypatch):
+    """Others are refused, instead of waiting for an owner that never listens."""
+
+    def refuse(*_):
+        raise OSError(errno.EOPNOTSUPP, "no sockets here")
+
+    monkeypatch.setattr(socket.socket, "bind", refuse)
+    program = """
+import sys, kvorum
+try:
+    kvorum.connect(sys.argv[1])
+except kvorum.DatabaseInUseError:
+    print("in use")
+"""
+    with kvorum.connect(url := f"file:{tmp_path}?timeout=3600") as db:
+        db.set("k", 1)
+        assert run(program, url) == ["in use"]
