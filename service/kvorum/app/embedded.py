@@ -148,8 +148,7 @@ class EmbeddedNode:
         except BaseException as error:  # noqa: BLE001 - belongs to whoever waits for it
             self._failure = self._failure or error
         try:
-            if self._listener is not None:
-                self._listener.close()
+            self._stop_sharing()
             if self._failure is not None and self._node is not None:
                 self._node.log.halt()
                 with contextlib.suppress(KvorumError):  # the first failure was reported
@@ -258,14 +257,18 @@ class EmbeddedNode:
     async def _stop(self) -> None:
         assert self._node is not None, "it was opened"
         try:
-            if self._listener is not None:
-                self._listener.close()
-                self._node.server.abort()
+            self._stop_sharing()
             await self._node.stop()
         except Exception as error:  # noqa: BLE001 - `close` raises it, once the files are closed
             self._fail(error)
         else:
             self._loop.stop()
+
+    def _stop_sharing(self) -> None:
+        if self._node is not None and self._listener is not None:
+            self._node.is_awaited |= self._listener.has_clients
+            self._listener.close()
+            self._node.server.abort()
 
     def halt(self) -> None:
         """Stop at the end of the program: the log has everything that was acknowledged."""
@@ -274,6 +277,7 @@ class EmbeddedNode:
             assert self._node is not None, "it was opened"
             if self._stopping is None:
                 try:
+                    self._stop_sharing()
                     self._node.halt()
                 finally:
                     self._loop.stop()

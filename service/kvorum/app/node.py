@@ -105,6 +105,8 @@ class Node:
     """Everything one process runs. `start` once, `stop` once."""
 
     _tokens: Sequence[Keys | Reviews] = ()
+    is_awaited = False
+    """Whether another process waits to take the directory over; then closing leaves the tidying to it."""
 
     def __init__(
         self,
@@ -195,7 +197,8 @@ class Node:
             self.directory.clear()
         engine = settings.database.engine
         self.directory.use_engine(engine)
-        self.stores = StagedStores(self.directory, lambda path: open_engine(engine, path, _tuning(settings)))
+        tuning = replace(_tuning(settings), is_awaited=lambda: self.is_awaited)
+        self.stores = StagedStores(self.directory, lambda path: open_engine(engine, path, tuning))
         undo.callback(self.stores.close)
         self.quota = StoreQuota(settings.quota)
         self.executor = KvStoreExecutor(self.stores.engine)
@@ -371,7 +374,7 @@ class Node:
             self.directory.close()
 
     def _sweep_last(self) -> None:
-        if self._embedded and self.consensus.standing.may_serve:
+        if self._embedded and not self.is_awaited and self.consensus.standing.may_serve:
             self.consensus.retention.sweep_for(LAST_SWEEP_S)
 
     def metrics(self) -> bytes:

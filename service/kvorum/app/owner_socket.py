@@ -148,6 +148,11 @@ class Listener:
         self._adopting.add(adopting)
         adopting.add_done_callback(self._adopting.discard)
 
+    @property
+    def has_clients(self) -> bool:
+        """Whether another process is connected."""
+        return any(accepted.fileno() >= 0 for accepted in self._accepted)
+
     def close(self) -> None:
         """Hang up on all processes. They make their calls again at the next owner, so nobody waits for them here."""
         if self._socket.fileno() < 0:

@@ -142,7 +142,7 @@ class AiorocksdbEngine:
         self._write_options.no_slowdown = True
         # A build by an earlier release cannot compact on request; `make aiorocksdb` replaces it.
         compact, cancel = (getattr(database.native, name, lambda: None) for name in ("compact", "cancel_compaction"))
-        self._compactor = Compactor(path, compact, cancel, tuning.compaction_pause_s)
+        self._compactor = Compactor(path, compact, cancel, tuning)
 
     @classmethod
     def open(cls, path: Path, tuning: EngineTuning | None = None) -> AiorocksdbEngine:

@@ -80,6 +80,8 @@ class EngineTuning:
     """LZ4: 3 % of a put and 7 % of a cached get with data that does not compress; saves disk with data that does."""
     compaction_pause_s: float = 0.0
     """Least time between two compactions that remove deleted rows (`rocksdb_compactor`)."""
+    is_awaited: Callable[[], bool] = lambda: False
+    """Whether another process waits to open the store; then closing leaves such a compaction to it."""
 
     @property
     def memtables(self) -> int:

@@ -19,6 +19,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
+    from kvorum.storage.rocksdb import EngineTuning
+
 BYTES_PER_S: Final = 4 * MEBIBYTE
 """What these compactions may rewrite on average: a store of 10 GiB rests for 43 minutes after one."""
 
@@ -34,7 +36,9 @@ SPACE_RETRY_S: Final = 10.0
 class Compactor:
     """Compacts one store on request, in a thread that exists only while there is a request."""
 
-    def __init__(self, path: Path, compact: Callable[[], None], cancel: Callable[[], None], pause_s: float) -> None:
+    def __init__(
+        self, path: Path, compact: Callable[[], None], cancel: Callable[[], None], tuning: EngineTuning
+    ) -> None:
         """
         Go on with what the last process left undone.
 
@@ -42,13 +46,14 @@ class Compactor:
             path: Directory of the store.
             compact: Flushes and compacts everything; it blocks, without the interpreter lock.
             cancel: Makes that return soon; the store can only be closed afterwards.
-            pause_s: Least time between two compactions, unless one is urgent.
+            tuning: Has the least time between two compactions, unless one is urgent.
         """
         self._path = path
         self._due_file, self._done_file = path / "compaction-due", path / "compaction-done"
         self._compact = compact
         self._cancel = cancel
-        self._pause_s = pause_s
+        self._pause_s = tuning.compaction_pause_s
+        self._is_awaited = tuning.is_awaited
         self._changed = threading.Condition()
         self._thread: threading.Thread | None = None
         self._wanted = self._urgent = self._closing = False
@@ -76,7 +81,7 @@ class Compactor:
             self._changed.notify()
             thread = self._thread
         if thread is not None:
-            thread.join(CLOSE_WAIT_S)
+            thread.join(0 if self._is_awaited() else CLOSE_WAIT_S)
             if thread.is_alive():
                 self.cancelled = True
                 self._cancel()

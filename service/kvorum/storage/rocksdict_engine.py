@@ -105,7 +105,7 @@ class RocksdictEngine:
         self._path = path
         self._write = database.write
         cancel = partial(database.cancel_all_background, wait=False)
-        self._compactor = Compactor(path, partial(_compact, database), cancel, tuning.compaction_pause_s)
+        self._compactor = Compactor(path, partial(_compact, database), cancel, tuning)
         # For speed, reads call the C methods directly, without a Python frame. So an I/O error in a read is rocksdict's
         # bare Exception; callers treat any exception as a failed read.
         self.get = database.get  # type: ignore[method-assign]

@@ -262,6 +262,21 @@ asyncio.run(main())
         assert reader.stdout.read() == "{90000}\n"
 
 
+def test_owner_leaves_a_compaction_to_the_process_that_waits(tmp_path, monkeypatch):
+    """A program that is alone waits for it; this one would never end by itself."""
+    monkeypatch.setattr("kvorum.storage.rocksdb_compactor.CLOSE_WAIT_S", 3600)
+    url, compacting, cancelled = f"file:{tmp_path}?timeout=60", threading.Event(), threading.Event()
+    db = kvorum.connect(url)
+    compactor = embedded._nodes[tmp_path]._node.engine._compactor
+    compactor._compact, compactor._cancel = lambda: (compacting.set(), cancelled.wait()), cancelled.set
+    compactor.request()
+    with owner_of(url) as heir:
+        assert compacting.wait(60)
+        db.close()
+        tell(heir, "print(db.get('k'), flush=True)")
+        assert heir.stdout.readline() == "1\n"
+
+
 async def test_event_loop_runs_during_a_takeover(tmp_path, monkeypatch):
     """The node cannot open before the program's loop has let it."""
     url, opening, may_open = f"file:{tmp_path}?timeout=60", threading.Event(), threading.Event()
