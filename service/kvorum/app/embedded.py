@@ -115,6 +115,7 @@ class EmbeddedNode:
         self._users = 1
         self._counting = threading.Lock()
         self._stopping: asyncio.Task[None] | None = None
+        self._halted = False
 
     @property
     def is_shared(self) -> bool:
@@ -150,7 +151,6 @@ class EmbeddedNode:
         try:
             self._stop_sharing()
             if self._failure is not None and self._node is not None:
-                self._node.log.halt()
                 with contextlib.suppress(KvorumError):  # the first failure was reported
                     self._node.halt()  # so that the directory can be opened again
             self._loop.close()
@@ -245,7 +245,8 @@ class EmbeddedNode:
         """Count one user less; whether that was the last."""
 
         def stop() -> None:
-            self._stopping = asyncio.create_task(self._stop())
+            if not self._halted:
+                self._stopping = asyncio.create_task(self._stop())
 
         with self._counting:
             self._users -= 1
@@ -275,12 +276,17 @@ class EmbeddedNode:
 
         def close() -> None:
             assert self._node is not None, "it was opened"
-            if self._stopping is None:
-                try:
-                    self._stop_sharing()
-                    self._node.halt()
-                finally:
-                    self._loop.stop()
+            if self._stopping is not None:
+                return
+            self._halted = True
+            self._stop_sharing()
+            if self._listener is not None and self._listener.adopting:
+                self._loop.call_soon(close)
+                return
+            try:
+                self._node.halt()
+            finally:
+                self._loop.stop()
 
         self._soon(close)
         wait((self._ended,), STOP_S)

@@ -368,6 +368,7 @@ class Node:
         """Close the files at once, as the process is about to end: what was acknowledged is in the log."""
         self.consensus.halt()
         try:
+            self.log.halt()  # Safety: its thread must not write once another process can open the directory
             self._sweep_last()
             self.stores.close()
         finally:

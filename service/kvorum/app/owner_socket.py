@@ -104,7 +104,8 @@ class Listener:
         self._loop = loop
         self._protocol = protocol
         self._accepted: weakref.WeakSet[socket.socket] = weakref.WeakSet()
-        self._adopting: set[asyncio.Task[object]] = set()
+        self.adopting: set[asyncio.Task[object]] = set()
+        """Connections that are being given to the loop, which must not stop before; that takes a few turns."""
         self._socket = socket.socket(socket.AF_UNIX)
         not_for_children.add(self._socket)
         try:
@@ -145,8 +146,8 @@ class Listener:
             return
         self._accepted.add(accepted)
         adopting = self._loop.create_task(self._loop.connect_accepted_socket(self._protocol, accepted))
-        self._adopting.add(adopting)
-        adopting.add_done_callback(self._adopting.discard)
+        self.adopting.add(adopting)
+        adopting.add_done_callback(self.adopting.discard)
 
     @property
     def has_clients(self) -> bool:

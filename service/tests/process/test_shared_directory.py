@@ -20,7 +20,7 @@ import pytest
 
 import kvorum
 from kvorum.app import embedded, owner_socket
-from kvorum.testing import LocalCluster
+from kvorum.testing import NodeProcess, find_free_ports
 
 PYTHON = [sys.executable, "-Wignore:This process:DeprecationWarning", "-c"]
 
@@ -67,7 +67,8 @@ def until(condition):
 def test_four_workers_count_exactly_while_the_owner_is_killed_twenty_times(tmp_path):
     """The owner is a worker, killed between two of its own calls and during those of the others; a new one follows."""
     program = """
-import multiprocessing, os, signal, sys, time, kvorum, kvorum.app.shared, kvorum.storage.rocksdict_engine
+import multiprocessing, os, signal, sys, time, kvorum
+import kvorum.app.shared, kvorum.raft.machine, kvorum.storage.rocksdict_engine, kvorum_client.database  # once for all
 fork, url = multiprocessing.get_context("fork"), f"file:{sys.argv[1]}?timeout=120"
 counts, victim, done = fork.RawArray("q", 4), fork.RawValue("q"), fork.RawValue("b")
 def work(number):
@@ -277,6 +278,16 @@ def test_owner_leaves_a_compaction_to_the_process_that_waits(tmp_path, monkeypat
         assert heir.stdout.readline() == "1\n"
 
 
+def test_log_has_stopped_before_an_ending_program_frees_the_directory(tmp_path, monkeypatch):
+    """Writes of other processes may be under way, and the next owner reads the log at once."""
+    with kvorum.connect(f"file:{tmp_path}"):
+        node, writing = embedded._nodes[tmp_path], []
+        directory, log, close = node._node.directory, node._node.log, node._node.directory.close
+        monkeypatch.setattr(directory, "close", lambda: (writing.append(log._thread.is_alive()), close()))
+        node.halt()
+        assert writing == [False]
+
+
 async def test_event_loop_runs_during_a_takeover(tmp_path, monkeypatch):
     """The node cannot open before the program's loop has let it."""
     url, opening, may_open = f"file:{tmp_path}?timeout=60", threading.Event(), threading.Event()
@@ -324,16 +335,20 @@ def test_exclusive_is_true_or_false_and_for_directories(url):
 
 def test_server_opens_what_a_killed_owner_left_and_shares_it_with_nobody(tmp_path):
     """The socket is still there; a program is refused long before its timeout."""
-    with LocalCluster(tmp_path, size=1) as cluster:
-        url = f"file:{cluster.data_directory(0).parent}?timeout=3600"
-        with owner_of(url):
-            pass
-        assert (cluster.data_directory(0) / owner_socket.SOCKET).is_socket()
-        cluster.start()
-        with kvorum.connect(f"{cluster.url}?timeout=60") as db:
+    url, path, (port,) = f"file:{tmp_path}?timeout=3600", tmp_path / "node_0", find_free_ports(1)
+    with owner_of(url):
+        pass
+    assert (path / owner_socket.SOCKET).is_socket()
+    server = NodeProcess(port, ["--port", str(port), "--db-path", str(path)], tmp_path / "server.out")
+    server.cwd = tmp_path
+    server.start()
+    try:
+        with kvorum.connect(f"kvorum://{server.endpoint}?timeout=60") as db:
             assert db.get("k") == 1
         with pytest.raises(kvorum.DatabaseInUseError, match="kvorum serve"):
             kvorum.connect(url)
+    finally:
+        server.kill()
 
 
 @pytest.mark.parametrize("has_proc", [True, False], ids=["Linux", "macOS"])

@@ -33,6 +33,8 @@ MAY_CREATE_TASKS: frozenset[str] = frozenset(
         "client/kvorum_client/database/beside_gevent.py",
         # The task that starts a node tells everybody who waits for the node how it went.
         "service/kvorum/app/embedded.py",
+        # One short task per accepted connection; the node does not stop before they have ended.
+        "service/kvorum/app/owner_socket.py",
         # The owner of the peer links keeps every task of every link and cancels them in `stop`.
         "service/kvorum/peers/tcp.py",
         # One task per handshake, limited in number and time; it handles whatever the other side causes.
