@@ -185,8 +185,9 @@ class EmbeddedNode:
 
     def _fail(self, error: BaseException) -> None:
         """What ends a server must not end somebody's program: every later call fails with the reason."""
-        self._failure = error
-        _log.critical("the embedded database stops", reason=str(error))
+        earlier, self._failure = self._failure, error
+        if earlier is None:
+            _log.critical("the embedded database stops", reason=str(error))
         self._soon(self._hang_up)
 
     def _unhandled(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
