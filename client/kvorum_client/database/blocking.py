@@ -48,7 +48,8 @@ def connect(url: str | None = None, *, codec: Codec | str | None = None, observe
 
     Args:
         url: Where it is; without, the environment variable KVORUM_URL says it.
-            ``file:./app-data`` is a database of this process alone, in a directory. ``memory:`` ends with the process.
+            ``file:./app-data`` is a database in a directory, which several processes may open unless one adds
+            ``?exclusive=true``. ``memory:`` ends with the process.
             ``kvorum://host1,host2:9090/app`` is the part ``app`` of a cluster: name one node or more, the others are
             found. Options follow a question mark: ``values=json`` (or ``cbor``, ``str``, ``bytes``) is what values
             are, ``timeout=15`` how many seconds a call may take, ``strategy=nearest`` (or ``round_robin``, ``sticky``)
@@ -58,7 +59,7 @@ def connect(url: str | None = None, *, codec: Codec | str | None = None, observe
 
     Raises:
         ValueError: The URL cannot be understood, or names certificates that cannot be read.
-        DatabaseInUseError: Another process has opened this directory.
+        DatabaseInUseError: A process has opened this directory that does not share it.
     """
     # Not on the loop: while a directory opens, that renews the leases of other databases.
     return Database(connect_async(url, codec=codec, observer=observer), loop_thread())
