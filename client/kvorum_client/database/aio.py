@@ -32,6 +32,7 @@ from kvorum_client.database.given import (
 )
 from kvorum_client.database.leases import AsyncLease, AsyncLock
 from kvorum_client.database.owned import OwnedClient
+from kvorum_client.database.pending import must_have_begun
 from kvorum_client.database.swap import Swap
 from kvorum_client.database.url import parse
 from kvorum_client.errors import ConflictError
@@ -384,7 +385,8 @@ class AsyncDatabase:
         """
 
         async def attempt(transaction: ClientTransaction) -> T:
-            tr = AsyncTransaction(transaction, self.space, self.codec)
+            writes: list[Any] = []
+            tr = AsyncTransaction(transaction, self.space, self.codec, writes=writes)
             running: Any = body(tr)
             if not inspect.isawaitable(running):
                 msg = f"{body!r} is no async function: write async def, or use connect"
@@ -394,6 +396,7 @@ class AsyncDatabase:
                 result.close()
                 msg = f"{body!r} returned a call that nobody awaited: write `return await ...`"
                 raise TypeError(msg)
+            must_have_begun(writes)
             await tr.check_numbers()
             return result
 

@@ -18,7 +18,7 @@ from kvorum_client.database.codecs import (
 )
 from kvorum_client.database.counters import COUNTER_LIMIT
 from kvorum_client.database.given import keys_of, lifetime, pairs_of, to_be_stamped, ttl_of
-from kvorum_client.database.pending import to_await
+from kvorum_client.database.pending import to_await, writes_if_awaited
 from kvorum_client.database.swap import Swap
 from kvorum_client.errors import InvalidRequestError
 
@@ -70,20 +70,26 @@ class AsyncTransaction(AsyncReadTransaction):
     """One attempt of a transaction: all reads show one moment, all writes happen at once, at the end."""
 
     def __init__(
-        self, transaction: ClientTransaction, space: Subspace, codec: Codec, counted: _Counted | None = None
+        self,
+        transaction: ClientTransaction,
+        space: Subspace,
+        codec: Codec,
+        counted: _Counted | None = None,
+        writes: list[Any] | None = None,
     ) -> None:
         super().__init__(transaction, space, codec)
         self.client = transaction
         """The same in bytes, for what is not here."""
         self._counted = {} if counted is None else counted
+        self._writes = [] if writes is None else writes
 
     def __truediv__(self, part: Key) -> AsyncTransaction:
         """The same transaction for the part whose keys begin like this."""
-        return AsyncTransaction(self.client, self.space / part, self.codec, self._counted)
+        return AsyncTransaction(self.client, self.space / part, self.codec, self._counted, self._writes)
 
     def with_codec(self, codec: Codec | str) -> AsyncTransaction:
         """The same transaction with other values; see `AsyncDatabase.with_codec`."""
-        return AsyncTransaction(self.client, self.space, as_codec(codec), self._counted)
+        return AsyncTransaction(self.client, self.space, as_codec(codec), self._counted, self._writes)
 
     @property
     def snapshot(self) -> AsyncReadTransaction:
@@ -121,7 +127,7 @@ class AsyncTransaction(AsyncReadTransaction):
         """How many keys `items` would give."""
         return await self.client.count(*self.space.range(start, begin=begin, end=end, prefix=prefix))
 
-    @to_await
+    @writes_if_awaited
     async def set_if_absent(
         self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: HasId | None = None
     ) -> bool:
@@ -132,7 +138,7 @@ class AsyncTransaction(AsyncReadTransaction):
         self.client.set(packed, encoded, **ends)
         return True
 
-    @to_await
+    @writes_if_awaited
     async def compare_and_set(
         self,
         key: Key,
@@ -147,7 +153,7 @@ class AsyncTransaction(AsyncReadTransaction):
         ends = lifetime(ttl, lease, keep_ttl=keep_ttl)
         return await Swap(self.space, self.codec, key, expected, value, ends).within(self.client)
 
-    @to_await
+    @writes_if_awaited
     async def remove(self, key: Key) -> bool:
         """Like `delete`; returns whether the key was there. This reads the key."""
         found = await self.exists(key)

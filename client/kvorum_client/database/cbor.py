@@ -18,6 +18,7 @@ from uuid import UUID
 from cbor2 import CBORDecoder, CBORError, CBORTag, dumps
 
 from kvorum_client.database.counters import COUNTER_BYTES, as_counter, is_counter
+from kvorum_client.tuples import Versionstamp
 
 NESTING_MAX: Final = 100
 """Containers in containers; the library's encoder has no limit, and would overflow the stack."""
@@ -28,6 +29,7 @@ _MADE_BY: Final[dict[str, Any]] = {
     "time": time.fromisoformat,
     "timedelta": timedelta,
     "Decimal": Decimal,
+    "Versionstamp": Versionstamp,
 }
 _SELF_DESCRIBED: Final = b"\xd9\xd9\xf7"
 """A tag that means nothing. It lengthens what would have the length of a counter."""
@@ -112,6 +114,7 @@ _ENCODERS: Final[dict[type, Any]] = {
     timedelta: lambda encoder, value: encoder.encode_semantic(
         _OBJECT, ["timedelta", value.days, value.seconds, value.microseconds]
     ),
+    Versionstamp: lambda encoder, value: encoder.encode_semantic(_OBJECT, ["Versionstamp", *value]),
     memoryview: lambda encoder, value: encoder.encode(bytes(value)),
 }
 

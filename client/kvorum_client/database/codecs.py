@@ -69,7 +69,9 @@ class JsonCodec:
         try:
             return json.loads(value)  # others may have written it, with spaces around
         except ValueError:
-            msg = f"the value {value[:40]!r} is not JSON: was it written with values=bytes, or by another client?"
+            msg = (
+                f"the value {value[:40]!r} is not JSON: was it written with values=cbor or values=bytes, or by others?"
+            )
             raise ValueError(msg) from None
 
     def is_number(self, value: bytes) -> bool:

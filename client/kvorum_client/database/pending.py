@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import functools
+import inspect
 from collections.abc import Coroutine
-from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator
@@ -28,6 +29,11 @@ class Pending(Coroutine[Any, Any, T]):
     def __bool__(self) -> bool:
         self._work.close()
         msg = "a read of a transaction was used without await: write an async def, and in it `await tr.get(...)`"
+        raise TypeError(msg)
+
+    def __aiter__(self) -> NoReturn:
+        self._work.close()
+        msg = "a transaction gives lists: instead of `async for`, write `for ... in await tr.items(...)`, or `tr.keys`"
         raise TypeError(msg)
 
     def __await__(self) -> Generator[Any, Any, T]:
@@ -57,11 +63,34 @@ class MayBeAwaited(Pending[T]):
         return self._check()
 
 
+def must_have_begun(writes: list[Any]) -> None:
+    """Refuse to commit without one of these coroutines, which write only if they are awaited."""
+    forgotten = [write for write in writes if inspect.getcoroutinestate(write) == inspect.CORO_CREATED]
+    for write in forgotten:
+        write.close()
+    if forgotten:
+        msg = f"a write that reads its key first was not awaited: write `await tr.{forgotten[0].__name__}(...)`"
+        raise TypeError(msg)
+
+
 def to_await(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Coroutine[Any, Any, T]]:
     """Have an async method return a `Pending`."""
 
     @functools.wraps(method)
     def called(*arguments: P.args, **options: P.kwargs) -> Pending[T]:
         return Pending(method(*arguments, **options))
+
+    return called
+
+
+def writes_if_awaited(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Coroutine[Any, Any, T]]:
+    """Like `to_await`, and note the call in its transaction for `must_have_begun`."""
+
+    @functools.wraps(method)
+    def called(*arguments: P.args, **options: P.kwargs) -> Pending[T]:
+        transaction: Any = arguments[0]
+        work = method(*arguments, **options)
+        transaction._writes.append(work)  # noqa: SLF001 - this is a method of it
+        return Pending(work)
 
     return called
