@@ -16,7 +16,7 @@ from kvorum.consensus.lease_times import LeaseTimes
 from kvorum.consensus.wall_clocks import AGREE_MS
 from kvorum.core.cluster_version import DOWNTIME
 from kvorum.core.entries import EntryKind
-from kvorum.core.expiry import CLOCK_STEP_MS, Expiry
+from kvorum.core.expiry import CLOCK_AGE_MS, CLOCK_STEP_MS, Expiry
 from kvorum.statemachine.expiry import renewed_ms
 
 if TYPE_CHECKING:
@@ -94,7 +94,7 @@ class Timekeeper:
         self._began = self._looked = self._clock()
         self._took_over = False
         self._behind_ms: int | None = 0
-        """Clients wait until no key is due at this time of the cluster's clock; None: they don't."""
+        """Clients wait until the log is near this time of the cluster's clock, and no key is due; None: they don't."""
         self.has_backlog = False
         """Whether clients have waited for more than one entry."""
         self.took_over_ms = 0
@@ -188,6 +188,10 @@ class Timekeeper:
 
     def _is_behind(self, clock_ms: int) -> bool:
         if self._settings.machine_clock and (self._leases.has_work(self.now()) or self._is_ending_any()):
+            return True
+        # Safety: the time that a key has left is read off the clock in the log, which must have heard of the gap.
+        lifetimes = self._state.lifetimes
+        if lifetimes.deadlines and clock_ms - lifetimes.clock_ms > CLOCK_AGE_MS + CLOCK_STEP_MS:
             return True
         return self._state.keys_due(clock_ms)
 

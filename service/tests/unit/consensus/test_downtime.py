@@ -35,11 +35,11 @@ class Node(Alone):
         assert not self.subject.standing.may_serve
         self.loop.wall_s -= took
 
-    def read(self, key, level=Consistency.READ_INDEX):
-        """The value at the first moment at which a read that is sent now may look."""
+    def read(self, key, level=Consistency.READ_INDEX, look=None):
+        """The value, or what ``look`` gives, at the first moment at which a read that is sent now may look."""
         seen = []
         reader = Waiter()
-        reader.serve = lambda: seen.append(self.state.get(b"", key))
+        reader.serve = lambda: seen.append((look or self.state.get)(b"", key))
         if self.routing.read(level, reader, self.loop.now, self.loop.now + 5):
             reader.serve()
         self.run_until(lambda: seen or reader.refusal)
@@ -72,6 +72,25 @@ def test_first_read_misses_all_that_ran_out_meanwhile(level, gap):
 
     assert node.read(b"k2499", level) is None
     assert 9.0 <= node.run_until(lambda: node.state.get(b"", b"long") is None) <= 11.0
+
+
+@pytest.mark.parametrize("time", [TimeSettings(), EMBEDDED], ids=["server", "embedded"])
+@pytest.mark.parametrize("gap", ["down", "paused"])
+@pytest.mark.parametrize("gap_s", [4, 8, 5 * 366 * 86_400])
+def test_first_read_of_a_time_to_live_counts_the_gap(time, gap, gap_s):
+    """Although no key has run out in it."""
+    node = Node(time=time)
+    node.commit(put(b"k", ttl_ms=2000 * gap_s))
+    node.run(0.5)
+    if gap == "down":
+        node.down_for(gap_s)
+    else:
+        node.loop.now += gap_s
+
+    def time_left(family, key):
+        return node.state.time_left(family, key, int((node.loop.now + node.loop.wall_s) * 1000))[1]
+
+    assert node.read(b"k", look=time_left) / 1000 == pytest.approx(gap_s - 0.5, rel=0.003, abs=0.5)
 
 
 def test_first_write_finds_nothing_that_ran_out_meanwhile():
