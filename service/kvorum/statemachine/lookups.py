@@ -81,7 +81,7 @@ class Lookups:
 
     def _count(self, found: bytes | None, operand: bytes) -> int | Refusal:
         if len(self.numbers) == INCREMENTS_MAX:
-            text = f"a transaction has at most {INCREMENTS_MAX} increments; split it, or use ADD, which returns nothing"
+            text = f"a transaction has at most {INCREMENTS_MAX} increments; split it, or use ADD, which has no limit"
             return Refusal(ErrorCode.TOO_LARGE, text)
         number = incremented(found, operand)
         if not isinstance(number, Refusal):
