@@ -198,7 +198,8 @@ class Connection(asyncio.Protocol):
         self.in_flight += 1
         if now + patience_s < self._alarm_at:
             self._wake_at(now + patience_s)
-        self._transport.write(message)
+        if not self._transport.is_closing():  # else asyncio prints a warning for each call; `connection_lost` follows
+            self._transport.write(message)
         return reply
 
     def _wake_at(self, due: float) -> None:

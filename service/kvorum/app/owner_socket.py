@@ -15,7 +15,7 @@ import tempfile
 import threading
 import weakref
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.core.errors import StartupError
 from kvorum.storage.data_directory import sync_directory
@@ -29,6 +29,7 @@ ADDRESS_BYTES_MAX: Final = 103
 """The longest path of a socket on macOS; Linux takes four bytes more."""
 DESCRIPTORS: Final = Path("/proc/self/fd")
 BACKLOG: Final = 1024
+NO_SIGNAL: Final[int] = getattr(socket, "MSG_NOSIGNAL", 0)
 ACCEPT_PAUSE_S: Final = 0.1
 """After a connection could not be accepted, as when the program has used up its descriptors."""
 
@@ -167,6 +168,16 @@ class Listener:
                 accepted.shutdown(socket.SHUT_RDWR)
 
 
+class _Dialled(socket.socket):
+    """A write to an owner that has ended raises no SIGPIPE, which some programs do not ignore."""
+
+    def send(self, data: Any, flags: int = 0, /) -> int:
+        return super().send(data, flags | NO_SIGNAL)
+
+    def sendmsg(self, buffers: Any, /, *_: Any) -> int:
+        return super().sendmsg(buffers, (), NO_SIGNAL)
+
+
 def dial(path: Path) -> socket.socket | None:
     """
     Connect to the owner of a data directory, without waiting; None if none takes a connection now.
@@ -174,7 +185,7 @@ def dial(path: Path) -> socket.socket | None:
     Raises:
         OSError: It is another user's, or this process has no descriptor left.
     """
-    connection = socket.socket(socket.AF_UNIX)
+    connection = _Dialled(socket.AF_UNIX)
     try:
         connection.setblocking(False)
         with _address(path) as address:

@@ -303,6 +303,24 @@ async def test_event_loop_runs_during_a_takeover(tmp_path, monkeypatch):
             assert (done, await reading) == (set(), 1)
 
 
+def test_calls_to_an_owner_that_was_just_killed_neither_end_the_program_nor_print(tmp_path):
+    """They are sent before its end is noticed, by a program that has given SIGPIPE its default, as filters do."""
+    program = """
+import asyncio, os, signal, sys, kvorum
+signal.signal(signal.SIGPIPE, signal.SIG_DFL)
+async def main():
+    async with kvorum.connect_async(sys.argv[1]) as db:
+        await db.increment("n")
+        counting = asyncio.gather(*(db.increment("n") for _ in range(20)))
+        os.kill(int(sys.argv[2]), signal.SIGKILL)
+        db.client._node._standing_by.result(60)
+        print(sorted(await counting) == [*range(2, 22)])
+asyncio.run(main())
+"""
+    with owner_of(url := f"file:{tmp_path}?timeout=60") as owner:
+        assert run(program, url, owner.pid) == ["True"]
+
+
 def test_deleted_directory_is_not_made_anew_by_a_takeover(tmp_path):
     """The program would go on with an empty database, as if nothing had happened."""
     url = f"file:{tmp_path}/data?timeout=3600"

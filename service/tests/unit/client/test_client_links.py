@@ -30,6 +30,7 @@ class Tunnel(asyncio.Protocol):
     def connection_made(self, transport) -> None:
         self.transport = transport
         self.abort, self.get_extra_info = transport.abort, transport.get_extra_info
+        self.is_closing = transport.is_closing
         self.protocol.connection_made(self)
 
     def connection_lost(self, exc) -> None:
