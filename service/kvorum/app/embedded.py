@@ -246,7 +246,7 @@ class EmbeddedNode:
         """Count one user less; whether that was the last."""
 
         def stop() -> None:
-            if not self._halted:
+            if not self._halted and self._failure is None:  # else its loop is ending, and would never run the task
                 self._stopping = asyncio.create_task(self._stop())
 
         with self._counting:

@@ -137,7 +137,11 @@ async def test_node_with_an_older_copy_of_its_volume_votes_only_once_it_is_up_to
         await eventually(node.accepts, f"{node} listens")
     await take_no_write([behind, restored])
     leader.start()
-    await says(leader, "a learner until it caught up")
+
+    async def demoted() -> bool:
+        return "a learner until it caught up" in leader.text  # it may have had time for that before it was killed
+
+    await eventually(demoted, "the leader makes it a learner")
     await cluster.is_one(written)
     assert "restored_from_older_copy" not in restored.page()
 
