@@ -25,6 +25,10 @@ if TYPE_CHECKING:
     from kvorum.statemachine.executor import KvStoreExecutor
     from kvorum.thrift.adapter.edge import Edge
 
+RISE_S: Final = 2.0
+RISE_POLL_S: Final = 0.05
+"""A new cluster raises its version a moment after its first election; a change waits so long for that."""
+
 ATTEMPTS: Final = 5
 """How often a change is made anew because another one came first."""
 
@@ -98,6 +102,10 @@ class AccessAdministration:
 
     async def perform(self, action: str, arguments: Mapping[str, Any], timeout_s: float) -> dict[str, Any] | Refusal:
         """Carry out one of `security.changes.ACTIONS`."""
+        for _ in range(int(min(timeout_s, RISE_S) / RISE_POLL_S)):
+            if self._executor.cluster_version >= ACCESS_CONTROL:
+                break
+            await asyncio.sleep(RISE_POLL_S)
         present = self._executor.cluster_version
         if present < ACCESS_CONTROL:
             text = (
