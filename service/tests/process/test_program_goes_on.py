@@ -58,6 +58,15 @@ class Program:
 
         await eventually(further, "the program counts on")
 
+    async def hears_of(self, endpoint: str) -> None:
+        """Wait until its client, which asks for the members every five seconds, knows this one."""
+        nodes = self._db.db.client._caller.nodes
+
+        async def known() -> bool:
+            return endpoint in nodes._spares or endpoint in nodes.pools
+
+        await eventually(known, f"the program hears of {endpoint}")
+
     def end(self) -> None:
         self._stop.set()
         for thread in self._threads:
@@ -86,6 +95,7 @@ async def test_counters_are_exact_after_lost_leaders_a_pause_and_a_move(make_clu
             endpoints = {"client_endpoint": node.endpoint, "peer_endpoint": f"127.0.0.1:{node.port - 2000}"}
             await ask(old[0], "members/add", node_id=cluster.nodes.index(node), **endpoints)
             await voters(node, set(range(cluster.nodes.index(node) + 1)))
+        await program.hears_of(new[-1].endpoint)
         for number, node in enumerate(old):
             await ask(new[0], "members/remove", node_id=number)
             await voters(new[0], set(range(number + 1, len(cluster.nodes))))
