@@ -154,7 +154,7 @@ async def test_only_voter_that_led_on_an_older_copy_gives_up_when_the_others_are
     first.arguments = [*second.arguments]
     first.arguments[first.arguments.index("--node-id") + 1] = "0"
     first.start()
-    await eventually(first.accepts, f"{first} listens")
+    await says(first, "elected by 1 of 1 voters")  # it listens first, for as long as a write would wait
     assert (await first.call(set_key(b"astray", b"1"))).ok
 
     second.resume()
