@@ -1,8 +1,8 @@
 """
-Writes the table of values in helm/kvorum/README.md from the comments in values.yaml.
+Writes the table of values in helm/kvorum/README.md from the comments in values.yaml, and added-values.yaml.
 
 A comment that begins with ``# --`` describes the key below it; keys above it give the path. With ``--check`` nothing is
-written; the exit code says whether the table is out of date.
+written; the exit code says whether a file is out of date.
 """
 
 from __future__ import annotations
@@ -10,10 +10,22 @@ from __future__ import annotations
 import re
 import sys
 from pathlib import Path
+from typing import Any
+
+import yaml
 
 CHART = Path(__file__).parent / "kvorum"
 BEGIN, END = "<!-- values: begin (make chart-docs) -->\n", "<!-- values: end -->\n"
 KEY = re.compile(r"^( *)([A-Za-z]+):(?: (.*))?$")
+ADDED = (
+    "closed",
+    "jobs",
+    "metrics.prometheusRule.runbookUrl",
+    "reviewTokens",
+    "storage.quotaShare",
+    "tls",
+)
+"""The values that the first chart did not have. A template can't read values.yaml, so their defaults are copied."""
 
 
 def rows(values: str) -> list[tuple[str, str, str]]:
@@ -57,16 +69,30 @@ def table(values: str) -> str:
     return "\n".join(lines) + "\n"
 
 
+def added(values: str) -> str:
+    """The defaults of the values in `ADDED`, as YAML."""
+    found: dict[str, Any] = {}
+    for path in ADDED:
+        source, target = yaml.safe_load(values), found
+        *parents, key = path.split(".")
+        for parent in parents:
+            source, target = source[parent], target.setdefault(parent, {})
+        target[key] = source[key]
+    return "# Written by make chart-docs from values.yaml, for templates/_defaults.tpl.\n" + yaml.safe_dump(found)
+
+
 def main(arguments: list[str]) -> int:
-    """Write the table, or check whether it is up to date."""
-    readme = CHART / "README.md"
-    text = readme.read_text()
-    head, rest = text.split(BEGIN)
-    tail = rest.split(END)[1]
-    new = head + BEGIN + table((CHART / "values.yaml").read_text()) + END + tail
+    """Write the files, or check whether they are up to date."""
+    values = (CHART / "values.yaml").read_text()
+    head, rest = (CHART / "README.md").read_text().split(BEGIN)
+    files = {
+        CHART / "README.md": head + BEGIN + table(values) + END + rest.split(END)[1],
+        CHART / "added-values.yaml": added(values),
+    }
     if arguments == ["--check"]:
-        return int(new != text)
-    readme.write_text(new)
+        return int(any(path.read_text() != text for path, text in files.items()))
+    for path, text in files.items():
+        path.write_text(text)
     return 0
 
 

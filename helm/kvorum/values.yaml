@@ -79,7 +79,7 @@ tls:
   mode: generated
   # -- Secret with tls.crt, tls.key and ca.crt, of a private CA; in the other modes the one that is made.
   secretName: ""
-  # -- Between pods: accept encrypted connections, also use them, or require them. In a running cluster, take one step at a time.
+  # -- Between pods: accept encrypted connections, also use them, or require them; one step per upgrade. Running pods that are more than one step from require keep their step, even if that is no TLS at all.
   peers: require
   # -- Refuse plain connections of clients, health probes and Prometheus; the chart has those of its own use HTTPS.
   required: false
@@ -293,6 +293,11 @@ metrics:
 podLabels: {}
 # -- Annotations of the pods.
 podAnnotations: {}
+jobs:
+  # -- Labels of the pods of jobs, hooks and helm test.
+  podLabels: {}
+  # -- Their annotations.
+  podAnnotations: {}
 # -- Further arguments of kvorum serve.
 extraArgs: []
 # -- Further environment variables.

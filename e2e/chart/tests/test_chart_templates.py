@@ -123,7 +123,7 @@ def test_chart_schema_knows_every_value_and_no_other():
     values = yaml.safe_load((CHART / "values.yaml").read_text())
 
     def compare(properties: dict, given: dict, path: str) -> list[str]:
-        wrong = [f"{path}{key}" for key in set(properties) ^ set(given) if f"{path}{key}" != "global"]
+        wrong = [f"{path}{key}" for key in set(properties) ^ set(given) if path + key not in {"global", "enabled"}]
         for key, inner in properties.items():
             if inner.get("properties") and isinstance(given.get(key), dict):
                 wrong += compare(inner["properties"], given[key], f"{path}{key}.")

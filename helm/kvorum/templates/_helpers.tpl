@@ -38,11 +38,14 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 app.kubernetes.io/component: server
 {{- end -}}
 
+{{/* A version as a label's value. Flux appends "+" and a revision to the chart's. */}}
+{{- define "kvorum.labelValue" -}}{{ replace "+" "_" . | trunc 63 | trimAll "-_." }}{{- end -}}
+
 {{/* Metadata of an object: (list $ NAME [labels] [annotations] [namespace]). */}}
 {{- define "kvorum.metadata" -}}
 {{- $root := index . 0 -}}
 {{- $labels := merge (dict) (index . 2 | default dict) (include "kvorum.instanceLabels" $root | fromYaml) -}}
-{{- $labels = merge $labels (dict "app.kubernetes.io/version" $root.Chart.AppVersion "app.kubernetes.io/managed-by" $root.Release.Service "helm.sh/chart" (printf "%s-%s" $root.Chart.Name $root.Chart.Version)) $root.Values.commonLabels -}}
+{{- $labels = merge $labels (dict "app.kubernetes.io/version" (include "kvorum.labelValue" $root.Chart.AppVersion) "app.kubernetes.io/managed-by" $root.Release.Service "helm.sh/chart" (include "kvorum.labelValue" (printf "%s-%s" $root.Chart.Name $root.Chart.Version))) $root.Values.commonLabels -}}
 name: {{ index . 1 }}
 namespace: {{ index . 4 | default $root.Release.Namespace }}
 labels:
@@ -87,19 +90,12 @@ backoffLimit: 10
 activeDeadlineSeconds: 600
 template:
   metadata:
-    labels:
-      {{- toYaml (merge (dict "app.kubernetes.io/component" "certificates") (include "kvorum.instanceLabels" $root | fromYaml)) | nindent 6 }}
+    {{- include "kvorum.jobPodMetadata" (list $root "certificates") | nindent 4 }}
   spec:
     restartPolicy: OnFailure
-    {{- with $root.Values.image.pullSecrets }}
-    imagePullSecrets:
-      {{- toYaml . | nindent 6 }}
-    {{- end }}
     serviceAccountName: {{ index . 1 }}
     automountServiceAccountToken: true
-    enableServiceLinks: false
-    securityContext:
-      {{- toYaml $root.Values.podSecurityContext | nindent 6 }}
+    {{- include "kvorum.jobPodSpec" $root | nindent 4 }}
     containers:
       - name: certificates
         {{- include "kvorum.container" $root | nindent 8 }}
@@ -118,14 +114,6 @@ template:
         resources:
           requests: {cpu: 50m, memory: 96Mi}
           limits: {memory: 256Mi}
-    {{- with $root.Values.nodeSelector }}
-    nodeSelector:
-      {{- toYaml . | nindent 6 }}
-    {{- end }}
-    {{- with $root.Values.tolerations }}
-    tolerations:
-      {{- toYaml . | nindent 6 }}
-    {{- end }}
 {{- end -}}
 
 {{/* A health probe: over HTTPS if the pods take nothing else. */}}

@@ -1,13 +1,12 @@
-{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "kvorum.fullname" .) }}
-{{- if $live }}
+{{- include "kvorum.defaults" . }}
+{{- $before := include "kvorum.runningTlsStep" . }}
+{{- if $before }}
 {{- /* Pods of two steps that follow each other understand each other; others would not, and the update would hang. */}}
 {{- $steps := dict "none" 0 "accept" 1 "use" 2 "require" 3 }}
-{{- $text := dig "spec" "template" "metadata" "annotations" "kvorum.io/config" "" $live }}
-{{- $before := regexFind "(?m)^peers = \"[a-z]+\"" $text | replace "peers = " "" | trimAll "\"" | default "none" }}
 {{- $now := ternary "none" .Values.tls.peers (eq .Values.tls.mode "none") }}
 {{- $distance := sub (get $steps $now) (get $steps $before) }}
 {{- if or (gt $distance 1) (lt $distance -1) }}
-{{- fail (printf "tls.peers: the pods that run have %q, and cannot talk to others with %q. Take one step at a time, each with its own helm upgrade: none (no TLS), accept, use, require" $before $now) }}
+{{- fail (printf "tls.peers: the pods that run have %q, and cannot talk to others with %q. Take one step at a time, each with its own helm upgrade: tls.mode=none, then tls.peers=accept, use, require" $before $now) }}
 {{- end }}
 {{- end }}
 {{- if and (eq .Values.tls.mode "secret") (not .Values.tls.secretName) }}
@@ -38,6 +37,8 @@ spec:
   privateKey:
     algorithm: ECDSA
     size: 256
+    # Copies of ca.crt stay valid after a renewal only if the key stays. The default is Always from cert-manager 1.18.
+    rotationPolicy: Never
   issuerRef:
     name: {{ $name }}-self-signed
     kind: Issuer

@@ -1,3 +1,4 @@
+{{- include "kvorum.defaults" . }}
 # The genesis record. The chart renders it without data, and must not look the data up: Helm removes only what an earlier
 # revision has rendered, so upgrades, rollbacks and new installations keep what the first pod has written (docs/design.md).
 # Uninstalling keeps it if the volumes are kept.

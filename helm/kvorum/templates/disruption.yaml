@@ -1,3 +1,4 @@
+{{- include "kvorum.defaults" . }}
 {{- if .Values.podDisruptionBudget.enabled }}
 # One at a time whatever the number of pods: a minimum would block every drain of a single pod.
 apiVersion: policy/v1

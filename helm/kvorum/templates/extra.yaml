@@ -1,3 +1,4 @@
+{{- include "kvorum.defaults" . }}
 {{- range .Values.extraObjects }}
 ---
 {{ tpl (kindIs "string" . | ternary . (toYaml .)) $ }}

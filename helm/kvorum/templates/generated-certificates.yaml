@@ -1,12 +1,12 @@
+{{- include "kvorum.defaults" . }}
 {{- if eq .Values.tls.mode "generated" }}
 {{- $name := include "kvorum.fullname" . }}
-{{- $account := printf "%s-certificates" $name }}
 {{- $component := dict "app.kubernetes.io/component" "certificates" }}
 {{- /* Before an installation or upgrade, a hook makes what is missing: the pods wait for it. Later, a CronJob renews. */}}
 {{- $hook := dict "helm.sh/hook" "pre-install,pre-upgrade" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
 {{- range $when := list "now" "later" }}
 {{- $now := eq $when "now" }}
-{{- $this := ternary (printf "%s-now" $account) $account $now }}
+{{- $this := include "kvorum.jobName" (list $ (ternary "certificates-now" "certificates" $now)) }}
 {{- $notes := ternary (merge (dict "helm.sh/hook-weight" "-5") $hook) dict $now }}
 ---
 apiVersion: v1

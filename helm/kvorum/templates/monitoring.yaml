@@ -1,3 +1,4 @@
+{{- include "kvorum.defaults" . }}
 {{- with .Values.metrics.serviceMonitor }}
 {{- if .enabled }}
 ---

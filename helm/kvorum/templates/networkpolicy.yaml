@@ -1,6 +1,7 @@
+{{- include "kvorum.defaults" . }}
 {{- if .Values.networkPolicy.enabled }}
 {{- $pods := dict "podSelector" (dict "matchLabels" (include "kvorum.selectorLabels" . | fromYaml)) }}
-{{- $test := dict "podSelector" (dict "matchLabels" (merge (dict "app.kubernetes.io/component" "test") (include "kvorum.instanceLabels" . | fromYaml))) }}
+{{- $release := dict "podSelector" (dict "matchLabels" (include "kvorum.instanceLabels" . | fromYaml)) }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:
@@ -20,7 +21,7 @@ spec:
           protocol: TCP
       {{- with .Values.networkPolicy.clientFrom }}
       from:
-        {{- toYaml (concat . (list $pods $test)) | nindent 8 }}
+        {{- toYaml (append . $release) | nindent 8 }}
       {{- end }}
     - ports:
         - port: 7090

@@ -1,3 +1,4 @@
+{{- include "kvorum.defaults" . }}
 # For clients; leads to the pods that are ready.
 apiVersion: v1
 kind: Service

@@ -1,3 +1,4 @@
+{{- include "kvorum.defaults" . }}
 {{- if and .Values.leaderService.enabled (not .Values.scaling.useApi) }}
 {{- fail "leaderService.enabled needs scaling.useApi=true: the leader writes the Service's address through the Kubernetes API" }}
 {{- end }}

@@ -1,3 +1,4 @@
+{{- include "kvorum.defaults" . }}
 # helm test: writes and reads through every pod. The cluster itself says which pods there are.
 apiVersion: v1
 kind: Pod

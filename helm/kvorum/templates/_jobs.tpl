@@ -1,0 +1,41 @@
+{{/* The name of a Job or CronJob: (list $ SUFFIX). A CronJob's has at most 52 characters; a hash keeps cut names apart. */}}
+{{- define "kvorum.jobName" -}}
+{{- $name := include "kvorum.fullname" (index . 0) -}}
+{{- $suffix := index . 1 -}}
+{{- if gt (add (len $name) (len $suffix)) 51 -}}
+{{- $name = printf "%s-%s" (trunc (int (sub 44 (len $suffix))) $name | trimSuffix "-") (sha256sum $name | trunc 6) -}}
+{{- end -}}
+{{ $name }}-{{ $suffix }}
+{{- end -}}
+
+{{/* Labels and annotations of a job's pod: (list $ COMPONENT). */}}
+{{- define "kvorum.jobPodMetadata" -}}
+{{- $root := index . 0 -}}
+{{- $labels := merge (dict "app.kubernetes.io/component" (index . 1)) (include "kvorum.instanceLabels" $root | fromYaml) $root.Values.jobs.podLabels $root.Values.commonLabels -}}
+{{- $annotations := merge (dict) $root.Values.jobs.podAnnotations $root.Values.commonAnnotations -}}
+{{- /* These call only the Kubernetes API, and a mesh's sidecar would keep them from ending. */ -}}
+{{- if has (index . 1) (list "certificates" "preflight") -}}
+{{- $labels = merge $labels (dict "sidecar.istio.io/inject" "false") -}}
+{{- $annotations = merge $annotations (dict "linkerd.io/inject" "disabled") -}}
+{{- end -}}
+{{- toYaml (dict "labels" $labels "annotations" $annotations) -}}
+{{- end -}}
+
+{{/* What the specs of all jobs' pods have in common. */}}
+{{- define "kvorum.jobPodSpec" -}}
+enableServiceLinks: false
+securityContext:
+  {{- toYaml .Values.podSecurityContext | nindent 2 }}
+{{- with .Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.nodeSelector }}
+nodeSelector:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- with .Values.tolerations }}
+tolerations:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end -}}
