@@ -18,9 +18,11 @@ CHART = Path(__file__).parent / "kvorum"
 BEGIN, END = "<!-- values: begin (make chart-docs) -->\n", "<!-- values: end -->\n"
 KEY = re.compile(r"^( *)([A-Za-z]+):(?: (.*))?$")
 ADDED = (
+    "backup",
     "closed",
     "jobs",
     "metrics.prometheusRule.runbookUrl",
+    "restore",
     "reviewTokens",
     "storage.quotaShare",
     "tls",

@@ -1,4 +1,30 @@
 # Written by make chart-docs from values.yaml, for templates/_defaults.tpl.
+backup:
+  cloudCredentials: false
+  credentialsSecret: ''
+  encryptTo: []
+  keep: 14
+  keepFor: ''
+  maxAge: 26h
+  ports:
+  - 443
+  resources:
+    limits:
+      memory: 512Mi
+    requests:
+      cpu: 100m
+      memory: 128Mi
+  schedule: ''
+  serviceAccountAnnotations: {}
+  timeZone: ''
+  timeoutSeconds: 21600
+  to: ''
+  volume:
+    accessModes:
+    - ReadWriteOnce
+    existingClaim: ''
+    size: 16Gi
+    storageClassName: ''
 closed: true
 jobs:
   podAnnotations: {}
@@ -6,6 +32,12 @@ jobs:
 metrics:
   prometheusRule:
     runbookUrl: ''
+restore:
+  credentialsSecret: ''
+  from: ''
+  identitySecret: ''
+  keepExpired: false
+  orEmpty: false
 reviewTokens: false
 storage:
   quotaShare: 0.75

@@ -115,6 +115,57 @@ storage:
     # -- What happens to the volumes when the StatefulSet is deleted: Retain or Delete.
     whenDeleted: Retain
 
+backup:
+  # -- When to take backups, as in "17 */6 * * *"; empty: never.
+  schedule: ""
+  # -- Time zone of the schedule, as in Europe/Berlin; empty: that of Kubernetes.
+  timeZone: ""
+  # -- Prefix in an object store, as in s3://bucket/kvorum/; empty: the volume below.
+  to: ""
+  # -- Secret with the store's variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_ENDPOINT_URL and so on.
+  credentialsSecret: ""
+  # -- Use the credentials that the cloud gives the pod (workload identity), for backups and for a restore.
+  cloudCredentials: false
+  # -- Annotations of the job's ServiceAccount, for workload identity.
+  serviceAccountAnnotations: {}
+  # -- Ports of the object store, for the network policy.
+  ports: [443]
+  # -- How many of the newest backups to keep; 0: no limit by number.
+  keep: 14
+  # -- Also keep those younger than this, as in 30d.
+  keepFor: ""
+  # -- Public age keys (age1...) to encrypt to; empty: no encryption.
+  encryptTo: []
+  # -- Age of the newest backup at which the alert fires, as in 90m, 26h or 8d.
+  maxAge: 26h
+  # -- Seconds after which a backup is given up.
+  timeoutSeconds: 21600
+  # -- CPU and memory of the job.
+  resources:
+    requests: {cpu: 100m, memory: 128Mi}
+    limits: {memory: 512Mi}
+  volume:
+    # -- A claim of yours; empty: the chart makes one, which helm uninstall keeps.
+    existingClaim: ""
+    # -- Size of the volume.
+    size: 16Gi
+    # -- Storage class; empty: the cluster's default.
+    storageClassName: ""
+    # -- Access modes, also of your claim. Several pods can restore from it only with ReadWriteMany.
+    accessModes: [ReadWriteOnce]
+
+restore:
+  # -- Form a new cluster from this backup, or from the newest under a prefix: a URL, volume: or volume:NAME for the backup volume, or a path in the first pod. A cluster that has data ignores it.
+  from: ""
+  # -- If the prefix holds no backup and no cluster was formed before, form an empty one.
+  orEmpty: false
+  # -- Secret with the store's variables; empty: backup.credentialsSecret.
+  credentialsSecret: ""
+  # -- Secret whose key "identity" holds the private age key.
+  identitySecret: ""
+  # -- Keys go on with the time to live that they had left.
+  keepExpired: false
+
 # -- Number of the first pod, at the end of its name. Never change it on a running cluster.
 firstOrdinal: 0
 # -- Seconds that a pod may take to stop. A pod that is scaled away needs them to leave the cluster.
