@@ -84,6 +84,8 @@ class NodeStatus:
     uptime_seconds: int
     cluster_id: str | None = None
     """Empty while the node belongs to no cluster; None from releases before 0.3.0."""
+    cluster_version: int = 0
+    """What all members can do, as far as this node has applied it; 0 from releases before 0.3.0."""
 
 
 def node_status(endpoint: str, reply: Any) -> NodeStatus:
@@ -105,6 +107,7 @@ def node_status(endpoint: str, reply: Any) -> NodeStatus:
         server_version=reply.server_version or "",
         uptime_seconds=reply.uptime_seconds or 0,
         cluster_id=reply.cluster_id,
+        cluster_version=reply.cluster_version or 0,
     )
 
 

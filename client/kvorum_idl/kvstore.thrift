@@ -23,6 +23,7 @@ struct KeyValue {
  * operation: ADD, MIN, MAX, BYTE_MIN, BYTE_MAX, AND, OR, XOR, APPEND_IF_FITS, COMPARE_AND_CLEAR.
  * CLEAR_RANGE deletes all keys from `key` up to but without `value`; an empty `value` is the end of the family.
  * IF_ABSENT and IF_EQUAL are conditions of the whole commit; INCREMENT, SET_KEEP_TTL, REMOVE and EXPIRE look at their key.
+ * ADD_TO_COUNTER is ADD, with the condition that the key is missing or a counter of eight bytes.
  */
 struct Operation {
   1: required string type,
@@ -156,6 +157,7 @@ struct GetRequest {
   21: optional string consistency,
 }
 
+/** `read_version`: the version that it shows, if the request named a `consistency`. */
 struct GetResponse {
   1: required binary value,
   2: required bool found,
@@ -163,6 +165,7 @@ struct GetResponse {
   20: optional string error_code,
   21: optional i32 leader_id,
   22: optional string leader_endpoint,
+  37: optional i64 read_version,
 }
 
 struct SetRequest {
@@ -244,6 +247,7 @@ struct GetRangeRequest {
   24: optional bool reverse = false,
 }
 
+/** `read_version` as for get. */
 struct GetRangeResponse {
   1: required list<KeyValue> key_values,
   2: required bool success,
@@ -253,6 +257,7 @@ struct GetRangeResponse {
   21: optional i32 leader_id,
   22: optional string leader_endpoint,
   23: optional binary next_key,
+  37: optional i64 read_version,
 }
 
 struct SnapshotGetRangeRequest {
@@ -448,13 +453,17 @@ struct LeaseInfo {
   3: required i64 keys,
 }
 
+/** With `queue` the lease also gets the last place in the queue of a lock, a key with the value `holder`. */
 struct GrantLeaseRequest {
   1: required i64 ttl_ms,
   20: optional i64 deadline_ms,
   22: optional binary client_id,
   23: optional i64 request_id,
+  39: optional binary queue,
+  40: optional binary holder,
 }
 
+/** `place`: the number of that place. `first`: nobody stands before it, so the lock is held; absent if that is open. */
 struct GrantLeaseResponse {
   1: required bool success,
   2: optional string error,
@@ -463,6 +472,8 @@ struct GrantLeaseResponse {
   5: optional i64 ttl_ms,
   21: optional i32 leader_id,
   22: optional string leader_endpoint,
+  41: optional i64 place,
+  42: optional bool first,
 }
 
 struct RenewLeaseRequest {
@@ -611,6 +622,7 @@ struct GetStatusResponse {
   13: optional string server_version,
   14: optional i64 uptime_seconds,
   33: optional string cluster_id,
+  38: optional i32 cluster_version,
 }
 
 // --- the service ---------------------------------------------------------------------------------------------------

@@ -163,5 +163,6 @@ class StatusCall(ForEverybody, LocalCall):
 
     def answer(self, fields: Mapping[str, object]) -> Mapping[str, object]:  # noqa: ARG002 - the token is ignored
         """Ask routing."""
-        status = diagnostics.status(self.connection.edge.routing.report())
-        return {"success": True, "server_version": __version__, **status}
+        edge = self.connection.edge
+        status = diagnostics.status(edge.routing.report())
+        return {"success": True, "server_version": __version__, "cluster_version": edge.state.cluster_version, **status}
