@@ -11,6 +11,8 @@ from thriftpy2.transport.memory import TCyMemoryBuffer  # type: ignore[attr-defi
 
 import kvorum_idl
 from kvorum_client.errors import InvalidRequestError, NotOfferedError, ProtocolViolationError
+from kvorum_client.results import KeyValue
+from kvorum_idl.readers import reader
 
 _ENCODER_BYTES: Final = 4096
 _ENCODER_BYTES_KEPT: Final = 1024 * 1024
@@ -19,7 +21,7 @@ _ENCODER_BYTES_KEPT: Final = 1024 * 1024
 class Codec:
     """The structs of one method."""
 
-    __slots__ = ("_arguments", "_request", "_result", "name")
+    __slots__ = ("_arguments", "_read", "_request", "_result", "name")
 
     def __init__(self, name: str, stem: str) -> None:
         service = kvorum_idl.TransactionalKV
@@ -27,6 +29,8 @@ class Codec:
         self._request: Any = getattr(kvorum_idl, stem + "Request")
         self._arguments: Any = getattr(service, name + "_args")
         self._result: Any = getattr(service, name + "_result")
+        names = {"idl": kvorum_idl.load(), "new": tuple.__new__, "Pair": KeyValue}
+        self._read = reader(name, self._result, _made, names)
 
     def request(self, fields: dict[str, object]) -> Any:
         """Build the request struct."""
@@ -40,10 +44,18 @@ class Codec:
             InvalidRequestError: A field cannot be written.
         """
         try:
-            return _encoder.encode(self.name, TMessageType.CALL, sequence, self._arguments(request=request))
+            return _encoder.encode(self.name, TMessageType.CALL, sequence, self._arguments(request))
         except TDecodeException as problem:
             text = f"the request cannot be written: {problem}"
             raise InvalidRequestError(text) from problem
+
+    def take(self, data: bytes, sequence: int) -> Any:
+        """The reply if these bytes are exactly the one to this call, in its usual form; else None."""
+        size = len(data)
+        found = self._read(data, 0, size)
+        if found is None or found[0] != size or int.from_bytes(found[1], signed=True) != sequence:
+            return None
+        return found[2]
 
     def decode(self, message: bytes, sequence: int) -> Any:
         """
@@ -52,6 +64,8 @@ class Codec:
         Raises:
             ProtocolViolationError: Not the reply to this call, or the method is unknown to the server.
         """
+        if (reply := self.take(message, sequence)) is not None:
+            return reply
         protocol = TCyBinaryProtocol(TCyMemoryBuffer(message, max(64, len(message))))
         name, kind, answered = protocol.read_message_begin()
         if answered != sequence or name != self.name:
@@ -72,7 +86,16 @@ class Codec:
         if result.success is None:
             text = f"the reply to {self.name} is empty"
             raise ProtocolViolationError(text)
-        return result.success
+        reply = result.success
+        if getattr(reply, "key_values", None):
+            reply.key_values = [KeyValue(pair.key, pair.value) for pair in reply.key_values]
+        return reply
+
+
+def _made(struct: str, fields: list[str]) -> str:
+    """How a reader makes a struct of a reply; the pairs of a range are at once what callers get."""
+    values = ", ".join(f"{{{field}}}" for field in fields)
+    return f"new(Pair, ({values}))" if struct == "KeyValue" else f"idl.{struct}({values})"
 
 
 class _Encoder(threading.local):

@@ -33,7 +33,7 @@ class Subspace:
 
     def pack(self, key: Key) -> bytes:
         """The bytes of a key."""
-        return pack(_items(key), self.prefix)
+        return pack(key if type(key) is tuple else _items(key), self.prefix)
 
     def unpack(self, key: bytes) -> Key:
         """Inverse of `pack`; raises ValueError for a key that is not in here, or that no tuple has made."""

@@ -34,7 +34,11 @@ _UUID: Final = 0x30
 _VERSIONSTAMP: Final = 0x33
 _SHORT_INT_BYTES: Final = 8
 """Up to this many bytes the type code tells the length of an integer."""
+_SHORT_INT_LIMIT: Final = 1 << 8 * _SHORT_INT_BYTES
+_SHORT_INTS: Final = [((_ZERO + size) << 8 * size, size + 1) for size in ((bits + 7) // 8 for bits in range(65))]
+"""By the bits of a positive one: its type code, moved to stand before it, and the bytes of both."""
 
+_from_bytes = int.from_bytes
 _double = struct.Struct(">d")
 _float = struct.Struct(">f")
 
@@ -70,7 +74,14 @@ def pack(items: tuple[Element, ...], prefix: bytes = b"") -> bytes:
     """
     out = bytearray(prefix)
     for item in items:
-        _encode(item, out, 0)
+        # What nearly all keys are made of is done here, without a call.
+        if type(item) is str and "\0" not in item:
+            out += b"\x02" + item.encode() + b"\0"
+        elif type(item) is int and 0 <= item < _SHORT_INT_LIMIT:
+            code, size = _SHORT_INTS[item.bit_length()]
+            out += (code | item).to_bytes(size)
+        else:
+            _encode(item, out, 0)
     return bytes(out)
 
 
@@ -158,10 +169,19 @@ def unpack(key: bytes, prefix_bytes: int = 0) -> tuple[Element, ...]:
         ValueError: These bytes are no packed tuple.
     """
     items: list[Element] = []
-    at = prefix_bytes
-    while at < len(key):
-        item, at = _decode(key, at, 0)
-        items.append(item)
+    at, size = prefix_bytes, len(key)
+    while at < size:
+        # As in `pack`.
+        code = key[at]
+        if _ZERO <= code < _POSITIVE_LONG and (end := at + 1 + code - _ZERO) <= size:
+            items.append(_from_bytes(key[at + 1 : end]))
+            at = end
+        elif code == _STRING and (end := key.find(0, at) + 1) and (end == size or key[end] != 0xFF):
+            items.append(key[at + 1 : end - 1].decode())
+            at = end
+        else:
+            item, at = _decode(key, at, 0)
+            items.append(item)
     return tuple(items)
 
 

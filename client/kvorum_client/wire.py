@@ -2,12 +2,13 @@
 What goes over the wire: methods with their structs, and where a message ends.
 
 `MessageScanner` finds that before anything is decoded, because the compiled reader neither notices that bytes are
-missing nor that a length is absurd.
+missing nor that a length is absurd. A usual reply that came in one piece needs neither: see `Method.take`.
 """
 
 from __future__ import annotations
 
 import struct
+from functools import cache
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final
 
@@ -41,7 +42,13 @@ _SEQUENCE_BYTES: Final = 4
 
 def new_struct(name: str, **fields: object) -> Any:
     """Build a struct of the IDL; fields that are None stay absent."""
-    return getattr(kvorum_idl, name)(**fields)
+    return struct_type(name)(**fields)
+
+
+@cache
+def struct_type(name: str) -> Any:
+    """A struct of the IDL, looked up once."""
+    return getattr(kvorum_idl, name)
 
 
 class Method:
@@ -52,7 +59,7 @@ class Method:
     that only imports kvorum should not wait for it.
     """
 
-    __slots__ = ("_stem", "decode", "encode", "name", "request")
+    __slots__ = ("_stem", "decode", "encode", "name", "request", "take")
 
     request: Callable[[dict[str, object]], Any]
     """Build the request struct."""
@@ -60,6 +67,8 @@ class Method:
     """Bytes of one call, from its request and sequence number."""
     decode: Callable[[bytes, int], Any]
     """Read a whole reply; see `structs.Codec.decode`."""
+    take: Callable[[bytes, int], Any]
+    """The same for bytes that were not scanned; None unless they are exactly that reply, in its usual form."""
 
     def __init__(self, name: str, stem: str) -> None:
         self.name = name
@@ -67,10 +76,10 @@ class Method:
 
     def __getattr__(self, name: str) -> Any:
         """Only asked for what is not set yet."""
-        if name not in {"decode", "encode", "request"}:
+        if name not in {"decode", "encode", "request", "take"}:
             raise AttributeError(name)
         codec = import_module("kvorum_client.structs").Codec(self.name, self._stem)
-        self.request, self.encode, self.decode = codec.request, codec.encode, codec.decode
+        self.request, self.encode, self.decode, self.take = codec.request, codec.encode, codec.decode, codec.take
         return getattr(self, name)
 
 

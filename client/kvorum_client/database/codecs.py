@@ -2,21 +2,23 @@
 
 from __future__ import annotations
 
-import contextlib
 import inspect
 import json
 import re
 import warnings
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Any, Final, NoReturn, Protocol
 
 from kvorum_client.database.counters import COUNTER_BYTES, as_counter, is_counter
+from kvorum_client.tuples import unpack
 
 if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+
     from kvorum_client.subspace import Key, Subspace
 
 # Made once: `json.dumps` makes an encoder for every call with options, and `json.loads` looks for other encodings.
 _to_json: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), allow_nan=False).encode
-_from_json: Final = json.JSONDecoder().raw_decode
+_from_json: Final = json.JSONDecoder().scan_once  # type: ignore[attr-defined]
 _MAY_BE_NO_STRING: Final = re.compile(r'"(?:[-0-9][-+.0-9e]*|true|false|null)":')
 """A key of a dict as JSON writes those that were no strings; only with one is the value itself searched."""
 
@@ -43,7 +45,7 @@ class JsonCodec:
 
     def encode(self, value: Any) -> bytes:
         """Encode; None is refused, because a missing key reads as None."""
-        if (counter := as_counter(value)) is not None:
+        if type(value) is int and (counter := as_counter(value)) is not None:
             return counter
         if value is None:
             msg = "None cannot be stored: a missing key reads as None; delete the key instead"
@@ -59,13 +61,15 @@ class JsonCodec:
 
     def decode(self, value: bytes) -> Any:
         """Decode; raises ValueError for what no such codec has written."""
-        if is_counter(value):
+        if len(value) == COUNTER_BYTES and is_counter(value):
             return int.from_bytes(value, "little", signed=True)
-        with contextlib.suppress(ValueError):
+        try:
             text = value.decode()
-            found, end = _from_json(text)
+            found, end = _from_json(text, 0)
             if end == len(text):
                 return found
+        except (ValueError, StopIteration):
+            pass
         try:
             return json.loads(value)  # others may have written it, with spaces around
         except ValueError:
@@ -183,11 +187,15 @@ def decode_value(codec: Codec, key: Key, value: bytes) -> Any:
     """Decode the value of a key; an error then names that key."""
     try:
         return codec.decode(value)
-    except Exception as error:
-        if _name_key(codec, key, error):
-            raise
-        msg = f"key {key!r}: {type(codec).__name__} cannot decode the value: {error}"
-        raise ValueError(msg) from error
+    except Exception as error:  # noqa: BLE001 - it is raised again
+        _undecodable(codec, key, error)
+
+
+def _undecodable(codec: Codec, key: Key, error: Exception) -> NoReturn:
+    if _name_key(codec, key, error):
+        raise error
+    msg = f"key {key!r}: {type(codec).__name__} cannot decode the value: {error}"
+    raise ValueError(msg) from error
 
 
 def decode_values(codec: Codec, keys: list[Key], values: list[bytes | None], default: Any) -> list[Any]:
@@ -216,6 +224,21 @@ def decode_pair(space: Subspace, codec: Codec, packed: bytes, value: bytes) -> t
     """A key and its value as the program wrote them."""
     key = space.unpack(packed)
     return key, decode_value(codec, key, value)
+
+
+def decode_page(
+    space: Subspace, codec: Codec, pairs: Iterable[tuple[bytes, bytes]], start: Key = ()
+) -> Iterator[tuple[Key, Any]]:
+    """`decode_pair` for pairs from ``space.range(start)``; what their keys share is decoded once."""
+    stem = space.pack(start)
+    shared, skip, decode = unpack(stem, len(space.prefix)), len(stem), codec.decode
+    for packed, value in pairs:
+        key = shared + unpack(packed, skip) if shared else space.unpack(packed)
+        try:
+            found = decode(value)
+        except Exception as error:  # noqa: BLE001 - it is raised again
+            _undecodable(codec, key, error)
+        yield key, found
 
 
 def codec_named(name: str) -> Codec:

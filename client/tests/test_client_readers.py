@@ -1,0 +1,104 @@
+"""The short ways of the client's codecs give what the general ones give."""
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+from thriftpy2.protocol.cybin import TCyBinaryProtocol
+from thriftpy2.transport.memory import TCyMemoryBuffer
+
+import kvorum_idl
+from kvorum_client import tuples
+from kvorum_client.database.codecs import CODECS, decode_page, decode_pair
+from kvorum_client.subspace import Subspace
+from kvorum_client.wire import MessageScanner, Method
+
+SERVICE = kvorum_idl.TransactionalKV
+SEEDED = settings(derandomize=True, deadline=None)
+SIMPLE = {
+    2: st.booleans(),
+    4: st.floats(allow_nan=False),
+    8: st.integers(-(2**31), 2**31 - 1),
+    10: st.integers(-(2**63), 2**63 - 1),
+    11: st.text(max_size=4),
+    18: st.binary(max_size=6),
+}
+ELEMENTS = st.text("a\0\xff", max_size=3) | st.integers(-(2**65), 2**65) | st.booleans() | st.binary(max_size=2)
+KEYS = st.lists(ELEMENTS | st.none() | st.tuples(ELEMENTS), max_size=3).map(tuple)
+
+
+def values(kind, inner=None):
+    if kind == 15:
+        return st.lists(values(*inner) if isinstance(inner, tuple) else values(inner), max_size=3)
+    if kind != 12:
+        return SIMPLE[kind]
+    specs = inner.thrift_spec.values()
+    return st.builds(inner, **{s[1]: values(s[0], s[2]) if s[-1] else st.none() | values(s[0], s[2]) for s in specs})
+
+
+def general(name, data):
+    assert MessageScanner().find_end(data, 0) == len(data)
+    protocol = TCyBinaryProtocol(TCyMemoryBuffer(data))
+    assert protocol.read_message_begin() == (name, 2, 7)
+    reply = protocol.read_struct(getattr(SERVICE, name + "_result")()).success
+    if hasattr(reply, "key_values"):
+        reply.key_values = [(pair.key, pair.value) for pair in reply.key_values]
+    return reply
+
+
+@SEEDED
+@given(st.sampled_from(SERVICE.thrift_services), st.data())
+def test_reply_is_taken_as_thriftpy2_reads_it_and_a_damaged_one_never_otherwise(name, data):
+    """Every whole reply is taken at once; cut, followed by more or changed, it is left alone or read the same."""
+    result = getattr(SERVICE, name + "_result")
+    response = result.thrift_spec[0][2]
+    method = Method(name, response.__name__.removesuffix("Response"))
+    out = TCyMemoryBuffer()
+    protocol = TCyBinaryProtocol(out)
+    protocol.write_message_begin(name, 2, 7)
+    protocol.write_struct(result(data.draw(values(12, response))))
+    whole = out.getvalue()
+
+    assert method.take(whole, 7) == general(name, whole)
+    assert method.take(whole, 8) is None
+    assert method.take(whole + whole, 7) is None
+    for at in range(len(whole)):
+        assert method.take(whole[:at], 7) is None
+        for byte in (b"\0", b"\x7f", b"\xff"):
+            changed = whole[:at] + byte + whole[at + 1 :]
+            if (taken := method.take(changed, 7)) is not None:
+                assert taken == general(name, changed) or "nan" in repr(taken)
+
+
+@SEEDED
+@given(KEYS, st.binary(max_size=3))
+def test_keys_are_packed_and_unpacked_as_element_by_element(key, damage):
+    """Strings and integers, which `pack` and `unpack` do themselves, have the general bytes and errors."""
+    packed = bytearray()
+    for item in key:
+        tuples._encode(item, packed, 0)
+    assert tuples.pack(key) == packed
+
+    for data in (bytes(packed) + damage, bytes(packed[:-1])):
+        items, at = [], 0
+        try:
+            while at < len(data):
+                item, at = tuples._decode(data, at, 0)
+                items.append(item)
+        except ValueError as error:
+            with pytest.raises(type(error)):
+                tuples.unpack(data)
+        else:
+            assert repr(tuples.unpack(data)) == repr(tuple(items))
+
+
+@SEEDED
+@given(KEYS, st.lists(KEYS.filter(bool), max_size=3))
+def test_page_is_decoded_as_pair_by_pair(start, rests):
+    """A page gives the keys and values of its pairs, up to a bad value, whose error names its key."""
+    space, codec = Subspace(("app",)), CODECS["json"]
+    pairs = [(space.pack(start + rest), codec.encode([n])) for n, rest in enumerate(rests)]
+    page = decode_page(space, codec, [*pairs, (space.pack((*start, "bad")), b"{")], start)
+
+    assert [next(page) for _ in pairs] == [decode_pair(space, codec, *pair) for pair in pairs]
+    with pytest.raises(ValueError, match=r"key .*'bad'.*not JSON"):
+        next(page)
