@@ -10,9 +10,9 @@ from contextlib import closing, contextmanager
 from datetime import UTC, datetime
 from typing import IO, TYPE_CHECKING, Final, NoReturn, cast
 
+from kvorum.backup.chunks import SnapshotFileError, SnapshotSummary, read_chunks, verify_file, write_file
 from kvorum.cli.admin_client import AdminClient, AdminError, end, http_endpoints
 from kvorum.cli.output import OutputFormat, console, fail, print_json
-from kvorum.cli.snapshot_files import SnapshotFileError, SnapshotSummary, read_chunks, verify_file, write_file
 from kvorum.config.endpoints import join_endpoint
 from kvorum.core.errors import KvorumError, StartupError
 from kvorum.core.exit_codes import ExitCode

@@ -14,7 +14,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from kvorum.cli.snapshot_files import SnapshotFileError, read_chunks, verified_chunks
+from kvorum.backup.chunks import SnapshotFileError, read_chunks, verified_chunks
 from kvorum.core.codec import TAG_BYTES, encode_operation
 from kvorum.core.entries import Entry, EntryBatch, EntryKind, HardState
 from kvorum.core.errors import REBUILD, StorageFailedError

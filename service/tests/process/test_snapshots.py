@@ -13,7 +13,7 @@ import time
 from http.client import HTTPConnection
 from typing import IO, TYPE_CHECKING, cast
 
-from kvorum.cli.snapshot_files import read_chunks, write_file
+from kvorum.backup.chunks import read_chunks, write_file
 from tests.process.harness import Cluster, Writers, eventually, kvorum, restore, save
 from tests.process.wire import atomic_set, get, get_read_version, set_key
 

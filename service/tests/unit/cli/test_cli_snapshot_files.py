@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from kvorum.cli.snapshot_files import SnapshotFileError, read_chunks, verify_file, write_file
+from kvorum.backup.chunks import SnapshotFileError, read_chunks, verify_file, write_file
 from kvorum.core.cluster import Configuration, Member
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.snapshot import Manifest

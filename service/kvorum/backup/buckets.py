@@ -1,0 +1,131 @@
+"""A prefix in S3, Google Cloud Storage or Azure Blob Storage, through obstore."""
+
+from __future__ import annotations
+
+import os
+import re
+from contextlib import contextmanager, suppress
+from datetime import timedelta
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import obstore
+from obstore.exceptions import BaseError
+from obstore.store import from_url
+
+from kvorum.backup.folders import PlaceError, name_is_taken
+from kvorum.backup.streams import PIECE_BYTES
+
+if TYPE_CHECKING:
+    from collections.abc import Generator, Iterable, Iterator
+
+PART_BYTES: Final = 16 << 20
+"""S3 takes 10,000 parts, so a backup may have 156 GiB."""
+_PARTS_AT_ONCE: Final = 2
+
+_STATIC_KEYS: Final = {
+    "s3": ["AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY"],
+    "gs": [
+        "GOOGLE_APPLICATION_CREDENTIALS",
+        "GOOGLE_SERVICE_ACCOUNT",
+        "GOOGLE_SERVICE_ACCOUNT_PATH",
+        "GOOGLE_SERVICE_ACCOUNT_KEY",
+    ],
+    "az": [
+        "AZURE_STORAGE_ACCOUNT_NAME AZURE_STORAGE_ACCOUNT_KEY",
+        "AZURE_STORAGE_ACCOUNT_NAME AZURE_STORAGE_ACCESS_KEY",
+        "AZURE_STORAGE_ACCOUNT_NAME AZURE_STORAGE_SAS_KEY",
+        "AZURE_STORAGE_ACCOUNT_NAME AZURE_STORAGE_SAS_TOKEN",
+        "AZURE_STORAGE_ACCOUNT_NAME AZURE_CLIENT_ID AZURE_CLIENT_SECRET AZURE_TENANT_ID",
+    ],
+}
+"""Sets of variables, of which one keeps the library from looking for credentials; the usual one first."""
+_ENDPOINTS: Final = {
+    "s3": ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"),
+    "gs": ("GOOGLE_BASE_URL",),
+    "az": ("AZURE_STORAGE_ENDPOINT", "AZURE_ENDPOINT"),
+}
+_RETRIES: Final[Any] = {
+    "max_retries": 6,
+    "retry_timeout": timedelta(minutes=3),
+    "backoff": {"init_backoff": timedelta(seconds=0.2), "max_backoff": timedelta(seconds=10), "base": 3},
+}
+
+
+class Bucket:
+    """A `Folder` in an object store. Endpoint, region and keys come from the environment."""
+
+    def __init__(self, scheme: str, bucket: str, prefix: str, *, cloud_credentials: bool) -> None:
+        self._url, self._prefix = f"{scheme}://{bucket}/", prefix
+        keys = _STATIC_KEYS[scheme]
+        if not cloud_credentials and not any(all(map(os.environ.get, names.split())) for names in keys):
+            message = (
+                f"no keys for {self._url}: set {' and '.join(keys[0].split())}, or let kvorum look for the "
+                "credentials of this machine or pod with --cloud-credentials"
+            )
+            raise PlaceError(message)
+        endpoint = next(filter(None, map(os.environ.get, _ENDPOINTS[scheme])), "https://")
+        if not re.match(r"https?://", endpoint):
+            message = f"the endpoint of {self._url} ({_ENDPOINTS[scheme][0]}) must begin with https:// or http://"
+            raise PlaceError(message)
+        # The timeout covers a whole download, so it is silence that ends a request.
+        options: Any = {"allow_http": endpoint.startswith("http://"), "timeout": "7d", "read_timeout": "60s"}
+        with self._failing("", "opened"):
+            if scheme == "s3" and (authorities := os.environ.get("AWS_CA_BUNDLE")):
+                options["root_certificate"] = Path(authorities).read_bytes()
+            self._store = from_url(self._url, client_options=options, retry_config=_RETRIES)
+
+    def show(self, name: str) -> str:
+        """See `Folder`."""
+        return self._url + self._prefix + name
+
+    def sizes(self) -> dict[str, int]:
+        """See `Folder`."""
+        with self._failing("", "listed"):
+            found = obstore.list_with_delimiter(self._store, self._prefix or None)["objects"]
+        return {entry["path"].rpartition("/")[2]: entry["size"] for entry in found}
+
+    def size(self, name: str) -> int | None:
+        """See `Folder`."""
+        with self._failing(name, "read"), suppress(FileNotFoundError):
+            return obstore.head(self._store, self._prefix + name)["size"]
+        return None
+
+    def read(self, name: str) -> Generator[bytes, None, None]:
+        """See `Folder`."""
+        with self._failing(name, "read"):
+            yield from map(bytes, obstore.get(self._store, self._prefix + name).stream(PIECE_BYTES))
+
+    def write(self, name: str, pieces: Iterable[bytes], *, replace: bool) -> None:
+        """See `Folder`. An upload in parts takes no condition, so the name is looked up before and near its end."""
+
+        def must_be_free() -> None:
+            if not replace and self.size(name) is not None:
+                raise name_is_taken(self.show(name))
+
+        must_be_free()
+        with self._failing(name, "written"):
+            path = self._prefix + name
+            obstore.put(self._store, path, iter(pieces), chunk_size=PART_BYTES, max_concurrency=_PARTS_AT_ONCE)
+
+    def delete(self, name: str) -> None:
+        """See `Folder`."""
+        with self._failing(name, "deleted"), suppress(FileNotFoundError):
+            obstore.delete(self._store, self._prefix + name)
+
+    @contextmanager
+    def _failing(self, name: str, done: str) -> Iterator[None]:
+        try:
+            yield
+        except (BaseError, OSError, ValueError) as problem:
+            message = f"{self.show(name)} cannot be {done}: {_one_line(str(problem))}"
+            raise PlaceError(message) from None
+
+
+def _one_line(text: str) -> str:
+    """The cause in one of obstore's long errors, without the queries of URLs, which may hold a signature."""
+    first, _, details = text.partition("\n\nDebug source:")
+    if answer := re.search(r"<Code>(.*?)</Code>\s*<Message>([^<\n]*)", first):
+        return f"{answer[2]} ({answer[1]})"
+    causes = re.findall(r'message: "(.*)"', details)[-1:]
+    return re.sub(r"\?\S+|(?<=//)[^/\s]*@", "", " ".join(": ".join([first, *causes]).split()))

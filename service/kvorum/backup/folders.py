@@ -1,0 +1,119 @@
+"""What keeps backups under names, and its form on a local disk."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, Protocol
+
+from kvorum.backup.chunks import SnapshotFileError
+from kvorum.backup.streams import as_pieces
+
+if TYPE_CHECKING:
+    from collections.abc import Generator, Iterable, Iterator
+
+PART_SUFFIX: Final = ".part"
+
+
+class PlaceError(SnapshotFileError):
+    """The disk or the object store failed; the text names the place."""
+
+
+class Folder(Protocol):
+    """A directory, or a prefix in a bucket. Its methods raise `PlaceError`."""
+
+    def show(self, name: str) -> str:
+        """The full name for people, without secrets."""
+
+    def sizes(self) -> dict[str, int]:
+        """Bytes by name, of what lies directly in it."""
+
+    def size(self, name: str) -> int | None:
+        """None if there is nothing of this name."""
+
+    def read(self, name: str) -> Generator[bytes, None, None]:
+        """The content, in pieces."""
+
+    def write(self, name: str, pieces: Iterable[bytes], *, replace: bool) -> None:
+        """The name appears only once all pieces are durable. What they raise is passed on."""
+
+    def delete(self, name: str) -> None:
+        """It may be gone already."""
+
+
+def name_is_taken(shown: str) -> PlaceError:
+    """The error for a name that must not be replaced."""
+    return PlaceError(f"{shown} exists; give another name, or --force to replace it")
+
+
+class Directory:
+    """A `Folder` on a local disk. Only the owner may read what it writes."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+
+    def show(self, name: str) -> str:
+        """See `Folder`."""
+        return str(self.path / name) if name else f"{str(self.path).rstrip('/')}/"
+
+    def sizes(self) -> dict[str, int]:
+        """See `Folder`."""
+        with self._failing("", "read"):
+            names = [entry.name for entry in self.path.iterdir()]
+        return {name: size for name in names if (size := self.size(name)) is not None}
+
+    def size(self, name: str) -> int | None:
+        """See `Folder`."""
+        with self._failing(name, "read"), suppress(FileNotFoundError):
+            if (self.path / name).is_file():
+                return (self.path / name).stat().st_size
+        return None
+
+    def read(self, name: str) -> Generator[bytes, None, None]:
+        """See `Folder`."""
+        with self._failing(name, "read"), (self.path / name).open("rb") as file:
+            yield from as_pieces(file)
+
+    def write(self, name: str, pieces: Iterable[bytes], *, replace: bool) -> None:
+        """See `Folder`."""
+        with self._failing(name, "written"):
+            descriptor, part = tempfile.mkstemp(PART_SUFFIX, f"{name}.", self.path)
+            try:
+                with os.fdopen(descriptor, "wb") as file:
+                    file.writelines(pieces)
+                    file.flush()
+                    os.fsync(descriptor)
+                if replace or not self._linked(part, name):
+                    Path(part).replace(self.path / name)
+            finally:
+                Path(part).unlink(missing_ok=True)
+            descriptor = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
+            try:
+                os.fsync(descriptor)
+            finally:
+                os.close(descriptor)
+
+    def delete(self, name: str) -> None:
+        """See `Folder`."""
+        with self._failing(name, "deleted"):
+            (self.path / name).unlink(missing_ok=True)
+
+    def _linked(self, part: str, name: str) -> bool:
+        """Give the file a name that is free; False if it is free, but the file system has no hard links."""
+        try:
+            os.link(part, self.path / name)
+        except OSError:
+            if os.path.lexists(self.path / name):
+                raise name_is_taken(self.show(name)) from None
+            return False
+        return True
+
+    @contextmanager
+    def _failing(self, name: str, done: str) -> Iterator[None]:
+        try:
+            yield
+        except OSError as problem:
+            message = f"{self.show(name)} cannot be {done}: {problem.strerror or problem}"
+            raise PlaceError(message) from problem
