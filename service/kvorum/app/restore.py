@@ -12,17 +12,28 @@ import asyncio
 import secrets
 import time
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.core.algorithms import DEFAULT
 from kvorum.core.cluster import Configuration
+from kvorum.core.cluster_version import ACCESS_CONTROL, decode_version, encode_version
 from kvorum.core.engines import DEFAULT as DEFAULT_ENGINE
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.errors import RemoteError, StartupError, WriteStalledError
-from kvorum.core.life import BIRTH_TERM, FIRST_INDEX_MAX, first_index, make_cluster_id
+from kvorum.core.life import BIRTH_TERM, FIRST_INDEX_MAX, first_index, first_index_of, formed_by, make_cluster_id
+from kvorum.core.operations import AccessChange
 from kvorum.core.snapshot import Manifest
+from kvorum.statemachine.access import AccessRecords
 from kvorum.statemachine.expiry import CLOCK_AT_KEY, Lifetimes
-from kvorum.statemachine.layout import STATE_KEY, pack_state, pack_u64, unpack_state
+from kvorum.statemachine.layout import (
+    CLUSTER_VERSION_KEY,
+    FORMAT_3,
+    FORMAT_KEY,
+    STATE_KEY,
+    pack_state,
+    pack_u64,
+    unpack_state,
+)
 from kvorum.statemachine.transfer import Import
 from kvorum.storage.data_directory import RESTORING, DataDirectory, sync_directory
 from kvorum.storage.engines import open_engine
@@ -32,8 +43,9 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
     from pathlib import Path
 
-    from kvorum.core.ids import Index, NodeId
+    from kvorum.core.ids import Incarnation, Index, NodeId
     from kvorum.core.ports import StorageEngine
+    from kvorum.statemachine.transfer import StreamCheck
 
 _IDENTITY: Final = "kvorum.json"
 _OWN: Final = frozenset({"lost+found"})
@@ -48,6 +60,7 @@ def restore(
     engine: str = DEFAULT_ENGINE,
     *,
     keep_expired: bool = False,
+    closed: bool = False,
 ) -> Manifest:
     """
     Fill the data directory of a new cluster's first node from a snapshot.
@@ -61,6 +74,7 @@ def restore(
         algorithm: The consensus algorithm of the new cluster, whichever the old one had.
         engine: The storage engine of this node.
         keep_expired: Let keys go on with the time to live that they had left, instead of counting the time since.
+        closed: Close the new cluster even if the old one was open.
 
     Returns:
         Describes the state with which the new cluster begins.
@@ -81,7 +95,7 @@ def restore(
         directory.use_algorithm(algorithm)
         directory.use_engine(engine)
         try:
-            manifest = _fill(directory, chunks, configuration, node_id, keep_expired=keep_expired)
+            manifest = _fill(directory, chunks, configuration, node_id, keep_expired=keep_expired, closed=closed)
         finally:
             directory.close()
         _move_up(draft, path)
@@ -111,6 +125,7 @@ def _fill(
     node_id: NodeId,
     *,
     keep_expired: bool,
+    closed: bool,
 ) -> Manifest:
     store = directory.new_store_path()
     engine = open_engine(directory.engine, store)
@@ -118,30 +133,68 @@ def _fill(
         incoming = Import(engine)
         for chunk in chunks:
             _exhaust(incoming, incoming.take(chunk), engine)
-        source = incoming.check.manifest
-        if source is None or not incoming.check.finished:
-            msg = "the snapshot ends before its end: it was cut short"
-            raise RemoteError(msg)
-        index = _first_index(source)
-        _raise_index(engine, index)
-        _date_clock(engine, None if keep_expired else source.time_ms)
+        life = begin_life(engine, incoming.check, directory.incarnation, keep_expired=keep_expired, closed=closed)
         engine.flush()
     finally:
         engine.close()
-    first = Configuration.of(
-        replace(member, voter=member.node_id == node_id, incarnation=0) for member in configuration.members
-    ).with_incarnation(node_id, directory.incarnation)
-    # A node in `BIRTH_TERM` counts as one without data.
-    term = max(source.term, BIRTH_TERM + 1)
-    entry = Entry.create(index, term, EntryKind.CONFIGURATION, source.time_ms, first.encode())
-    cluster_id = make_cluster_id(index, directory.incarnation)
-    manifest = Manifest(cluster_id, index, term, source.time_ms, entry)
+    manifest = life.manifest(configuration, node_id)
     directory.set_store(store, None)
     directory.remove_other_stores()
     log = SegmentedLog.open(directory.log_path, run_on_loop=lambda _: None, fail=lambda _: None, installed=manifest)
     asyncio.run(log.stop())
     directory.set_cluster_id(manifest.cluster_id)
     return manifest
+
+
+class Life(NamedTuple):
+    """A new cluster whose store is filled, and whose members are not named yet."""
+
+    cluster_id: bytes
+    source: Manifest
+    """Of the snapshot."""
+
+    def manifest(self, configuration: Configuration, node_id: NodeId) -> Manifest:
+        """Where its log begins. Safety: only this node votes, because empty voters could elect one of their own."""
+        first = Configuration.of(
+            replace(member, voter=member.node_id == node_id, incarnation=0) for member in configuration.members
+        ).with_incarnation(node_id, formed_by(self.cluster_id))
+        # A node in `BIRTH_TERM` counts as one without data.
+        index, term = first_index_of(self.cluster_id), max(self.source.term, BIRTH_TERM + 1)
+        entry = Entry.create(index, term, EntryKind.CONFIGURATION, self.source.time_ms, first.encode())
+        return Manifest(self.cluster_id, index, term, self.source.time_ms, entry)
+
+
+def begin_life(
+    engine: StorageEngine, check: StreamCheck, incarnation: Incarnation, *, keep_expired: bool, closed: bool
+) -> Life:
+    """
+    Turn a store that was filled from a snapshot into the first state of a new cluster; see `restore`.
+
+    Raises:
+        RemoteError: As `restore`.
+        WriteStalledError: The engine asks to wait; call again later.
+    """
+    source = check.manifest
+    if source is None or not check.finished:
+        msg = "the snapshot ends before its end: it was cut short"
+        raise RemoteError(msg)
+    index = _first_index(source)
+    _raise_index(engine, index)
+    _date_clock(engine, None if keep_expired else source.time_ms)
+    if closed:
+        _close(engine, index)
+    return Life(make_cluster_id(index, incarnation, closed=closed), source)
+
+
+def _close(engine: StorageEngine, index: Index) -> None:
+    """Have requests need rights. Users and grants stay as they are."""
+    batch = engine.batch()
+    version = engine.get(CLUSTER_VERSION_KEY)
+    if version is None or decode_version(version) < ACCESS_CONTROL:
+        batch.put(FORMAT_KEY, FORMAT_3)
+        batch.put(CLUSTER_VERSION_KEY, encode_version(ACCESS_CONTROL))
+    AccessRecords.stage(AccessChange(0, closed=True, records=()), index, batch)
+    engine.write(batch)
 
 
 def _first_index(source: Manifest) -> Index:
