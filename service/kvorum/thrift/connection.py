@@ -18,9 +18,9 @@ from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.security.access import proofs_of_certificate
 from kvorum.security.handshakes import write as write_secured
 from kvorum.thrift.adapter.call import AbsentRequestCall, Call, UnknownMethodCall
-from kvorum.thrift.adapter.methods import shaped
 from kvorum.thrift.intake import LARGE_BYTES
 from kvorum.thrift.protocol import codec
+from kvorum.thrift.protocol.fast import shaped
 from kvorum.thrift.protocol.scanner import Malformed, MalformedError, Progress, Scanner
 from kvorum.thrift.rules import Order
 
@@ -128,6 +128,14 @@ _LATE_READ: Final = Refusal(
 _RIGHTS_CHANGED: Final = Refusal(
     ErrorCode.UNAVAILABLE, "the rights of this client were changed while it waited; nothing was done, ask again"
 )
+
+
+def _memory_of_lists(fields: codec.Fields) -> int:
+    size = 0
+    for value in fields.values():
+        if type(value) is list and value:
+            size += len(value) * (STRUCT_BYTES if type(value[0]) is dict else ELEMENT_BYTES)
+    return size
 
 
 class Connection(asyncio.Protocol):
@@ -395,6 +403,12 @@ class Connection(asyncio.Protocol):
 
     def _parse_any(self, data: bytes, at: int) -> int:
         """Take one message of any shape at ``at``; gives where the next begins, or the end if it is not complete."""
+        if (usual := self._routes.read(data, at)) is not None:
+            name, end, seqid, fields = usual
+            method, call_type = self._routes.by_name[name]
+            call = call_type(self, method, seqid, self.received, shaped(method.name, fields))
+            self._admit(call, end - at + _memory_of_lists(fields))
+            return end
         scanner = self._scanner
         if scanner is None:
             scanner = self._scanner = Scanner(self._routes.message_bytes_max, self._routes.rules)
@@ -487,9 +501,7 @@ class Connection(asyncio.Protocol):
             return
         size = scanner.end
         if fields is not None:
-            for value in fields.values():
-                if type(value) is list and value:
-                    size += len(value) * (STRUCT_BYTES if type(value[0]) is dict else ELEMENT_BYTES)
+            size += _memory_of_lists(fields)
             for field_id, (start, count) in scanner.long.items():
                 content = codec.LongList(method.name, field_id, data[at + start : end], count)
                 fields[method.field_names[field_id]] = content

@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING
 from kvorum.thrift.adapter.call import PlainCall
 from kvorum.thrift.adapter.methods import CALL_TYPES, list_rules_by_name
 from kvorum.thrift.protocol import codec
-from kvorum.thrift.protocol.fast import FAST_DECODERS
+from kvorum.thrift.protocol.fast import FAST_DECODERS, fields_reader
+from kvorum.thrift.protocol.scanner import LONG_LIST
 
 if TYPE_CHECKING:
     from kvorum.thrift.adapter.call import Call
@@ -22,7 +23,7 @@ if TYPE_CHECKING:
 class Routes:
     """Where a message goes, by its name; made once per server."""
 
-    __slots__ = ("by_name", "fast", "message_bytes_max", "rules", "unknown")
+    __slots__ = ("_items_max", "by_name", "fast", "message_bytes_max", "rules", "unknown")
 
     def __init__(self, edge: Edge, rules: dict[bytes, ListRules]) -> None:
         self.by_name = {name.encode(): (edge.methods[name], CALL_TYPES[name]) for name in codec.METHODS}
@@ -32,7 +33,19 @@ class Routes:
         assert len(self.fast) == len(FAST_DECODERS), "hot method names must differ in length"
         self.unknown = edge.unknown_method
         self.rules = rules
+        self._items_max = {
+            name: min([LONG_LIST, *(rule.count_max for rule in rules.get(name, {}).values())]) for name in self.by_name
+        }
         self.message_bytes_max = edge.settings.message_bytes_max
+
+    def read(self, data: bytes, at: int) -> tuple[bytes, int, bytes, codec.Fields] | None:
+        """Name, end, raw sequence id and fields of a whole call in the usual form, with short lists; else None."""
+        if not 8 < len(data) - at <= self.message_bytes_max:
+            return None
+        name = data[at + 8 : at + 8 + data[at + 7]]
+        items_max = self._items_max.get(name)
+        found = None if items_max is None else fields_reader(name.decode())(data, at, items_max)
+        return None if found is None else (name, *found)
 
     def closed(self) -> Routes:
         """Routes of plain connections where only TLS is allowed: they lead to a refusal."""

@@ -1,4 +1,4 @@
-"""The table of all methods: which class carries a call, and how its fields come out of the general decoder."""
+"""The table of all methods: which class carries a call, and how long its lists may be."""
 
 from __future__ import annotations
 
@@ -24,23 +24,9 @@ from kvorum.thrift.adapter.points import GetCall, ReadVersionCall, SetReadVersio
 from kvorum.thrift.adapter.ranges import RangeCall, SnapshotRangeCall
 from kvorum.thrift.adapter.watch import WatchCall
 from kvorum.thrift.adapter.writes import DeleteCall, SetCall, StampedKeyCall, StampedValueCall
-from kvorum.thrift.protocol.codec import (
-    METHODS,
-    Fields,
-    delete_fields,
-    field_names,
-    get_fields,
-    list_rules,
-    renew_fields,
-    set_fields,
-    snapshot_fields,
-    version_fields,
-    watch_fields,
-)
+from kvorum.thrift.protocol.codec import METHODS, field_names, list_rules
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from kvorum.thrift.adapter.call import Call
     from kvorum.thrift.protocol.scanner import ListRules
     from kvorum.thrift.settings import ThriftSettings
@@ -79,23 +65,6 @@ CALL_TYPES: Final[dict[str, CallType]] = {
     "getStatus": StatusCall,
 }
 assert set(CALL_TYPES) == set(METHODS), "the IDL and the table of methods differ"
-
-_TUPLES: Final[dict[str, Callable[[Fields], object]]] = {
-    "get": get_fields,
-    "setKey": set_fields,
-    "deleteKey": delete_fields,
-    "getReadVersion": version_fields,
-    "snapshotGet": snapshot_fields,
-    "snapshotRead": snapshot_fields,
-    "renewLease": renew_fields,
-    "watch": watch_fields,
-}
-
-
-def shaped(method: str, fields: Fields) -> object:
-    """Give the fields the shape their call expects; the hot methods take tuples."""
-    shape = _TUPLES.get(method)
-    return fields if shape is None else shape(fields)
 
 
 def list_rules_by_name(settings: ThriftSettings) -> dict[bytes, ListRules]:

@@ -22,17 +22,7 @@ from kvorum.thrift.protocol.scanner import LIST, STRING, ListRule, ListRules
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable, Mapping
 
-    from kvorum.thrift.protocol.fast import (
-        Binding,
-        DeleteFields,
-        GetFields,
-        Identity,
-        RenewFields,
-        SetFields,
-        SnapshotFields,
-        VersionFields,
-        WatchFields,
-    )
+    from kvorum.thrift.protocol.fast import Binding, Identity
 
 Fields: TypeAlias = dict[str, object]
 
@@ -81,9 +71,9 @@ _binary_protocol: Final[Callable[[object], Any]] = protocol.TCyBinaryProtocol
 _service: Final = kvorum_idl.load().TransactionalKV
 METHODS: Final[tuple[str, ...]] = tuple(_service.thrift_services)
 """Every method the IDL declares."""
-_ARGUMENTS: Final[dict[str, Any]] = {name: getattr(_service, f"{name}_args") for name in METHODS}
+ARGUMENTS: Final[dict[str, Any]] = {name: getattr(_service, f"{name}_args") for name in METHODS}
 _RESULTS: Final[dict[str, Any]] = {name: getattr(_service, f"{name}_result") for name in METHODS}
-_REQUESTS: Final[dict[str, Any]] = {name: _ARGUMENTS[name].thrift_spec[1][2] for name in METHODS}
+_REQUESTS: Final[dict[str, Any]] = {name: ARGUMENTS[name].thrift_spec[1][2] for name in METHODS}
 _RESPONSES: Final[dict[str, Any]] = {name: _RESULTS[name].thrift_spec[0][2] for name in METHODS}
 
 
@@ -143,7 +133,7 @@ def decode_request(
         parts.append(data[body:start])
         body = stop
     parts.append(data[body:end])
-    arguments = _ARGUMENTS[method]()
+    arguments = ARGUMENTS[method]()
     _binary_protocol(TCyMemoryBuffer(b"".join(parts))).read_struct(arguments)
     request = arguments.request
     return None if request is None else _plain(request)
@@ -199,9 +189,6 @@ def key_value_encoder() -> Callable[[bytes, bytes], object]:
     return made
 
 
-# --- the hot methods in the shape `fast` gives them -------------------------------------------------------------------
-
-
 def raw_name(value: object) -> bytes:
     """Give a ``string`` field as raw bytes; thriftpy2 hands out str, or bytes if they are not UTF-8. Absent: empty."""
     if value is None:
@@ -229,67 +216,3 @@ def binding_of(fields: Mapping[str, object]) -> Binding | None:
     """``lease_id`` and ``ttl_ms`` if either was sent."""
     lease_id, ttl_ms = optional_int(fields["lease_id"]), optional_int(fields["ttl_ms"])
     return None if lease_id is None and ttl_ms is None else (lease_id, ttl_ms)
-
-
-def get_fields(fields: Fields) -> GetFields:
-    """Fields of get as a tuple."""
-    return (
-        optional_bytes(fields["key"]),
-        raw_name(fields["column_family"]),
-        optional_int(fields["deadline_ms"]),
-        raw_name(fields["consistency"]),
-    )
-
-
-def set_fields(fields: Fields) -> SetFields:
-    """Fields of setKey as a tuple."""
-    return (
-        optional_bytes(fields["key"]),
-        optional_bytes(fields["value"]),
-        raw_name(fields["column_family"]),
-        optional_int(fields["deadline_ms"]),
-        identity_of(fields),
-        binding_of(fields),
-    )
-
-
-def delete_fields(fields: Fields) -> DeleteFields:
-    """Fields of deleteKey as a tuple."""
-    return (
-        optional_bytes(fields["key"]),
-        raw_name(fields["column_family"]),
-        optional_int(fields["deadline_ms"]),
-        identity_of(fields),
-    )
-
-
-def version_fields(fields: Fields) -> VersionFields:
-    """Fields of getReadVersion as a tuple."""
-    return optional_int(fields["deadline_ms"]), raw_name(fields["consistency"])
-
-
-def snapshot_fields(fields: Fields) -> SnapshotFields:
-    """Fields of snapshotGet as a tuple."""
-    return (
-        optional_bytes(fields["key"]),
-        optional_int(fields["read_version"]),
-        raw_name(fields["column_family"]),
-        optional_int(fields["deadline_ms"]),
-    )
-
-
-def renew_fields(fields: Fields) -> RenewFields:
-    """Fields of renewLease as a tuple."""
-    return optional_int(fields["lease_id"]), optional_int(fields["deadline_ms"])
-
-
-def watch_fields(fields: Fields) -> WatchFields:
-    """Fields of watch as a tuple."""
-    ranges = fields["ranges"]
-    if isinstance(ranges, list):
-        ranges = tuple(
-            (optional_bytes(each["begin_key"]), optional_bytes(each["end_key"]), raw_name(each["column_family"]))
-            for each in ranges
-        )
-    from_version, timeout_ms, limit = (optional_int(fields[name]) for name in ("from_version", "timeout_ms", "limit"))
-    return ranges, from_version, timeout_ms, limit

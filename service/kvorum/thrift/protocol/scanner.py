@@ -11,6 +11,8 @@ from __future__ import annotations
 import struct
 from typing import Final, NamedTuple
 
+from kvorum_idl.readers import APPENDED_FROM
+
 CALL: Final = 1
 DEPTH_MAX: Final = 64
 """Nesting allowed, the argument struct included; thriftpy2 stops at the same depth."""
@@ -19,8 +21,6 @@ FIELDS_MAX: Final = 100
 UNKNOWN_ITEMS_MAX: Final = 100_000
 """Elements, and structs, that a message may have where no request has any: the decoder passes each of them at once."""
 NAME_BYTES_MAX: Final = 256
-APPENDED_FROM: Final = 20
-"""Field ids of requests from here on are kvorum's own; a client of the predecessor never sends one."""
 
 BOOL: Final = 2
 BYTE: Final = 3

@@ -1,114 +1,77 @@
-"""The fast decoders and the general one agree on every message of the hot methods; templates equal the encoder."""
+"""The generated decoders and the general one agree on every message; templates equal the encoder."""
 
 from __future__ import annotations
 
 import struct
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
-import kvorum_idl
 from kvorum.core.errors import LocalError
-from kvorum.thrift.adapter.methods import shaped
 from kvorum.thrift.protocol import codec, replies
-from kvorum.thrift.protocol.fast import FAST_DECODERS
-from kvorum.thrift.protocol.scanner import MalformedError, Progress, Scanner
+from kvorum.thrift.protocol.fast import FAST_DECODERS, fields_reader, shaped
+from kvorum.thrift.protocol.scanner import LIST, STRUCT, MalformedError, Progress, Scanner
 
-FIELDS = {
-    "get": ("key", "column_family", "deadline_ms", "consistency"),
-    "setKey": ("key", "value", "column_family", "deadline_ms", "client_id", "request_id"),
-    "deleteKey": ("key", "column_family", "deadline_ms", "client_id", "request_id"),
-    "getReadVersion": ("deadline_ms", "consistency"),
-    "snapshotGet": ("key", "read_version", "column_family", "deadline_ms"),
-    "renewLease": ("lease_id", "deadline_ms"),
-    "watch": ("ranges", "from_version", "timeout_ms", "limit"),
-}
-NAMES = st.text("az\u00e9\u6f22\0", max_size=10)
-KEYS = st.none() | st.binary(max_size=40)
-VALUES = {
-    "ranges": st.lists(st.builds(kvorum_idl.WatchRange, KEYS, KEYS, st.none() | NAMES), min_size=1, max_size=2),
-    "from_version": st.integers(-(2**63), 2**63 - 1),
-    "read_version": st.integers(-(2**63), 2**63 - 1),
-    "lease_id": st.integers(-(2**63), 2**63 - 1),
-    "timeout_ms": st.integers(-(2**31), 2**31 - 1),
-    "limit": st.integers(-(2**31), 2**31 - 1),
-    "key": st.binary(max_size=40),
-    "value": st.binary(max_size=400),
-    "column_family": NAMES,
-    "deadline_ms": st.integers(-(2**63), 2**63 - 1),
-    "consistency": st.sampled_from(["", "local", "LEADER", "read_index", "nonsense"]) | NAMES | st.just("n" * 300),
-    "client_id": st.binary(max_size=17),
-    "request_id": st.integers(-(2**63), 2**63 - 1),
-}
 SEQIDS = st.integers(-(2**31), 2**31 - 1)
+SIMPLE = {
+    2: st.booleans(),
+    4: st.floats(allow_nan=False),
+    8: SEQIDS,
+    10: st.integers(-(2**63), 2**63 - 1),
+    11: st.sampled_from(["local", "read_index"]) | st.text("az\u00e9\0", max_size=3),
+    18: st.binary(max_size=6),
+}
 
 
-@st.composite
-def calls(draw):
-    """A method, a sequence id and some of its fields."""
-    method = draw(st.sampled_from(sorted(FIELDS)))
-    present = {name: draw(VALUES[name]) for name in FIELDS[method] if draw(st.integers(0, 3))}
-    return method, draw(SEQIDS), present
+def values(kind, inner=None):
+    """Of a type of the IDL; a struct has its required fields and some of the others."""
+    if kind == LIST:
+        return st.lists(values(*inner) if isinstance(inner, tuple) else values(inner), max_size=2)
+    if kind != STRUCT:
+        return SIMPLE[kind]
+    specs = inner.thrift_spec.values()
+    return st.builds(inner, **{s[1]: values(s[0], s[2]) if s[-1] else st.none() | values(s[0], s[2]) for s in specs})
 
 
-def general(data: bytes):
-    """What scanner and thriftpy2 make of the message at the start: end, raw sequence id, fields; None if not one."""
-    scanner = Scanner(1 << 20, {})
+def general(method: str, data: bytes):
+    """What scanner and thriftpy2 make of the call at the start: end, raw sequence id, fields; None if not one."""
+    scanner = Scanner(1 << 20, {method.encode(): codec.list_rules(method, 2)})
     try:
-        if scanner.scan(data, 0, 100_000) != Progress.DONE:
+        if scanner.scan(data, 0, 100_000) != Progress.DONE or scanner.name != method.encode():
             return None
     except MalformedError:
         return None
-    method = scanner.name.decode()
-    if method not in FAST_DECODERS:
-        return None
-    fields = codec.decode_request(method, data, scanner.body, scanner.end)
-    return scanner.end, scanner.seqid, None if fields is None else shaped(method, fields)
+    fields = codec.decode_request(method, data, scanner.body, scanner.end, scanner.cuts)
+    return None if fields is None else (scanner.end, scanner.seqid, fields | {codec.APPENDED: scanner.appended})
 
 
-@given(calls(), st.binary(max_size=4))
-def test_fast_and_general_decoder_agree_on_every_call(wire, call, behind: bytes) -> None:
-    """Whatever fields a client sends, a fast decoder gives the general decoder's fields or leaves it to that one."""
-    method, seqid, present = call
-    data = wire.message(method, seqid, **present) + behind
-    found = FAST_DECODERS[method](data, 0)
-    expected = general(data)
-
-    assert expected is not None
-    assert expected[1] == struct.pack(">i", seqid)
-    assert found in (None, expected)
+def agreed(method: str, data: bytes) -> int:
+    """How many of the generated decoders take the bytes; each must give what the general one gives."""
+    fields = fields_reader(method)(data, 0, 2)
+    hot = FAST_DECODERS[method](data, 0) if method in FAST_DECODERS else None
+    if fields or hot:
+        expected = general(method, data)
+        assert fields is None or repr(fields) == repr(expected)
+        assert hot is None or hot == (*expected[:2], shaped(method, expected[2]))
+    return bool(fields) + bool(hot)
 
 
-@given(calls())
-def test_fast_decoder_takes_every_call_without_identity(wire, call) -> None:
-    """The shapes existing clients send never fall to the general decoder."""
-    method, seqid, present = call
-    for name in FIELDS[method]:
-        if name in ("key", "value"):
-            present.setdefault(name, b"x")
-        if name in ("read_version", "lease_id"):
-            present.setdefault(name, 1)
-    if method == "watch":
-        present["ranges"] = present.get("ranges", [kvorum_idl.WatchRange()])[:1]
-        present.setdefault("from_version", 1)
-    present.pop("client_id", None)
-    present.pop("request_id", None)
-    data = b"junk" + wire.message(method, seqid, **present)
+@pytest.mark.parametrize("method", codec.METHODS)
+@settings(max_examples=12)
+@given(seqid=SEQIDS, data=st.data())
+def test_generated_decoders_take_usual_calls_and_never_differ_from_the_general(wire, method, seqid, data) -> None:
+    """A usual call is taken, also among others; cut short or with a byte changed it is read the same, or left alone."""
+    request = vars(data.draw(values(STRUCT, codec.ARGUMENTS[method].thrift_spec[1][2])))
+    whole = wire.message(method, seqid, **request)
+    decoders = 1 + (method in FAST_DECODERS and len(request.get("ranges", ())) < 2)
 
-    assert FAST_DECODERS[method](data, 4) is not None
-
-
-@given(calls(), st.data())
-def test_fast_decoder_never_accepts_what_the_general_refuses(wire, call, data) -> None:
-    """Cut short or with any byte changed, a message decodes as the general decoder says, or not at all."""
-    method, seqid, present = call
-    changed = bytearray(wire.message(method, seqid, **present))
-    changed[data.draw(st.integers(0, len(changed) - 1))] = data.draw(st.integers(0, 255))
-    changed = bytes(changed[: data.draw(st.integers(0, len(changed)))])
-    found = FAST_DECODERS[method](changed, 0)
-
-    assert found is None or found == general(changed)
+    assert agreed(method, whole) == agreed(method, whole + whole) == decoders
+    assert fields_reader(method)(b"junk" + whole, 4, 2)[1:] == fields_reader(method)(whole, 0, 2)[1:]
+    for at in range(len(whole)):
+        assert not agreed(method, whole[:at])
+        for byte in (b"\0", b"\x03", b"\xff"):
+            agreed(method, whole[:at] + byte + whole[at + 1 :])
 
 
 @given(SEQIDS, st.binary(max_size=300), st.integers(0, 2**63 - 1))
