@@ -38,9 +38,10 @@ def grant_of(
     if right is None:
         usage_error("name a right, read, write or admin, or a role with --role")
     places = (where is not None) + (prefix is not None) + everything
-    if right == "admin":
+    if right in {"admin", "backup"}:
         if places or family is not None:
-            usage_error("an administrator may do everything everywhere: leave out where")
+            why = "an administrator may do everything everywhere" if right == "admin" else "a backup holds everything"
+            usage_error(f"{why}: leave out where")
         return {"to": who, "right": right}
     if places != 1:
         usage_error("name a part of the database, for example app, or --prefix KEYS, or --everything")
@@ -150,8 +151,8 @@ class AccessCommand:
 def describe(grant: Mapping[str, Any]) -> str:
     """A grant as a person would name it."""
     right, family = grant["right"], grant["family"]
-    if right == "admin":
-        return "admin"
+    if right in {"admin", "backup"}:
+        return str(right)
     begin = bytes.fromhex(grant["begin"])
     behind = None if grant["end"] is None else bytes.fromhex(grant["end"])
     suffix = "" if family is None else f" in family {family}"

@@ -17,12 +17,12 @@ role = typer.Typer(help="Roles, whose rights many users can have: add, remove.",
 
 Name = Annotated[str, typer.Argument(help="Its name.")]
 Who = Annotated[str, typer.Argument(help="A user, a role, or anonymous for everybody.")]
-RightName = Annotated[str | None, typer.Argument(metavar="[read|write|admin]", help="What is allowed.")]
+RightName = Annotated[str | None, typer.Argument(metavar="[read|write|backup|admin]", help="What is allowed.")]
 Where = Annotated[
     str | None,
     typer.Argument(
         help="Part of the database as in a URL, for example app or app/orders, with all below it: * is no wildcard. "
-        "For admin leave it out."
+        "For backup and admin leave it out."
     ),
 ]
 RoleName = Annotated[str | None, typer.Option("--role", help="All that this role may do, instead of a right.")]

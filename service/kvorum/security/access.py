@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Final
 import structlog
 
 from kvorum.core.errors import ErrorCode, Refusal
-from kvorum.security.accounts import ANONYMOUS, Account, Grant, Right, hash_of
+from kvorum.security.accounts import ANONYMOUS, LAST_BACKUP, Account, Grant, Right, hash_of
 from kvorum.security.rights import Rights
 
 if TYPE_CHECKING:
@@ -63,8 +63,11 @@ class Access:
         self._rights: dict[str, Rights | None] = {}
         """Of users that have asked for something since the last change."""
 
-    def load(self, records: Mapping[bytes, bytes], *, closed: bool) -> None:
-        """Take the records as they are now; they must not change afterwards."""
+    def load(self, records: Mapping[bytes, bytes], *, closed: bool) -> bool:
+        """Take the records as they are now; returns whether rights may have changed."""
+        records = {name: record for name, record in records.items() if name != LAST_BACKUP}
+        if (records, closed) == (self._records, self.closed):
+            return False
         before, self._records, self.closed = self._records, records, closed
         accounts = self._accounts
         for name in before.keys() - records.keys():
@@ -79,6 +82,7 @@ class Access:
                 log.warning("a user or role cannot be read, and has no rights", name=name, problem=str(problem))
         self._users = {proof: name for name, account in accounts.items() for proof in proofs_of(account)}
         self._rights.clear()
+        return True
 
     def doubt(self, *, unsure: bool) -> bool:
         """Note whether this node may have missed a change; returns whether that is news."""

@@ -19,19 +19,23 @@ ANONYMOUS: Final = "anonymous"
 NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@:-]{0,99}")
 """What an account may be called: nothing that a shell or a log line could misread."""
 
+LAST_BACKUP: Final = b"(last backup)"
+"""Name of a record that is no account (`app.last_backup`)."""
+
 TOKEN_PREFIX: Final = "kvorum_"  # noqa: S105 - only the beginning
 """Lets people, and programs that search for leaked secrets, recognise a token."""
 
 
 class Right:
-    """What a grant allows. ADMIN is everything, everywhere."""
+    """What a grant allows. ADMIN is everything, everywhere; BACKUP is to save snapshots, and report them."""
 
     READ: Final = "read"
     WRITE: Final = "write"
     ADMIN: Final = "admin"
+    BACKUP: Final = "backup"
 
 
-RIGHTS: Final = (Right.READ, Right.WRITE, Right.ADMIN)
+RIGHTS: Final = (Right.READ, Right.WRITE, Right.ADMIN, Right.BACKUP)
 
 
 class Grant(NamedTuple):

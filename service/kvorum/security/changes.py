@@ -164,7 +164,7 @@ def _end_tokens(arguments: dict[str, str], known: Known) -> Changed:
 
 def _grant(arguments: dict[str, str], known: Known) -> Changed:
     name, account = _account(arguments, "to", known.accounts)
-    if name == ANONYMOUS and ("role" in arguments or arguments.get("right") == Right.ADMIN):
+    if name == ANONYMOUS and ("role" in arguments or arguments.get("right") in {Right.ADMIN, Right.BACKUP}):
         # A role may be given the right to admin later.
         msg = f"{ANONYMOUS} is everybody, who can be given read and write only; kvorum access open lets all do all"
         raise ValueError(msg)
@@ -202,9 +202,9 @@ def _wanted(arguments: dict[str, str]) -> Grant:
     if right not in RIGHTS:
         msg = f"there is no right {right[:100]!r}; there are {', '.join(RIGHTS)}"
         raise ValueError(msg)
-    if right == Right.ADMIN:
+    if right in {Right.ADMIN, Right.BACKUP}:
         _only(arguments, "to", "right")
-        return Grant(Right.ADMIN)
+        return Grant(right)
     try:
         begin = bytes.fromhex(arguments.get("begin", ""))
         end = bytes.fromhex(arguments["end"]) if "end" in arguments else None

@@ -45,9 +45,9 @@ class Enforcement:
     def _take(self) -> None:
         """The records have changed: they count at once, for open connections too."""
         records = self._edge.state.access
-        self._edge.access.load(records.records, closed=records.closed)
+        changed = self._edge.access.load(records.records, closed=records.closed)
         self._limit_all()
-        if records.closed:
+        if changed and records.closed:
             self._edge.routing.rights_changed()
         if self._timer is not None:
             self._timer.cancel()
