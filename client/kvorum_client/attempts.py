@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final, Self
 
 from kvorum_client.contention import Contender
 from kvorum_client.errors import ConflictError, InvalidRequestError, KvorumError
+from kvorum_client.inline import on_loop
 from kvorum_client.retry import Deadline
 from kvorum_client.transaction import Transaction
 
@@ -81,7 +82,7 @@ class Attempts:
             if isinstance(problem, ConflictError) and problem.code is not None:
                 problem.key = await transaction.find_conflict()
             raise problem
-        await self._contender.pause(transaction.collides_on)
+        await on_loop(self._contender.pause(transaction.collides_on))
 
     def leave(self) -> None:
         """End them, however it went: let others go on that wait for the same keys."""

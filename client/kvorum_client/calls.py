@@ -32,6 +32,7 @@ if TYPE_CHECKING:
     from random import Random
 
     from kvorum_client.connection import Connection
+    from kvorum_client.line import Line
     from kvorum_client.observer import Observer
     from kvorum_client.pool import Connector
     from kvorum_client.results import NodeStatus
@@ -48,14 +49,14 @@ _DECIDED_BY_APPLY: Final = frozenset(
 )
 """Refusals of a write that only the log can give: they stand for the whole request, whatever its attempts said."""
 
-_NOTHING_NEW: Final = frozenset({"getReadVersion", "snapshotGet", "snapshotGetRange", "renewLease"})
+NOTHING_NEW: Final = frozenset({"getReadVersion", "snapshotGet", "snapshotGetRange", "renewLease"})
 """Methods whose replies show no data, or only those of a version that the client named."""
 
 _MAY_BE_THE_CLUSTER: Final = frozenset({UnavailableError, ReadTimeoutError, OutcomeUnknownError})
 """Errors that a missing quorum or leader explains; the others have reasons of their own."""
 
 _NOBODY_ASKS: Final = contextlib.nullcontext()
-_UNSEEN: Final = object()
+UNSEEN: Final = object()
 """Stands for a call of which the observer is not told: those that find out about the nodes."""
 
 _PAUSE: Final = Backoff(first_s=0.02, longest_s=1.0)
@@ -101,6 +102,19 @@ class Settings:
     strategy: Strategy = Strategy.LEADER
 
 
+@dataclass(frozen=True, slots=True)
+class Sent:
+    """An attempt that a thread has begun on a line, and that the loop is to finish."""
+
+    pool: NodePool
+    line: Line
+    sequence: int
+    at: float
+    budget: float
+    unsent: bytes | None = None
+    """The request, if it is too large for a line."""
+
+
 class _Forks:
     """Counts the forks that led to this process; asking the system who we are would cost every call."""
 
@@ -132,8 +146,9 @@ class Caller:
     ) -> None:
         self.settings = settings
         self._token = token
-        self._sessions = Sessions(new_client_id) if settings.exactly_once else None
+        self.sessions = Sessions(new_client_id) if settings.exactly_once else None
         self.random = random
+        self._reads_at_leader = settings.strategy is Strategy.LEADER
         self._connector = connector or connect_tcp
         self._methods = {name: (Method(name, stem), kind) for name, (stem, kind) in _METHODS.items()}
         self._methods["getStatus"][0].request(
@@ -271,13 +286,13 @@ class Caller:
             await asyncio.wait(starts, timeout=deadline.remaining)
         if self._observer is None and self._waiting is None:
             reply = await self._identified(
-                name, fields, deadline, _UNSEEN, prefer_leader=prefer_leader, retry_unknown=retry_unknown
+                name, fields, deadline, UNSEEN, prefer_leader=prefer_leader, retry_unknown=retry_unknown
             )
         else:
             reply = await self._observed(
                 name, fields, deadline, prefer_leader=prefer_leader, retry_unknown=retry_unknown
             )
-        if name not in _NOTHING_NEW:
+        if name not in NOTHING_NEW:
             self.news += 1
         return reply
 
@@ -317,16 +332,16 @@ class Caller:
         ``seen`` is what the observer calls it.
         """
         method, kind = self._methods[name]
-        if kind is not CallKind.WRITE or self._sessions is None:
+        if kind is not CallKind.WRITE or self.sessions is None or "client_id" in fields:
             return await self._call(
                 method, kind, fields, deadline, seen, prefer_leader=prefer_leader, repeatable=retry_unknown
             )
-        lane, request_id = await self._sessions.acquire(deadline)
+        lane, request_id = await self.sessions.acquire(deadline)
         try:
             fields = fields | {"client_id": lane.client_id, "request_id": request_id}
             return await self._call(method, kind, fields, deadline, seen, prefer_leader=prefer_leader, repeatable=True)
         finally:
-            self._sessions.release(lane, request_id)
+            self.sessions.release(lane, request_id)
 
     async def _call(
         self,
@@ -338,13 +353,14 @@ class Caller:
         *,
         prefer_leader: bool,
         repeatable: bool,
+        sent: Sent | None = None,
     ) -> Any:
         """All attempts of one call; a write that may have been done is tried again only if it is ``repeatable``."""
         only_once = kind is CallKind.WRITE and not repeatable
-        if self.settings.strategy is not Strategy.LEADER and kind not in (CallKind.WRITE, CallKind.RENEWAL):
+        if not self._reads_at_leader and kind not in (CallKind.WRITE, CallKind.RENEWAL):
             prefer_leader = False
         attempt_s = math.inf if only_once else min(self.settings.attempt_timeout_s, deadline.attempt_s)
-        pool = self.nodes.known_leader(deadline) if prefer_leader else None
+        pool = sent.pool if sent else self.nodes.known_leader(deadline) if prefer_leader else None
         avoid: set[str] = set()
         problem: KvorumError | None = None
         answer: KvorumError | None = None
@@ -361,11 +377,13 @@ class Caller:
                 if pool is None:
                     break
             try:
+                if sent is not None:
+                    return await self._finish(sent, method, kind, deadline)
                 return await self._attempt(
                     pool, method, kind, fields, deadline=deadline, attempt_s=attempt_s, movable=not only_once, seen=seen
                 )
             except KvorumError as failure:
-                problem = failure
+                problem, sent = failure, None
                 answer = failure if failure.code is not None else answer
             avoid.add(pool.endpoint)
             retry = self._judge(problem, kind, pool, seen)
@@ -436,7 +454,7 @@ class Caller:
         deadline: Deadline,
         attempt_s: float,
         movable: bool = False,
-        seen: Any = _UNSEEN,
+        seen: Any = UNSEEN,
     ) -> Any:
         if kind is CallKind.RENEWAL:
             connection = await pool.acquire_reserved(deadline)
@@ -448,58 +466,55 @@ class Caller:
         now = deadline.loop.time()
         budget = max(0.001, min(deadline.at - now, attempt_s))
         if kind is not CallKind.LOCAL:
-            # The server must give up first, so that its answer, and not our silence, says what happened.
-            fields = fields | {"deadline_ms": max(1, int((budget - min(0.75, budget / 4)) * 1000))}
-        request = method.request(fields)
-        reply = await self._exchange(
-            pool, connection, method, request, kind=kind, now=now, budget=budget, latest=deadline.at, movable=movable
-        )
-        code = reply.error_code
-        if code is None and (reply.error or getattr(reply, "success", True) is False):
-            code = "INTERNAL"
-        if code is not None:
-            text = connection.explained(code, reply.error or "no text")
-            raise error_of(
-                code,
-                text,
-                pool.endpoint,
-                kind=kind,
-                leader_endpoint=getattr(reply, "leader_endpoint", None),
-            )
-        if getattr(reply, "has_more", False) and getattr(reply, "next_key", b"") is None:
-            text = f"{pool.endpoint} cut a range short without saying where to go on; it is older than this client"
-            raise KvorumError(text, endpoint=pool.endpoint)
-        if catch_up:
-            connection.starts = starts
-        if self._observer is not None and seen is not _UNSEEN:
-            self._observer.attempted(seen, pool.endpoint, None)
-        return reply
-
-    async def _exchange(
-        self,
-        pool: NodePool,
-        connection: Connection,
-        method: Method,
-        request: object,
-        *,
-        kind: CallKind,
-        now: float,
-        budget: float,
-        latest: float,
-        movable: bool,
-    ) -> Any:
-        """Send and wait."""
+            fields = fields | {"deadline_ms": server_ms(budget)}
+        sequence = connection.next_sequence()
         future = connection.call(
             method,
-            request,
+            sequence,
+            method.encode(method.request(fields), sequence),
             self.settings.request_bytes_max,
             now=now,
             patience_s=budget,
-            latest=max(latest, now + budget),
+            latest=max(deadline.at, now + budget),
             movable=movable,
             # A status that waits behind writes says nothing.
             telling=kind is not CallKind.LOCAL or not connection.in_flight,
         )
+        reply = await self._reply(future, pool, connection, method, kind, now)
+        if catch_up:
+            connection.starts = starts
+        if self._observer is not None and seen is not UNSEEN:
+            self._observer.attempted(seen, pool.endpoint, None)
+        return reply
+
+    async def _finish(self, sent: Sent, method: Method, kind: CallKind, deadline: Deadline) -> Any:
+        """The rest of an attempt that was begun on a line."""
+        connection = sent.line.connection
+        sent.line.end()
+        future = connection.call(
+            method,
+            sent.sequence,
+            sent.unsent,
+            self.settings.request_bytes_max,
+            now=sent.at,
+            patience_s=sent.budget,
+            latest=deadline.at,
+            movable=True,
+        )
+        if sent.unsent is None and sent.line.received and not future.done():
+            connection.data_received(bytes(sent.line.received))
+        return await self._reply(future, sent.pool, connection, method, kind, sent.at)
+
+    async def _reply(
+        self,
+        future: asyncio.Future[Any],
+        pool: NodePool,
+        connection: Connection,
+        method: Method,
+        kind: CallKind,
+        now: float,
+    ) -> Any:
+        """Wait for a reply, and raise unless it is a success."""
         try:
             reply = await future
         except TimeoutError:
@@ -512,7 +527,14 @@ class Caller:
             if connection.retired:
                 connection.retire()
         pool.note_success(now, future.get_loop().time(), read=kind is not CallKind.WRITE)
-        return reply
+        if is_plain_success(reply):
+            return reply
+        if reply.error_code is None and not reply.error and getattr(reply, "success", True) is not False:
+            text = f"{pool.endpoint} cut a range short without saying where to go on; it is older than this client"
+            raise KvorumError(text, endpoint=pool.endpoint)
+        code = "INTERNAL" if reply.error_code is None else reply.error_code
+        text = connection.explained(code, reply.error or "no text")
+        raise error_of(code, text, pool.endpoint, kind=kind, leader_endpoint=getattr(reply, "leader_endpoint", None))
 
     async def _pause(self, count: int, deadline: Deadline) -> None:
         await self._sleep(_PAUSE.pause(count, self.random), deadline)
@@ -537,6 +559,18 @@ class Caller:
         """Ask one node for its status, once and briefly."""
         reply = await self.call_node(endpoint, "getStatus", {}, self.settings.status_timeout_s)
         return node_status(endpoint, reply)
+
+
+def server_ms(budget_s: float) -> int:
+    """The time of a node: it must give up first, so that its answer, and not our silence, says what happened."""
+    return max(1, int((budget_s - min(0.75, budget_s / 4)) * 1000))
+
+
+def is_plain_success(reply: Any) -> bool:
+    """Whether a reply is no refusal, and says where to go on if it was cut short."""
+    if reply.error_code is not None or reply.error or getattr(reply, "success", True) is False:
+        return False
+    return not getattr(reply, "has_more", False) or getattr(reply, "next_key", b"") is not None
 
 
 def _as_unknown(problem: KvorumError) -> OutcomeUnknownError:

@@ -21,10 +21,11 @@ from kvorum_client.arguments import (
 )
 from kvorum_client.attempts import Attempts
 from kvorum_client.batches import commit, key_pages, look_up, operation
-from kvorum_client.calls import Caller, Settings
+from kvorum_client.calls import Settings
 from kvorum_client.connection import REQUEST_BYTES_MAX
 from kvorum_client.contention import Contention
 from kvorum_client.counters import as_amount
+from kvorum_client.direct import DirectCaller
 from kvorum_client.errors import InvalidRequestError, KvorumError
 from kvorum_client.leader import Strategy
 from kvorum_client.moments import Moments
@@ -142,7 +143,7 @@ class KvorumClient:
             strategy=_strategy(strategy),
             request_bytes_max=request_bytes_max,
         )
-        self._caller = Caller(
+        self._caller = DirectCaller(
             endpoints,
             self._settings,
             connector=connector or (None if tls is None else connect_tls(tls)),
@@ -454,9 +455,26 @@ class KvorumClient:
         timeout_s: float | None = None,
     ) -> AsyncIterator[bytes]:
         """Like `get_keys`, key by key, with one page in memory at a time; each page is of its own moment."""
+        pages = self.scan_key_pages(
+            begin, end, limit=limit, reverse=reverse, family=family, consistency=consistency, timeout_s=timeout_s
+        )
+        return (key async for page in pages for key in page)
+
+    def scan_key_pages(
+        self,
+        begin: Data = b"",
+        end: Data | None = None,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        family: str | None = None,
+        consistency: str | None = None,
+        timeout_s: float | None = None,
+    ) -> AsyncIterator[list[bytes]]:
+        """Like `scan_keys`, with the keys of one reply at a time."""
         ask, fields = self._reader(family, consistency, timeout_s)
         pages = key_pages(ask, fields | _bounds(begin, end, limit, reverse=reverse), limit, one_moment=False)
-        return (key async for page in pages for key in page.keys)
+        return (page.keys async for page in pages)
 
     async def count(
         self,
@@ -518,10 +536,26 @@ class KvorumClient:
         max_age_s: float | None = None,
     ) -> AsyncIterator[KeyValue]:
         """Like `get_range`, pair by pair, with one page in memory at a time."""
+        pages = self.scan_pages(
+            begin, end, limit=limit, reverse=reverse, family=family, consistency=consistency, max_age_s=max_age_s
+        )
+        return (pair async for page in pages for pair in page)
+
+    def scan_pages(
+        self,
+        begin: Data = b"",
+        end: Data | None = None,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        family: str | None = None,
+        consistency: str | None = None,
+        max_age_s: float | None = None,
+    ) -> AsyncIterator[list[KeyValue]]:
+        """Like `scan`, with the pairs of one reply at a time."""
         # The arguments are checked at once, not when the first page is wanted.
         request = self._range_request(begin, end, limit, reverse=reverse, family=family, consistency=consistency)
-        age_s = self._age(consistency, max_age_s)
-        return (pair async for page in self._pages(request, limit, age_s) for pair in page)
+        return self._pages(request, limit, self._age(consistency, max_age_s))
 
     def _range_request(
         self,
@@ -558,7 +592,7 @@ class KvorumClient:
                 reply = await self._aged_page(request, age_s, timeout_s)
                 if reply is None:
                     return
-            page = [KeyValue(pair.key, pair.value) for pair in reply.key_values]
+            page = reply.key_values
             if left is not None:
                 left -= len(page)
             yield page

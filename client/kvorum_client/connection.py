@@ -135,6 +135,8 @@ class Connection(asyncio.Protocol):
         """True once no new call may be given to it."""
         self.paused = False
         """True while the peer reads more slowly than we write."""
+        self.lent = False
+        """True while it is a `line.Line`."""
 
     # --- for the pool -------------------------------------------------------------------------------------------
 
@@ -150,10 +152,30 @@ class Connection(asyncio.Protocol):
         self._transport.write(method.encode(method.request(fields), _OWN))
         return reply
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether the loop has it, and nothing is on its way in either direction."""
+        return not (self._calls or self._buffer or self.retired or self.paused or self.lent) and self.is_known()
+
+    def is_known(self) -> bool:
+        """Whether the node has taken the present token, if there is one."""
+        return self._token is None or (self._token.current() == self._shown and not self.stranger)
+
+    def extra_info(self, name: str) -> Any:
+        """What asyncio tells of the transport."""
+        assert self._transport is not None
+        return self._transport.get_extra_info(name)
+
+    def next_sequence(self) -> int:
+        """The number of one more call."""
+        self._sequence = sequence = self._sequence % _SEQUENCE_MAX + 1
+        return sequence
+
     def call(
         self,
         method: Method,
-        request: object,
+        sequence: int,
+        message: bytes | None,
         bytes_max: int = REQUEST_BYTES_MAX,
         *,
         now: float,
@@ -167,7 +189,8 @@ class Connection(asyncio.Protocol):
 
         Args:
             method: What to call.
-            request: Its struct.
+            sequence: From `next_sequence`.
+            message: Its bytes; None if a line has sent them.
             bytes_max: Largest message that a node takes.
             now: On the loop's clock.
             patience_s: How long to wait while nothing comes.
@@ -177,17 +200,13 @@ class Connection(asyncio.Protocol):
 
         Raises:
             TooLargeError: It needs more than ``bytes_max`` bytes, for which a node hangs up; nothing was sent.
-            Exception: Whatever is wrong with the request's fields; nothing was sent then.
         """
         assert self._transport is not None, "call before the connection stands"
-        assert not self.retired, "call on a retired connection"
-        self._sequence = sequence = self._sequence % _SEQUENCE_MAX + 1
-        message = method.encode(request, sequence)
-        if self._token is not None:
+        if self._token is not None and message is not None:
             token = self._token.current()
             if token != self._shown or (self.stranger and now >= self._show_again_at):
                 self._show(self._token, token)
-        size = len(message)
+        size = len(message or b"")
         if size > bytes_max:
             text = f"the request needs {size:,} bytes, and nodes take at most {bytes_max:,}; split it"
             raise TooLargeError(text)
@@ -198,7 +217,9 @@ class Connection(asyncio.Protocol):
         self.in_flight += 1
         if now + patience_s < self._alarm_at:
             self._wake_at(now + patience_s)
-        if not self._transport.is_closing():  # else asyncio prints a warning for each call; `connection_lost` follows
+        if self.closed.done():  # while it was lent
+            self.connection_lost(None)
+        elif message is not None and not self._transport.is_closing():  # else asyncio prints a warning for each call
             self._transport.write(message)
         return reply
 
@@ -280,6 +301,9 @@ class Connection(asyncio.Protocol):
         """Close now; calls in flight fail."""
         self.retired = True
         if self._transport is not None:
+            if self.lent and not self.closed.done():  # its thread has a descriptor of its own, and may wait on it
+                with contextlib.suppress(AttributeError, OSError):
+                    self.extra_info("socket").shutdown(socket.SHUT_RDWR)
             self._transport.abort()
 
     # --- for asyncio --------------------------------------------------------------------------------------------
@@ -300,7 +324,10 @@ class Connection(asyncio.Protocol):
         """Cut the stream into replies and hand each to its call."""
         self.heard_at = self._loop.time()
         self.is_silent = False
-        buffer = self._buffer
+        buffer, calls = self._buffer, self._calls
+        if not buffer and calls and (reply := calls[0].method.take(data, calls[0].sequence)) is not None:
+            self._answer(reply)
+            return
         buffer += data
         start = 0
         try:
@@ -324,8 +351,7 @@ class Connection(asyncio.Protocol):
         if not self._calls:
             text = "a reply came that nobody asked for"
             raise ProtocolViolationError(text)
-        call = self._calls.popleft()
-        self.in_flight -= call.sequence != _OWN
+        call, reply = self._calls[0], None
         try:
             reply = call.method.decode(message, call.sequence)
         except Exception as problem:
@@ -334,6 +360,11 @@ class Connection(asyncio.Protocol):
                 call.reply.set_exception(violation)
             if not isinstance(problem, NotOfferedError):  # an older release; the other calls go on
                 raise violation from problem
+        self._answer(reply)
+
+    def _answer(self, reply: Any) -> None:
+        call = self._calls.popleft()
+        self.in_flight -= call.sequence != _OWN
         if not call.reply.done():
             call.reply.set_result(reply)
         self._on_room()

@@ -15,6 +15,8 @@ import asyncio
 from bisect import insort
 from typing import TYPE_CHECKING, Final
 
+from kvorum_client.inline import here, on_loop
+
 if TYPE_CHECKING:
     from random import Random
 
@@ -49,7 +51,11 @@ class Contender:
 
     async def before_read(self, read: Read) -> None:
         """Wait for a turn if others of this client collide on what is read first."""
-        if self._queue is None and (queue := self._contention.queues.get(read)) is not None:
+        if self._queue is None and read in self._contention.queues:
+            await on_loop(self._join_for(read))
+
+    async def _join_for(self, read: Read) -> None:
+        if (queue := self._contention.queues.get(read)) is not None:
             await self._join(queue)
 
     async def pause(self, collided_on: Read | None) -> None:
@@ -87,6 +93,9 @@ class Contender:
 
     def leave(self) -> None:
         """Let the next one go."""
+        if here.host is not None and self._queue is not None:
+            here.host.loop.call_soon_threadsafe(self.leave)
+            return
         queue, self._queue = self._queue, None
         if queue is not None and queue.first is self:
             queue.pass_on()

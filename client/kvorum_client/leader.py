@@ -83,6 +83,8 @@ class LeaderTracker:
         """Endpoint believed to lead; None if nothing is known."""
         self.survey: Survey | None = None
         """What all nodes said when they were asked last."""
+        self.cluster_version: int | None = None
+        """As a node of the cluster told it last; 0 from releases before 0.3.0, None before any has answered."""
         self._identity = Identity()
         self._spares: tuple[str, ...] = ()
         """Members that a node named last. Asked only when nobody else is left: their names may not resolve here."""
@@ -97,7 +99,10 @@ class LeaderTracker:
         """Take in what a node says of itself; gives why it must not be used, if so."""
         now = asyncio.get_running_loop().time()
         if status.endpoint not in self.configured:
-            return self._identity.objection(status, now)
+            if not (objection := self._identity.objection(status, now)):
+                self.cluster_version = status.cluster_version
+            return objection
+        self.cluster_version = status.cluster_version
         if self._identity.learn(status, now):
             # Another cluster answers at the given addresses: every discovered node has to show again where it belongs.
             self._discover_after = 0.0
@@ -156,6 +161,19 @@ class LeaderTracker:
             return None
         pool = self.pools[self.leader]
         return pool if pool.rest_until <= now else None
+
+    def ready(self, now: float, *, prefer_leader: bool) -> NodePool | None:
+        """What `choose` would give, if that needs no asking and has an idle line. Any thread may call this."""
+        if now >= self._believed_until:
+            return None
+        if prefer_leader:
+            pool = self.pools.get(self.leader or "")
+            return pool if pool is not None and pool.rest_until <= now else None
+        turn, rested = self._turn, [pool for pool in [*self.pools.values()] if pool.rest_until <= now]
+        if rested and (pool := self._pick(rested)).lines.idle:
+            return pool
+        self._turn = turn
+        return None
 
     async def choose(self, avoid: Collection[str], deadline: Deadline, *, prefer_leader: bool) -> NodePool:
         """

@@ -12,6 +12,7 @@ import asyncio
 from typing import TYPE_CHECKING, Any
 
 from kvorum_client.errors import ReadTimeoutError, TransactionTooOldError
+from kvorum_client.inline import on_loop
 from kvorum_client.retry import Deadline
 
 if TYPE_CHECKING:
@@ -43,13 +44,13 @@ class Moments:
         deadline = Deadline(self._caller.settings.timeout_s if timeout_s is None else timeout_s)
         since, news = deadline.begun - max_age_s, self._caller.news
         if not self._shows(since, news):
-            await self._ask(since, news, deadline)
+            await on_loop(self._ask(since, news, deadline))
         fields["read_version"] = self._version
         try:
             return await self._caller.call(name, fields, timeout_s=deadline.remaining)
         except TransactionTooOldError:
             # Others have written so much, or so long ago, that the version is not kept any more.
-            await self._ask(deadline.loop.time(), news, deadline)
+            await on_loop(self._ask(deadline.loop.time(), news, deadline))
             fields["read_version"] = self._version
             return await self._caller.call(name, fields, timeout_s=deadline.remaining)
 
@@ -66,6 +67,7 @@ class Moments:
                     asked_at, news = deadline.loop.time(), self._caller.news
                     fields: dict[str, object] = {"consistency": "read_index"}
                     reply = await self._caller.call("getReadVersion", fields, timeout_s=deadline.remaining)
+                    # In this order: other threads ask `_shows`, and then take the version.
                     self._version, self._asked_at, self._news = int(reply.read_version), asked_at, news
         except TimeoutError:
             text = "no node said in time which version is the newest"

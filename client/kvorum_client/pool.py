@@ -22,11 +22,13 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from kvorum_client.connection import Connection
 from kvorum_client.errors import ClientClosedError, KvorumError, UnavailableError
+from kvorum_client.line import Lines
 from kvorum_client.lookup import in_own_thread
 from kvorum_client.results import node_status
 from kvorum_client.retry import Backoff, Deadline
 
 if TYPE_CHECKING:
+    import selectors
     from collections.abc import Callable
     from random import Random
 
@@ -137,6 +139,8 @@ class NodePool:
         """Not zero while the node serves the connections that it has, but refuses one for renewals."""
         self._dialling = 0
         self._changed: asyncio.Event = asyncio.Event()
+        self.lines = Lines(self._wake)
+        """Connections that are lent to the threads of blocking callers; they count among the others."""
         self.discovered = discovered
         """Whether a node has named this endpoint; else the client was given it."""
         self._backoff = _DISCOVERED_REST if discovered else _GIVEN_REST
@@ -205,8 +209,10 @@ class NodePool:
             for connection in self._connections:
                 if not connection.retired:
                     usable += 1
-                    if connection.in_flight < least and not connection.paused:
+                    if connection.in_flight < least and not connection.paused and not connection.lent:
                         best, least = connection, connection.in_flight
+            if (best is None or (idle and least)) and self.lines.recall():
+                continue
             if best is not None:
                 if least and usable + self._dialling < self._connections_max:
                     self._grow()
@@ -220,6 +226,12 @@ class NodePool:
             elif self._dialling < self._connections_max:
                 return self._share(await self._dial(deadline))
             await self._wait_for_change(deadline)
+
+    def lend(self, selector: selectors.BaseSelector) -> None:
+        """Make a line of one idle connection, unless the loop needs them."""
+        idle = next((connection for connection in self._connections if connection.is_idle), None)
+        if idle is not None and not self.lines.wanted:
+            self.lines.lend(idle, selector)
 
     async def acquire_reserved(self, deadline: Deadline) -> Connection:
         """
@@ -354,12 +366,16 @@ class NodePool:
 
     async def _wait_for_change(self, deadline: Deadline) -> None:
         self._changed.clear()
+        self.lines.wanted += 1
         try:
-            async with asyncio.timeout(max(0.0, deadline.remaining)):
-                await self._changed.wait()
+            if not self.lines.idle:  # else one came back before its thread could know that it is wanted
+                async with asyncio.timeout(max(0.0, deadline.remaining)):
+                    await self._changed.wait()
         except TimeoutError:
             text = f"all connections to {self.endpoint} are full"
             raise UnavailableError(text, endpoint=self.endpoint) from None
+        finally:
+            self.lines.wanted -= 1
 
     def _wake(self) -> None:
         self._changed.set()
@@ -408,6 +424,8 @@ class NodePool:
 
     def hang_up(self) -> list[asyncio.Future[None]]:
         """End every connection; gives what is done when the sockets are gone."""
+        while self.lines.recall():
+            pass
         connections = [*self._connections, *self._private]
         for connection in connections:
             connection.abort()

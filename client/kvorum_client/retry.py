@@ -26,6 +26,7 @@ from kvorum_client.errors import (
     TransactionTooOldError,
     UnavailableError,
 )
+from kvorum_client.inline import here
 
 if TYPE_CHECKING:
     from random import Random
@@ -122,7 +123,7 @@ class Deadline:
     def __init__(self, seconds: float, attempt_s: float = math.inf) -> None:
         self.attempt_s = attempt_s
         """How long one node may take to answer, if that is less than usual."""
-        self.loop = asyncio.get_running_loop()
+        self.loop = asyncio.get_running_loop() if here.host is None else here.host.loop
         self.begun = self.loop.time()
         try:
             self.at = self.begun + seconds

@@ -63,8 +63,18 @@ class Sessions:
     def __init__(self, new_id: Callable[[], bytes]) -> None:
         self._new_id = new_id
         self._lanes: list[Lane] = []
+        self._idle: list[Lane] = []
+        """Those of `borrow`."""
+        self.give_back = self._idle.append
         self._waiting: dict[asyncio.Future[tuple[Lane, int]], None] = {}
         """Who waits for room, in order of arrival; nobody does while there is any."""
+
+    def borrow(self) -> Lane:
+        """A lane for one write of any thread, which has it alone until it gives it back."""
+        try:
+            return self._idle.pop()
+        except IndexError:
+            return Lane(self._new_id())
 
     async def acquire(self, deadline: Deadline) -> tuple[Lane, int]:
         """

@@ -10,7 +10,7 @@ from __future__ import annotations
 import ssl
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from kvorum_client.pool import connect_tcp
 
@@ -19,6 +19,15 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from kvorum_client.pool import Connector
+
+
+class _Context(ssl.SSLContext):
+    """Its connections show their buffers, so that a `line.Line` can go on where the event loop has stopped."""
+
+    def wrap_bio(self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *more: Any, **options: Any) -> ssl.SSLObject:
+        made = super().wrap_bio(incoming, outgoing, *more, **options)
+        vars(made).update(incoming=incoming, outgoing=outgoing)
+        return made
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,7 +48,7 @@ class Tls:
         Raises:
             OSError: One cannot be used; the text names it.
         """
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)  # checks certificate and name
+        context = _Context(ssl.PROTOCOL_TLS_CLIENT)  # checks certificate and name
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # an intermediate CA is trusted without its root
         if self.ca_file is None:

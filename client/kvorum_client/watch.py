@@ -171,8 +171,9 @@ class Watch:
             "timeout_ms": int(WAIT_S * 1000),
             "limit": EVENTS_MAX,
         }
-        request = _METHOD.request(fields)
-        self._reply = connection.call(_METHOD, request, now=self._loop.time(), patience_s=WAIT_S + SLACK_S)
+        sequence = connection.next_sequence()
+        request = _METHOD.encode(_METHOD.request(fields), sequence)
+        self._reply = connection.call(_METHOD, sequence, request, now=self._loop.time(), patience_s=WAIT_S + SLACK_S)
         self._reply.add_done_callback(look_at)
         # A client that only watches has to find the cluster, too, when all nodes it was given have been replaced.
         self._caller.nodes.keep_up()

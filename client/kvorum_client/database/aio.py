@@ -12,7 +12,7 @@ from kvorum_client.database.aio_transaction import AsyncTransaction
 from kvorum_client.database.changes import AsyncChanges
 from kvorum_client.database.codecs import (
     as_codec,
-    decode_pair,
+    decode_page,
     decode_value,
     decode_values,
     encode_pairs,
@@ -36,6 +36,7 @@ from kvorum_client.database.pending import must_have_begun
 from kvorum_client.database.swap import Swap
 from kvorum_client.database.url import parse
 from kvorum_client.errors import ConflictError
+from kvorum_client.inline import on_loop
 from kvorum_client.subspace import Key, Subspace
 from kvorum_client.tokens import Token
 
@@ -321,8 +322,9 @@ class AsyncDatabase:
             max_age: As for `get`.
         """
         span = self.space.range(start, begin=begin, end=end, prefix=prefix)
-        async for key, value in self.client.scan(*span, limit=limit, reverse=reverse, max_age_s=age_of(max_age)):
-            yield decode_pair(self.space, self.codec, key, value)
+        async for page in self.client.scan_pages(*span, limit=limit, reverse=reverse, max_age_s=age_of(max_age)):
+            for pair in decode_page(self.space, self.codec, page, start):
+                yield pair
 
     async def keys(
         self,
@@ -397,7 +399,7 @@ class AsyncDatabase:
                 msg = f"{body!r} returned a call that nobody awaited: write `return await ...`"
                 raise TypeError(msg)
             must_have_begun(writes)
-            await tr.check_numbers()
+            await on_loop(tr.check_numbers())
             return result
 
         try:

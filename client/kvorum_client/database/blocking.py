@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import inspect
-from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from kvorum_client.database.aio import AsyncDatabase, connect_async
 from kvorum_client.database.aio_transaction import AsyncTransaction
 from kvorum_client.database.blocking_leases import Lease, Lock
-from kvorum_client.database.blocking_transaction import Transaction
-from kvorum_client.database.codecs import decode_pair, encode_pairs, encode_value
+from kvorum_client.database.blocking_transaction import OneAtATime, Transaction
+from kvorum_client.database.codecs import decode_page, encode_pairs, encode_value
 from kvorum_client.database.given import age_of, keys_of, lifetime, pairs_of, timeout_of
 from kvorum_client.database.loop_thread import loop_thread
 from kvorum_client.database.swap import Swap
 from kvorum_client.errors import ConflictError, KvorumError
+from kvorum_client.inline import on_loop
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Callable, Iterable, Iterator
+    from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator
     from types import TracebackType
 
     from kvorum_client.attempts import Attempts
@@ -30,10 +31,6 @@ if TYPE_CHECKING:
 __all__ = ["Changes", "Database", "Lease", "Lock", "Transaction", "connect"]
 
 T = TypeVar("T")
-
-ITEMS_TOGETHER: Final = 1000
-BYTES_TOGETHER: Final = 1024 * 1024
-"""How much is handed from the loop to the thread at once: the handing over costs more than an item."""
 
 
 def connect(url: str | None = None, *, codec: Codec | str | None = None, observer: Observer | None = None) -> Database:
@@ -81,6 +78,9 @@ class Database:
     def _thread(self) -> LoopThread:
         return self._first_thread.here()
 
+    def _run(self, work: Coroutine[Any, Any, T]) -> T:
+        return self._first_thread.here().run(work)
+
     def __enter__(self) -> Self:
         return self
 
@@ -95,7 +95,7 @@ class Database:
 
     def ping(self) -> bool:
         """True once a leader and a majority have answered; else it raises what a read would."""
-        return self._thread.call(self.db.ping())
+        return self._run(self.db.ping())
 
     def __truediv__(self, part: Key) -> Database:
         """The part whose keys begin like this."""
@@ -109,11 +109,11 @@ class Database:
 
     def get(self, key: Key, default: Any = None, *, max_age: Seconds | None = None) -> Any:
         """Value of a key; ``default`` if there is none. ``max_age``: how many seconds old it may be."""
-        return self._thread.call(self.db.get(key, default, max_age=max_age))
+        return self._run(self.db.get(key, default, max_age=max_age))
 
     def exists(self, key: Key) -> bool:
         """Whether there is such a key; its value is not fetched."""
-        return self._thread.call(self.db.exists(key))
+        return self._run(self.db.exists(key))
 
     def set(
         self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: Lease | None = None, keep_ttl: bool = False
@@ -121,13 +121,13 @@ class Database:
         """Write a key, perhaps one that is deleted after ``ttl`` seconds, when ``lease`` ends, or as before."""
         db = self.db
         encoded = encode_value(db.codec, key, value)  # here, so that a warning names the program's line
-        self._thread.call(db.client.set(db.space.pack(key), encoded, **lifetime(ttl, lease, keep_ttl=keep_ttl)))
+        self._run(db.client.set(db.space.pack(key), encoded, **lifetime(ttl, lease, keep_ttl=keep_ttl)))
 
     def set_if_absent(self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: Lease | None = None) -> bool:
         """Like `set`, unless there is such a key; returns whether it wrote."""
         db = self.db
         encoded = encode_value(db.codec, key, value)
-        return self._thread.call(db.client.set_if_absent(db.space.pack(key), encoded, **lifetime(ttl, lease)))
+        return self._run(db.client.set_if_absent(db.space.pack(key), encoded, **lifetime(ttl, lease)))
 
     def compare_and_set(
         self,
@@ -142,61 +142,61 @@ class Database:
         """Like `set` if the key has the ``expected`` value; returns whether it had. On both sides None is no key."""
         db = self.db
         swap = Swap(db.space, db.codec, key, expected, value, lifetime(ttl, lease, keep_ttl=keep_ttl))
-        return self._thread.call(swap.alone(db.client))
+        return self._run(swap.alone(db.client))
 
     def set_versionstamped_key(self, start: Key, value: Any) -> Any:
         """Write a new key, which is ``start`` and then a `Versionstamp`, and return it. They sort as they commit."""
-        return self._thread.call(self.db.set_versionstamped_key(start, value))
+        return self._run(self.db.set_versionstamped_key(start, value))
 
     def delete(self, key: Key) -> None:
         """Remove a key; a missing one is no error."""
-        self._thread.call(self.db.delete(key))
+        self._run(self.db.delete(key))
 
     def remove(self, key: Key) -> bool:
         """Like `delete`; returns whether the key was there."""
-        return self._thread.call(self.db.remove(key))
+        return self._run(self.db.remove(key))
 
     def increment(self, key: Key, amount: int = 1, *, ttl: Seconds | None = None) -> int:
         """Add to an integer and return the sum. A missing key counts as 0 and gets ``ttl``; another keeps its time."""
-        return self._thread.call(self.db.increment(key, amount, ttl=ttl))
+        return self._run(self.db.increment(key, amount, ttl=ttl))
 
     def add(self, key: Key, amount: int = 1) -> None:
         """Add to an integer; nobody who counts at the same time has to start again. A missing key counts as 0."""
-        self._thread.call(self.db.add(key, amount))
+        self._run(self.db.add(key, amount))
 
     # --- times to live ------------------------------------------------------------------------------------------------
 
     def ttl(self, key: Key) -> float | None:
         """Seconds that a key has left: None if there is no such key, ``math.inf`` if it stays, or all of its lease."""
-        return self._thread.call(self.db.ttl(key))
+        return self._run(self.db.ttl(key))
 
     def expire(self, key: Key, ttl: Seconds) -> bool:
         """Have a key end after this time from now, instead of as before; returns whether there is such a key."""
-        return self._thread.call(self.db.expire(key, ttl))
+        return self._run(self.db.expire(key, ttl))
 
     def persist(self, key: Key) -> bool:
         """Take a key's time or lease away, so that it stays; returns whether there is such a key."""
-        return self._thread.call(self.db.persist(key))
+        return self._run(self.db.persist(key))
 
     # --- many keys ----------------------------------------------------------------------------------------------------
 
     def get_many(self, keys: Iterable[Key], default: Any = None) -> list[Any]:
         """The values of a list of keys, in its order and of one moment; ``default`` for each that is missing."""
-        return self._thread.call(self.db.get_many(keys_of(keys), default))
+        return self._run(self.db.get_many(keys_of(keys), default))
 
     def set_many(self, pairs: Pairs, *, ttl: Seconds | None = None, lease: Lease | None = None) -> None:
         """Write the keys of a dict, or a list of (key, value), in one moment; the rest is as for `set`."""
         db = self.db
         encoded = encode_pairs(db.space, db.codec, pairs_of(pairs))  # here: a generator may use the database itself
-        self._thread.call(db._write(encoded, lifetime(ttl, lease)))  # noqa: SLF001 - one class in two faces
+        self._run(db._write(encoded, lifetime(ttl, lease)))  # noqa: SLF001 - one class in two faces
 
     def delete_many(self, keys: Iterable[Key]) -> None:
         """Delete a list of keys in one moment."""
-        self._thread.call(self.db.delete_many(keys_of(keys)))
+        self._run(self.db.delete_many(keys_of(keys)))
 
     def remove_many(self, keys: Iterable[Key]) -> int:
         """Like `delete_many`; returns how many of them were there."""
-        return self._thread.call(self.db.remove_many(keys_of(keys)))
+        return self._run(self.db.remove_many(keys_of(keys)))
 
     def items(
         self,
@@ -216,9 +216,8 @@ class Database:
         """
         db = self.db
         span = db.space.range(start, begin=begin, end=end, prefix=prefix)
-        pairs = db.client.scan(*span, limit=limit, reverse=reverse, max_age_s=age_of(max_age))
-        for key, value in self._handed_over(pairs, lambda pair: len(pair.key) + len(pair.value)):
-            yield decode_pair(db.space, db.codec, key, value)
+        for page in self._steps(db.client.scan_pages(*span, limit=limit, reverse=reverse, max_age_s=age_of(max_age))):
+            yield from decode_page(db.space, db.codec, page, start)
 
     def keys(
         self,
@@ -233,32 +232,25 @@ class Database:
         """The keys of `items`; their values are not fetched."""
         db = self.db
         span = db.space.range(start, begin=begin, end=end, prefix=prefix)
-        yield from map(
-            db.space.unpack, self._handed_over(db.client.scan_keys(*span, limit=limit, reverse=reverse), len)
-        )
+        for page in self._steps(db.client.scan_key_pages(*span, limit=limit, reverse=reverse)):
+            yield from map(db.space.unpack, page)
 
-    def _handed_over(self, items: AsyncIterator[T], size_of: Callable[[T], int]) -> Iterator[T]:
-        thread = self._thread
+    def _steps(self, pages: AsyncIterator[list[T]]) -> Iterator[list[T]]:
+        run = self._thread.run
 
-        async def fetched() -> list[T]:
-            found, size = [], 0
-            async for item in items:
-                found.append(item)
-                size += size_of(item)
-                if len(found) == ITEMS_TOGETHER or size >= BYTES_TOGETHER:
-                    break
-            return found
+        async def following() -> list[T] | None:
+            return await anext(pages, None)
 
-        while found := thread.call(fetched()):
-            yield from found
+        while (page := run(following())) is not None:
+            yield page
 
     def count(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> int:
         """How many keys `items` would give, in one moment; a node walks through them."""
-        return self._thread.call(self.db.count(start, begin=begin, end=end, prefix=prefix))
+        return self._run(self.db.count(start, begin=begin, end=end, prefix=prefix))
 
     def clear(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> None:
         """Delete all keys that `items` would give, in one moment, however many there are."""
-        self._thread.call(self.db.clear(start, begin=begin, end=end, prefix=prefix))
+        self._run(self.db.clear(start, begin=begin, end=end, prefix=prefix))
 
     def watch(
         self, start: Key = (), *, prefix: Key = None, initial: bool = False, from_version: int | None = None
@@ -284,7 +276,7 @@ class Database:
         It runs in the calling thread. It may run several times, so it must have no other effects. ``timeout`` is how
         long, in seconds, it is begun again: a minute by default.
         """
-        call, db = self._thread.call, self.db
+        thread, db = OneAtATime(self._thread), self.db
 
         async def begun() -> tuple[Attempts, AsyncTransaction]:
             attempts = db.client.attempts(timeout_s=timeout_of(timeout))
@@ -299,30 +291,30 @@ class Database:
             return AsyncTransaction(attempts.begin(), db.space, db.codec)
 
         async def finished() -> None:
-            await transaction.check_numbers()
+            await on_loop(transaction.check_numbers())
             await transaction.client.finish()
 
         async def left() -> None:
             attempts.leave()
 
-        attempts, transaction = call(begun())
+        attempts, transaction = thread.run(begun())
         try:
             while True:
                 try:
-                    result = body(Transaction(transaction, self._thread))
+                    result = body(Transaction(transaction, thread))
                     if inspect.isawaitable(result):
                         msg = f"{body!r} is async: use connect_async, or pass an ordinary function"
                         raise TypeError(msg)
                     if inspect.isgeneratorfunction(body):
                         msg = f"{body!r} is a generator: it would run after the transaction has ended; return a list"
                         raise TypeError(msg)
-                    call(finished())
+                    thread.run(finished())
                 except KvorumError as problem:
-                    transaction = call(begun_again(problem))
+                    transaction = thread.run(begun_again(problem))
                 else:
                     return result
         finally:
-            call(left())
+            thread.run(left())
 
     # --- what ends by itself ------------------------------------------------------------------------------------------
 

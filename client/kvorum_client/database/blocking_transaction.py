@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+import threading
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from kvorum_client.database.given import keys_of
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Coroutine, Iterable
 
     from kvorum_client.database.aio_transaction import AsyncReadTransaction, AsyncTransaction
     from kvorum_client.database.codecs import Codec
@@ -15,17 +16,32 @@ if TYPE_CHECKING:
     from kvorum_client.database.loop_thread import LoopThread
     from kvorum_client.subspace import Key
 
+T = TypeVar("T")
+
+
+class OneAtATime:
+    """Runs the coroutines of one transaction, which several threads may use."""
+
+    def __init__(self, loop_thread: LoopThread) -> None:
+        self._loop_thread = loop_thread
+        self._lock = threading.RLock()
+
+    def run(self, work: Coroutine[Any, Any, T]) -> T:
+        """See `LoopThread.run`."""
+        with self._lock:
+            return self._loop_thread.run(work)
+
 
 class ReadTransaction:
     """The reads of a transaction. It depends on what they show, unless they are those of its ``snapshot``."""
 
-    def __init__(self, reads: AsyncReadTransaction, thread: LoopThread) -> None:
+    def __init__(self, reads: AsyncReadTransaction, thread: OneAtATime | LoopThread) -> None:
         self._reads = reads
         self._thread = thread
 
     def get(self, key: Key, default: Any = None) -> Any:
         """Value of a key; ``default`` if there is none."""
-        return self._thread.call(self._reads.get(key, default))
+        return self._thread.run(self._reads.get(key, default))
 
     def items(
         self,
@@ -38,7 +54,7 @@ class ReadTransaction:
         reverse: bool = False,
     ) -> list[tuple[Any, Any]]:
         """Keys that begin with ``start``, and their values, in order; see `Database.items`."""
-        return self._thread.call(
+        return self._thread.run(
             self._reads.items(start, begin=begin, end=end, prefix=prefix, limit=limit, reverse=reverse)
         )
 
@@ -46,7 +62,7 @@ class ReadTransaction:
 class Transaction(ReadTransaction):
     """One attempt of a transaction; each name means what it does in `AsyncTransaction`."""
 
-    def __init__(self, transaction: AsyncTransaction, thread: LoopThread) -> None:
+    def __init__(self, transaction: AsyncTransaction, thread: OneAtATime | LoopThread) -> None:
         super().__init__(transaction, thread)
         self.transaction = transaction
 
@@ -65,11 +81,11 @@ class Transaction(ReadTransaction):
 
     def exists(self, key: Key) -> bool:
         """Whether there is such a key; its value is not fetched."""
-        return self._thread.call(self.transaction.exists(key))
+        return self._thread.run(self.transaction.exists(key))
 
     def get_many(self, keys: Iterable[Key], default: Any = None) -> list[Any]:
         """The values of a list of keys, in its order; ``default`` for each that is missing."""
-        return self._thread.call(self.transaction.get_many(keys_of(keys), default))
+        return self._thread.run(self.transaction.get_many(keys_of(keys), default))
 
     def keys(
         self,
@@ -82,17 +98,17 @@ class Transaction(ReadTransaction):
         reverse: bool = False,
     ) -> list[Any]:
         """The keys of `items`; their values are not fetched."""
-        return self._thread.call(
+        return self._thread.run(
             self.transaction.keys(start, begin=begin, end=end, prefix=prefix, limit=limit, reverse=reverse)
         )
 
     def count(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> int:
         """How many keys `items` would give."""
-        return self._thread.call(self.transaction.count(start, begin=begin, end=end, prefix=prefix))
+        return self._thread.run(self.transaction.count(start, begin=begin, end=end, prefix=prefix))
 
     def set_if_absent(self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: HasId | None = None) -> bool:
         """Like `set`, unless there is such a key; returns whether it wrote. This reads the key."""
-        return self._thread.call(self.transaction.set_if_absent(key, value, ttl=ttl, lease=lease))
+        return self._thread.run(self.transaction.set_if_absent(key, value, ttl=ttl, lease=lease))
 
     def compare_and_set(
         self,
@@ -106,11 +122,11 @@ class Transaction(ReadTransaction):
     ) -> bool:
         """See `Database.compare_and_set`. This reads the key."""
         swap = self.transaction.compare_and_set(key, expected, value, ttl=ttl, lease=lease, keep_ttl=keep_ttl)
-        return self._thread.call(swap)
+        return self._thread.run(swap)
 
     def remove(self, key: Key) -> bool:
         """Like `delete`; returns whether the key was there. This reads the key."""
-        return self._thread.call(self.transaction.remove(key))
+        return self._thread.run(self.transaction.remove(key))
 
     def set(
         self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: HasId | None = None, keep_ttl: bool = False

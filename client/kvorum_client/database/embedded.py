@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import functools
 import sys
 from importlib import import_module
@@ -10,13 +11,14 @@ from typing import TYPE_CHECKING, Any, NoReturn, Protocol, cast
 from kvorum_client.database import beside_gevent
 from kvorum_client.database.owned import OwnedClient
 from kvorum_client.errors import DatabaseFailedError, DatabaseInUseError, KvorumError
+from kvorum_client.inline import here
 from kvorum_client.tokens import Token
 
 if TYPE_CHECKING:
-    import asyncio
     from collections.abc import Callable
     from types import ModuleType
 
+    from kvorum_client.arguments import Data
     from kvorum_client.calls import Caller
     from kvorum_client.database.url import Address
     from kvorum_client.observer import Observer
@@ -32,6 +34,10 @@ class EmbeddedNode(Protocol):
         self, protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int
     ) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
         """Open a connection to it; raises ConnectionRefusedError if it has failed."""
+        ...
+
+    def read(self, key: bytes) -> bytes | None:
+        """Newest value of a key, in the calling thread; raises LookupError if the node has to be asked."""
         ...
 
     async def close(self) -> None:
@@ -96,9 +102,24 @@ class EmbeddedClient(OwnedClient):
 
     def __init__(self, node: EmbeddedNode, *, timeout_s: float, observer: Observer | None = None) -> None:
         self._node = node
+        self._observed = observer is not None
         self._leave = self._when_dropped(node.leave_soon)
         connector = functools.partial(_connect, node)
         super().__init__([ENDPOINT], timeout_s=timeout_s, connector=connector, token=Token(), observer=observer)
+
+    async def get(self, key: Data, *, max_age_s: float | None = None, **options: Any) -> bytes | None:
+        """See `KvorumClient.get`. Where the store is in this process, the caller reads it."""
+        if max_age_s is None and not options and type(key) is bytes and not self._observed and not self._caller.closed:
+            if here.host is None:
+                await asyncio.sleep(0)  # a task that asks in a loop must not keep the others from running
+            try:
+                value = self._node.read(key)
+            except LookupError:
+                pass
+            else:
+                self._caller.news += 1
+                return value
+        return await super().get(key, max_age_s=max_age_s, **options)
 
     async def close(self) -> None:
         """Close the connections, then the node. Others in this process may share it, so it is left only once."""

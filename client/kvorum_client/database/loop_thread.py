@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import os
+import select
+import selectors
 import threading
 from typing import TYPE_CHECKING, Any, TypeVar
 
+from kvorum_client import inline
 from kvorum_client.database import beside_gevent, owned
 
 if TYPE_CHECKING:
@@ -21,11 +24,15 @@ class LoopThread:
     def __init__(self) -> None:
         self.process = os.getpid()
         self._beside_gevent = beside_gevent.is_patched()
+        self.selector: selectors.BaseSelector | None = None
+        """That of the loop, where it can lend its sockets to threads: neither beside gevent nor on Windows."""
         if self._beside_gevent:
             self.loop: asyncio.AbstractEventLoop = beside_gevent.RealLoop()
             beside_gevent.start_thread(self._run)
             return
-        self.loop = asyncio.new_event_loop()
+        if hasattr(select, "poll"):
+            self.selector = selectors.DefaultSelector()
+        self.loop = asyncio.new_event_loop() if self.selector is None else asyncio.SelectorEventLoop(self.selector)
         threading.Thread(target=self._run, name="kvorum client", daemon=True).start()
 
     def _run(self) -> None:
@@ -37,15 +44,8 @@ class LoopThread:
         return self if self.process == os.getpid() else loop_thread()
 
     def call(self, work: Coroutine[Any, Any, T]) -> T:
-        """Run to the end and return the result; whoever is interrupted while waiting cancels the work."""
-        if self.process != os.getpid():
-            work.close()
-            msg = "this watch, transaction or iteration belongs to another process: begin a new one after the fork"
-            raise RuntimeError(msg)
-        if self.loop is _running_loop():
-            work.close()
-            msg = "this would wait for itself: inside a coroutine, use connect_async"
-            raise RuntimeError(msg)
+        """Run on the loop and return the result; whoever is interrupted while waiting cancels the work."""
+        self._check(work)
         if self._beside_gevent:
             return beside_gevent.wait_for(self.loop, work)
         future = asyncio.run_coroutine_threadsafe(work, self.loop)
@@ -55,12 +55,22 @@ class LoopThread:
             future.cancel()
             raise
 
+    def run(self, work: Coroutine[Any, Any, T]) -> T:
+        """Like `call`, but `inline` where that is possible."""
+        if self.selector is None:
+            return self.call(work)
+        self._check(work)
+        return inline.run(work, self)
 
-def _running_loop() -> asyncio.AbstractEventLoop | None:
-    try:
-        return asyncio.get_running_loop()
-    except RuntimeError:
-        return None
+    def _check(self, work: Coroutine[Any, Any, Any]) -> None:
+        if self.process != os.getpid():
+            work.close()
+            msg = "this watch, transaction or iteration belongs to another process: begin a new one after the fork"
+            raise RuntimeError(msg)
+        if self.loop is asyncio._get_running_loop():  # noqa: SLF001 - documented, and None instead of an error
+            work.close()
+            msg = "this would wait for itself: inside a coroutine, use connect_async"
+            raise RuntimeError(msg)
 
 
 _lock = threading.Lock()

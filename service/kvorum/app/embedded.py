@@ -32,6 +32,7 @@ from kvorum.app.owner_socket import Claim, Listener, close_inherited, no_fork
 from kvorum.config.settings import Database, Expiry, Settings, Wal
 from kvorum.config.sources import build_sections, read_environment
 from kvorum.core.errors import KvorumError, StartupError
+from kvorum.core.limits import KEY_BYTES_MAX
 from kvorum.storage.data_directory import DirectoryInUseError, is_data_directory
 
 if TYPE_CHECKING:
@@ -229,6 +230,31 @@ class EmbeddedNode:
         except BaseException:
             ours.close()
             raise
+
+    def read(self, key: bytes) -> bytes | None:
+        """
+        Newest value of a key of the default family, in the calling thread.
+
+        A write is in the store, whole, before it is acknowledged; so this is as linearizable as a read of the node.
+
+        Raises:
+            LookupError: Only the node can answer now, or say why nobody can.
+        """
+        node = self._node
+        assert node is not None, "it was opened"
+        store = node.executor
+        is_valid = 0 < len(key) <= KEY_BYTES_MAX and not store.access.closed
+        if is_valid and self._serves() and node.consensus.timekeeper.is_still_current():
+            try:
+                return store.get(b"", key)
+            except Exception as error:
+                # The engine is closed by now, or has failed; or a large value was swept between its two rows.
+                if self._serves() and type(error) not in {Exception, AssertionError}:
+                    raise
+        raise LookupError
+
+    def _serves(self) -> bool:
+        return bool(self._users) and self._failure is None and not self._halted
 
     async def close(self) -> None:
         """Leave the node; whoever leaves last waits until it has stopped."""

@@ -203,6 +203,12 @@ class SharedNode:
             await asyncio.sleep(POLL_S)
         return await self._node.connect(protocol_factory, host, port)
 
+    def read(self, key: bytes) -> bytes | None:
+        """See `EmbeddedNode.read`; that works only in the owner's process."""
+        if self._node is None or self._process != os.getpid():
+            raise LookupError
+        return self._node.read(key)
+
     def _dial(self) -> socket.socket | None:
         try:
             return dial(self._path) if self._is_there() else None

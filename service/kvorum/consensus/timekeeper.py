@@ -93,6 +93,7 @@ class Timekeeper:
         self._wall.set_stamp(None)
         self._began = self._looked = self._clock()
         self._took_over = False
+        self._current_at = -inf, 0
         self._behind_ms: int | None = 0
         """Clients wait until the log is near this time of the cluster's clock, and no key is due; None: they don't."""
         self.has_backlog = False
@@ -149,13 +150,21 @@ class Timekeeper:
         self._looked = now
         if self._behind_ms is not None:
             if self._is_behind(self._behind_ms):
-                standing.current_until = -inf
+                standing.current_until, self._current_at = -inf, (-inf, 0)
                 return False
             self._behind_ms, self.has_backlog = None, False
             self._on_current()
         if not self._settings.machine_clock:  # whose jumps no monotonic clock shows
             standing.current_until = now + LOOK_S
+        else:
+            self._current_at = now, self._wall.machine_ms()
         return True
+
+    def is_still_current(self) -> bool:
+        """Whether `is_current` was true a moment ago by both clocks of an embedded node. Any thread may ask."""
+        then, then_ms = self._current_at
+        passed_s = self._clock() - then
+        return passed_s < PAUSE_S and abs(self._wall.machine_ms() - then_ms - passed_s * 1000) < STAMP_EARLY_MS
 
     def _take_over(self) -> bool:
         """Count the downtime, if it is known what time it is."""

@@ -58,7 +58,7 @@ class WallClocks:
         self._standing = standing
         self._contacts = contacts
         self._clock = dependencies.clock
-        self._wall_ms = dependencies.wall_ms
+        self.machine_ms = dependencies.wall_ms
         self._logger = dependencies.logger
         self._started_ms = self._now_ms()
         self._first_number = first_number
@@ -74,7 +74,7 @@ class WallClocks:
 
     def attested(self) -> Attested:
         """The present time."""
-        standing, own = self._standing, self._wall_ms()
+        standing, own = self._standing, self.machine_ms()
         if standing.is_sole_voter:
             return Attested(own, own, by_quorum=True, by_all=True)
         now, members = self._now_ms(), standing.members
@@ -114,7 +114,7 @@ class WallClocks:
     def question_received(self, peer: NodeId, payload: bytes) -> None:
         """A peer asks for the time."""
         number, _ = frames.decode_clock(payload)
-        self.send(peer, frames.CLOCK_REPLY, frames.encode_clock(number, max(0, self._wall_ms())))
+        self.send(peer, frames.CLOCK_REPLY, frames.encode_clock(number, max(0, self.machine_ms())))
 
     def answer_received(self, peer: NodeId, payload: bytes) -> None:
         """A peer tells its time."""
@@ -126,7 +126,7 @@ class WallClocks:
 
     def _judge_own(self) -> None:
         """Tell the operator if a majority contradicts this machine's clock."""
-        attested, own = self.attested(), self._wall_ms()
+        attested, own = self.attested(), self.machine_ms()
         off_ms = own - min(max(own, attested.earliest_ms), attested.latest_ms)
         if attested.by_all and self._is_wrong != (abs(off_ms) > AGREE_MS):
             self._is_wrong = not self._is_wrong

@@ -1,0 +1,60 @@
+"""
+Coroutines of the client that run in the thread of a blocking caller, without an event loop.
+
+They never suspend: a call blocks on a `line.Line`, and whatever needs the loop is handed to its thread by `on_loop`.
+State that several callers share is changed only there, so an exception from a signal handler cannot leave it half done.
+"""
+
+from __future__ import annotations
+
+import threading
+from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
+
+if TYPE_CHECKING:
+    import asyncio
+    import selectors
+    from collections.abc import Coroutine
+
+T = TypeVar("T")
+
+
+class Host(Protocol):
+    """The thread that runs the event loop of blocking callers."""
+
+    loop: asyncio.AbstractEventLoop
+    selector: selectors.BaseSelector | None
+    """That of the loop; None where it cannot lend sockets."""
+
+    def call(self, work: Coroutine[Any, Any, T]) -> T:
+        """Run a coroutine on the loop, and wait for its result."""
+        ...
+
+
+class _Here(threading.local):
+    host: Host | None = None
+    """Set while this thread is inside `run`."""
+
+
+here: Final = _Here()
+
+
+def run(work: Coroutine[Any, Any, T], host: Host) -> T:
+    """Run a coroutine to its end in this thread."""
+    outer = here.host  # a signal handler or a codec may make calls too
+    try:
+        here.host = host
+        work.send(None)
+    except StopIteration as done:
+        result: T = done.value
+        return result
+    finally:
+        here.host = outer
+    work.close()
+    msg = f"{work!r} waits for the event loop without on_loop"
+    raise AssertionError(msg)
+
+
+async def on_loop(work: Coroutine[Any, Any, T]) -> T:
+    """Await a coroutine that needs the event loop."""
+    host = here.host
+    return await work if host is None else host.call(work)
