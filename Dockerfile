@@ -36,9 +36,14 @@ ENV PATH=/opt/kvorum/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin
     PYTHONDONTWRITEBYTECODE=1 \
     PYTHONUNBUFFERED=1
 
+# The base image has no byte code for the standard library, so every start would compile it anew.
+RUN python -m compileall -q -x '/(site-packages|dist-packages|tests?|idlelib|lib2to3|tkinter|turtledemo)/' \
+    "$(python -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')"
+
+# Group 0 is for OpenShift, which runs pods with a user id of its own choice.
 RUN groupadd --gid 10001 kvorum \
     && useradd --uid 10001 --gid 10001 --no-create-home --home-dir /var/lib/kvorum --shell /usr/sbin/nologin kvorum \
-    && install --directory --owner=10001 --group=10001 --mode=0750 /var/lib/kvorum
+    && install --directory --owner=10001 --group=0 --mode=0770 /var/lib/kvorum
 
 COPY --from=build /opt/kvorum /opt/kvorum
 

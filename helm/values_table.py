@@ -26,6 +26,7 @@ ADDED = (
     "reviewTokens",
     "storage.quotaShare",
     "tls",
+    "upgrade",
 )
 """The values that the first chart did not have. A template can't read values.yaml, so their defaults are copied."""
 

@@ -48,3 +48,6 @@ tls:
   peers: require
   required: false
   secretName: ''
+upgrade:
+  force: false
+  hook: true

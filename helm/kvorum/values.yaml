@@ -99,7 +99,7 @@ resources:
 storage:
   # -- false: an emptyDir, which loses its data whenever the pod is replaced. Only for trying out.
   enabled: true
-  # -- Size of each pod's volume.
+  # -- Size of each pod's volume. An upgrade that raises it is refused, and prints the steps that grow the volumes.
   size: 8Gi
   # -- Share of the volume that store and log may use; then only deletes are taken. Compaction needs the rest. 0: no quota.
   quotaShare: 0.75
@@ -175,8 +175,13 @@ minReadySeconds: 5
 updateStrategy:
   # -- Pods with a lower ordinal keep the old revision; for a canary.
   partition: 0
-  # -- How many pods an update may replace at once. Kubernetes before 1.35 ignores this and replaces one.
+  # -- How many pods an update may replace at once. Without the feature gate MaxUnavailableStatefulSet, Kubernetes replaces one.
   maxUnavailable: 1
+upgrade:
+  # -- Upgrade although a pod is down and the quorum will be lost: the number that the refusal names, which works once, or true.
+  force: false
+  # -- Check the image and the running pods in a job before each upgrade; Argo CD has no other check. Needs rbac.create and scaling.useApi.
+  hook: true
 
 probes:
   # -- Time for replaying the log: 30 minutes by default.
@@ -247,7 +252,7 @@ rbac:
   create: true
 
 service:
-  # -- Type of the Service for clients.
+  # -- Type of the Service for clients. Only a ClusterIP also has the HTTP port, 8090.
   type: ClusterIP
   # -- Its port.
   port: 9090

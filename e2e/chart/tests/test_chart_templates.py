@@ -279,7 +279,7 @@ def test_chart_statefulset_starts_together_and_rolls_one_by_one():
     (container,) = pod["containers"]
 
     assert spec["podManagementPolicy"] == "Parallel"
-    assert spec["updateStrategy"] == {"type": "RollingUpdate", "rollingUpdate": {"maxUnavailable": 1, "partition": 0}}
+    assert spec["updateStrategy"] == {"type": "RollingUpdate", "rollingUpdate": {"partition": 0}}
     assert spec["minReadySeconds"] >= 5
     assert spec["persistentVolumeClaimRetentionPolicy"] == {"whenScaled": "Retain", "whenDeleted": "Retain"}
     assert pod["terminationGracePeriodSeconds"] >= 120

@@ -26,17 +26,23 @@ from added-values.yaml. Older values are left alone: where one is missing, someb
 {{- end -}}
 {{- end -}}
 
-{{/* The step of the running pods: none, accept, use or require. Empty if there is no StatefulSet, or Helm can't look. */}}
+{{/* The step of the running pods: none, accept, use or require. Empty if there are none, or Helm can't look. */}}
 {{- define "kvorum.runningTlsStep" -}}
-{{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "kvorum.fullname" .) -}}
-{{- $text := dig "spec" "template" "metadata" "annotations" "kvorum.io/config" "" . -}}
+{{- $name := include "kvorum.fullname" . -}}
+{{- $pod := dig "spec" "template" dict (lookup "apps/v1" "StatefulSet" .Release.Namespace $name) -}}
+{{- /* To grow the volumes, the StatefulSet is deleted while its pods go on. */ -}}
+{{- if and (not $pod) .Release.IsUpgrade -}}
+{{- $pod = lookup "v1" "Pod" .Release.Namespace (printf "%s-%d" $name (int .Values.firstOrdinal)) -}}
+{{- end -}}
+{{- with $pod -}}
+{{- $text := dig "metadata" "annotations" "kvorum.io/config" "" . -}}
 {{- regexFind "(?m)^peers = \"[a-z]+\"" $text | replace "peers = " "" | trimAll "\"" | default "none" -}}
 {{- end -}}
 {{- end -}}
 
 {{/*
 Pods that can't take the default, require, in one step keep theirs, and tls.kept tells NOTES so. Pods without TLS stay
-so only if no other value asks for TLS; otherwise certificates.yaml refuses.
+so only if no other value asks for TLS; otherwise preflight.yaml refuses.
 */}}
 {{- define "kvorum.keepTlsStep" -}}
 {{- $tls := .Values.tls -}}

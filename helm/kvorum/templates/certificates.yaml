@@ -1,14 +1,4 @@
 {{- include "kvorum.defaults" . }}
-{{- $before := include "kvorum.runningTlsStep" . }}
-{{- if $before }}
-{{- /* Pods of two steps that follow each other understand each other; others would not, and the update would hang. */}}
-{{- $steps := dict "none" 0 "accept" 1 "use" 2 "require" 3 }}
-{{- $now := ternary "none" .Values.tls.peers (eq .Values.tls.mode "none") }}
-{{- $distance := sub (get $steps $now) (get $steps $before) }}
-{{- if or (gt $distance 1) (lt $distance -1) }}
-{{- fail (printf "tls.peers: the pods that run have %q, and cannot talk to others with %q. Take one step at a time, each with its own helm upgrade: tls.mode=none, then tls.peers=accept, use, require" $before $now) }}
-{{- end }}
-{{- end }}
 {{- if and (eq .Values.tls.mode "secret") (not .Values.tls.secretName) }}
 {{- fail "tls.mode=secret needs tls.secretName, a Secret with tls.crt, tls.key and ca.crt" }}
 {{- end }}

@@ -1,4 +1,6 @@
 {{- include "kvorum.defaults" . }}
+{{- /* A mesh reads this. Unless TLS is off or required, the port takes both HTTP and HTTPS. */}}
+{{- $http := eq .Values.tls.mode "none" | ternary "http" (.Values.tls.required | default false | ternary "https" "tcp") }}
 # For clients; leads to the pods that are ready.
 apiVersion: v1
 kind: Service
@@ -17,6 +19,14 @@ spec:
       targetPort: client
       protocol: TCP
       appProtocol: tcp
+    {{- /* Status and metrics need no token, so they are not offered outside of the cluster. */}}
+    {{- if and (eq .Values.service.type "ClusterIP") (ne (int .Values.service.port) 8090) }}
+    - name: http
+      port: 8090
+      targetPort: http
+      protocol: TCP
+      appProtocol: {{ $http }}
+    {{- end }}
 ---
 # For the names of the pods. It includes pods that are not ready: peers need each other to become ready.
 apiVersion: v1
@@ -47,7 +57,7 @@ spec:
       port: 8090
       targetPort: http
       protocol: TCP
-      appProtocol: http
+      appProtocol: {{ $http }}
 {{- if .Values.leaderService.enabled }}
 ---
 # For the leader only. It has no selector: the leader writes its address into the EndpointSlice below.

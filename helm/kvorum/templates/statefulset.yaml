@@ -11,7 +11,7 @@
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  {{- include "kvorum.metadata" (list . (include "kvorum.fullname" .) (dict "app.kubernetes.io/component" "server") dict "") | nindent 2 }}
+  {{- include "kvorum.metadata" (list . (include "kvorum.fullname" .) (dict "app.kubernetes.io/component" "server") (dict "kvorum.io/pod-template" (include "kvorum.podTemplateHash" .)) "") | nindent 2 }}
 spec:
   replicas: {{ include "kvorum.replicas" . }}
   serviceName: {{ include "kvorum.headless" . }}
@@ -25,7 +25,10 @@ spec:
   updateStrategy:
     type: RollingUpdate
     rollingUpdate:
+      {{- /* Most API servers drop this field, and Argo CD would then see a difference for ever. */}}
+      {{- if gt (int .Values.updateStrategy.maxUnavailable) 1 }}
       maxUnavailable: {{ int .Values.updateStrategy.maxUnavailable }}
+      {{- end }}
       partition: {{ int .Values.updateStrategy.partition }}
   {{- if .Values.storage.enabled }}
   persistentVolumeClaimRetentionPolicy:
@@ -36,6 +39,7 @@ spec:
     matchLabels:
       {{- include "kvorum.selectorLabels" . | nindent 6 }}
   template:
+    {{- block "kvorum.podTemplate" . }}
     metadata:
       labels:
         {{- toYaml (merge (dict) (include "kvorum.selectorLabels" . | fromYaml) .Values.podLabels .Values.commonLabels) | nindent 8 }}
@@ -202,6 +206,7 @@ spec:
       {{- with .Values.runtimeClassName }}
       runtimeClassName: {{ . }}
       {{- end }}
+    {{- end }}
   {{- if .Values.storage.enabled }}
   volumeClaimTemplates:
     - metadata:

@@ -3,18 +3,16 @@
 apiVersion: v1
 kind: Pod
 metadata:
-  {{- include "kvorum.metadata" (list . (printf "%s-test" (include "kvorum.fullname" .)) (dict "app.kubernetes.io/component" "test") (dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation") "") | nindent 2 }}
+  {{- $pod := include "kvorum.jobPodMetadata" (list . "test") | fromYaml }}
+  {{- /* Uninstalling leaves hooks behind. Earlier versions of Helm would delete the pod before --logs has read it. */}}
+  {{- $delete := ternary "before-hook-creation,hook-succeeded,hook-failed" "before-hook-creation" (semverCompare ">=4.2.0-0" .Capabilities.HelmVersion.Version) }}
+  {{- $hook := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" $delete "helm.sh/hook-output-log-policy" "hook-failed" }}
+  {{- include "kvorum.metadata" (list . (printf "%s-test" (include "kvorum.fullname" .)) $pod.labels (merge $hook $pod.annotations) "") | nindent 2 }}
 spec:
   restartPolicy: Never
-  {{- with .Values.image.pullSecrets }}
-  imagePullSecrets:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
   serviceAccountName: {{ include "kvorum.serviceAccount" . }}
   automountServiceAccountToken: false
-  enableServiceLinks: false
-  securityContext:
-    {{- toYaml .Values.podSecurityContext | nindent 4 }}
+  {{- include "kvorum.jobPodSpec" . | nindent 2 }}
   containers:
     - name: check
       {{- include "kvorum.container" . | nindent 6 }}
@@ -48,12 +46,4 @@ spec:
       projected:
         sources:
           - serviceAccountToken: {audience: kvorum, path: token}
-  {{- end }}
-  {{- with .Values.nodeSelector }}
-  nodeSelector:
-    {{- toYaml . | nindent 4 }}
-  {{- end }}
-  {{- with .Values.tolerations }}
-  tolerations:
-    {{- toYaml . | nindent 4 }}
   {{- end }}
