@@ -18,6 +18,7 @@ from kvorum.core.entries import HEADER_BYTES, EntryKind
 from kvorum.core.expiry import CLOCK_STEP_MS, Expiry
 from kvorum.core.operations import AccessChange, AtomicCommit, GrantLease, Mutation, MutationKind, RevokeLease
 from kvorum.statemachine.expiry import SLICE_ROWS, unbound
+from kvorum_client.tuples import pack
 from kvorum_sim.linearizability import Outcome
 
 if TYPE_CHECKING:
@@ -108,6 +109,10 @@ class Reference:
         operation = decode_operation(record, _OPERATION_AT)
         if isinstance(operation, GrantLease):
             self._leases[index] = {}
+            if operation.queue:
+                key = operation.queue + pack((index - 1,))
+                self._leases[index][key] = index
+                self._versions[key] = [(index, operation.holder)]
             return True
         if isinstance(operation, RevokeLease):
             return self._end_lease(index, operation.lease_id)

@@ -46,7 +46,10 @@ Commits have conditions and results, and can keep or change what a key ends with
 Also, the time to live of a key may be shorter than a second, and longer than a year.
 """
 
-NEWEST: Final = RESULTS
+ONE_REQUEST: Final = 8
+"""A new lease can join the queue of a lock, and an addition can check that it finds a counter."""
+
+NEWEST: Final = ONE_REQUEST
 """The highest one that this release can apply."""
 
 _PAYLOAD: Final = struct.Struct(">I")

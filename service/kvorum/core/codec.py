@@ -20,9 +20,11 @@ length u8, family, key length u32, key, value length u32, value; count u32 of co
 count u32 of conflict ranges, each family length u8, family, begin length u32, begin, end length u32, end.
 A mutation of a commit has one of the opcodes 1 to 4, 6 to 15 for an atomic operation, or 16 to clear
 a range: then the value is its end (`MutationKind`). 17 to 22 look at their key first; 19 and 22 may be plus 64.
+23 is an addition with a condition.
 
 Body of opcode 30, a new lease: time to live in ms u64. Of 31, the end of a lease: its id u64.
 28 and 29 are the same, with the name of a user after it: the owner, and who wants the end.
+26 is a new lease that joins a queue: time to live u64, then queue, holder and owner, each after its length u32.
 
 Body of opcode 27, a change of rights: expected version u64, closed u8, count u32 of records, each name length u8, name,
 record length u32, record.
@@ -50,6 +52,7 @@ from kvorum.core.operations import (
     MutationKind,
     RevokeLease,
 )
+from kvorum.core.queues import HOLDER_BYTES_MAX, LOCKS
 from kvorum.core.steps import finished
 
 if TYPE_CHECKING:
@@ -63,6 +66,7 @@ STEP_ITEMS: Final = 250
 TAG: Final = struct.Struct(">QQQ")
 TAG_BYTES: Final = TAG.size
 OPCODE_COMMIT: Final = 5
+OPCODE_GRANT_QUEUED: Final = 26
 OPCODE_ACCESS: Final = 27
 OPCODE_GRANT_OWNED: Final = 28
 OPCODE_REVOKE_BY: Final = 29
@@ -88,7 +92,10 @@ _MUTATION_KINDS: Final = frozenset(
     )
 )
 _COMMITTED_KINDS: Final = _MUTATION_KINDS.union(
-    ATOMIC_KINDS, LOOKUP_KINDS, {MutationKind.CLEAR_RANGE}, (kind | MutationKind.EXPIRING for kind in TIMED_KINDS)
+    ATOMIC_KINDS,
+    LOOKUP_KINDS,
+    {MutationKind.CLEAR_RANGE, MutationKind.ADD_TO_COUNTER},
+    (kind | MutationKind.EXPIRING for kind in TIMED_KINDS),
 )
 """Those that a commit may hold."""
 _SETTING_NOTHING: Final = (
@@ -100,9 +107,6 @@ _SETTING_NOTHING: Final = (
     MutationKind.IF_EQUAL,
 )
 _FREEING: Final = (MutationKind.DELETE, OPCODE_REVOKE, OPCODE_REVOKE_BY, OPCODE_ACCESS)
-_LOCKS: Final = b"kvorum.locks"
-"""The family in which the Python client queues for locks, each with a few words on who waits."""
-_HOLDER_BYTES_MAX: Final = 512
 _FAMILY_AT: Final = dict.fromkeys(_MUTATION_KINDS, 1) | {
     kind | IDENTIFIED: 1 + IDENTITY_BYTES for kind in _MUTATION_KINDS
 }
@@ -134,6 +138,9 @@ def encode_operation(operation: WriteOperation) -> bytes:
         head = bytes((operation.kind, len(operation.family))) + operation.family
         return head + _pack_u32(len(operation.key)) + operation.key + operation.value
     if isinstance(operation, GrantLease):
+        if operation.queue:
+            parts = [_pack_u32(len(part)) + part for part in (operation.queue, operation.holder, operation.owner)]
+            return b"".join((bytes((OPCODE_GRANT_QUEUED,)), _U64.pack(operation.ttl_ms), *parts))
         opcode = OPCODE_GRANT_OWNED if operation.owner else OPCODE_GRANT
         return bytes((opcode,)) + _U64.pack(operation.ttl_ms) + operation.owner
     if isinstance(operation, RevokeLease):
@@ -266,6 +273,8 @@ def decode_in_steps(data: bytes, offset: int = 0) -> Generator[None, None, Write
         number = _U64.unpack_from(data, cursor.at)[0]
         name = data[cursor.at + _U64.size :]
         return GrantLease(number, name) if opcode == OPCODE_GRANT_OWNED else RevokeLease(number, name)
+    if opcode == OPCODE_GRANT_QUEUED:
+        return _decode_queued(cursor)
     if opcode == OPCODE_ACCESS:
         return _decode_access(cursor)
     if opcode != OPCODE_COMMIT:
@@ -295,6 +304,13 @@ def decode_in_steps(data: bytes, offset: int = 0) -> Generator[None, None, Write
             yield
     cursor.finish()
     return AtomicCommit(read_version, tuple(mutations), tuple(keys), tuple(ranges), bool(flags & _EXISTING_STYLE))
+
+
+def _decode_queued(cursor: _Cursor) -> GrantLease:
+    ttl_ms = int.from_bytes(cursor.take(_U64.size), "big")
+    queue, holder, owner = [cursor.take(cursor.u32()) for _ in range(3)]
+    cursor.finish()
+    return GrantLease(ttl_ms, owner, queue, holder)
 
 
 def _decode_access(cursor: _Cursor) -> AccessChange:
@@ -329,7 +345,7 @@ def passes_quota(data: bytes, offset: int) -> bool:
     if not isinstance(operation, AtomicCommit) or len(operation.mutations) != 1:
         return isinstance(operation, GrantLease)
     kind, family, _, value = operation.mutations[0]
-    return kind == MutationKind.SET | MutationKind.LEASED and family == _LOCKS and len(value) <= _HOLDER_BYTES_MAX
+    return kind == MutationKind.SET | MutationKind.LEASED and family == LOCKS and len(value) <= HOLDER_BYTES_MAX
 
 
 def operation_flaw(data: bytes, offset: int) -> str | None:

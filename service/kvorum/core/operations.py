@@ -116,6 +116,8 @@ class MutationKind:
     REMOVE: Final = 21
     EXPIRE: Final = 22
     """Both are counted if the key exists. The second changes only what it ends with, and is no write."""
+    ADD_TO_COUNTER: Final = 23
+    """ADD, and a condition: the key is missing, or a counter of eight bytes. From `ONE_REQUEST` on."""
 
     LEASED: Final = 32
     """Added to a kind that sets a value: the key ends with a lease, whose id the value begins with (`bound`)."""
@@ -165,6 +167,10 @@ class GrantLease(NamedTuple):
     ttl_ms: int
     owner: bytes = b""
     """The user who alone may renew, use and end it, beside administrators; empty: everybody may."""
+    queue: bytes = b""
+    """Prefix of the queue in which it takes the last place (`queues`); empty: none."""
+    holder: bytes = b""
+    """The value of that place."""
 
 
 class RevokeLease(NamedTuple):

@@ -16,7 +16,8 @@ from kvorum.core.codec import TAG_BYTES, decode_operation
 from kvorum.core.entries import HEADER_BYTES, EntryKind
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.limits import ATOMIC_BYTES_MAX, ATOMIC_VALUE_BYTES_MAX
-from kvorum.core.operations import Mutation, MutationKind
+from kvorum.core.operations import UNMET, Mutation, MutationKind
+from kvorum.statemachine.counters import can_be_added_to
 from kvorum.statemachine.ranges import emptied, value_now
 
 if TYPE_CHECKING:
@@ -24,6 +25,7 @@ if TYPE_CHECKING:
 
     from kvorum.core.entries import Entry
     from kvorum.core.ids import Index
+    from kvorum.core.operations import Applied
     from kvorum.core.ports import View
     from kvorum.statemachine.clearing import CommitClears, Net
     from kvorum.statemachine.conflicts import Overlay
@@ -143,11 +145,17 @@ class AtomicOperations:
         self.bytes = 0
         """Of all values found and made."""
 
-    def stage(self, position: int, mutation: Mutation, net: Net, clears: CommitClears | None) -> Refusal | None:
-        """Add the effect of one operation to what the commit does; the refusal if it is too much."""
+    def stage(
+        self, position: int, mutation: Mutation, net: Net, clears: CommitClears | None
+    ) -> Applied | Refusal | None:
+        """Add the effect of one operation to the commit; or give the outcome with which that ends, writing nothing."""
         kind, family, key, operand = mutation
         at = family, key
         found = net[at] if at in net else self._values.get(family, key, clears)
+        if kind == MutationKind.ADD_TO_COUNTER:
+            if not can_be_added_to(found):
+                return UNMET
+            kind = MutationKind.ADD
         size = 0 if found is None else len(found)
         if size > ATOMIC_VALUE_BYTES_MAX:
             text = (

@@ -34,6 +34,11 @@ def stored(number: int) -> bytes:
     return b"%d" % number if _is_json(value) else value
 
 
+def can_be_added_to(found: bytes | None) -> bool:
+    """Whether ADD of eight bytes makes a counter of a value."""
+    return found is None or (len(found) == COUNTER_BYTES and not _is_json(found))
+
+
 def _number(value: bytes) -> int | None:
     if len(value) == COUNTER_BYTES:
         return None if _is_json(value) else int.from_bytes(value, "little", signed=True)

@@ -18,6 +18,7 @@ from kvorum.core.cluster_version import (
     BOUNDED_WORK,
     DOWNTIME,
     EXTENDED_OPERATIONS,
+    ONE_REQUEST,
     RESULTS,
     decode_version,
     encode_version,
@@ -41,13 +42,14 @@ from kvorum.core.operations import (
     MutationKind,
     RevokeLease,
 )
+from kvorum.core.queues import LOCKS, place_key
 from kvorum.statemachine.ages import AGES_KEY, Ages
 from kvorum.statemachine.atomic import AtomicOperations, NewestValues
 from kvorum.statemachine.changes import put_changes
 from kvorum.statemachine.clearing import CommitClears
 from kvorum.statemachine.clears import Clear
 from kvorum.statemachine.conflicts import ConflictCheck
-from kvorum.statemachine.expiry import StagedLifetimes, unbound
+from kvorum.statemachine.expiry import Binding, StagedLifetimes, unbound
 from kvorum.statemachine.layout import (
     CLUSTER_VERSION_KEY,
     CURRENT_DEFAULT,
@@ -85,7 +87,7 @@ if TYPE_CHECKING:
     from kvorum.statemachine.access import AccessRecords
     from kvorum.statemachine.clearing import Net
     from kvorum.statemachine.clears import Clears
-    from kvorum.statemachine.expiry import Binding, Lifetimes
+    from kvorum.statemachine.expiry import Lifetimes
     from kvorum.statemachine.families import FamilyCatalogue, FamilyEntry
     from kvorum.statemachine.recent import RecentChanges
     from kvorum.statemachine.sessions import Sessions
@@ -138,6 +140,7 @@ def _too_early(needed: int) -> Refusal:
 
 _TOO_EARLY: Final = _too_early(EXTENDED_OPERATIONS)
 _TOO_EARLY_FOR_RESULTS: Final = _too_early(RESULTS)
+_TOO_EARLY_FOR_ONE_REQUEST: Final = _too_early(ONE_REQUEST)
 _TOO_EARLY_FOR_ACCESS: Final = _too_early(ACCESS_CONTROL)
 """No edge lets such an operation pass; whoever forwards one all the same gets the same answer from every replica."""
 
@@ -366,6 +369,8 @@ class ApplyGroup:
     def _stage_operation(self, entry: Entry, operation: WriteOperation) -> Generator[None, None, Applied | Refusal]:
         """Decide and stage one operation that is no known retry."""
         if isinstance(operation, GrantLease):
+            if operation.queue:
+                return self._join_queue(entry, operation) or APPLIED
             if operation.owner and self.cluster_version < ACCESS_CONTROL:
                 return _TOO_EARLY_FOR_ACCESS
             return self._staged_lifetimes().grant(entry, operation.ttl_ms, operation.owner) or APPLIED
@@ -381,6 +386,23 @@ class ApplyGroup:
             if refusal is not None:
                 return refusal
         return (yield from self._stage_mutations(entry, operation.mutations))
+
+    def _join_queue(self, entry: Entry, grant: GrantLease) -> Refusal | None:
+        """Make a lease, and its place in the queue of a lock."""
+        if self.cluster_version < ONE_REQUEST:
+            return _TOO_EARLY_FOR_ONE_REQUEST
+        index, version, lifetimes = entry.index, entry.record[_INDEX_AT:_INDEX_END], self._staged_lifetimes()
+        key = place_key(grant.queue, index)
+        net: Net = {(LOCKS, key): grant.holder}
+        refusal = self._catalogue.refusal(self.new_families, net) or lifetimes.grant(entry, grant.ttl_ms, grant.owner)
+        if refusal is None:
+            self._put_rows(index, version, LOCKS, key, grant.holder)
+            family = self.family_of(LOCKS)
+            assert family is not None, "its first row has made it"
+            lifetimes.bind(family.current + key, version, Binding(MutationKind.LEASED, index), entry.time_ms)
+            self._nets[index] = net
+            self.mutations += 1
+        return refusal
 
     def _change_access(self, entry: Entry, change: AccessChange) -> Refusal | None:
         if self.cluster_version < ACCESS_CONTROL:
@@ -561,12 +583,12 @@ class ApplyGroup:
                 net[family, key] = value
             elif kind == _DELETE:
                 net[family, key] = None
-            elif kind in ATOMIC_KINDS:
-                if self.cluster_version < EXTENDED_OPERATIONS:
-                    return _TOO_EARLY
+            elif kind in ATOMIC_KINDS or kind == MutationKind.ADD_TO_COUNTER:
+                if self.cluster_version < (EXTENDED_OPERATIONS if kind in ATOMIC_KINDS else ONE_REQUEST):
+                    return _TOO_EARLY if kind in ATOMIC_KINDS else _TOO_EARLY_FOR_ONE_REQUEST
                 effect.atomic = effect.atomic or AtomicOperations(self._newest_values(), self.cluster_version)
-                if refusal := effect.atomic.stage(position - 1, mutation, net, effect.clears):
-                    return refusal
+                if (end := effect.atomic.stage(position - 1, mutation, net, effect.clears)) is not None:
+                    return end
                 if not effect.atomic.wrote:
                     continue
             elif kind == MutationKind.CLEAR_RANGE:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar, cast
 
-from kvorum.core.cluster_version import EXTENDED_OPERATIONS, RESULTS
+from kvorum.core.cluster_version import EXTENDED_OPERATIONS, ONE_REQUEST, RESULTS
 from kvorum.core.codec import STEP_ITEMS, encode_commit, identified
 from kvorum.core.errors import ErrorCode
 from kvorum.core.limits import ATOMIC_VALUE_BYTES_MAX
@@ -88,6 +88,7 @@ _KINDS: Final = {
     "SET_KEEP_TTL": MutationKind.SET_KEEP_TTL,
     "REMOVE": MutationKind.REMOVE,
     "EXPIRE": MutationKind.EXPIRE,
+    "ADD_TO_COUNTER": MutationKind.ADD_TO_COUNTER,
 }
 _WITHOUT_VALUE: Final = (MutationKind.DELETE, MutationKind.IF_ABSENT, MutationKind.REMOVE, MutationKind.EXPIRE)
 _INTEGERS: Final = (MutationKind.ADD, MutationKind.MIN, MutationKind.MAX)
@@ -279,6 +280,8 @@ def _mutation(index: int, operation: Mapping[str, object], family: bytes, cluste
         refuse(ErrorCode.INVALID_OPERATION, text)
     if kind in LOOKUP_KINDS:
         check_cluster_version(cluster_version, RESULTS, str(name))
+    elif kind == MutationKind.ADD_TO_COUNTER:
+        check_cluster_version(cluster_version, ONE_REQUEST, str(name))
     if kind in _WITHOUT_VALUE:
         return Mutation(kind, family, key)
     if value is None:
@@ -290,7 +293,7 @@ def _mutation(index: int, operation: Mapping[str, object], family: bytes, cluste
         check_stamp(value, f"operations[{index}].value")
     elif kind == MutationKind.CLEAR_RANGE:
         check_cluster_version(cluster_version, EXTENDED_OPERATIONS, CLEAR_RANGE)
-    elif kind == MutationKind.INCREMENT and len(value) != COUNTER_BYTES:
+    elif kind in (MutationKind.INCREMENT, MutationKind.ADD_TO_COUNTER) and len(value) != COUNTER_BYTES:
         text = f"operations[{index}]: {name} takes a signed integer of {COUNTER_BYTES} bytes, not of {len(value)}"
         refuse(ErrorCode.INVALID_OPERATION, text)
     elif kind in ATOMIC_KINDS:

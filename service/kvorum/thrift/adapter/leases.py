@@ -2,27 +2,41 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, cast
+from itertools import islice
+from typing import TYPE_CHECKING, Final, cast
 
-from kvorum.core.cluster_version import EXTENDED_OPERATIONS
+from kvorum.core.cluster_version import EXTENDED_OPERATIONS, ONE_REQUEST
 from kvorum.core.codec import encode_operation, identified
+from kvorum.core.errors import ErrorCode
 from kvorum.core.limits import LEASES_LISTED_MAX
 from kvorum.core.operations import GrantLease, RevokeLease
+from kvorum.core.queues import HOLDER_BYTES_MAX, LOCKS, PLACE_BYTES_MAX, place_key, place_of
 from kvorum.security.accounts import Right
+from kvorum.statemachine.ranges import RangeQuery
 from kvorum.thrift.adapter.call import Call, ReadCall, WriteCall
 from kvorum.thrift.adapter.long_writes import LongWriteCall
 from kvorum.thrift.adapter.permissions import ForAdministrators, ForWriters, forbidden_end, foreign_lease
 from kvorum.thrift.adapter.validation import (
     check_cluster_version,
+    check_value,
     checked_identity,
     checked_lease,
     checked_level,
     checked_ttl,
     deadline_of,
     must_have,
+    refuse,
     refuse_missing,
 )
-from kvorum.thrift.protocol.codec import Fields, encode_reply, identity_of, optional_int, payload, raw_name
+from kvorum.thrift.protocol.codec import (
+    Fields,
+    encode_reply,
+    identity_of,
+    optional_bytes,
+    optional_int,
+    payload,
+    raw_name,
+)
 from kvorum.thrift.protocol.replies import renew_reply
 
 if TYPE_CHECKING:
@@ -35,6 +49,9 @@ if TYPE_CHECKING:
     from kvorum.thrift.adapter.edge import Edge
     from kvorum.thrift.adapter.long_writes import Steps
     from kvorum.thrift.protocol.fast import RenewFields
+
+FIRST_SLICES_MAX: Final = 4
+"""Of the look at a queue: enough to leave a gap (`statemachine.gaps`) where the earlier holders stood."""
 
 
 def _judged(call: Call, edge: Edge, required: str) -> tuple[Mapping[str, object], int, float]:
@@ -63,20 +80,51 @@ class _LeaseWrite(ForWriters, WriteCall):
 class GrantLeaseCall(_LeaseWrite):
     """grantLease: the id is the version at which the lease was granted, for a known retry that of its first attempt."""
 
-    __slots__ = ("number",)
+    __slots__ = ("number", "queue")
+
+    def forbidden(self, rights: Rights) -> Refusal | None:
+        """To join a queue it needs to read and write all of it."""
+        queue = optional_bytes(cast("Fields", self.fields)["queue"])
+        if not queue:
+            return super().forbidden(rights)
+        places = LOCKS, queue + b"\x00", queue + b"\xff"
+        return rights.range(Right.WRITE, *places) or rights.range(Right.READ, *places)
 
     def start(self) -> None:
         """Judge and hand to routing."""
-        fields, ttl_ms, deadline = _judged(self, self.connection.edge, "ttl_ms")
+        edge = self.connection.edge
+        fields, ttl_ms, deadline = _judged(self, edge, "ttl_ms")
         self.number = checked_ttl(ttl_ms)
-        access = self.connection.edge.access
-        owner = access.user_of(*self.connection.proofs).encode() if access.closed else b""
-        self.propose(GrantLease(ttl_ms, owner), fields, deadline)
+        self.queue = queue = optional_bytes(fields["queue"])
+        holder = optional_bytes(fields["holder"]) or b""
+        if queue is not None:
+            check_cluster_version(edge.state.cluster_version, ONE_REQUEST, "a lease that joins a queue")
+            if not 0 < len(queue) <= (most := edge.key_bytes_max - PLACE_BYTES_MAX):
+                refuse(ErrorCode.INVALID_KEY, f"queue: the name of a lock has 1 to {most} bytes, not {len(queue)}")
+            check_value(holder, HOLDER_BYTES_MAX, "holder")
+        owner = edge.access.user_of(*self.connection.proofs).encode() if edge.access.closed else b""
+        self.propose(GrantLease(ttl_ms, owner, queue or b"", holder), fields, deadline)
 
     def success_reply(self, index: Index, applied: Applied) -> bytes:
         """Encode the new lease."""
-        fields = {"success": True, "lease_id": applied.version or index, "ttl_ms": self.number}
+        lease_id = applied.version or index
+        fields: Fields = {"success": True, "lease_id": lease_id, "ttl_ms": self.number}
+        if self.queue is not None:
+            fields["place"], fields["first"] = place_of(lease_id), self._is_first(self.queue, lease_id)
         return encode_reply(self.method.name, self.seqid, fields)
+
+    def _is_first(self, queue: bytes, lease_id: Index) -> bool | None:
+        """
+        Whether the queue begins with its place; None if that takes long to find out.
+
+        Safety: any state that has the place will do, for nobody can join before it any more.
+        """
+        own = place_key(queue, lease_id)
+        query = RangeQuery(LOCKS, queue + b"\x00", end=own, end_or_equal=True, limit=1)
+        for found in islice(self.connection.edge.state.scan(query), FIRST_SLICES_MAX):
+            if not isinstance(found, int):
+                return bool(found.pairs) and found.pairs[0][0] == own
+        return None
 
 
 class RevokeLeaseCall(_LeaseWrite, LongWriteCall):

@@ -148,7 +148,7 @@ on integers make values as long as their operand.
 """
 
 _CONDITIONS: Final = (MutationKind.IF_ABSENT, MutationKind.IF_EQUAL)
-_ANSWERING: Final = (MutationKind.INCREMENT, MutationKind.REMOVE, MutationKind.EXPIRE)
+_ANSWERING: Final = (MutationKind.INCREMENT, MutationKind.REMOVE, MutationKind.EXPIRE, MutationKind.ADD_TO_COUNTER)
 """They tell the client what they found, and so need that right too."""
 
 

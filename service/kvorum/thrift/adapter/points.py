@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import struct
 from typing import TYPE_CHECKING, Final, cast
 
 from kvorum.core.errors import ErrorCode
@@ -32,11 +33,18 @@ if TYPE_CHECKING:
 LEVELS: Final = {name.encode(): level for name, level in CONSISTENCY_ALIASES.items()}
 """The usual spellings as they are on the wire."""
 
+_version_field: Final = struct.Struct(">BHq2x").pack
+
+
+def with_version(reply: bytes, version: Index) -> bytes:
+    """A reply of get or getRange, or the tail of one, with the last field ``read_version`` before its two stops."""
+    return reply[:-2] + _version_field(10, 37, version)
+
 
 class GetCall(ReadCall):
     """get: the newest value at a consistency level; a missing key is no error."""
 
-    __slots__ = ("family", "key")
+    __slots__ = ("family", "key", "versioned")
 
     def forbidden(self, rights: Rights) -> Refusal | None:
         """It needs to read the key."""
@@ -60,6 +68,7 @@ class GetCall(ReadCall):
         level = (LEVELS.get(consistency) or checked_level(consistency)) if consistency else routing.default_level
         self.family = checked_family(family) if family else b""
         self.key = key
+        self.versioned = consistency
         if not 0 < len(key) <= edge.key_bytes_max:
             check_key(key, edge.key_bytes_max)
         if routing.read(level, self, received, deadline):
@@ -67,11 +76,10 @@ class GetCall(ReadCall):
 
     def read(self) -> None:
         """Look the key up."""
-        value = self.connection.edge.state.get(self.family, self.key)
-        if value is None:
-            self.finish(GET_HEAD + self.seqid + GET_MISSING_TAIL)
-        else:
-            self.finish(found_reply(self.seqid, value))
+        state = self.connection.edge.state
+        value = state.get(self.family, self.key)
+        reply = GET_HEAD + self.seqid + GET_MISSING_TAIL if value is None else found_reply(self.seqid, value)
+        self.finish(with_version(reply, state.applied_index) if self.versioned else reply)
 
 
 class ReadVersionCall(ForClients, ReadCall):

@@ -10,7 +10,7 @@ from kvorum.core.limits import WHOLE_RESPONSE_BYTES_MAX
 from kvorum.security.accounts import Right
 from kvorum.statemachine.ranges import RangeQuery, keys_of
 from kvorum.thrift.adapter.call import ReadCall
-from kvorum.thrift.adapter.points import LEVELS, check_family_exists
+from kvorum.thrift.adapter.points import LEVELS, check_family_exists, with_version
 from kvorum.thrift.adapter.validation import check_version, checked_family, checked_level, deadline_of, must_have
 from kvorum.thrift.faults import FaultTarget
 from kvorum.thrift.protocol.codec import APPENDED, Fields, optional_bytes, optional_int, raw_name
@@ -68,6 +68,7 @@ class RangeCall(ReadCall):
         "template",
         "used_s",
         "version",
+        "versioned",
     )
 
     def __init__(self, connection: Owner, method: Method, seqid: bytes, received: float, fields: object) -> None:
@@ -76,6 +77,8 @@ class RangeCall(ReadCall):
         """Bytes taken from `Edge.large_replies`."""
         self.reserved = 0
         """Bytes taken from `Edge.backlog`, while a page is made."""
+        self.versioned = False
+        """Whether the reply names its version."""
 
     def forbidden(self, rights: Rights) -> Refusal | None:
         """It needs to read all of the range, whatever is in it."""
@@ -91,6 +94,7 @@ class RangeCall(ReadCall):
         self.version: Index | None = None
         self._judge(fields)
         consistency = raw_name(fields["consistency"])
+        self.versioned = bool(consistency)
         routing = edge.routing
         level = (LEVELS.get(consistency) or checked_level(consistency)) if consistency else routing.default_level
         if routing.read(level, self, self.received, self.deadline):
@@ -203,7 +207,7 @@ class RangeCall(ReadCall):
     def _answer(self, tail: bytes) -> None:
         chunks = self.chunks
         chunks[0] = self.template.head(self.seqid, self.count)
-        chunks.append(tail)
+        chunks.append(with_version(tail, self.version or 0) if self.versioned else tail)
         if not self.lent:
             self._give_back()
             self.finish(b"".join(chunks))
