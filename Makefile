@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo quick test coverage e2e e2e-kind check fix bench strategies calls endurance restart sim crash teeth abuse lock docs aiorocksdb raftos clean
+.PHONY: help install demo quick test coverage e2e e2e-kind check fix bench programs strategies calls endurance restart sim crash teeth abuse lock docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -58,6 +58,9 @@ fix: $(READY) ## format the code and fix what lint can fix
 bench: $(READY) ## measure the speed of three nodes, and of etcd if it is installed
 	@$(NEED_C)
 	@$(BIN)/python e2e/bench/bench.py $(BENCH)
+
+programs: $(READY) ## measure the calls of Python programs beside etcd, Redis and diskcache; PROGRAMS=--help
+	@$(BIN)/python e2e/bench/programs.py $(PROGRAMS)
 
 strategies: $(READY) ## read with every strategy and consistency level, on 1, 3 and 5 nodes
 	@$(BIN)/python e2e/bench/strategies.py $(STRATEGIES)

@@ -62,9 +62,9 @@ scheme = "slate"
 
 
 def site_pages() -> dict[Path, Path]:
-    """Every page, and the style sheet: its file in the repository, and its path on the site."""
+    """Every page and picture, and the style sheet: its file in the repository, and its path on the site."""
     docs = ROOT / "docs"
-    files = sorted([*docs.rglob("*.md"), docs / "site.css"])
+    files = sorted([*docs.rglob("*.md"), *docs.rglob("*.svg"), docs / "site.css"])
     return {path: path.relative_to(docs) for path in files} | {
         ROOT / name: Path(place) for name, place in ELSEWHERE.items()
     }

@@ -1,4 +1,4 @@
-"""Three fresh nodes of kvorum, or of etcd, on loopback, and what can be seen of their processes."""
+"""Three nodes of kvorum, etcd or Redis on loopback, and what can be seen of their processes."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 NODES = 3
-START_S_MAX = 30.0
+START_S_MAX = 120.0
 STOP_S_MAX = 20.0
 HTTP_OK = 200
 
@@ -29,7 +29,11 @@ class ClusterError(Exception):
 
 
 class Cluster:
-    """Processes that were started for one bench and end with it; with certificates, every port has TLS."""
+    """
+    Processes that were started for one bench and end with it; with certificates, every port has TLS.
+
+    They go on with the data and the ports that an earlier cluster left in the folder.
+    """
 
     name = "cluster"
     protocol = ""
@@ -38,7 +42,7 @@ class Cluster:
         """Nothing runs before `start`."""
         self.certificates = certificates
         self.folder = folder / self.name
-        self.folder.mkdir(parents=True)
+        self.folder.mkdir(parents=True, exist_ok=True)
         self.nodes: Sequence[Process] = []
         self.endpoints: list[str] = []
 
@@ -95,7 +99,15 @@ class Cluster:
 
     def cpu_seconds(self) -> list[float]:
         """CPU time of each node since its start."""
-        return [node.cpu_seconds() for node in self.nodes]
+        self.check()
+        # The number is what clock_getcpuclockid gives; /proc counts in steps of 10 ms.
+        return [time.clock_gettime(~node.pid << 3 | 2) for node in self.nodes]
+
+    def _ports(self, count: int) -> list[int]:
+        kept = self.folder / "ports.json"
+        if not kept.exists():
+            kept.write_text(json.dumps(find_free_ports(count)))
+        return json.loads(kept.read_text())
 
     def _wait(self, look: Callable[[], Any], what: str, timeout_s: float = START_S_MAX) -> Any:
         try:
@@ -117,6 +129,10 @@ class Kvorum(Cluster):
         """Nothing runs before `start`."""
         super().__init__(folder, certificates)
         self._cluster = LocalCluster(self.folder, size=nodes, settings=settings, certificates=certificates)
+        chosen = json.dumps(self._cluster.endpoints)
+        self._cluster.nodes = [self._cluster.make_node(*each) for each in enumerate(self._ports(nodes))]
+        config = self._cluster.config
+        config.write_text(config.read_text().replace(chosen, json.dumps(self._cluster.endpoints)))
         self.nodes = self._cluster.nodes
         self.endpoints = self._cluster.endpoints
         self.data_directory = self._cluster.data_directory
@@ -162,15 +178,18 @@ class Kvorum(Cluster):
 
 
 class Etcd(Cluster):
-    """Three etcd processes with their default settings."""
+    """Three etcd processes with their default settings, but for the flags."""
 
     name = "etcd"
     protocol = "grpc"
 
-    def __init__(self, folder: Path, binary: str, certificates: Certificates | None = None) -> None:
+    def __init__(
+        self, folder: Path, binary: str, certificates: Certificates | None = None, flags: Sequence[str] = ()
+    ) -> None:
         """Nothing runs before `start`."""
         super().__init__(folder, certificates)
         self.binary = binary
+        self.flags = flags
 
     def version(self) -> str:
         """First line of `etcd --version`."""
@@ -178,8 +197,8 @@ class Etcd(Cluster):
         return output.stdout.splitlines()[0]
 
     def start(self) -> None:
-        """Start a new static cluster and wait for its leader."""
-        ports = find_free_ports(2 * NODES)
+        """Start a static cluster and wait for its leader."""
+        ports = self._ports(2 * NODES)
         pairs = list(zip(ports[:NODES], ports[NODES:], strict=True))
         self.endpoints = [f"127.0.0.1:{client}" for client, _ in pairs]
         scheme = "http" if self.certificates is None else "https"
@@ -202,7 +221,7 @@ class Etcd(Cluster):
                 options |= {f"peer-{name}": path for name, path in files.items()} | {"peer-client-cert-auth": "true"}
                 options |= {name: path for name, path in files.items() if name != "trusted-ca-file"}
             flags = [f"--{key}={value}" for key, value in options.items()]
-            node = Process([self.binary], flags, self.folder / f"node{number}.out")
+            node = Process([self.binary, *self.flags], flags, self.folder / f"node{number}.out")
             node.not_inherited = ("ETCD_",)
             self.nodes = [*self.nodes, node]
         super().start()
@@ -228,3 +247,38 @@ class Etcd(Cluster):
             connection.request("POST", path, body=json.dumps(body))
             response = connection.getresponse()
             return json.loads(response.read()) if response.status == HTTP_OK else {}
+
+
+class Redis(Cluster):
+    """A primary and two replicas, which all sync every write. It needs the Python package `redis`."""
+
+    name = "redis"
+
+    def start(self) -> None:
+        """Start them and wait until the replicas have everything on their disks."""
+        ports = self._ports(NODES)
+        self.endpoints = [f"127.0.0.1:{port}" for port in ports]
+        for number, port in enumerate(ports):
+            data = self.folder / f"data{number}"
+            data.mkdir(exist_ok=True)
+            flags = ["--bind", "127.0.0.1", "--port", str(port), "--dir", str(data), "--save", ""]
+            flags += ["--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0"]
+            flags += ["--hz", "100"]  # how often it looks for timeouts, such as that of WAITAOF
+            flags += ["--replicaof", "127.0.0.1", str(ports[0])] if number else []
+            self.nodes = [*self.nodes, Process(["redis-server"], flags, self.folder / f"node{number}.out")]
+        super().start()
+
+    def find_leader(self) -> str | None:
+        """The primary, if no node is still loading, copying or rewriting its data."""
+        import redis  # noqa: PLC0415 - the other clusters work without it
+
+        for endpoint in self.endpoints:
+            try:
+                with redis.Redis.from_url(f"redis://{endpoint}") as client:
+                    info = client.info()
+            except redis.ConnectionError:
+                return None
+            busy = info["loading"] or info["aof_rewrite_in_progress"] or info["aof_rewrite_scheduled"]
+            if busy or info.get("master_link_status") == "down":
+                return None
+        return self.endpoints[0]

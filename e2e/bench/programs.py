@@ -1,0 +1,256 @@
+"""
+What Python programs get: eight calls through each store's blocking client, in alternating runs.
+
+Three nodes of kvorum run beside three of etcd and a Redis with two replicas, and `file:` beside diskcache. Each store
+is filled and restarted first. Exit status: 0 if all was measured, 2 if something is missing, failed or answered
+wrongly. Linux only.
+"""
+
+from __future__ import annotations
+
+import argparse
+import importlib.metadata
+import json
+import multiprocessing
+import os
+import platform
+import re
+import secrets
+import shutil
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import programs_page
+from clusters import Cluster, ClusterError, Etcd, Kvorum, Redis
+from programs_load import CALLS, Run, connect, do, random_text
+from programs_stores import FILL_BATCH, PAGE
+
+import kvorum
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+ROOT: Final = Path(__file__).resolve().parents[2]
+RIVALS: Final = {"kvorum": ("etcd", "redis"), "file": ("diskcache",)}
+PACKAGES: Final = {"etcd": "etcd3", "redis": "redis", "diskcache": "diskcache"}
+SERVERS: Final = {
+    "etcd": ("etcd", (3, 4), "github.com/etcd-io/etcd/releases"),
+    "redis": ("redis-server", (7, 2), "conda-forge has it"),
+}
+WARM_UP_S: Final = 0.1
+SETTLE_S_MAX: Final = 45.0
+
+
+def server_version(program: str) -> str:
+    """Empty if it is not on PATH."""
+    if shutil.which(program) is None:
+        return ""
+    said = subprocess.run([program, "--version"], capture_output=True, text=True, check=False).stdout
+    return found[0] if (found := re.search(r"\d+\.\d+\.\d+", said)) else ""
+
+
+def missing(rivals: list[str]) -> Iterator[str]:
+    """What must be installed first."""
+    for rival in rivals:
+        package = PACKAGES[rival]
+        if subprocess.run([sys.executable, "-c", f"import {package}"], capture_output=True, check=False).returncode:
+            also = " 'protobuf<3.21'" if rival == "etcd" else ""
+            yield f"the package {package}: {sys.executable} -m pip install {package}{also}"
+        if rival in SERVERS:
+            program, oldest, source = SERVERS[rival]
+            if tuple(map(int, re.findall(r"\d+", server_version(program)))) < oldest:
+                yield f"{program} {oldest[0]}.{oldest[1]} or newer on PATH ({source})"
+
+
+def circumstances(folder: Path, options: argparse.Namespace) -> dict[str, Any]:
+    """Versions, hardware and sizes."""
+    versions = {"kvorum": kvorum.__version__, "Python": platform.python_version()}
+    for rival in options.against:
+        if rival in SERVERS:
+            versions[programs_page.NAMES[rival]] = server_version(SERVERS[rival][0])
+        versions["redis-py" if rival == "redis" else PACKAGES[rival]] = importlib.metadata.version(PACKAGES[rival])
+    syncs = []
+    with tempfile.TemporaryFile(dir=folder, buffering=0) as file:
+        for _ in range(50):
+            file.write(bytes(4096))
+            began = time.perf_counter()
+            os.fdatasync(file)
+            syncs.append(time.perf_counter() - began)
+    model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text(encoding="utf-8"))
+    return {
+        "versions": versions,
+        "cpu": model[1] if model else platform.machine(),
+        "cores": len(os.sched_getaffinity(0)),
+        "memory_gib": os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30,
+        "fsync_ms": statistics.median(syncs) * 1000,
+        "load": os.getloadavg()[0],
+    } | {name: getattr(options, name) for name in ("keys", "rounds", "seconds")}
+
+
+class Store:
+    """One of the stores, with its servers if it has any. It is filled unless an earlier run left it so."""
+
+    def __init__(self, name: str, folder: Path, keys: int) -> None:
+        self.name, self.folder, self.keys = name, folder, keys
+        self.cluster: Cluster | None = None
+
+    def fill(self) -> None:
+        """Write the records, and stop."""
+        filled = self.folder / f"{self.name}.filled"
+        if not filled.exists():
+            began = time.monotonic()
+            with self.started(), self.programs(1) as (program,):
+                program.submit(do, "fill").result()
+            filled.touch()
+            print(f"{self.name}: {self.keys:,} keys written in {time.monotonic() - began:.0f} s", flush=True)
+
+    @contextmanager
+    def started(self) -> Iterator[None]:
+        """Let its servers run."""
+        if self.name == "etcd":
+            self.cluster = Etcd(self.folder, "etcd", flags=[f"--max-txn-ops={FILL_BATCH}"])
+        elif self.name in ("kvorum", "redis"):
+            self.cluster = (Kvorum if self.name == "kvorum" else Redis)(self.folder)
+        with self.cluster or ExitStack():
+            yield
+
+    def _address(self) -> str:
+        if self.cluster is None:
+            return f"{'file:' if self.name == 'file' else ''}{self.folder / self.name}"
+        return f"kvorum://{','.join(self.cluster.endpoints)}/bench" if self.name == "kvorum" else self.cluster.leader
+
+    @contextmanager
+    def programs(self, count: int) -> Iterator[list[ProcessPoolExecutor]]:
+        """Processes with a connection each."""
+        with ExitStack() as stack:
+            spawn = multiprocessing.get_context("spawn")
+            programs = [stack.enter_context(ProcessPoolExecutor(1, spawn)) for _ in range(count)]
+            address = self._address()
+            for connected in [program.submit(connect, self.name, address, self.keys) for program in programs]:
+                connected.result()
+            yield programs
+            for program in programs:
+                program.submit(do, "close").result()
+
+    def cpu_seconds(self) -> float:
+        """Of all its servers."""
+        return sum(self.cluster.cpu_seconds()) if self.cluster else 0.0
+
+    def run(self, programs: list[ProcessPoolExecutor], call: str, seconds: float) -> dict[str, float]:
+        """Calls per second, and CPU time for one call."""
+        begin = time.monotonic() + 0.02
+        run = Run(call, secrets.token_hex(4), random_text(), begin, begin + seconds)
+        cpu = self.cpu_seconds()
+        outcomes = [each.result() for each in [program.submit(do, "repeat", run) for program in programs]]
+        cpu = self.cpu_seconds() - cpu
+        numbers = [number for outcome in outcomes for number in outcome.numbers]
+        programs[0].submit(do, "read_back", run, numbers).result()
+        return {
+            "rate": len(numbers) / max(outcome.seconds for outcome in outcomes),
+            "client_us": sum(outcome.cpu_seconds for outcome in outcomes) / len(numbers) * 1e6,
+            "nodes_us": cpu / len(numbers) * 1e6,
+        }
+
+
+def settle(stores: list[Store]) -> None:
+    """Wait until the servers have finished what they do after a start, so that none takes another's CPU."""
+    deadline = time.monotonic() + SETTLE_S_MAX
+    while time.monotonic() < deadline:
+        before = sum(store.cpu_seconds() for store in stores)
+        time.sleep(0.5)
+        if sum(store.cpu_seconds() for store in stores) - before < 0.1:
+            return
+    print(f"the servers are still busy {SETTLE_S_MAX:.0f} s after their start; measuring anyway", flush=True)
+
+
+def compare(stores: list[Store], count: int, options: argparse.Namespace) -> Iterator[dict[str, Any]]:
+    """A row of the report for each call."""
+    with ExitStack() as stack:
+        sides = [(store, stack.enter_context(store.programs(count))) for store in stores]
+        for call in options.only:
+            runs: dict[str, list[dict[str, float]]] = {store.name: [] for store in stores}
+            for store, programs in sides:
+                store.run(programs, call, WARM_UP_S)
+            for _ in range(options.rounds):
+                for store, programs in sides:
+                    runs[store.name].append(store.run(programs, call, options.seconds))
+            row = {"call": call, "programs": count, "runs": runs}
+            print(programs_page.line(row), flush=True)
+            yield row
+
+
+def measure(folder: Path, options: argparse.Namespace) -> dict[str, Any]:
+    """The report."""
+    folder = folder.absolute() / f"{options.keys}-keys"
+    folder.mkdir(parents=True, exist_ok=True)
+    report = circumstances(folder, options) | {"rows": [], "memory_mib": {}}
+    groups = [
+        [Store(name, folder, options.keys) for name in (ours, *chosen)]
+        for ours, rivals in RIVALS.items()
+        if (chosen := [rival for rival in rivals if rival in options.against])
+    ]
+    with ThreadPoolExecutor(5) as threads:
+        list(threads.map(Store.fill, [store for stores in groups for store in stores]))
+    for stores in groups:
+        with ExitStack() as stack:
+            for store in stores:
+                stack.enter_context(store.started())
+            settle(stores)
+            for count in options.programs if stores[0].cluster else [1]:
+                report["rows"] += compare(stores, count, options)
+            report["memory_mib"] |= {each.name: max(each.cluster.resident_mib()) for each in stores if each.cluster}
+    return report
+
+
+def parse() -> argparse.Namespace:
+    """The options."""
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    add = parser.add_argument
+    add("--only", nargs="+", choices=CALLS, default=list(CALLS), metavar="CALL", help=f"of {', '.join(CALLS)}")
+    add("--against", nargs="+", choices=list(PACKAGES), default=list(PACKAGES))
+    add("--programs", nargs="+", type=int, default=[1, 8], metavar="N", help="that use a cluster at once (1 8)")
+    add("--keys", type=int, default=1_000_000, help="in each store (%(default)s)")
+    add("--rounds", type=int, default=5, help="alternations (%(default)s)")
+    add("--seconds", type=float, default=0.4, help="of one run (%(default)s)")
+    add("--dir", type=Path, help="keep the data here, and use it again without filling; a million keys take 5 GB")
+    add("--json", type=Path, help="keep every run in this file")
+    add("--report", type=Path, help="measure nothing: take the runs that --json kept")
+    add("--publish", action="store_true", help="write docs/performance.md, its picture and the README's headline")
+    options = parser.parse_args()
+    if min(options.keys, options.rounds, options.seconds, *options.programs) <= 0 or options.keys % PAGE:
+        parser.error(f"numbers must be positive, and --keys a multiple of {PAGE}")
+    if options.publish and any(getattr(options, n) != parser.get_default(n) for n in ("only", "against", "programs")):
+        parser.error("--publish needs all rows: leave out --only, --against and --programs")
+    return options
+
+
+def main() -> int:
+    """Measure, print, and publish."""
+    options = parse()
+    if not options.report and (lacking := list(missing(options.against))):
+        print("programs: install first, or leave a store out with --against:", *lacking, sep="\n  ", file=sys.stderr)
+        return 2
+    try:
+        with tempfile.TemporaryDirectory(prefix="kvorum-programs-") as scratch:
+            folder = options.dir or Path(scratch)
+            report = json.loads(options.report.read_text()) if options.report else measure(folder, options)
+        if options.json:
+            options.json.write_text(json.dumps(report))
+        print(f"\n{programs_page.section(report)}")
+        if options.publish:
+            programs_page.publish(report, ROOT)
+    except (ClusterError, kvorum.KvorumError, OSError, RuntimeError, ValueError) as error:
+        print(f"programs: {error}", file=sys.stderr)
+        return 2
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,191 @@
+"""The report of programs.py as a section of docs/performance.md, a picture, and the README's headline."""
+
+from __future__ import annotations
+
+import math
+import statistics
+from typing import TYPE_CHECKING, Any, Final
+
+from programs_load import CALLS
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+    from pathlib import Path
+
+Report = dict[str, Any]
+Row = dict[str, Any]
+"""A call, a number of programs, and the runs of each store; kvorum's come first."""
+
+NAMES: Final = {"kvorum": "kvorum", "etcd": "etcd", "redis": "Redis", "file": "`file:`", "diskcache": "diskcache"}
+RIVALS: Final = ("etcd", "redis", "diskcache")
+BEGIN: Final = "<!-- begin: written by make programs -->"
+END: Final = "<!-- end: written by make programs -->"
+PICTURE: Final = "programs.svg"
+
+
+def _median(row: Row, store: str, figure: str) -> float:
+    return statistics.median(run[figure] for run in row["runs"][store])
+
+
+def _ratio(row: Row, rival: str) -> float:
+    """Of the rates: the median over the rounds, in each of which both stores met the same machine."""
+    pairs = zip(next(iter(row["runs"].values())), row["runs"][rival], strict=True)
+    return statistics.median(ours["rate"] / theirs["rate"] for ours, theirs in pairs)
+
+
+def _rows(report: Report, store: str) -> list[Row]:
+    return [row for row in report["rows"] if store in row["runs"]]
+
+
+def _mean(report: Report, rival: str) -> float:
+    return statistics.geometric_mean(_ratio(row, rival) for row in _rows(report, rival))
+
+
+def line(row: Row) -> str:
+    """One row for the terminal."""
+    ours, *rivals = row["runs"]
+    ratios = "".join(f"  / {rival} {_ratio(row, rival):5.2f}" for rival in rivals)
+    return f"{ours:7}{row['programs']:2} × {row['call']:10}{_median(row, ours, 'rate'):8,.0f}/s{ratios}"
+
+
+def _table(head: list[str], body: list[list[str]]) -> str:
+    first, *others = (f"| {' | '.join(cells)} |" for cells in (head, *body))
+    return "\n".join([first, "|" + "---|" * len(head), *others])
+
+
+def _rates(report: Report, rows: list[Row]) -> str:
+    ours, *rivals = stores = list(rows[0]["runs"])
+    head = ["call", "programs", *(f"{NAMES[store]}, per second" for store in stores)]
+    body = [
+        [row["call"], str(row["programs"])]
+        + [f"{_median(row, store, 'rate'):,.0f}" for store in stores]
+        + [f"{_ratio(row, rival):.2f}" for rival in rivals]
+        for row in rows
+    ]
+    means = ["geometric mean", "", *[""] * len(stores), *(f"**{_mean(report, rival):.2f}**" for rival in rivals)]
+    return _table(head + [f"{NAMES[ours]} / {NAMES[rival]}" for rival in rivals], [*body, means])
+
+
+def _costs(rows: list[Row]) -> str:
+    places = (("client_us", "client"), ("nodes_us", "nodes"))
+    columns = [(store, figure, place) for figure, place in places for store in rows[0]["runs"]]
+    body = [[row["call"], *(f"{_median(row, store, figure):,.0f}" for store, figure, _ in columns)] for row in rows]
+    return _table(["call", *(f"{NAMES[store]}, {place}" for store, _, place in columns)], body)
+
+
+def section(report: Report) -> str:
+    """All figures as Markdown."""
+    versions = ", ".join(f"{name} {version}" for name, version in report["versions"].items())
+    parts = [
+        (
+            f"Restarted stores with {report['keys']:,} keys; medians of {report['rounds']} alternating runs of "
+            f"{report['seconds']:g} s. {versions}. Servers and programs shared {report['cores']} cores "
+            f"({report['cpu']}) and {report['memory_gib']:.0f} GiB; an fsync took {report['fsync_ms']:.2f} ms, and the "
+            f"load average before the run was {report['load']:.1f}."
+        )
+    ]
+    parts += [_rates(report, rows) for ours in ("kvorum", "file") if (rows := _rows(report, ours))]
+    if alone := [row for row in _rows(report, "kvorum") if row["programs"] == 1]:
+        parts += ["CPU time for one call of one program, in µs, in its client and in all three nodes:", _costs(alone)]
+    if report["memory_mib"]:
+        sizes = ", ".join(f"{NAMES[store]} {mib:,.0f} MiB" for store, mib in report["memory_mib"].items())
+        parts.append(f"Resident memory of the largest node after the run: {sizes}.")
+    return "\n\n".join(parts)
+
+
+def headline(report: Report) -> str:
+    """For the README."""
+    ratios = [_ratio(row, "etcd") for row in _rows(report, "etcd")]
+    return (
+        f"Python programs get **{_mean(report, 'etcd'):.2f} times the rate of etcd {report['versions']['etcd']}** from "
+        f"three nodes ({min(ratios):.2f} to {max(ratios):.2f}, depending on the call), and "
+        f"{_mean(report, 'redis'):.2f} times that of a Redis that syncs each write to two disks. `file:` has "
+        f"{_mean(report, 'diskcache'):.2f} times the rate of diskcache. These are geometric means over eight common "
+        f"calls, on restarted stores with {report['keys']:,} keys and {report['cores']} cores for everything."
+    )
+
+
+# The picture has a background of its own, as a page may be dark on a system that is light.
+_STYLE: Final = """<style>
+svg{--paper:#fff;--ink:#1f2328;--grid:#d1d9e0;--one:#0969da;--many:#bc4c00}
+@media (prefers-color-scheme:dark){svg{--paper:#151b23;--ink:#e6edf3;--grid:#3d444d;--one:#4493f8;--many:#f0883e}}
+text{font:12px system-ui,sans-serif;fill:#1f2328;fill:var(--ink)}
+.title{font-size:14px;font-weight:600}.value{font-size:11px}
+.paper{fill:#fff;fill:var(--paper)}
+.grid{stroke:#d1d9e0;stroke:var(--grid)}.par{stroke:#1f2328;stroke:var(--ink)}
+.one{fill:#0969da;fill:var(--one)}.many{fill:#bc4c00;fill:var(--many)}
+</style>"""
+_LEFT, _TOP, _PANEL, _STEP, _BAR = 80, 84, 260, 34, 12
+_BOTTOM: Final = _TOP + _STEP * len(CALLS)
+
+
+def _text(x: float, y: float, text: str, anchor: str = "start", kind: str = "label") -> str:
+    return f'<text x="{x:.0f}" y="{y:.0f}" text-anchor="{anchor}" class="{kind}">{text}</text>'
+
+
+def _bar(x: float, y: float, width: float, programs: int) -> str:
+    kind = "one" if programs == 1 else "many"
+    return f'<rect x="{x:.1f}" y="{y:.0f}" width="{max(width, 1):.1f}" height="{_BAR}" class="{kind}"/>'
+
+
+def _panel(report: Report, rival: str, left: int, doublings: range) -> Iterator[str]:
+    """Bars from 1 to each ratio, on a logarithmic scale."""
+
+    def x_of(ratio: float) -> float:
+        return left + 36 + (math.log2(ratio) - doublings[0]) / (len(doublings) - 1) * (_PANEL - 72)
+
+    title = f"{'file:' if rival == 'diskcache' else 'kvorum'} / {NAMES[rival]}, mean {_mean(report, rival):.2f}"
+    yield _text(left + _PANEL / 2, _TOP - 14, title, "middle", "title")
+    for doubling in doublings:
+        x = x_of(2**doubling)
+        yield f'<path d="M{x:.1f} {_TOP - 4}V{_BOTTOM}" class="{"grid" if doubling else "par"}"/>'
+        if len(doublings) < 9 or doubling % 2 == 0:
+            yield _text(x, _BOTTOM + 16, str(2**doubling) if doubling >= 0 else f"1/{2**-doubling}", "middle")
+    for row in _rows(report, rival):
+        ratio = _ratio(row, rival)
+        y = _TOP + _STEP * CALLS.index(row["call"]) + (2 if row["programs"] == 1 else 3 + _BAR)
+        start, end = sorted((x_of(1), x_of(ratio)))
+        yield _bar(start, y, end - start, row["programs"])
+        x, anchor = (end + 4, "start") if ratio >= 1 else (start - 4, "end")
+        yield _text(x, y + 10, f"{ratio:.2f}", anchor, "value")
+
+
+def picture(report: Report) -> str:
+    """The ratios as SVG."""
+    logs = [math.log2(_ratio(row, rival)) for rival in RIVALS for row in _rows(report, rival)]
+    doublings = range(math.floor(min(-1, *logs)), math.ceil(max(1, *logs)) + 1)
+    width, height = _LEFT + _PANEL * len(RIVALS), _BOTTOM + 30
+    parts = [
+        f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}" viewBox="0 0 {width} {height}">',
+        _STYLE,
+        f'<rect width="{width}" height="{height}" rx="6" class="paper"/>',
+        _text(16, 28, "Calls per second, as a ratio. To the right of 1, kvorum is faster.", kind="title"),
+    ]
+    for place, programs in enumerate(sorted({row["programs"] for row in report["rows"]})):
+        x = width - 220 + 105 * place
+        parts += [_bar(x, 18, _BAR, programs), _text(x + 18, 28, f"{programs} program{'s' * (programs > 1)}")]
+    parts += [_text(16, _TOP + _STEP * place + 18, call) for place, call in enumerate(CALLS)]
+    for place, rival in enumerate(RIVALS):
+        parts += _panel(report, rival, _LEFT + _PANEL * place, doublings)
+    return "\n".join([*parts, "</svg>\n"])
+
+
+def _with_section(page: Path, text: str) -> str:
+    before, begin, rest = page.read_text(encoding="utf-8").partition(BEGIN)
+    _, end, after = rest.partition(END)
+    if not end:
+        msg = f"{page} lacks the lines {BEGIN} and {END}"
+        raise ValueError(msg)
+    return f"{before}{begin}\n\n{text}\n\n{end}{after}"
+
+
+def publish(report: Report, root: Path) -> None:
+    """Replace the marked sections and the picture; nothing if a mark or a row is missing."""
+    if [len(_rows(report, rival)) // len(CALLS) for rival in RIVALS] != [2, 2, 1]:
+        msg = "only a run with all calls, stores and numbers of programs can be published"
+        raise ValueError(msg)
+    readme, page = root / "README.md", root / "docs/performance.md"
+    figures = f"![The ratios of the tables below, as bars]({PICTURE})\n\n{section(report)}"
+    texts = {readme: _with_section(readme, headline(report)), page: _with_section(page, figures)}
+    for path, text in (texts | {page.with_name(PICTURE): picture(report)}).items():
+        path.write_text(text, encoding="utf-8")

@@ -1,0 +1,92 @@
+"""The benchmark of Python programs: its checks of the answers, and the pages that it writes."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+from xml.etree import ElementTree as ET
+
+import programs_page
+import pytest
+from programs_load import CALLS, Program, Run, WrongAnswerError, random_text
+
+ROOT = Path(__file__).resolve().parents[3]
+PAGES = ("README.md", "docs/performance.md")
+
+
+def _report():
+    """Against etcd, one program has the ratio 4 and eight have 1. The quotient of the medians would be 2 and 0.5."""
+
+    def runs(*rates):
+        return [{"rate": rate, "client_us": 70, "nodes_us": 300} for rate in rates]
+
+    ours = runs(400, 800, 1600)
+    rows = [
+        {"call": call, "programs": count, "runs": {"kvorum": ours, "etcd": etcd, "redis": runs(800, 1600, 3200)}}
+        for count, etcd in ((1, runs(100, 800, 400)), (8, runs(400, 3200, 1600)))
+        for call in CALLS
+    ]
+    rows += [{"call": call, "programs": 1, "runs": {"file": runs(1), "diskcache": runs(20)}} for call in CALLS]
+    machine = {"cpu": "Z80", "cores": 2, "memory_gib": 8, "fsync_ms": 0.25, "load": 0, "memory_mib": {"kvorum": 90}}
+    return machine | {"versions": {"etcd": "3.7.1"}, "keys": 1000, "rounds": 3, "seconds": 1, "rows": rows}
+
+
+@pytest.fixture
+def root(tmp_path):
+    (tmp_path / "docs").mkdir()
+    for page in PAGES:
+        shutil.copy(ROOT / page, tmp_path / page)
+    return tmp_path
+
+
+def test_publishing_replaces_the_marked_sections_and_nothing_else(root):
+    """The real pages get medians of the rounds' ratios and their geometric mean, also when they had figures before."""
+    programs_page.publish(_report() | {"cpu": "Z81"}, root)
+    programs_page.publish(_report(), root)
+
+    readme, page = ((root / name).read_text() for name in PAGES)
+    assert "**2.00 times the rate of etcd 3.7.1** from three nodes (1.00 to 4.00" in readme
+    assert "| get | 1 | 800 | 400 | 1,600 | 4.00 | 0.50 |" in page
+    assert "| lock | 70 | 70 | 70 | 300 | 300 | 300 |" in page
+    assert "Z80" in page
+    assert "Z81" not in page
+    for name, text in zip(PAGES, (readme, page), strict=True):
+        original = (ROOT / name).read_text()
+        assert text.split(programs_page.BEGIN)[0] == original.split(programs_page.BEGIN)[0]
+        assert text.split(programs_page.END)[1:] == original.split(programs_page.END)[1:]
+    values = ET.parse(root / "docs/programs.svg").findall("{*}text[@class='value']")
+    assert [value.text for value in values] == ["4.00"] * 8 + ["1.00"] * 8 + ["0.50"] * 16 + ["0.05"] * 8
+    assert all(float(value.get("x")) > 0 for value in values)
+
+
+def test_nothing_is_published_without_all_rows_and_marks(root):
+    """The headline never comes from a part of the calls, nor without its page."""
+    with pytest.raises(ValueError, match="all calls"):
+        programs_page.publish(_report() | {"rows": _report()["rows"][1:]}, root)
+    (root / PAGES[1]).write_text("# Performance\n")
+    with pytest.raises(ValueError, match="performance.md lacks"):
+        programs_page.publish(_report(), root)
+
+    assert (root / "README.md").read_text() == (ROOT / "README.md").read_text()
+
+
+@pytest.fixture
+def program():
+    program = Program("file", "memory:", 100)
+    program.fill()
+    yield program
+    program.close()
+
+
+@pytest.mark.parametrize("call", CALLS)
+def test_a_call_passes_its_check_until_the_data_is_lost(program, call):
+    """Each call works with today's client, and its check notices missing keys; a lock leaves none."""
+    run = Run(call, "run", random_text(), 0, 0)
+    numbers = program.repeat(run).numbers
+    program.read_back(run, numbers)
+    db = program.store.db
+    db.run(lambda tr: [tr.delete(key) for key, _ in tr.items(())])
+
+    if call != "lock":
+        with pytest.raises(WrongAnswerError):
+            program.repeat(run) if call in ("get", "scan-100") else program.read_back(run, numbers)
