@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvorum_client.errors import InvalidRequestError
-from kvorum_client.wire import new_struct
+from kvorum_client.wire import struct_type
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
@@ -21,7 +21,7 @@ PAGE_KEYS: Final = 1000
 
 def operation(kind: str, key: bytes, value: bytes | None, family: str | None, **more: object) -> object:
     """One step of a commit."""
-    made: object = new_struct("Operation", type=kind, key=key, value=value, column_family=family, **more)
+    made: object = struct_type("Operation")(kind, key, value, family, **more)
     return made
 
 

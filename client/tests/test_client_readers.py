@@ -1,5 +1,7 @@
 """The short ways of the client's codecs give what the general ones give."""
 
+import json
+
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -33,6 +35,10 @@ def values(kind, inner=None):
         return SIMPLE[kind]
     specs = inner.thrift_spec.values()
     return st.builds(inner, **{s[1]: values(s[0], s[2]) if s[-1] else st.none() | values(s[0], s[2]) for s in specs})
+
+
+def containers(inner):
+    return st.lists(inner, max_size=2) | st.dictionaries(st.text(max_size=2), inner, max_size=2)
 
 
 def general(name, data):
@@ -102,3 +108,17 @@ def test_page_is_decoded_as_pair_by_pair(start, rests):
     assert [next(page) for _ in pairs] == [decode_pair(space, codec, *pair) for pair in pairs]
     with pytest.raises(ValueError, match=r"key .*'bad'.*not JSON"):
         next(page)
+
+
+@SEEDED
+@given(st.recursive(st.text(max_size=3) | st.floats() | st.booleans(), containers, max_leaves=4))
+def test_json_has_the_text_of_the_standard_library(value):
+    """Values are stored as `json.dumps` writes them, and refused as it refuses them."""
+    try:
+        text = json.dumps(value, ensure_ascii=False, separators=(",", ":"), allow_nan=False)
+    except ValueError:
+        with pytest.raises(ValueError, match="Out of range"):
+            CODECS["json"].encode(value)
+    else:
+        assert CODECS["json"].encode(value) == text.encode()
+        assert CODECS["json"].decode(text.encode()) == value

@@ -16,11 +16,18 @@ if TYPE_CHECKING:
 
     from kvorum_client.subspace import Key, Subspace
 
-# Made once: `json.dumps` makes an encoder for every call with options, and `json.loads` looks for other encodings.
-_to_json: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), allow_nan=False).encode
+# `json.dumps` and `json.loads` without their layers of Python, which cost as much as the work on a small value.
+_refuse: Final = json.JSONEncoder().default
+_new_encoder: Final = json.encoder.c_make_encoder  # type: ignore[attr-defined]
 _from_json: Final = json.JSONDecoder().scan_once  # type: ignore[attr-defined]
 _MAY_BE_NO_STRING: Final = re.compile(r'"(?:[-0-9][-+.0-9e]*|true|false|null)":')
 """A key of a dict as JSON writes those that were no strings; only with one is the value itself searched."""
+
+
+def _to_json(value: Any) -> str:
+    """Compact, in Unicode and without NaN. An encoder notes what it is inside of, so threads cannot share one."""
+    encode = _new_encoder({}, _refuse, json.encoder.encode_basestring, None, ":", ",", False, False, False)
+    return "".join(encode(value, 0))
 
 
 class Codec(Protocol):

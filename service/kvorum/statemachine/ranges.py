@@ -30,8 +30,11 @@ if TYPE_CHECKING:
     from kvorum.statemachine.clears import Clear
     from kvorum.statemachine.families import FamilyEntry
 
-SLICE_ROWS: Final = 64
-"""Rows looked at between two yields: a tenth of a millisecond at the newest version, about one in the past."""
+SLICE_ROWS: Final = 128
+"""Rows looked at between two yields: a fifth of a millisecond."""
+
+PAST_ROWS: Final = 4
+"""Rows that a value counts for which is looked up in the past."""
 
 BYTES_PER_ROW: Final = 8192
 """Bytes of a value that take as long as another row."""
@@ -161,7 +164,7 @@ def scan_range(
             if found is None:
                 continue
         current_key, row = found
-        if version is None:
+        if version is None or row_version(row) <= version:
             if row[0] == FLAG_TOMBSTONE:
                 continue
             if skip:
@@ -169,7 +172,8 @@ def scan_range(
                 continue
             value = row[ROW_HEAD_BYTES:] if row[0] == FLAG_INLINE else value_now(view, current_key, row)
         else:
-            value = value_at(view, current_key, row, version, clears)
+            value = value_before(view, current_key, version, clears)
+            work += PAST_ROWS - 1
         if value is None:
             continue
         work += len(value) // BYTES_PER_ROW
