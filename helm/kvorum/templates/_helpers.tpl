@@ -190,6 +190,9 @@ template:
   "peers" .Values.tls.peers
   "required" .Values.tls.required) -}}
 {{- end -}}
+{{- with include "kvorum.restore.settings" . -}}
+{{- $_ := set $sections "restore" (fromYaml .) -}}
+{{- end -}}
 {{- $sections = mergeOverwrite $sections (deepCopy .Values.config) -}}
 {{- range $section, $keys := $sections }}
 [{{ $section }}]

@@ -150,6 +150,9 @@ spec:
               mountPath: /etc/kvorum-tls
               readOnly: true
             {{- end }}
+            {{- with include "kvorum.restore.mounts" . }}
+            {{- trim . | nindent 12 }}
+            {{- end }}
             {{- with .Values.extraVolumeMounts }}
             {{- toYaml . | nindent 12 }}
             {{- end }}
@@ -178,6 +181,9 @@ spec:
         {{- if not .Values.storage.enabled }}
         - name: data
           emptyDir: {}
+        {{- end }}
+        {{- with include "kvorum.restore.volumes" . }}
+        {{- . | nindent 8 }}
         {{- end }}
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
