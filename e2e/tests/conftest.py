@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import os
-import shlex
 import shutil
 import uuid
 from typing import TYPE_CHECKING
 
 import pytest
 
-from cluster.commands import CommandError, Kubectl, run, say
+from cluster.commands import CommandError, Kubectl, say
 from cluster.diagnostics import collect
 from cluster.faults import Faults
+from cluster.images import build
 from cluster.release import ROOT, Release
 from cluster.writers import Writers
 
@@ -21,8 +21,6 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 IMAGE = "kvorum:e2e"
-BUILD = "docker build --tag {image} ."
-LOAD = "kind load docker-image {image}"
 SCENARIO_S = 900
 """Time limit of a scenario that names none."""
 
@@ -70,10 +68,7 @@ def image() -> str:
     """The image under test, known to the nodes: KVORUM_E2E_IMAGE, or built and loaded by commands."""
     if there := os.environ.get("KVORUM_E2E_IMAGE"):
         return there
-    for name, default, seconds in (("KVORUM_E2E_BUILD", BUILD, 1200), ("KVORUM_E2E_LOAD", LOAD, 300)):
-        command = os.environ.get(name, default).format(image=IMAGE)
-        say(command)
-        run(shlex.split(command), timeout_s=seconds, directory=ROOT)
+    build(IMAGE, ROOT)
     return IMAGE
 
 

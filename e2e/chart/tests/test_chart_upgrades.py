@@ -1,0 +1,262 @@
+"""The chart with the values of earlier releases, beside a running cluster, and in the hands of other tools."""
+
+from __future__ import annotations
+
+import functools
+import importlib.util
+import json
+import re
+import shutil
+from typing import TYPE_CHECKING
+
+import pytest
+import yaml
+
+from cluster.commands import CommandError, run
+from cluster.earlier import COMMITS, unpack
+from cluster.release import CHART, ROOT
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+pytestmark = pytest.mark.skipif(not shutil.which("helm"), reason="there is no helm on the PATH")
+
+JOBS = "backup.schedule=17 * * * *"
+
+
+@functools.cache
+def render(*values: str, chart: Path = CHART, name: str = "kvorum", flags: tuple[str, ...] = ()) -> list[dict]:
+    sets = [word for value in values for word in ("--set", value)]
+    return list(filter(None, yaml.safe_load_all(run(["helm", "template", name, str(chart), *sets, *flags]))))
+
+
+def of(kind: str, objects: list[dict]) -> list[dict]:
+    return [each for each in objects if each["kind"] == kind]
+
+
+def pods(objects: list[dict]) -> dict[str, dict]:
+    """Every pod or template of one, by component."""
+    specs = [each["spec"] for kind in ("StatefulSet", "Job") for each in of(kind, objects)]
+    specs += [each["spec"]["jobTemplate"]["spec"] for each in of("CronJob", objects)]
+    found = [spec["template"] for spec in specs] + of("Pod", objects)
+    return {pod["metadata"]["labels"]["app.kubernetes.io/component"]: pod for pod in found}
+
+
+# --- --reuse-values --------------------------------------------------------------------------------------------------
+
+
+def reusing(version: str, folder: Path) -> Path:
+    """Today's chart with the values.yaml of an earlier one, which is what --reuse-values renders."""
+    chart = shutil.copytree(CHART, folder / "kvorum")
+    shutil.copy(unpack(version, folder, "helm") / "helm" / "kvorum" / "values.yaml", chart)
+    return chart
+
+
+@pytest.mark.parametrize("version", COMMITS)
+def test_chart_with_reused_values_renders_as_with_its_own(version, tmp_path):
+    """Also where only a part of a new section is given, and where false or null stand against a default."""
+    values = (JOBS, "http.admin=local", "closed=false", "backup.keep=0", "podSecurityContext.runAsUser=null")
+
+    assert render(*values, chart=reusing(version, tmp_path)) == render(*values)
+
+
+def test_chart_has_a_default_for_every_value_that_was_added(tmp_path):
+    """A value that is neither in the first chart nor in added-values.yaml would be missing under --reuse-values."""
+
+    def paths(values: dict, above: str = "") -> set[str]:
+        inner = [paths(value, f"{above}{key}.") for key, value in values.items() if isinstance(value, dict)]
+        return {above + key for key in values}.union(*inner)
+
+    files = (CHART / "values.yaml", CHART / "added-values.yaml", reusing("0.1.0", tmp_path) / "values.yaml")
+    today, added, first = (paths(yaml.safe_load(file.read_text())) for file in files)
+
+    assert today - first - added == set(), "add them to ADDED in helm/values_table.py"
+
+
+# --- beside a running cluster ----------------------------------------------------------------------------------------
+
+
+class Running:
+    """A StatefulSet and its pods. Each letter of ``states`` is a pod: Ready, Down, Missing, Terminating, Outdated."""
+
+    def __init__(self, states: str = "RRR", *, step: str = "require", template: str = "earlier") -> None:
+        config = "" if step == "none" else f'[tls]\npeers = "{step}"\n'
+        self.statefulset = {
+            "metadata": {"name": "kvorum", "generation": 7, "annotations": {"kvorum.io/pod-template": template}},
+            "spec": {
+                "replicas": len(states),
+                "template": {"metadata": {"annotations": {"kvorum.io/config": config}}},
+                "volumeClaimTemplates": [{"spec": {"resources": {"requests": {"storage": "8Gi"}}}}],
+            },
+            "status": {"updateRevision": "new"},
+        }
+        self.objects = {"kvorum": self.statefulset}
+        for ordinal, state in enumerate(states):
+            metadata = {"labels": {"controller-revision-hash": "old" if state == "O" else "new"}}
+            metadata |= {"deletionTimestamp": "now"} if state == "T" else {}
+            status = {"conditions": [{"type": "Ready", "status": str(state != "D")}]}
+            self.objects[f"kvorum-{ordinal}"] = {} if state == "M" else {"metadata": metadata, "status": status}
+
+    def chart(self, folder: Path) -> Path:
+        """A copy of the chart in which lookup finds these objects; e2e/tests/test_upgrade.py has the real one."""
+        chart = shutil.copytree(CHART, folder / "kvorum")
+        found = f"index (fromJson `{json.dumps(self.objects)}`)"
+        for file in (chart / "templates").glob("*.*"):
+            file.write_text(re.sub(r'lookup "\S+" "(StatefulSet|Pod)" \S+', lambda _: found, file.read_text()))
+        return chart
+
+    def refusal_of_helm(self, folder: Path, *values: str) -> str | None:
+        try:
+            render(*values, chart=self.chart(folder))
+        except CommandError as error:
+            return re.search(r"execution error at \S+ (.*)\n\nUse --debug", str(error), re.DOTALL)[1]
+        return None
+
+    def refusal_of_hook(self, *values: str) -> str | None:
+        (container,) = pods(render(*values))["preflight"]["spec"]["containers"]
+        assert container["command"][-1] == (CHART / "preflight.py").read_text()
+        spec = importlib.util.spec_from_file_location("preflight", CHART / "preflight.py")
+        hook = importlib.util.module_from_spec(spec)
+        spec.loader.exec_module(hook)
+        hook.get = lambda path: self.objects[path.rpartition("/")[2]] or None
+        return hook.main(json.loads(container["args"][0]))
+
+
+@pytest.mark.parametrize(
+    ("states", "value", "said"),
+    [
+        ("R", "", None),
+        ("RR", "", None),
+        ("RRR", "", None),
+        ("DRR", "", "Not Ready: kvorum-0."),
+        ("RMR", "", "Not Ready: kvorum-1."),
+        ("TRRR", "", "upgrade.force=7"),
+        ("RRD", "", None),  # a stuck rollout: the pod that is down goes first
+        ("DDR", "", None),  # no quorum to lose
+        ("DRRRR", "", None),
+        ("DRDRR", "", "Not Ready: kvorum-0 kvorum-2."),
+        ("DRR", "upgrade.force=7", None),
+        ("DRR", "upgrade.force=6", "upgrade.force=7"),
+        ("DRR", "upgrade.force=true", None),
+        ("DRR", "updateStrategy.partition=2", "Not Ready"),
+        ("DRR", "updateStrategy.partition=3", None),
+        ("RRRRR", "storage.size=0.5Ti", "--set replicaCount=5"),
+        ("RRR", "storage.size=8G", "Set storage.size=8Gi"),
+        ("RRR", "storage.size=8192Mi", None),
+        ("RRR", "tls.peers=use", None),
+        ("RRR", "tls.peers=accept", "one step at a time"),
+    ],
+)
+def test_chart_and_hook_refuse_the_same_upgrades(states, value, said, tmp_path):
+    """With the same words: one that costs the quorum, changes the volumes' size, or skips a step of TLS."""
+    running = Running(states)
+
+    refusal = running.refusal_of_helm(tmp_path, value)
+
+    assert said in refusal if said else refusal is None
+    assert running.refusal_of_hook(value) == refusal
+
+
+@pytest.mark.parametrize(("states", "refused"), [("DRR", False), ("DOR", True)])
+def test_chart_upgrade_that_keeps_the_pod_template_passes(states, refused, tmp_path):
+    """Unless it lets a rollout go on, as after a canary."""
+    (same,) = of("StatefulSet", render())
+    running = Running(states, template=same["metadata"]["annotations"]["kvorum.io/pod-template"])
+
+    assert bool(running.refusal_of_helm(tmp_path, JOBS)) is refused
+    assert bool(running.refusal_of_hook(JOBS)) is refused
+
+
+@pytest.mark.parametrize(("step", "value"), [("none", "tls.mode=none"), ("accept", "tls.peers=accept")])
+def test_chart_keeps_the_running_tls_step(step, value, tmp_path):
+    """The hook alone can't keep it, and names the value."""
+    running = Running(step=step)
+
+    assert render(chart=running.chart(tmp_path)) == render(value)
+    assert value in running.refusal_of_hook()
+
+
+@pytest.mark.parametrize("value", ["tls.required=true", "tls.mode=cert-manager", "tls.peers=use"])
+def test_chart_does_not_stay_without_tls_if_a_value_asks_for_it(value, tmp_path):
+    """It refuses, and names the steps."""
+    assert "one step at a time" in Running(step="none").refusal_of_helm(tmp_path, value)
+
+
+# --- other tools -----------------------------------------------------------------------------------------------------
+
+
+def test_chart_takes_the_versions_of_flux(tmp_path):
+    """Flux appends a plus and a revision, which no label may hold."""
+    run(["helm", "package", str(CHART), "--version", f"0.3.0+{'a' * 64}", "--destination", str(tmp_path)])
+    objects = render(chart=next(tmp_path.glob("*.tgz")))
+
+    labels = {value for each in objects for value in each["metadata"]["labels"].values()}
+    assert [value for value in labels if not re.fullmatch(r"[\w.-]{1,63}", value)] == []
+
+
+def test_chart_works_below_a_parent(tmp_path):
+    """With a condition and global values."""
+    shutil.copytree(CHART, tmp_path / "charts" / "kvorum")
+    dependency = {"name": "kvorum", "version": "*", "condition": "kvorum.enabled"}
+    parent = {"apiVersion": "v2", "name": "shop", "version": "1.0.0", "dependencies": [dependency]}
+    (tmp_path / "Chart.yaml").write_text(yaml.safe_dump(parent))
+
+    assert render("kvorum.enabled=true", "global.a=b", chart=tmp_path) == render()
+    assert render("kvorum.enabled=false", chart=tmp_path) == []
+
+
+def test_chart_names_of_jobs_fit_and_stay_apart():
+    """For the longest names of releases, which differ only where the jobs' names are cut."""
+    found = [render(JOBS, name=f"{'a' * 48}{end}") for end in "bc"]
+
+    names = [each["metadata"]["name"] for objects in found for each in of("CronJob", objects) + of("Job", objects)]
+    assert len(set(names)) == len(names) >= 6
+    assert max(map(len, names)) <= 52
+
+
+def documented(tmp_path: Path, heading: str) -> list[dict]:
+    """The chart with the values that install.md gives below a heading."""
+    section = (ROOT / "docs" / "operations" / "install.md").read_text().partition(f"### {heading}\n")[2]
+    (tmp_path / "values.yaml").write_text(re.search(r"```yaml\n(.*?)```", section, re.DOTALL)[1])
+    return render(JOBS, flags=("--values", str(tmp_path / "values.yaml")))
+
+
+def test_chart_leaves_the_ids_to_openshift(tmp_path):
+    """In every pod."""
+    found = pods(documented(tmp_path, "OpenShift"))
+
+    assert {"server", "test", "certificates", "preflight"} <= set(found)
+    assert not re.search("runAsUser|runAsGroup|fsGroup'", str(found))
+
+
+def test_chart_jobs_end_in_a_mesh(tmp_path):
+    """Each has no sidecar, or a native one; the servers may reach the control plane."""
+    objects = documented(tmp_path, "A service mesh")
+    found = {component: pod["metadata"] for component, pod in pods(objects).items()}
+
+    assert "sidecar" not in str(found.pop("server"))
+    assert {each["annotations"]["sidecar.istio.io/nativeSidecar"] for each in found.values()} == {"true"}
+    assert {found[name]["labels"]["sidecar.istio.io/inject"] for name in ("certificates", "preflight")} == {"false"}
+    assert "15012" in str(of("NetworkPolicy", objects))
+
+
+@pytest.mark.parametrize(
+    ("value", "protocols"),
+    [
+        ("tls.mode=none", ["http", "http"]),
+        ("tls.required=true", ["https", "https"]),
+        ("service.type=LoadBalancer", ["tcp"]),
+    ],
+)
+def test_chart_services_name_the_protocol_of_the_http_port(value, protocols):
+    """A Service that leads out of the cluster does not have the port."""
+    ports = [port for service in of("Service", render(value)) for port in service["spec"]["ports"]]
+
+    assert [port["appProtocol"] for port in ports if port["name"] == "http"] == protocols
+
+
+def test_chart_ca_of_cert_manager_keeps_its_key():
+    """Programs hold copies of the CA's certificate."""
+    certificates = [each["spec"] for each in of("Certificate", render("tls.mode=cert-manager"))]
+
+    assert [spec["privateKey"]["rotationPolicy"] for spec in certificates if spec.get("isCA")] == ["Never"]

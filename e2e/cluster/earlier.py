@@ -1,0 +1,22 @@
+"""The earlier releases, from the history of the repository."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from cluster.commands import run
+from cluster.release import ROOT
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+COMMITS: Final = {"0.1.0": "6885195", "0.2.0": "fff783d"}
+
+
+def unpack(version: str, folder: Path, *parts: str) -> Path:
+    """Write the files of a release below a folder, all or some, and return their root."""
+    tree, archive = folder / version, folder / f"{version}.tar"
+    tree.mkdir()
+    run(["git", "archive", "--output", str(archive), COMMITS[version], *parts], directory=ROOT)
+    run(["tar", "-xf", str(archive)], directory=tree)
+    return tree
