@@ -14,14 +14,17 @@ from kvorum.core.operations import AccessChange
 from kvorum.security.access import proof_of_account, proof_of_token
 from kvorum.security.accounts import ANONYMOUS, Right
 from kvorum.security.changes import Known, changed, described
+from kvorum.security.declared import check_by_hand
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Callable, Mapping
 
     from kvorum.consensus.consensus import Consensus
     from kvorum.core.ids import Index
     from kvorum.core.operations import Applied
     from kvorum.routing.manager import RoutingManager
+    from kvorum.security.changes import Changed
+    from kvorum.security.declared import Declared
     from kvorum.statemachine.executor import KvStoreExecutor
     from kvorum.thrift.adapter.edge import Edge
 
@@ -65,6 +68,16 @@ class AccessAdministration:
         self._executor = executor
         self._consensus = consensus
         self._catching_up = routing.catching_up
+        self.declared: Declared | None = None
+        """What this node's file asks for; `app.declared_access` keeps it current."""
+
+    def is_current(self) -> bool:
+        """Whether this node has a leader, and is not far behind it."""
+        return dict(self._consensus.status.readiness())["caught_up"]
+
+    def known(self) -> Known:
+        """The accounts, as far as this node has applied the log."""
+        return Known(self._access.accounts, self._access.closed)
 
     def closed(self) -> bool:
         """Whether rights are enforced, as far as this node has applied the log."""
@@ -102,6 +115,17 @@ class AccessAdministration:
 
     async def perform(self, action: str, arguments: Mapping[str, Any], timeout_s: float) -> dict[str, Any] | Refusal:
         """Carry out one of `security.changes.ACTIONS`."""
+
+        def make(known: Known) -> Changed:
+            change = changed(action, arguments, known)
+            if self.declared is not None:
+                check_by_hand(change, known, self.declared)
+            return change
+
+        return await self.change(make, timeout_s)
+
+    async def change(self, make: Callable[[Known], Changed], timeout_s: float) -> dict[str, Any] | Refusal:
+        """Write what ``make`` makes of the accounts, unless it raises a ValueError."""
         for _ in range(int(min(timeout_s, RISE_S) / RISE_POLL_S)):
             if self._executor.cluster_version >= ACCESS_CONTROL:
                 break
@@ -115,10 +139,9 @@ class AccessAdministration:
             return Refusal(ErrorCode.UNAVAILABLE, text)
         refusal = Refusal(ErrorCode.CONFLICT, "others change rights all the time; try again")
         for _ in range(ATTEMPTS):
-            known = Known(self._access.accounts, self._access.closed)
             version = self._executor.access.version
             try:
-                change = changed(action, arguments, known)
+                change = make(self.known())
             except ValueError as problem:
                 return Refusal(ErrorCode.INVALID_ARGUMENT, str(problem))
             records = tuple(

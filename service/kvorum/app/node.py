@@ -66,12 +66,14 @@ from kvorum.thrift.server import ThriftServer
 from kvorum.thrift.settings import ThriftSettings
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable
 
-    from kvorum.config.pod import Pod
-    from kvorum.config.settings import Discovery, Settings
+    from kvorum.app.access import AccessAdministration
+    from kvorum.app.declared_access import DeclaredAccess
+    from kvorum.config.settings import Settings
     from kvorum.core.ids import Index, NodeId
     from kvorum.core.ports import EngineStatistics, StorageEngine
+    from kvorum.kubernetes.credentials import Follower
     from kvorum.observe.http import ObserveServer
 
 STOP_GRACE_S = 5.0
@@ -104,7 +106,7 @@ def first_configuration(settings: Settings) -> Configuration:
 class Node:
     """Everything one process runs. `start` once, `stop` once."""
 
-    _tokens: Sequence[Keys | Reviews] = ()
+    _declared: DeclaredAccess | None = None
     is_awaited = False
     """Whether another process waits to take the directory over; then closing leaves the tidying to it."""
 
@@ -151,6 +153,7 @@ class Node:
         self.started = False
         """Whether the ports are open. The log may still be replayed: readiness tells."""
         self.http: ObserveServer | None = None
+        self._followers: list[Follower] = []
         self._flushing: asyncio.Future[None] | None = None
         self._space_timer: asyncio.TimerHandle | None = None
         self._store_stuck_since: float | None = None
@@ -275,11 +278,10 @@ class Node:
         if self.settings.http_port is not None:
             self.pauses.watch()
             # Imported late: a standalone node without HTTP must not pay for it.
-            from kvorum.app.access import AccessAdministration  # noqa: PLC0415
             from kvorum.app.admin import Administration, http_callers  # noqa: PLC0415
             from kvorum.observe.http import ObserveServer  # noqa: PLC0415
 
-            access = AccessAdministration(self.server.edge, self.executor, self.consensus, self.routing)
+            access = self._administer_access()
             self.http = ObserveServer(
                 "",
                 self.settings.http_port,
@@ -297,6 +299,8 @@ class Node:
                 entrance=(lambda accept: accept) if self.encryption is None else self.encryption.http_entrance,
             )
             await self.http.start()
+        elif self.settings.access.file is not None or self.settings.cluster.form_closed:
+            self._administer_access()
         self._watch_space()
         if self.encryption is not None:
             self.encryption.watch(self._loop)
@@ -311,8 +315,7 @@ class Node:
             self.server.enforcement.end()  # whoever runs this program has the files as well
         if self.scaler is not None:
             self.scaler.start(self.cluster, self.consensus, self.directory, self._fail)
-        if self.settings.pod is not None and self.settings.discovery.api:
-            self._recognise_pods(self.settings.pod, self.settings.discovery)
+        self._recognise_pods()
         self.started = True
 
     async def _until_current(self) -> None:
@@ -329,13 +332,29 @@ class Node:
             return False
         return self.consensus.timekeeper.is_current(time.monotonic())
 
-    def _recognise_pods(self, pod: Pod, discovery: Discovery) -> None:
-        file, reviewed = self.directory.path / KEYS_FILE, discovery.review_tokens
-        accounts = ServiceAccounts(discovery.audience, file, reviewed=reviewed)
+    def _administer_access(self) -> AccessAdministration:
+        from kvorum.app.access import AccessAdministration  # noqa: PLC0415 - an embedded node must not pay for them
+        from kvorum.app.declared_access import DeclaredAccess  # noqa: PLC0415
+
+        access = AccessAdministration(self.server.edge, self.executor, self.consensus, self.routing)
+        self._declared = DeclaredAccess(self.settings, access, lambda: self.consensus.standing.may_serve)
+        self._followers.append(self._declared)
+        return access
+
+    def _recognise_pods(self) -> None:
+        discovery, access = self.settings.discovery, self.settings.access
+        pod = self.settings.pod if discovery.api else None
+        if pod is None and not access.key_sources:
+            return
+        file, reviewed = self.directory.path / KEYS_FILE, pod is not None and discovery.review_tokens
+        accounts = ServiceAccounts(
+            discovery.audience, file, reviewed=reviewed, issuers=access.issuers, sources=access.key_sources
+        )
         self.server.edge.service_accounts = accounts
         self.server.edge.access.tester = proof_of_account(discovery.service_account or "")
-        followers: list[type[Keys | Reviews]] = [Keys, Reviews] if reviewed else [Keys]
-        self._tokens = [follow(CredentialsApi(pod.namespace), accounts) for follow in followers]
+        self._followers.append(Keys(None if pod is None else CredentialsApi(pod.namespace), accounts))
+        if pod is not None and reviewed:
+            self._followers.append(Reviews(CredentialsApi(pod.namespace), accounts))
 
     async def stop(self) -> None:
         """Finish running requests within the grace period, then close everything; the store needs no flush."""
@@ -348,7 +367,7 @@ class Node:
             # Only after the last reply to a client, because the cluster may remove this node now.
             await self.scaler.stopping()
             await self.scaler.stop()
-        for follower in self._tokens:
+        for follower in self._followers:
             await follower.stop()
         await self.consensus.stop(STOP_GRACE_S)
         if self._space_timer is not None:
@@ -391,6 +410,7 @@ class Node:
                 lambda: lease_metrics(self.executor.lifetimes, self.consensus.renewals.renewed_total),
                 lambda: volume_metrics(self.directory.path),
                 lambda: edge_metrics(self.server),
+                lambda: self._declared.metrics() if self._declared is not None else (),
                 lambda: link_metrics(self.links) if self.links is not None else (),
                 lambda: self.encryption.metrics() if self.encryption is not None else (),
                 lambda: self.scaler.metrics() if self.scaler is not None else (),
@@ -430,6 +450,7 @@ class Node:
             ],
             "checks": dict(self.consensus.status.readiness()),
             **self.cluster.status(),
+            **({"access": self._declared.status()} if self._declared is not None else {}),
             **(
                 {"advice": self.consensus.standing.advice}
                 if self.consensus.standing.advice and report.leader_id is None

@@ -1,8 +1,9 @@
-"""What `kvorum check-config` finds out about certificates and a data directory, which it does not change."""
+"""What `kvorum check-config` finds out about certificates, users and a data directory, which it does not change."""
 
 from __future__ import annotations
 
 import os
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from kvorum.app.directory import refuse_second_directory, removed
@@ -11,15 +12,28 @@ from kvorum.app.node import first_configuration
 from kvorum.cluster.place import check_place
 from kvorum.core.errors import StartupError
 from kvorum.security.certificates import Credentials
+from kvorum.security.declared import read_declared
 from kvorum.storage.data_directory import DataDirectory, check_engine, refuse_algorithm
 from kvorum.storage.free_space import FreeSpace
 from kvorum.storage.wal.inspect import read_log
 
 if TYPE_CHECKING:
     from collections.abc import Callable
-    from pathlib import Path
 
     from kvorum.config.settings import Settings
+
+
+def check_declared(settings: Settings) -> list[str]:
+    """
+    Read the file of [access] file; returns the token files that cannot be used.
+
+    Raises:
+        StartupError: A node would apply nothing of it, though it would start.
+    """
+    try:
+        return [] if settings.access.file is None else list(read_declared(Path(settings.access.file)).unread.values())
+    except ValueError as problem:
+        raise StartupError(str(problem)) from problem
 
 
 def check_certificates(settings: Settings) -> list[str]:

@@ -108,7 +108,7 @@ class AccessCommand:
             rights += [f"the role {name}" for name in account["roles"]]
             proofs = [f"is the ServiceAccount {name}" for name in account.get("service_accounts", ())]
             proofs += [f"has the certificate of {name}" for name in account.get("certificates", ())]
-            for line in [*proofs, *(rights or ["no rights"])]:
+            for line in [*(["is declared"] if account.get("declared") else ()), *proofs, *(rights or ["no rights"])]:
                 print(f"{kind}\t{account['name']}\t{line}")
 
     def close(self) -> None:

@@ -10,10 +10,11 @@ from dataclasses import dataclass, field
 from operator import attrgetter
 from typing import TYPE_CHECKING, Final
 
+from kvorum.cli import status_pages
 from kvorum.cli.encryption import tls, token
 from kvorum.cli.nodes import Asked, newest_view, without_leader
 from kvorum.cli.output import OutputFormat, print_json, run_async, say_waiting
-from kvorum.cli.status_pages import must_be_one_cluster, read_pages
+from kvorum.cli.status_pages import access_lines, must_be_one_cluster, read_pages
 from kvorum.core.exit_codes import ExitCode
 from kvorum.security.access import CHECK_PREFIX
 from kvorum_client import KvorumClient, KvorumError, UnavailableError
@@ -178,7 +179,21 @@ async def check_cluster(asked: Asked, timeout_s: float) -> list[Report]:
     return list(check.reports.values())
 
 
-def check(endpoints: str, https: str | None, timeout_s: float, output: OutputFormat) -> NoReturn:
+async def check_access(asked: Asked, timeout_s: float) -> tuple[bool | None, list[str]]:
+    """Whether the cluster is closed, and its problems with access; a node that has just started gets time for them."""
+    deadline = time.monotonic() + min(REACH_S, timeout_s)
+    while True:
+        closed, problems = status_pages.access(await read_pages(await asked.find_nodes()))
+        if closed is None:
+            problems.append("no node says whether the cluster is closed; their HTTP ports must be reachable from here")
+        if not problems or time.monotonic() >= deadline:
+            return closed, problems
+        await asyncio.sleep(PAUSE_S)
+
+
+def check(
+    endpoints: str, https: str | None, timeout_s: float, output: OutputFormat, *, access: bool = False
+) -> NoReturn:
     """Print one line for each member, and whether every voter wrote and read."""
     asked = Asked(endpoints, https)
 
@@ -186,6 +201,7 @@ def check(endpoints: str, https: str | None, timeout_s: float, output: OutputFor
         reports = await check_cluster(asked, timeout_s)
         voters = [report for report in reports if report.member.voter]
         bad = [report for report in voters if report.problems]
+        closed, flaws = await check_access(asked, timeout_s) if access else (None, [])
         if output is OutputFormat.JSON:
             nodes = [
                 {
@@ -197,12 +213,12 @@ def check(endpoints: str, https: str | None, timeout_s: float, output: OutputFor
                 }
                 for report in reports
             ]
-            print_json({"ok": not bad, "nodes": nodes})
+            more = {"access": {"closed": closed, "problems": flaws}} if access else {}
+            print_json({"ok": not bad and not flaws, "nodes": nodes, **more})
         else:
-            for report in reports:
-                print(report.line())
-            verdict = f"NOT GOOD, {len(bad)} failed" if bad else "good"
+            print(*(report.line() for report in reports), *access_lines(closed, flaws), sep="\n")
+            verdict = f"NOT GOOD, {len(bad)} failed" if bad else "NOT GOOD, see access" if flaws else "good"
             print(f"{verdict}: {len(voters)} voters of {len(reports)} members checked")
-        return ExitCode.FAILED if bad else ExitCode.DONE
+        return ExitCode.FAILED if bad or flaws else ExitCode.DONE
 
     run_async(work())

@@ -251,12 +251,18 @@ def check(
             "--timeout", help="Seconds to wait for a leader, and then for reads and writes.", min=0.1, max=600.0
         ),
     ] = 15.0,
+    access: Annotated[
+        bool,
+        typer.Option(
+            "--access", help="Also fail if the cluster should be closed and is open, or lacks declared users."
+        ),
+    ] = False,
     output: Output = OutputFormat.TEXT,
 ) -> None:
     """Write a key through every voter, and read it through all others; one endpoint is enough to find them."""
     from kvorum.cli.check import check as run_check
 
-    run_check(endpoints, http_endpoints, timeout, output)
+    run_check(endpoints, http_endpoints, timeout, output, access=access)
 
 
 def _key_command(

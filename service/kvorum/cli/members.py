@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import threading
 from typing import TYPE_CHECKING, Any, Final, Literal, NoReturn
 
@@ -12,7 +13,7 @@ from kvorum.cli.output import OutputFormat, console, fail, print_json, read_endp
 from kvorum.core.exit_codes import ExitCode
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Mapping, Sequence
 
 ANSWER_MARGIN_S: Final = 5.0
 """Added to the command's timeout when waiting for a node, so that the node's own answer is shown."""
@@ -172,27 +173,37 @@ def compact_logs(endpoints: str, https: str | None, timeout_s: float, output: Ou
 def _print_members(document: Mapping[str, Any]) -> None:
     from rich.table import Table
 
-    table = Table()
+    terminal, members = console(), document["members"]
+    # The names of pods differ only in their first label. A terminal shows the rest once; scripts get all of it.
+    domain = _common_domain(members) if terminal.is_terminal else ""
+    table = Table(caption=f"host names end in {domain}" if domain else None, caption_justify="left")
     for heading in ("node", "role", "client endpoint", "peer endpoint", "data directory", "health", "behind", "heard"):
         justify: Literal["left", "right"] = "right" if heading in {"node", "behind", "heard"} else "left"
         table.add_column(heading, justify=justify, overflow="fold")
-    for member in document["members"]:
+    for member in members:
         role = "voter" if member["voter"] else "learner"
         heard = member.get("last_contact_s")
         table.add_row(
             str(member["node_id"]),
             f"[green]{role}, leader[/green]" if member["node_id"] == document.get("leader_id") else role,
-            member["client_endpoint"],
-            member["peer_endpoint"] or "-",
+            member["client_endpoint"].replace(f"{domain}:", ":"),
+            (member["peer_endpoint"] or "-").replace(f"{domain}:", ":"),
             member.get("incarnation") or "not seen yet",
             _show_health(member),
             show_behind(member.get("behind"), document.get("commit_index", 0)),
             "-" if heard is None else f"{heard:.1f} s",
         )
-    terminal = console()
     terminal.print(table)
     if document.get("leader_id") is None:
         terminal.print("[red]no leader[/red]")
+
+
+def _common_domain(members: Sequence[Mapping[str, Any]]) -> str:
+    """What follows the first label in all host names, with its dot; empty if they differ, or are addresses."""
+    endpoints = filter(None, (member[name] for member in members for name in ("client_endpoint", "peer_endpoint")))
+    found = (re.fullmatch(r"[\w-]+(\.[\w.-]*[A-Za-z][\w.-]*):\d+", endpoint) for endpoint in endpoints)
+    domains = {match[1] if match else "" for match in found}
+    return domains.pop() if len(domains) == 1 else ""
 
 
 def _show_health(member: Mapping[str, Any]) -> str:

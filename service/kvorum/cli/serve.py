@@ -52,9 +52,9 @@ def check_config(config: Path | None, node_id: int | None) -> NoReturn:
     try:
         settings, warnings = load_settings(config_file=config, environment=os.environ, flags=Flags(node_id=node_id))
         if settings.pod is None:  # whatever checks the file of a pod need not have its volume
-            from kvorum.app.precheck import check_certificates, check_directory
+            from kvorum.app.precheck import check_certificates, check_declared, check_directory
 
-            warnings = [*warnings, *check_certificates(settings), *check_directory(settings)]
+            warnings = [*warnings, *check_certificates(settings), *check_declared(settings), *check_directory(settings)]
     except StartupError as problem:
         fail(str(problem))
     for warning in warnings:

@@ -6,9 +6,18 @@ from dataclasses import asdict
 from itertools import combinations
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum.cli.nodes import Asked, without_leader
+from kvorum.cli.members import SILENT_S
+from kvorum.cli.nodes import Asked, newest_view, without_leader
 from kvorum.cli.output import OutputFormat, console, print_json, run_async, show_behind
-from kvorum.cli.status_pages import cluster_version, different_clusters, is_full, read_pages, reasons
+from kvorum.cli.status_pages import (
+    access,
+    access_lines,
+    cluster_version,
+    different_clusters,
+    is_full,
+    read_pages,
+    reasons,
+)
 from kvorum.config.compat import like_first_release
 from kvorum.core.exit_codes import ExitCode
 from kvorum_client import NodeStatus, PermissionDeniedError
@@ -25,6 +34,7 @@ if TYPE_CHECKING:
 
 
 _FROM_PAGES: Final = (
+    "access",
     "advice",
     "algorithm",
     "cluster_id",
@@ -76,7 +86,7 @@ def show_status(endpoints: str, https: str | None, output: OutputFormat) -> NoRe
         else:
             _print_table(nodes, pages)
             versions = cluster_version(pages, None if leader is None else leader.endpoint)
-            for line in () if like_first_release() else versions:
+            for line in () if like_first_release() else [*versions, *access_lines(*access(pages))]:
                 console().print(line, markup=False)
             _print_reasons(nodes, leader, pages)
             if problem is not None:
@@ -97,6 +107,7 @@ def _print_json(nodes: Sequence[Node], leader: NodeStatus | None, pages: Pages, 
         else:
             why = str(node.answer)
             rows.append({"endpoint": node.endpoint, "node_id": node.node_id, "reachable": False, "error": why})
+            rows[-1] |= {"in_contact": True} if node.endpoint in _beyond_tunnel(nodes) else {}
         page = pages.get(node.endpoint, {})
         rows[-1] |= {name: page[name] for name in _FROM_PAGES if name in page}
     print_json({"leader": None if leader is None else leader.endpoint, "problem": problem, "nodes": rows})
@@ -109,9 +120,12 @@ def _print_table(nodes: Sequence[Node], pages: Pages) -> None:
     table = Table(title=None)
     for heading in ("endpoint", "node", "role", "term", "leader", "commit", "applied", "behind", "uptime", "version"):
         table.add_column(heading, justify="left" if heading in {"endpoint", "role", "version"} else "right")
-    problems = []
+    problems, beyond = [], _beyond_tunnel(nodes)
     for node in nodes:
         answer, number = node.answer, "" if node.node_id is None else str(node.node_id)
+        if node.endpoint in beyond:
+            table.add_row(node.endpoint, number, "in contact", *[""] * 7)
+            continue
         if not isinstance(answer, NodeStatus):
             state = "refuses" if isinstance(answer, PermissionDeniedError) else "unreachable"
             table.add_row(node.endpoint, number, f"[red]{state}[/red]", *[""] * 7)
@@ -135,8 +149,25 @@ def _print_table(nodes: Sequence[Node], pages: Pages) -> None:
         )
     terminal = console()
     terminal.print(table)
+    if beyond:
+        problems.append("in contact: the node that answers hears them; their own addresses do not work from here")
     for problem in problems:
         terminal.print(problem, markup=False)
+
+
+def _beyond_tunnel(nodes: Sequence[Node]) -> set[str]:
+    """Members that are alive, if the cluster answers at none of its own addresses, as behind a port-forward."""
+    view = newest_view(node.answer for node in nodes)
+    if view is None or view.leader_id is None:
+        return set()
+    own = {member.kv_endpoint for member in view.members}
+    failed = {node.endpoint for node in nodes if not isinstance(node.answer, NodeStatus | PermissionDeniedError)}
+    if any(node.endpoint in own - failed for node in nodes):
+        return set()
+    heard = (
+        each for each in view.members if each.last_contact_ms is not None and each.last_contact_ms < SILENT_S * 1000
+    )
+    return failed & {member.kv_endpoint for member in heard}
 
 
 def _print_reasons(nodes: Sequence[Node], leader: NodeStatus | None, pages: Pages) -> None:

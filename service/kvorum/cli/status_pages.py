@@ -111,6 +111,26 @@ def cluster_version(pages: Mapping[str, Mapping[str, Any]], leader: str | None) 
     return [f"cluster version {version}", *lines, *running]
 
 
+def access(pages: Mapping[str, Mapping[str, Any]]) -> tuple[bool | None, list[str]]:
+    """Whether the cluster is closed, as the node says that has applied most, and what is not as it was asked for."""
+    telling = sorted((page for page in pages.values() if "access" in page), key=lambda page: -page["applied_index"])
+    said = [page["access"] for page in telling]
+    closed = next((each["closed"] for each in said if each["closed"] is not None), None)
+    problems = list(dict.fromkeys(problem for each in said for problem in each["problems"]))
+    if closed is False and any(each["closed_wanted"] for each in said):
+        problems.append(
+            "the cluster is OPEN although its settings ask for a closed one; give its programs rights, then "
+            "kvorum access close (Helm: access.closeExisting=true, or closed=false if it is meant to be open)"
+        )
+    return closed, problems
+
+
+def access_lines(closed: bool | None, problems: list[str]) -> list[str]:
+    """The same for people."""
+    state = {True: ["closed: a request needs a right"], False: ["open: everybody may do everything"], None: []}
+    return [f"access: {line}" for line in (*state[closed], *problems)]
+
+
 def is_full(page: Mapping[str, Any]) -> bool:
     """Whether a node says that its disk is full."""
     return page.get("checks", {}).get("disk_space") is False

@@ -50,5 +50,5 @@ def allowed(field: FieldInfo) -> str:
         number = "a whole number" if kind is int else "a number"
         return number + (f" from {low}" if low is not None else "") + (f" to {high}" if high else "")
     if get_origin(kind) is tuple:
-        return 'a list of "host:port"'
+        return field.description or 'a list of "host:port"'
     return "a text that is not empty"

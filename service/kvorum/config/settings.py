@@ -222,6 +222,20 @@ class Discovery(Section):
     """How long a stopping pod goes on serving after it has become unready, until its Service has noticed."""
 
 
+class Access(Section):
+    """Declared users, and whose tokens stand for ServiceAccounts."""
+
+    file: File | None = None
+    """Declares users and their grants; the node follows its changes."""
+    issuers: Annotated[tuple[Annotated[str, Field(pattern=r"^\S+$")], ...], Field(description="a list of texts")] = ()
+    """Accepted in tokens, besides the one that the API server names."""
+    key_sources: Annotated[
+        tuple[Annotated[str, Field(pattern=r"^(https://\S+|[^:\x00]+)$")], ...],
+        Field(description="a list of https URLs and files"),
+    ] = ()
+    """JSON Web Key Sets whose keys may sign tokens, besides those of the API server."""
+
+
 class Wal(Section):
     """Files of the consensus log."""
 
@@ -311,6 +325,7 @@ class Settings(BaseModel):
     http: Http = Http()
     tls: Tls = Tls()
     discovery: Discovery = Discovery()
+    access: Access = Access()
     wal: Wal = Wal()
     quota: Quota = Quota()
     limits: Limits = Limits()

@@ -89,19 +89,33 @@ def read_file(path: Path, warnings: list[str], mistyped: Mistyped) -> Values:
 
 
 def _tables(path: Path) -> dict[str, object]:
-    text = ""
     try:
-        text = re.sub(r"\r+\n?", "\n", decode_text(path.read_bytes()))
-        return tomllib.loads(text)
+        return parse_toml(path.read_bytes())
     except OSError as error:
         msg = f"cannot read the configuration file {path}: {error.strerror}; check the path given with --config"
         raise StartupError(msg) from error
     except ValueError as error:
+        msg = f"{path} is {error}"
+        raise StartupError(msg) from error
+
+
+def parse_toml(content: bytes, *, quote: bool = True) -> dict[str, object]:
+    """
+    The tables of a file, however it was saved.
+
+    Raises:
+        ValueError: It is no TOML; with ``quote``, the text shows the line.
+    """
+    text = ""
+    try:
+        text = re.sub(r"\r+\n?", "\n", decode_text(content))
+        return tomllib.loads(text)
+    except (ValueError, RecursionError) as error:
         # In ASCII, the line shows what an editor hides: typographic quotes, spaces that do not break.
         found = _LINE.search(str(error))
-        line = ": " + ascii(text.split("\n")[int(found[1]) - 1][:200]) if found else ""
-        msg = f"{path} is not valid TOML: {error}{line}"
-        raise StartupError(msg) from error
+        line = ": " + ascii(text.split("\n")[int(found[1]) - 1][:200]) if found and quote else ""
+        msg = f"not valid TOML: {error}{line}"
+        raise ValueError(msg) from error
 
 
 def _guess(problem: str, meant: Name | None, mistyped: Mistyped, *, variable: bool = False) -> str:

@@ -1,7 +1,7 @@
 """
-Asks the Kubernetes API about tokens of ServiceAccounts, and keeps certificates in Secrets.
+Asks the Kubernetes API about tokens of ServiceAccounts, and keeps certificates in Secrets and ConfigMaps.
 
-`Follower` is what `keys` and `reviews` have in common: each asks again and again beside everything else.
+`Follower` is what `keys`, `reviews` and `ca_copies` have in common: each asks again and again beside everything else.
 """
 
 from __future__ import annotations
@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
     from kvorum.kubernetes.client import Failure
-    from kvorum.security.service_accounts import ServiceAccounts
 
 TLS_TYPE: Final = "kubernetes.io/tls"
 """Of a Secret with a certificate and its key."""
@@ -74,14 +73,26 @@ class CredentialsApi(Client):
 
         return await self._call(update)
 
+    async def keep_in_config_map(self, place: str, key: str, text: str) -> Failure | None:
+        """Have a key of the ConfigMap ``namespace/name`` hold a text; it is written only if it does not."""
+
+        def update() -> None:
+            namespace, _, name = place.partition("/")
+            path = f"/api/v1/namespaces/{namespace}/configmaps/{name}"
+            document = self._request("GET", path)
+            data = document.get("data") or {}
+            if data.get(key) != text:
+                self._request("PUT", path, document | {"data": data | {key: text}})
+
+        return await self._call(update)
+
 
 class Follower(ABC):
-    """Has `accounts` follow what the API server knows, until `stop`."""
+    """Follows something outside of the node, until `stop`."""
 
-    def __init__(self, api: CredentialsApi, accounts: ServiceAccounts) -> None:
+    def __init__(self, api: CredentialsApi | None) -> None:
         """Begin at once; ``api`` is used by nobody else."""
-        self._api = api
-        self._accounts = accounts
+        self._own_api = api
         self._problem = ""
         self._task = asyncio.get_running_loop().create_task(self._run(), name=type(self).__name__)
         self._task.add_done_callback(self._ended)
@@ -90,7 +101,8 @@ class Follower(ABC):
         """End, and close the connection to the API."""
         self._task.cancel()
         await asyncio.wait((self._task,))
-        self._api.close()
+        if self._own_api is not None:
+            self._own_api.close()
 
     @abstractmethod
     async def _run(self) -> None: ...

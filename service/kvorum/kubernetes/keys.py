@@ -1,12 +1,18 @@
-"""Keeps the public keys up to date by which the API server's tokens are checked (`security.service_accounts`)."""
+"""Keeps the public keys up to date by which ServiceAccount tokens are checked (`security.service_accounts`)."""
 
 from __future__ import annotations
 
 import asyncio
-from typing import Final
+import json
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
 
-from kvorum.kubernetes.client import Failure
+from kvorum.kubernetes.client import BODY_BYTES_MAX, READ_S, Failure
 from kvorum.kubernetes.credentials import Follower
+
+if TYPE_CHECKING:
+    from kvorum.kubernetes.credentials import CredentialsApi
+    from kvorum.security.service_accounts import ServiceAccounts
 
 LOOK_S: Final = 5.0
 """How often it is looked whether somebody has shown a token of an unknown key."""
@@ -16,7 +22,12 @@ REFRESH_S: Final = 300.0
 
 
 class Keys(Follower):
-    """Reads the keys. What was read before counts while the API server does not answer."""
+    """Reads the keys of the API server, if there is one, and of further sources. Each keeps its last while it fails."""
+
+    def __init__(self, api: CredentialsApi | None, accounts: ServiceAccounts) -> None:
+        super().__init__(api)
+        self._api = api
+        self._accounts = accounts
 
     async def _run(self) -> None:
         while True:
@@ -29,12 +40,43 @@ class Keys(Follower):
 
     async def _read(self) -> bool:
         """Whether the keys are those of now."""
-        found = await self._api.read_keys()
-        problem = found.text if isinstance(found, Failure) else ""
-        if not isinstance(found, Failure):
+        problems = []
+        if self._api is not None:
+            found = await self._api.read_keys()
             try:
-                self._accounts.take(*found)
+                if isinstance(found, Failure):
+                    problems.append(f"the API server: {found.text}")
+                else:
+                    self._accounts.take(*found)
             except ValueError as flaw:
-                problem = str(flaw)
-        self._note("the keys of the API server cannot be read; those known before still count", problem)
-        return not problem
+                problems.append(f"the API server: {flaw}")
+        for source in self._accounts.sources:
+            try:
+                self._accounts.take_from(source, await asyncio.to_thread(_read_source, source))
+            except (OSError, ValueError) as flaw:
+                problems.append(f"{source}: {flaw}")
+        self._note("keys for ServiceAccounts cannot be read; those known before still count", "; ".join(problems))
+        return not problems
+
+
+def _read_source(source: str) -> list[Any]:
+    """The keys in a file or at an https URL. No credentials are sent, and no redirect leaves https."""
+    from http.client import HTTPException  # noqa: PLC0415 - few nodes need them
+    from urllib import request  # noqa: PLC0415
+
+    opener = request.OpenerDirector()
+    for handler in (
+        request.ProxyHandler,
+        request.HTTPSHandler,
+        request.UnknownHandler,
+        request.HTTPRedirectHandler,
+        request.HTTPDefaultErrorHandler,
+        request.HTTPErrorProcessor,
+    ):
+        opener.add_handler(handler())
+    try:
+        with opener.open(source, timeout=READ_S) if "://" in source else Path(source).open("rb") as stream:
+            return list(json.loads(stream.read(BODY_BYTES_MAX))["keys"])
+    except (HTTPException, KeyError, TypeError, RecursionError, json.JSONDecodeError) as problem:
+        msg = f'no JSON Web Key Set, {{"keys": [...]}}; an issuer names its own as jwks_uri ({problem!r})'
+        raise ValueError(msg) from problem

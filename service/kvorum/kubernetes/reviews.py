@@ -9,10 +9,14 @@ from __future__ import annotations
 
 import asyncio
 import time
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from kvorum.kubernetes.client import Failure
 from kvorum.kubernetes.credentials import Follower
+
+if TYPE_CHECKING:
+    from kvorum.kubernetes.credentials import CredentialsApi
+    from kvorum.security.service_accounts import ServiceAccounts
 
 ROUND_S: Final = 20.0
 """From the end of one review of all tokens to the next one."""
@@ -23,6 +27,11 @@ PAUSE_S: Final = 0.02
 
 class Reviews(Follower):
     """Asks about each token in turn."""
+
+    def __init__(self, api: CredentialsApi, accounts: ServiceAccounts) -> None:
+        super().__init__(api)
+        self._api = api
+        self._accounts = accounts
 
     async def _run(self) -> None:
         accounts = self._accounts

@@ -22,6 +22,13 @@ NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._@:-]{0,99}")
 LAST_BACKUP: Final = b"(last backup)"
 """Name of a record that is no account (`app.last_backup`)."""
 
+DECLARED: Final = "(declared)"
+"""
+Among the roles of a user that a file declares. No account can have this name, so it gives no rights.
+
+It is no field of the record because release 0.2.0 refuses unknown fields, but ignores and keeps an unknown role.
+"""
+
 TOKEN_PREFIX: Final = "kvorum_"  # noqa: S105 - only the beginning
 """Lets people, and programs that search for leaked secrets, recognise a token."""
 

@@ -6,7 +6,7 @@ import re
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvorum.core.operations import DEFAULT_FAMILY, DEFAULT_FAMILY_NAME
-from kvorum.security.accounts import ANONYMOUS, NAME, RIGHTS, Account, Grant, Right, hash_of, new_token
+from kvorum.security.accounts import ANONYMOUS, DECLARED, NAME, RIGHTS, Account, Grant, Right, hash_of, new_token
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -127,11 +127,16 @@ def _add_role(arguments: dict[str, str], known: Known) -> Changed:
     return Changed({name: Account(role=True)}, known.closed, {"role": name})
 
 
-def _new_name(arguments: dict[str, str], accounts: Mapping[str, Account]) -> str:
-    name = _given(arguments, "name")
+def check_name(name: str) -> None:
+    """Raise a ValueError if no account can be called so."""
     if not NAME.fullmatch(name):
         msg = f"{name[:120]!r} cannot be a name: letters, digits and . _ @ : -, at most 100, a letter or digit first"
         raise ValueError(msg)
+
+
+def _new_name(arguments: dict[str, str], accounts: Mapping[str, Account]) -> str:
+    name = _given(arguments, "name")
+    check_name(name)
     if name in accounts or name == ANONYMOUS:
         msg = f"there is a user or role {name} already"
         raise ValueError(msg)
@@ -288,7 +293,9 @@ def described(accounts: Mapping[str, Account]) -> list[dict[str, Any]]:
             }
             for grant in account.grants
         ]
-        row = {"name": name, "role": account.role, "grants": grants, "roles": list(account.roles)}
+        roles = [role for role in account.roles if role != DECLARED]
+        row = {"name": name, "role": account.role, "grants": grants, "roles": roles}
+        row |= {"declared": True} if DECLARED in account.roles else {}
         proofs = {"certificates": list(account.certificates), "service_accounts": list(account.service_accounts)}
         rows.append(row | ({} if account.role else {"tokens": len(account.tokens), **proofs}))
     return rows

@@ -1,8 +1,8 @@
 """
 Tokens of Kubernetes ServiceAccounts: signed texts (JWT) that say which pod's account somebody has, and until when.
 
-They are checked against the public keys of the API server, which need not be asked for that. So a token counts until it
-expires, also if its pod is gone, unless `kubernetes.reviews` asks.
+They are checked against the public keys of the API server and of further sources, without asking any. So a token counts
+until it expires, also if its pod is gone, unless `kubernetes.reviews` asks.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ import structlog
 from kvorum.security.access import proof_of_token
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
     from pathlib import Path
 
 ALGORITHMS: Final = ("RS256", "RS384", "RS512", "ES256", "ES384", "ES512")
@@ -27,6 +28,7 @@ KEYS_FILE: Final = "service-account-keys.json"
 """In the data directory."""
 
 KEYS_MAX: Final = 64
+"""Of each source."""
 
 SHOWN_MAX: Final = 10_000
 """Tokens that are reviewed; of more, the latest ones."""
@@ -55,7 +57,15 @@ class Shown(NamedTuple):
 class ServiceAccounts:
     """Checks tokens. Without keys, none is valid."""
 
-    def __init__(self, audience: str, file: Path, *, reviewed: bool = False) -> None:
+    def __init__(
+        self,
+        audience: str,
+        file: Path,
+        *,
+        reviewed: bool = False,
+        issuers: Sequence[str] = (),
+        sources: Sequence[str] = (),
+    ) -> None:
         """
         Read the keys that were kept, if there are any.
 
@@ -63,7 +73,11 @@ class ServiceAccounts:
             audience: Whom tokens must be made for; those for the API server, which every pod has, are not valid here.
             file: Keeps the keys, for a start while the API server is down.
             reviewed: Whether somebody looks after the tokens that were shown, and calls `end`.
+            issuers: Accepted besides that of the API server. As there, any of the keys may sign for any of them.
+            sources: Where further keys come from. Those kept of other sources count no more.
         """
+        self.sources = sources
+        self._issuers = issuers
         self._reviewed = reviewed
         self.shown: dict[str, Shown] = {}
         """By hash (`access.proof_of_token`), oldest first."""
@@ -73,24 +87,34 @@ class ServiceAccounts:
         self.missing_key = False
         """Whether somebody has shown a token that is signed by another key: the keys may have changed."""
         self._file = file
-        self._document: dict[str, Any] = {}
+        self._document: dict[str, Any] = {"issuer": "", "keys": [], "sources": {}}
         self._keys: dict[str, Any] = {}
         try:
-            self._use(json.loads(file.read_bytes()))
+            kept = self._document | json.loads(file.read_bytes())
+            self._use(kept | {"sources": {name: kept["sources"][name] for name in sources if name in kept["sources"]}})
         except FileNotFoundError:
             pass
-        except (OSError, ValueError) as problem:
+        except (OSError, TypeError, ValueError) as problem:
             log.warning("the keys of the Kubernetes API server are not read from their file", problem=str(problem))
 
     def take(self, issuer: str, keys: list[Any]) -> None:
         """
-        Use these keys from now on, and keep them.
+        Use these keys of the API server from now on, and keep them.
 
         Raises:
             ValueError: They are no keys; the former ones stay in use.
         """
+        self._keep(self._document | {"issuer": issuer, "keys": keys}, complete=bool(issuer and keys))
+
+    def take_from(self, source: str, keys: list[Any]) -> None:
+        """As `take`, for one of the further sources."""
+        self._keep(self._document | {"sources": self._document["sources"] | {source: keys}}, complete=bool(keys))
+
+    def _keep(self, document: dict[str, Any], *, complete: bool) -> None:
         self.missing_key = False
-        document = {"issuer": issuer, "keys": keys}
+        if not complete:
+            msg = "there is no key, or nobody whose keys they are"
+            raise ValueError(msg)
         if document == self._document:
             return
         self._use(document)
@@ -100,7 +124,7 @@ class ServiceAccounts:
             draft.replace(self._file)
         except OSError as problem:
             log.warning("the keys of the Kubernetes API server are not kept", problem=str(problem))
-        log.info("ServiceAccounts are recognised", issuer=issuer, keys=len(self._keys))
+        log.info("ServiceAccounts are recognised", issuers=self._accepted(), keys=len(self._keys))
 
     def _use(self, document: dict[str, Any]) -> None:
         try:
@@ -109,15 +133,15 @@ class ServiceAccounts:
             msg = f"{problem}: install kvorum[k8s]"
             raise ValueError(msg) from problem
         try:
-            found = {str(key["kid"]): jwt.PyJWK(key) for key in document["keys"][:KEYS_MAX]}
-            issuer = str(document["issuer"])
+            sets = (*document["sources"].values(), document["keys"])
+            found = {str(key["kid"]): jwt.PyJWK(key) for keys in sets for key in keys[:KEYS_MAX]}
         except (KeyError, TypeError, AttributeError, jwt.PyJWTError) as problem:
             msg = f"no set of keys: {problem!r}"
             raise ValueError(msg) from problem
-        if not found or not issuer:
-            msg = "there is no key, or nobody whose keys they are"
-            raise ValueError(msg)
-        self._document, self._keys = {"issuer": issuer, "keys": document["keys"]}, found
+        self._document, self._keys = document, found
+
+    def _accepted(self) -> list[str]:
+        return [issuer for issuer in (self._document["issuer"], *self._issuers) if issuer]
 
     @staticmethod
     def may_be(token: str) -> bool:
@@ -144,14 +168,14 @@ class ServiceAccounts:
             key = self._keys.get(str(jwt.get_unverified_header(token).get("kid")))
             if key is None:
                 self.missing_key = True
-                msg = "the token is signed by no key of this Kubernetes cluster"
+                msg = "the token is signed by no key of this Kubernetes cluster, nor of [access] key_sources"
                 raise ValueError(msg)
             claims = jwt.decode(
                 token,
                 key,
                 algorithms=ALGORITHMS,
                 audience=self.audience,
-                issuer=self._document["issuer"],
+                issuer=self._accepted(),
                 leeway=CLOCKS_S,
                 options={"require": ["exp", "aud", "iss", "sub"]},
             )
@@ -160,6 +184,10 @@ class ServiceAccounts:
             raise ValueError(msg) from problem
         except jwt.InvalidAudienceError as problem:
             msg = f"the token is for others; mount one with the audience {self.audience!r} (serviceAccountToken)"
+            raise ValueError(msg) from problem
+        except jwt.InvalidIssuerError as problem:
+            issuer = jwt.decode(token, options={"verify_signature": False})["iss"]  # the signature was good
+            msg = f"the token is not valid here: its issuer {issuer!r} is not in [access] issuers"
             raise ValueError(msg) from problem
         except jwt.PyJWTError as problem:
             msg = f"the token is not valid: {problem}"
