@@ -13,7 +13,7 @@ from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.operations import AccessChange
 from kvorum.security.access import proof_of_account, proof_of_token
 from kvorum.security.accounts import ANONYMOUS, Right
-from kvorum.security.changes import Known, changed, described
+from kvorum.security.changes import Changed, Known, changed, described
 from kvorum.security.declared import check_by_hand
 
 if TYPE_CHECKING:
@@ -23,7 +23,6 @@ if TYPE_CHECKING:
     from kvorum.core.ids import Index
     from kvorum.core.operations import Applied
     from kvorum.routing.manager import RoutingManager
-    from kvorum.security.changes import Changed
     from kvorum.security.declared import Declared
     from kvorum.statemachine.executor import KvStoreExecutor
     from kvorum.thrift.adapter.edge import Edge
@@ -96,8 +95,8 @@ class AccessAdministration:
             return None
         return None if await confirm(consensus.reads, consensus.clock, CATCH_UP_S) is None else _UNSURE
 
-    def administrator(self, token: str) -> str | None:
-        """Whom a token belongs to, if they have the right to admin, now and as far as this node knows."""
+    def administrator(self, token: str, right: str = Right.ADMIN) -> str | None:
+        """Whom a token belongs to, if they have the right to admin or this one, now and as far as this node knows."""
         access = self._access
         user, accounts = access.user_of(proof_of_token(token)), self._edge.service_accounts
         if user == ANONYMOUS and accounts is not None and accounts.may_be(token):
@@ -107,7 +106,8 @@ class AccessAdministration:
         if account is None or access.unsure:
             return None
         roles = (access.accounts[role] for role in account.roles if role in access.accounts)
-        return user if any(grant.right == Right.ADMIN for each in (account, *roles) for grant in each.grants) else None
+        held = {grant.right for each in (account, *roles) for grant in each.grants}
+        return user if held & {Right.ADMIN, right} else None
 
     def accounts(self) -> dict[str, Any]:
         """See `observe.admin.AdminOperations.accounts`."""
@@ -124,8 +124,15 @@ class AccessAdministration:
 
         return await self.change(make, timeout_s)
 
-    async def change(self, make: Callable[[Known], Changed], timeout_s: float) -> dict[str, Any] | Refusal:
-        """Write what ``make`` makes of the accounts, unless it raises a ValueError."""
+    async def keep(self, name: bytes, record: bytes, timeout_s: float) -> Refusal | None:
+        """Replicate a record that is no account, and leave all rights as they are."""
+        outcome = await self.change(lambda known: Changed({}, known.closed, {}), timeout_s, (name, record))
+        return outcome if isinstance(outcome, Refusal) else None
+
+    async def change(
+        self, make: Callable[[Known], Changed], timeout_s: float, *others: tuple[bytes, bytes]
+    ) -> dict[str, Any] | Refusal:
+        """Write what ``make`` makes of the accounts, unless it raises a ValueError, and other records."""
         for _ in range(int(min(timeout_s, RISE_S) / RISE_POLL_S)):
             if self._executor.cluster_version >= ACCESS_CONTROL:
                 break
@@ -149,7 +156,7 @@ class AccessAdministration:
                 for name, account in change.accounts.items()
             )
             now, decision = self._consensus.clock(), _Decision()
-            body = encode_operation(AccessChange(version, change.closed, records))
+            body = encode_operation(AccessChange(version, change.closed, records + others))
             self._consensus.proposals.propose(body, decision, now, now + timeout_s)
             outcome = await decision.outcome
             if not isinstance(outcome, Refusal):

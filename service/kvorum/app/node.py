@@ -23,6 +23,7 @@ from kvorum.app.descriptors import clients_max, http_max, raise_limit
 from kvorum.app.directory import open_directory
 from kvorum.app.encryption import Encryption
 from kvorum.app.hashing import StateHasher
+from kvorum.app.last_backup import backup_metrics, last_backup
 from kvorum.app.metrics import (
     identity_metrics,
     lease_metrics,
@@ -409,6 +410,7 @@ class Node:
                 lambda: store_metrics(self.engine, self.executor, self.quota),
                 lambda: lease_metrics(self.executor.lifetimes, self.consensus.renewals.renewed_total),
                 lambda: volume_metrics(self.directory.path),
+                lambda: backup_metrics(self.executor, self.consensus.standing.cluster_id),
                 lambda: edge_metrics(self.server),
                 lambda: self._declared.metrics() if self._declared is not None else (),
                 lambda: link_metrics(self.links) if self.links is not None else (),
@@ -449,6 +451,7 @@ class Node:
                 for member in report.members
             ],
             "checks": dict(self.consensus.status.readiness()),
+            "last_backup": last_backup(self.executor, self.consensus.standing.cluster_id),
             **self.cluster.status(),
             **({"access": self._declared.status()} if self._declared is not None else {}),
             **(

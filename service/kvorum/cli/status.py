@@ -6,6 +6,7 @@ from dataclasses import asdict
 from itertools import combinations
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum.cli.last_backup import backup_lines
 from kvorum.cli.members import SILENT_S
 from kvorum.cli.nodes import Asked, newest_view, without_leader
 from kvorum.cli.output import OutputFormat, console, print_json, run_async, show_behind
@@ -41,6 +42,7 @@ _FROM_PAGES: Final = (
     "cluster_version",
     "cluster_version_held_back_by",
     "engine",
+    "last_backup",
     "membership",
     "waits_for",
     "refused_by",
@@ -86,7 +88,9 @@ def show_status(endpoints: str, https: str | None, output: OutputFormat) -> NoRe
         else:
             _print_table(nodes, pages)
             versions = cluster_version(pages, None if leader is None else leader.endpoint)
-            for line in () if like_first_release() else [*versions, *access_lines(*access(pages))]:
+            for line in (
+                () if like_first_release() else [*versions, *access_lines(*access(pages)), *backup_lines(pages)]
+            ):
                 console().print(line, markup=False)
             _print_reasons(nodes, leader, pages)
             if problem is not None:
