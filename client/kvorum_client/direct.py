@@ -28,7 +28,7 @@ _ON_LOOP: Final = (CallKind.RENEWAL, CallKind.LOCAL)
 class DirectCaller(Caller):
     """A caller that also serves coroutines which run `inline`."""
 
-    def call(self, name: str, fields: dict[str, object], **options: Any) -> Coroutine[Any, Any, Any]:  # type: ignore[override]
+    def call(self, name: str, fields: dict[str, object], **options: Any) -> Coroutine[Any, Any, Any]:
         """See `Caller.call`."""
         if here.host is None:
             return super().call(name, fields, **options)

@@ -8,8 +8,8 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
 
 from kvorum_client.arguments import check_seconds
-from kvorum_client.client import AGE_MAX_S
 from kvorum_client.errors import InvalidRequestError
+from kvorum_client.reads import AGE_MAX_S
 from kvorum_client.tuples import Versionstamp, pack
 
 if TYPE_CHECKING:
