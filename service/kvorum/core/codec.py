@@ -113,6 +113,10 @@ _FAMILY_AT: Final = dict.fromkeys(_MUTATION_KINDS, 1) | {
 """Where the length of the family stands, counted from the opcode of a single mutation."""
 _pack_u32 = _U32.pack
 _unpack_u32 = _U32.unpack_from
+_pack_plain_head = struct.Struct(">BBI").pack
+"""Of a mutation in the default family: its kind, no name, the length of its key."""
+_new = tuple.__new__
+"""Makes a named tuple in half the time of its constructor."""
 _pack_identity = IDENTITY.pack
 _IDENTIFIED_SET: Final = bytes((MutationKind.SET | IDENTIFIED,))
 
@@ -163,7 +167,10 @@ def encode_commit(commit: AtomicCommit) -> Generator[None, None, bytes]:
     flags = _EXISTING_STYLE if commit.existing_style else 0
     parts = [bytes((OPCODE_COMMIT,)), _COMMIT_HEAD.pack(flags, commit.read_version, len(commit.mutations))]
     for position, (kind, family, key, value) in enumerate(commit.mutations, 1):
-        parts += (bytes((kind, len(family))), family, _pack_u32(len(key)), key, _pack_u32(len(value)), value)
+        if family:
+            parts += (bytes((kind, len(family))), family, _pack_u32(len(key)), key, _pack_u32(len(value)), value)
+        else:
+            parts += (_pack_plain_head(kind, 0, len(key)), key, _pack_u32(len(value)), value)
         if position % STEP_ITEMS == 0:
             yield
     parts.append(_pack_u32(len(commit.conflict_keys)))
@@ -280,16 +287,24 @@ def decode_in_steps(data: bytes, offset: int = 0) -> Generator[None, None, Write
     if opcode != OPCODE_COMMIT:
         msg = f"log entry holds operation {opcode}, which this release does not know; run the release that wrote it"
         raise LocalError(msg)
+    return (yield from _decode_commit(cursor))
+
+
+def _decode_commit(cursor: _Cursor) -> Generator[None, None, AtomicCommit]:
+    data = cursor.data
     flags, read_version, count = _COMMIT_HEAD.unpack_from(data, cursor.at)
-    cursor.at += _COMMIT_HEAD.size
+    at = cursor.at + _COMMIT_HEAD.size
     mutations = []
-    for position in range(1, count + 1):
-        kind = cursor.u8()
-        family = cursor.take(cursor.u8())
-        key = cursor.take(cursor.u32())
-        mutations.append(Mutation(kind, family, key, cursor.take(cursor.u32())))
+    for position in range(1, count + 1):  # without the cursor: every node does this for every key that is written
+        family_end = at + 2 + data[at + 1]
+        key_end = family_end + 4 + _unpack_u32(data, family_end)[0]
+        end = key_end + 4 + _unpack_u32(data, key_end)[0]
+        fields = data[at], data[at + 2 : family_end], data[family_end + 4 : key_end], data[key_end + 4 : end]
+        mutations.append(_new(Mutation, fields))
+        at = end
         if position % STEP_ITEMS == 0:
             yield
+    cursor.at = at
     keys = []
     for position in range(1, cursor.u32() + 1):
         keys.append(cursor.take(cursor.u32()))

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar, cast
+from operator import itemgetter
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar, cast
 
 from kvorum.core.cluster_version import EXTENDED_OPERATIONS, ONE_REQUEST, RESULTS
 from kvorum.core.codec import STEP_ITEMS, encode_commit, identified
@@ -12,6 +13,7 @@ from kvorum.core.operations import (
     APPLIED,
     ATOMIC_KINDS,
     COUNTER_BYTES,
+    DEFAULT_FAMILY,
     LOOKUP_KINDS,
     AtomicCommit,
     KeyRange,
@@ -53,7 +55,7 @@ from kvorum.thrift.protocol.codec import (
 from kvorum.thrift.protocol.replies import commit_reply
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Mapping, Sequence
+    from collections.abc import Callable, Iterable, Mapping, Sequence
 
     from kvorum.core.ids import Index
     from kvorum.core.operations import Applied
@@ -98,8 +100,13 @@ _REQUIRED_OF_OPERATION: Final = required_fields_of("Operation")
 _REQUIRED_OF_RANGE: Final = required_fields_of("ConflictRange")
 
 _LAST: Final = STEP_ITEMS - 1
+_fields_of_operation: Final = itemgetter("type", "key", "value", "column_family", "lease_id", "ttl_ms")
+_new: Final = tuple.__new__
+"""Makes a named tuple in half the time of its constructor."""
 
 _Structs: TypeAlias = "Sequence[Mapping[str, object]]"
+_Numbered: TypeAlias = "list[tuple[int, Mapping[str, object]]]"
+"""Operations with their positions in the commit."""
 T = TypeVar("T")
 
 
@@ -119,8 +126,10 @@ class CommitCall(ForWriters, LongWriteCall):
             value = fields[name]
             if isinstance(value, LongList):
                 fields[name] = value = yield from value.read()
+            required_of = itemgetter(*required)
             for i, item in enumerate(_structs(value)):
-                must_have(item, required, f"{name}[{i}].")
+                if None in required_of(item):
+                    must_have(item, required, f"{name}[{i}].")
                 if i % STEP_ITEMS == _LAST:
                     yield
         edge = self.connection.edge
@@ -172,38 +181,67 @@ def judge_commit(fields: Fields, settings: ThriftSettings, cluster_version: int)
     Raises:
         RequestRefusedError: The first check that failed.
     """
-    operations = _structs(fields["operations"])
+    mutations, operations, plain_bytes = yield from _take_plain(_structs(fields["operations"]), settings)
     read_version = optional_int(fields["read_version"]) or 0
     identity = identity_of(fields)
     conflict_keys = (
         tuple(cast("list[bytes]", fields["read_conflict_keys"])) if _is_list(fields, "read_conflict_keys") else ()
     )
-    conflict_ranges = yield from _each(_conflict_range, _structs(fields["read_conflict_ranges"]))
-    families = yield from _each(_family, operations)
+    conflict_ranges = yield from _each(_conflict_range, enumerate(_structs(fields["read_conflict_ranges"])))
+    yield from _each(_family, operations)
     if identity is not None:
         checked_identity(identity)
     if conflict_keys or conflict_ranges or OVERSIZED in (fields["read_conflict_keys"], fields["read_conflict_ranges"]):
         check_version(read_version)
     yield from _check_keys(operations, conflict_keys, settings)
-    yield from _check_sizes(fields, operations, conflict_keys, conflict_ranges, settings)
+    yield from _check_sizes(fields, operations, conflict_keys, conflict_ranges, settings, total=plain_bytes)
     if identity is None and len(conflict_ranges) > 1:
         # An identified commit stays as it came: sent again, perhaps through another release, it must be the same bytes.
         conflict_ranges = tuple((yield from merged(conflict_ranges)))
+    for done, (i, operation) in enumerate(operations):
+        made = _mutation(i, operation, _family(i, operation), cluster_version)
+        mutations[i] = bind_checked(made, binding_of(operation), cluster_version, f"operations[{i}].")
+        if done % STEP_ITEMS == _LAST:
+            yield
+    return AtomicCommit(read_version, tuple(mutations), conflict_keys, conflict_ranges, existing_style=identity is None)
 
-    def mutation(i: int, operation: Mapping[str, object]) -> Mutation:
-        made = _mutation(i, operation, families[i], cluster_version)
-        return bind_checked(made, binding_of(operation), cluster_version, f"operations[{i}].")
 
-    mutations = yield from _each(mutation, operations)
-    return AtomicCommit(read_version, mutations, conflict_keys, conflict_ranges, existing_style=identity is None)
+def _take_plain(operations: Sequence[Any], settings: ThriftSettings) -> Steps[tuple[list[Any], _Numbered, int]]:
+    """
+    Make mutations of the sets and deletes that no check can refuse, which most operations are.
 
-
-def _each(work: Callable[[int, Mapping[str, object]], T], items: _Structs) -> Steps[tuple[T, ...]]:
-    """What the work makes of each item, whose position it is told as well."""
-    made = []
-    for i, item in enumerate(items):
-        made.append(work(i, item))
+    Returns:
+        All mutations, with None in the place of the other operations; those others; the bytes of the plain ones.
+    """
+    mutations: list[Mutation | None] = []
+    others: _Numbered = []
+    key_max, value_max, total = settings.key_bytes_max, settings.value_bytes_max, 0
+    for i, operation in enumerate(operations):
+        name, key, value, family, lease_id, ttl_ms = _fields_of_operation(operation)
+        made = None
+        if not family and lease_id is None and ttl_ms is None and 0 < len(key) <= key_max:
+            if name == SET and value is not None and len(value) <= value_max:
+                made = _new(Mutation, (MutationKind.SET, DEFAULT_FAMILY, key, value))
+                total += len(key) + len(value)
+            elif name == DELETE:
+                made = _new(Mutation, (MutationKind.DELETE, DEFAULT_FAMILY, key, b""))
+                total += len(key)
+        mutations.append(made)
+        if made is None:
+            others.append((i, operation))
         if i % STEP_ITEMS == _LAST:
+            yield
+    return mutations, others, total
+
+
+def _each(
+    work: Callable[[int, Mapping[str, object]], T], items: Iterable[tuple[int, Mapping[str, object]]]
+) -> Steps[tuple[T, ...]]:
+    """What the work makes of each item and its position."""
+    made = []
+    for done, (i, item) in enumerate(items):
+        made.append(work(i, item))
+        if done % STEP_ITEMS == _LAST:
             yield
     return tuple(made)
 
@@ -223,9 +261,9 @@ def _conflict_range(index: int, fields: Mapping[str, object]) -> KeyRange:
     return KeyRange(checked_family(raw_name(fields["column_family"])), begin, end)
 
 
-def _check_keys(operations: _Structs, conflict_keys: tuple[bytes, ...], settings: ThriftSettings) -> Steps[None]:
-    for i, operation in enumerate(operations):
-        if i % STEP_ITEMS == _LAST:
+def _check_keys(operations: _Numbered, conflict_keys: tuple[bytes, ...], settings: ThriftSettings) -> Steps[None]:
+    for done, (i, operation) in enumerate(operations):
+        if done % STEP_ITEMS == _LAST:
             yield
         kind, key = operation["type"], optional_bytes(operation["key"]) or b""
         # The bounds of a range are no keys, and a short stamp buffer is judged with the operations.
@@ -242,25 +280,28 @@ def _check_keys(operations: _Structs, conflict_keys: tuple[bytes, ...], settings
 
 def _check_sizes(
     fields: Mapping[str, object],
-    operations: _Structs,
+    operations: _Numbered,
     conflict_keys: tuple[bytes, ...],
     conflict_ranges: tuple[KeyRange, ...],
     settings: ThriftSettings,
+    *,
+    total: int,
 ) -> Steps[None]:
-    if fields["operations"] is OVERSIZED or len(operations) > settings.transaction_operations_max:
+    """``total`` is the bytes of the operations that are not given."""
+    if fields["operations"] is OVERSIZED or len(_structs(fields["operations"])) > settings.transaction_operations_max:
         text = f"more than {settings.transaction_operations_max} operations; split the transaction"
         refuse(ErrorCode.TOO_LARGE, text)
     items_max = settings.conflict_items_max
     oversized = OVERSIZED in (fields["read_conflict_keys"], fields["read_conflict_ranges"])
     if oversized or len(conflict_keys) + len(conflict_ranges) > items_max:
         refuse(ErrorCode.TOO_LARGE, f"more than {items_max} conflict keys and ranges; read less, or conflict on ranges")
-    total = sum(map(len, conflict_keys))
+    total += sum(map(len, conflict_keys))
     for i, (_, begin, end) in enumerate(conflict_ranges):
         if i % STEP_ITEMS == _LAST:
             yield
         total += len(begin) + len(end)
-    for i, operation in enumerate(operations):
-        if i % STEP_ITEMS == _LAST:
+    for done, (i, operation) in enumerate(operations):
+        if done % STEP_ITEMS == _LAST:
             yield
         total += len(cast("bytes", operation["key"]))
         value = operation["value"]

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from kvorum.core.operations import Mutation
-    from kvorum.thrift.protocol.fast import Binding, Identity
+    from kvorum.thrift.protocol.codec import Binding, Identity
 
 STAMP_BYTES: Final = 10
 CLIENT_ID_BYTES: Final = 16

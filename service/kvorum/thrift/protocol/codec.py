@@ -22,9 +22,13 @@ from kvorum.thrift.protocol.scanner import LIST, STRING, ListRule, ListRules
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable, Mapping
 
-    from kvorum.thrift.protocol.fast import Binding, Identity
-
 Fields: TypeAlias = dict[str, object]
+
+Identity: TypeAlias = tuple[bytes | None, int | None]
+"""``client_id`` and ``request_id`` as sent."""
+
+Binding: TypeAlias = tuple[int | None, int | None]
+"""``lease_id`` and ``ttl_ms`` as sent."""
 
 OVERSIZED: Final = object()
 """Stands in a request for a list with too many elements, which was never made."""

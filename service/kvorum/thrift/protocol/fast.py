@@ -14,24 +14,18 @@ from functools import cache
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvorum.core.operations import CONSISTENCY_ALIASES
-from kvorum.thrift.protocol.codec import APPENDED, ARGUMENTS, Fields, raw_name
+from kvorum.thrift.protocol.codec import APPENDED, ARGUMENTS, Binding, Fields, Identity, raw_name
 from kvorum.thrift.protocol.scanner import STRING
 from kvorum_idl.readers import Reader, reader
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-Identity: TypeAlias = tuple[bytes | None, int | None]
-"""``client_id`` and ``request_id`` as sent."""
-
 GetFields: TypeAlias = tuple[bytes | None, bytes, int | None, bytes]
 """Key, family, ``deadline_ms``, ``consistency``; names as raw bytes, empty if absent. None: absent."""
 
 SnapshotFields: TypeAlias = tuple[bytes | None, int | None, bytes, int | None]
 """Key, ``read_version``, family, ``deadline_ms``."""
-
-Binding: TypeAlias = tuple[int | None, int | None]
-"""``lease_id`` and ``ttl_ms`` as sent."""
 
 SetFields: TypeAlias = tuple[bytes | None, bytes | None, bytes, int | None, Identity | None, Binding | None]
 """Key, value, family, ``deadline_ms``, identity, and what the key ends with."""

@@ -1,0 +1,41 @@
+"""Plain sets and deletes of a commit skip the checks one by one; that changes no outcome."""
+
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from kvorum.core.codec import decode_operation, encode_operation
+from kvorum.core.steps import finished
+from kvorum.thrift.adapter.commits import judge_commit
+from kvorum.thrift.adapter.validation import RequestRefusedError
+from kvorum.thrift.settings import ThriftSettings
+
+LIMITS = ThriftSettings(key_bytes_max=2, value_bytes_max=2, transaction_bytes_max=7, transaction_operations_max=3)
+DATA = st.sampled_from([b"a", b"bb", b"a", b"bb", b"", b"ccc"])
+OPERATIONS = st.fixed_dictionaries(
+    {
+        "type": st.sampled_from(["set", "set", "set", "delete", "ADD", "unknown"]),
+        "key": DATA,
+        "value": DATA | st.none(),
+        "lease_id": st.sampled_from([None] * 6 + [0, 5]),
+        "ttl_ms": st.sampled_from([None] * 6 + [0, 5000]),
+    }
+)
+
+
+def judged(operations, family):
+    fields = dict.fromkeys(("read_conflict_ranges", "client_id", "request_id"))
+    fields |= {"read_version": 1, "read_conflict_keys": [b"k"]}
+    fields["operations"] = [operation | {"column_family": family} for operation in operations]
+    try:
+        commit = finished(judge_commit(fields, LIMITS, 7))
+    except RequestRefusedError as refused:
+        return refused.refusal.code, str(refused)
+    assert decode_operation(encode_operation(commit)) == commit
+    return commit
+
+
+@settings(max_examples=400)
+@given(st.lists(OPERATIONS, max_size=4))
+def test_commit_is_judged_alike_whether_or_not_it_names_the_default_family(operations):
+    """Operations that name their family go through every check; the mutations, or the refusal, are the same."""
+    assert judged(operations, None) == judged(operations, "default")
