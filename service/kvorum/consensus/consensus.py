@@ -32,7 +32,7 @@ from kvorum.consensus.timekeeper import Timekeeper
 from kvorum.consensus.wall_clocks import WallClocks
 from kvorum.core.codec import TAG
 from kvorum.core.errors import RemoteError
-from kvorum.core.machine import Ticked
+from kvorum.core.machine import PeerWaits, Ticked
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -227,6 +227,8 @@ class Consensus:
             msg = f"unknown frame kind {kind}"
             raise RemoteError(msg)
         elif seated or kind == frames.SNAPSHOT_OFFER:
+            if kind in (frames.FORWARD, frames.READ_INDEX):
+                self.manager.feed(PeerWaits(peer))
             self._takers[kind](peer, payload)
 
     def _tick(self, now: float) -> None:

@@ -27,12 +27,15 @@ from kvorum.core.machine import (
     Persisted,
     Proposed,
     Received,
+    Remind,
+    Reminded,
     Send,
     SendSnapshot,
     ServeReads,
 )
 
 if TYPE_CHECKING:
+    import asyncio
     from collections.abc import Callable, Sequence
 
     from kvorum.consensus.applier import Applier
@@ -71,6 +74,8 @@ class ConsensusManager:
         self._standing = standing
         self._contacts = contacts
         self._clock = dependencies.clock
+        self._loop = dependencies.loop
+        self._reminder: asyncio.TimerHandle | None = None
         self._wall_ms = dependencies.wall_ms
         self._log = dependencies.log
         self._links = dependencies.links
@@ -135,7 +140,10 @@ class ConsensusManager:
     async def stop(self) -> None:
         """Stop links and log."""
         if self._links is not None:
+            self._reminded()
             await self._links.stop()
+        if self._reminder is not None:
+            self._reminder.cancel()
         await self._log.stop()
 
     # --- events in, effects out ---
@@ -177,12 +185,20 @@ class ConsensusManager:
             self._has_committed = True
         elif isinstance(effect, ServeReads):
             self._reads.confirmed(effect.requests, effect.index)
+        elif isinstance(effect, Remind):
+            if self._reminder is None:
+                self._reminder = self._loop.call_later(effect.after_s, self._reminded)
         elif isinstance(effect, DropReads):
             self._reads.dropped(effect.requests)
         elif isinstance(effect, SendSnapshot):
             self._offer_snapshot(effect.to)
         else:
             self._leadership_changed(effect)
+
+    def _reminded(self) -> None:
+        reminder, self._reminder = self._reminder, None
+        if reminder is not None and self._standing.machine is not None and self._standing.is_participating:
+            self.feed(Reminded())
 
     def _persist(self, effect: Persist) -> None:
         now = self._clock()

@@ -98,6 +98,18 @@ class PeerReset:
     reachable: bool
 
 
+@dataclass(slots=True)
+class PeerWaits:
+    """Clients of this peer wait for entries or for the commit index. An optional hint: nothing is kept from it."""
+
+    peer: NodeId
+
+
+@dataclass(slots=True)
+class Reminded:
+    """The time that `Remind` named has passed."""
+
+
 @dataclass(frozen=True, slots=True)
 class TransferAsked:
     """
@@ -148,6 +160,8 @@ Event: TypeAlias = (
     | Persisted
     | AppliedUpTo
     | PeerReset
+    | PeerWaits
+    | Reminded
     | TransferAsked
     | LogCut
     | SnapshotSent
@@ -225,7 +239,14 @@ class SendSnapshot:
     to: NodeId
 
 
-Effect: TypeAlias = Persist | Send | Apply | ServeReads | DropReads | LeadershipChanged | SendSnapshot
+@dataclass(slots=True)
+class Remind:
+    """Report `Reminded` after this time, which is shorter than a tick. If it is lost, a later tick makes up for it."""
+
+    after_s: float
+
+
+Effect: TypeAlias = Persist | Send | Apply | ServeReads | DropReads | LeadershipChanged | SendSnapshot | Remind
 
 
 class Machine(Protocol):

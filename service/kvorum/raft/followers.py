@@ -65,7 +65,7 @@ class Followers:
     def _send(self, progress: Progress, message: AppendRequest, last_index: Index, size: int) -> None:
         state = self._state
         progress.sent(last_index, size)
-        progress.commit_told = state.commit_index
+        progress.commit_told = max(progress.commit_told, message.commit)
         # The hard state of this term may still be on its way to the disk; the entries themselves need not wait.
         state.effects.append(Send(progress.node_id, message, state.durability.hard_state_ticket))
 

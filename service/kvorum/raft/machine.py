@@ -16,10 +16,12 @@ from kvorum.core.machine import (
     LeadershipChanged,
     LogCut,
     PeerReset,
+    PeerWaits,
     Persisted,
     Proposed,
     ReadAsked,
     Received,
+    Reminded,
     Role,
     SnapshotInstalled,
     SnapshotSent,
@@ -115,6 +117,8 @@ class RaftMachine(RaftState):
             ReadAsked: self._read_asked,
             Ticked: self._ticked,
             PeerReset: self._peer_reset,
+            PeerWaits: self._peer_waits,
+            Reminded: self._reminded,
             TransferAsked: self._transfer_asked,
             LogCut: self._log_cut,
             SnapshotSent: self._snapshot_sent,
@@ -155,8 +159,10 @@ class RaftMachine(RaftState):
         effects: list[Effect] = []
         self.effects = effects
         handler(event)
-        self.settle_hard_state()
-        self._replicator.tell_commit()
+        if self._hard_state_changed:
+            self.persist(None)
+        if self._replicator.commit_to_tell:
+            self._replicator.tell_commit()
         announced = self._announced
         if announced[0] != self.term or announced[1] != self.role or announced[2] != self.leader:
             self._announced = (self.term, self.role, self.leader)
@@ -222,6 +228,14 @@ class RaftMachine(RaftState):
             self._replicator.peer_reset(event.peer, reachable=event.reachable)
         elif event.reachable:
             self._elections.peer_reachable(event.peer)
+
+    def _peer_waits(self, event: PeerWaits) -> None:
+        if self.role == Role.LEADER:
+            self._replicator.peer_waits(event.peer)
+
+    def _reminded(self, _: Reminded) -> None:
+        if self.role == Role.LEADER:
+            self._replicator.reminded()
 
     def _transfer_asked(self, event: TransferAsked) -> None:
         if self.role == Role.LEADER:

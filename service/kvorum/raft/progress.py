@@ -38,8 +38,11 @@ class Progress:
     __slots__ = (
         "_in_flight",
         "_messages_max",
+        "acknowledges_late",
         "advanced_at",
+        "awaited_until",
         "commit_told",
+        "echoes_late",
         "heard_at",
         "in_flight_bytes",
         "incarnation",
@@ -75,7 +78,13 @@ class Progress:
         self._in_flight: deque[tuple[Index, int]] = deque()
         self._messages_max = messages_max
         self.commit_told: Index = 0
-        """Commit index of the last message to it."""
+        """Highest commit index in an append or a notice to it."""
+        self.acknowledges_late = False
+        """Its last acknowledgement came when the others were a majority without it."""
+        self.echoes_late = False
+        """The same of its last echo of a round."""
+        self.awaited_until = 0.0
+        """Machine clock until which its own clients are taken to wait for it."""
         self.round = 0
         """Highest read round it has echoed."""
         self.heard_at = clock

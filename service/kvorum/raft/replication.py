@@ -3,7 +3,7 @@ The leader's side of replication: append, send ahead, count, commit, confirm rea
 
 Entries leave for the followers while the leader's own fsync is still under way; the leader counts itself only up to
 what its disk has reported. One batch object goes to the disk and to every follower in step, so its bytes are joined
-once, and those followers share one message, so it is encoded once.
+once, and those followers share one message, so it is encoded once. A busy leader sends some of it later (`pace`).
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from kvorum.core.machine import DropReads, Role, ServeReads
 from kvorum.raft.followers import Followers
 from kvorum.raft.membership import change_flaw
 from kvorum.raft.messages import AppendRequest, CommitNotice, Heartbeat, TimeoutNow
+from kvorum.raft.pace import HELD_BYTES_MAX, Pace
 from kvorum.raft.progress import PROBE, REPLICATE, SNAPSHOT
 from kvorum.raft.quorum import agreed_index
 from kvorum.raft.transfer import Transfer, most_up_to_date
@@ -27,6 +28,7 @@ if TYPE_CHECKING:
     from kvorum.core.entries import Entry
     from kvorum.core.ids import Index, NodeId
     from kvorum.raft.messages import AppendReply, HeartbeatReply
+    from kvorum.raft.progress import Progress
     from kvorum.raft.state import RaftState
 
 PATIENCE_HEARTBEATS: Final = 3
@@ -41,9 +43,12 @@ class Replicator(Followers):
         self._heartbeat_at = 0.0
         self._uncommitted: list[tuple[Index, int]] = []
         self.uncommitted_bytes = 0
-        self._commit_to_tell = False
+        self.commit_to_tell = False
         self.read_rounds_total = 0
         self.transfer = Transfer(state)
+        self._pace = Pace(state)
+        self._not_asked: list[Progress] = []
+        """Those from whom the newest read round is held back."""
 
     # --- taking office ----------------------------------------------------------------------------
 
@@ -66,6 +71,8 @@ class Replicator(Followers):
         self.uncommitted_bytes = 0
         self._heartbeat_at = state.clock
         self.transfer.clear()
+        self._pace = Pace(state)
+        self._not_asked = []
         self._adopt_configuration()
         self.propose(EntryKind.NOOP, (b"",), 0)
 
@@ -142,13 +149,19 @@ class Replicator(Followers):
             self._adopt_configuration()
         self._uncommitted.append((log.last_index, size))
         self.uncommitted_bytes += size
+        pace = self._pace
+        if configuration or size > HELD_BYTES_MAX:
+            pace.rest()
+        else:
+            pace.count()
         message = None
         for progress in self._peers:
+            if progress.acknowledges_late and pace.holds_back(progress):
+                continue
             if progress.state == REPLICATE and progress.next == prev_index + 1 and progress.may_send:
                 if message is None:
-                    message = AppendRequest(
-                        state.term, prev_index, prev_term, state.commit_index, state.reads.round, batch=batch
-                    )
+                    commit = pace.commit if pace.is_busy else state.commit_index
+                    message = AppendRequest(state.term, prev_index, prev_term, commit, state.reads.round, batch=batch)
                 self._send(progress, message, log.last_index, size)
             else:
                 self._fill(progress)
@@ -163,12 +176,16 @@ class Replicator(Followers):
             return
         progress.heard_at = state.clock
         if reply.round > progress.round:
-            progress.round = reply.round
-            self._count_reads()
+            self._echoed(progress, reply.round)
         if reply.rejected:
             self._look_back(progress, reply)
             return
         assert reply.index <= state.log.last_index, f"node {sender} acknowledged entries that were never sent"
+        if reply.index > progress.match:
+            ahead = int(state.is_voter)
+            for other in self._voting_peers:
+                ahead += other.match >= reply.index
+            progress.acknowledges_late = ahead >= state.quorum
         if progress.accepted(reply.index) and reply.index > state.commit_index:
             self.maybe_commit()
             if state.role != Role.LEADER:
@@ -179,8 +196,11 @@ class Replicator(Followers):
             self.transfer.push(progress)
         if progress.commit_told < state.commit_index:
             # It was still probed when the commit index moved, and was told nothing.
-            self._commit_to_tell = True
-        if progress.next <= state.log.last_index:
+            self.commit_to_tell = True
+        pace = self._pace
+        if progress.next <= state.log.last_index and not (
+            progress.acknowledges_late and progress.next > pace.last_index and pace.holds_back(progress)
+        ):
             self._fill(progress)
 
     def heartbeat_answered(self, sender: NodeId, reply: HeartbeatReply) -> None:
@@ -191,8 +211,7 @@ class Replicator(Followers):
             return
         progress.heard_at = state.clock
         if reply.round > progress.round:
-            progress.round = reply.round
-            self._count_reads()
+            self._echoed(progress, reply.round)
         patience_s = PATIENCE_HEARTBEATS * state.settings.heartbeat_s
         if progress.is_stuck(reply.verified, state.clock, patience_s):
             self._probe(progress, min(reply.verified, state.log.last_index) + 1)
@@ -220,7 +239,7 @@ class Replicator(Followers):
         if index <= state.commit_index or index < state.term_start:
             return
         assert state.log.term_at(index) == state.term, "committing by counting entries of another term"
-        self._commit_to_tell = True
+        self.commit_to_tell = True
         uncommitted = self._uncommitted
         count = 0
         while count < len(uncommitted) and uncommitted[count][0] <= index:
@@ -240,6 +259,8 @@ class Replicator(Followers):
         Somebody else is told to stand, so that clients do not wait for an election timeout.
         """
         state = self._state
+        self._pace.rest()
+        self._release()
         self.tell_commit()
         successor = most_up_to_date(self._voting_peers)
         assert successor is not None, "a configuration has voters"
@@ -254,25 +275,53 @@ class Replicator(Followers):
         voters = [progress for progress in self._voting_peers if target is None or progress.node_id == target]
         progress = most_up_to_date(voters)
         if progress is not None:
+            self._pace.rest()
+            self._release()
             self.transfer.begin(progress.node_id)
             self.transfer.push(progress)
 
     def tell_commit(self) -> None:
-        """At the end of an event: a commit advance that no append carries leaves at once (architecture 3.1)."""
-        if not self._commit_to_tell:
-            return
-        self._commit_to_tell = False
+        """At the end of an event: a commit advance that no append carries leaves at once, unless it is held back."""
+        self.commit_to_tell = False
         state = self._state
         if state.role != Role.LEADER:
             return
-        commit = state.commit_index
+        commit, pace = state.commit_index, self._pace
         notice = None
         for progress in self._peers:
             if progress.commit_told < commit and progress.state == REPLICATE:
+                if progress.commit_told >= pace.commit and pace.holds_back(progress):
+                    continue
                 if notice is None:
                     notice = CommitNotice(state.term, commit)
                 progress.commit_told = commit
                 state.send(progress.node_id, notice)
+
+    # --- what was held back -----------------------------------------------------------------------
+
+    def peer_waits(self, peer: NodeId) -> None:
+        """Hold nothing back from this follower, for a heartbeat interval."""
+        state = self._state
+        progress = self._progress.get(peer)
+        if progress is not None:
+            progress.awaited_until = state.clock + state.settings.heartbeat_s
+            if self._pace.holds:
+                self.commit_to_tell = True
+                self._fill(progress)
+
+    def reminded(self) -> None:
+        """Send what was held back."""
+        self._release()
+        if self._state.reads.confirming:
+            self._ask(self._not_asked)
+        self._not_asked = []
+
+    def _release(self) -> None:
+        if self._pace.holds:
+            self._pace.release()
+            self.commit_to_tell = True
+            for progress in self._peers:
+                self._fill(progress)
 
     # --- reads ------------------------------------------------------------------------------------
 
@@ -295,7 +344,26 @@ class Replicator(Followers):
         if state.quorum == 1 and state.is_voter:
             state.effects.append(ServeReads(reads.finish_round(), reads.index))
         else:
-            self._send_heartbeats()
+            self._send_round()
+
+    def _send_round(self) -> None:
+        pace = self._pace
+        pace.count()
+        asked: list[Progress] = []
+        self._not_asked = []
+        for progress in self._peers:
+            (self._not_asked if progress.echoes_late and pace.holds_back(progress) else asked).append(progress)
+        self._ask(asked)
+
+    def _echoed(self, progress: Progress, number: int) -> None:
+        """A follower has echoed a later round than before."""
+        state = self._state
+        ahead = int(state.is_voter)
+        for other in self._voting_peers:
+            ahead += other.round >= number
+        progress.echoes_late = ahead >= state.quorum
+        progress.round = number
+        self._count_reads()
 
     def _count_reads(self) -> None:
         """Release the round under way once a quorum has echoed it."""
@@ -316,9 +384,11 @@ class Replicator(Followers):
     def tick(self) -> None:
         """Heartbeats; and step down when no quorum was heard for an election timeout (catalogue bug 12)."""
         state = self._state
+        self._pace.tick()
         if state.clock - self._heartbeat_at >= state.settings.heartbeat_s:
             self._heartbeat_at = state.clock
-            self._send_heartbeats()
+            self._release()
+            self._ask(self._peers)
         if self.transfer.target is not None:
             self.transfer.tick()
             if self.transfer.target is not None:
@@ -330,8 +400,10 @@ class Replicator(Followers):
         if heard < state.quorum:
             state.become_follower(state.term, None, "lost contact with a majority")
 
-    def _send_heartbeats(self) -> None:
+    def _ask(self, peers: Sequence[Progress]) -> None:
+        """Send them a heartbeat, which asks for an echo of the newest round."""
         state = self._state
-        message = Heartbeat(state.term, state.commit_index, state.reads.round)
-        for progress in self._peers:
+        commit = self._pace.commit if self._pace.holds else state.commit_index
+        message = Heartbeat(state.term, commit, state.reads.round)
+        for progress in peers:
             state.send(progress.node_id, message, urgent=True)

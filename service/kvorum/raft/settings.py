@@ -36,6 +36,8 @@ class RaftSettings:
     """Entries of one append message and of one group on disk."""
     append_bytes_max: int = limits.APPEND_BYTES_MAX
     appends_in_flight_max: int = limits.APPENDS_IN_FLIGHT_MAX
+    busy_from: int = 4
+    """Batches and read rounds in one tick after which a leader is busy (`pace`)."""
 
     @classmethod
     def of(cls, settings: AlgorithmSettings) -> RaftSettings:

@@ -13,7 +13,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from kvorum.core.cluster import Configuration
-from kvorum.core.machine import PeerReset, Proposed, ReadAsked, Role, TransferAsked
+from kvorum.core.machine import PeerReset, PeerWaits, Proposed, ReadAsked, Reminded, Role, TransferAsked
 from kvorum.raft.machine import RaftMachine, RaftSettings
 from kvorum.raft.membership import change_flaw
 from kvorum_sim.cores.world import Letter, World, member
@@ -44,6 +44,7 @@ class Simulation:
             max_batch_entries=self.random.choice((2, 4, 64)),
             append_bytes_max=self.random.choice((80, 200, 4096)),
             appends_in_flight_max=self.random.choice((1, 2, 8)),
+            busy_from=0 if seed % 2 else 4,
         )
         learners = self.random.choice((0, 0, 1))
         self.world = World(voters, learners, settings, FIRST_INCARNATION if churn else 0, algorithm)
@@ -92,6 +93,7 @@ class Simulation:
             world.persist(node.node_id, chance.choice((1, 2, None)))
         elif draw < 0.85:
             world.confirm(node.node_id)
+            world.feed(node.node_id, Reminded() if draw < 0.84 else PeerWaits(self.values % SEATS))
         elif draw < 0.93:
             self._propose_or_read()
         elif draw < 0.95:

@@ -191,6 +191,7 @@ class Runner:
             heartbeat_s=values.get("heartbeat_ms", 100) / 1000,
             max_batch_entries=values.get("batch", 64),
             appends_in_flight_max=values.get("in_flight", 8),
+            busy_from=1000,  # transcripts let no time pass between requests
         )
         learners, directories = values.get("learners", 0), values.get("directories", 0)
         self.world = World(int(voters), learners, settings, directories, self.algorithm)

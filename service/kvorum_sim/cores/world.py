@@ -18,11 +18,14 @@ from kvorum.core.machine import (
     DropReads,
     LogCut,
     PeerReset,
+    PeerWaits,
     Persist,
     Persisted,
     Proposed,
     ReadAsked,
     Received,
+    Remind,
+    Reminded,
     Role,
     Send,
     SendSnapshot,
@@ -324,7 +327,7 @@ class World:
         elif isinstance(effect, SendSnapshot):
             if (node.node_id, effect.to) not in self.wanted:
                 self.wanted.append((node.node_id, effect.to))
-        elif effect.role == Role.LEADER:
+        elif not isinstance(effect, Remind) and effect.role == Role.LEADER:
             self.committed.elected(node, node.node_id, node.core)
 
     def _letter(self, node: Node, send: Send) -> Letter:
@@ -566,6 +569,8 @@ def show_event(event: Event) -> str:
         return f"installed a snapshot up to {event.index}/{event.term}, {show_configuration(event.configuration)}"
     if isinstance(event, Proposed):
         return f"was proposed: {', '.join(payload.decode() for payload in event.payloads)}"
+    if isinstance(event, PeerWaits | Reminded):
+        return repr(event)
     assert isinstance(event, PeerReset)
     return f"has its link to {event.peer} {'up' if event.reachable else 'down'}"
 
@@ -597,6 +602,8 @@ def show_effect(effect: Effect) -> str:
         return f"serve reads {', '.join(map(str, effect.requests))} at {effect.index}"
     if isinstance(effect, DropReads):
         return f"drop reads {', '.join(map(str, effect.requests))}"
+    if isinstance(effect, Remind):
+        return "remind"
     if isinstance(effect, SendSnapshot):
         return f"send a snapshot to {effect.to}"
     leader = "nobody" if effect.leader is None else effect.leader

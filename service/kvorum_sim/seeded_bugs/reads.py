@@ -65,7 +65,7 @@ BUGS: Final = (
             ),
             edit(
                 "raft.replication:Replicator._start_round",
-                ("self._send_heartbeats()", "self._send_heartbeats()\n        self._count_reads()"),
+                ("self._send_round()", "self._send_round()\n        self._count_reads()"),
             ),
         ),
     ),
