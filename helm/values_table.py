@@ -18,6 +18,7 @@ CHART = Path(__file__).parent / "kvorum"
 BEGIN, END = "<!-- values: begin (make chart-docs) -->\n", "<!-- values: end -->\n"
 KEY = re.compile(r"^( *)([A-Za-z]+):(?: (.*))?$")
 ADDED = (
+    "access",
     "backup",
     "closed",
     "jobs",

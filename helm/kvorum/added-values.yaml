@@ -1,4 +1,11 @@
 # Written by make chart-docs from values.yaml, for templates/_defaults.tpl.
+access:
+  caNamespaces: []
+  closeExisting: false
+  issuers: []
+  keySources: []
+  publishCa: true
+  users: {}
 backup:
   cloudCredentials: false
   credentialsSecret: ''

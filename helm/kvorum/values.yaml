@@ -69,10 +69,24 @@ http:
   # -- Who may change members, move the leader and take snapshots over the HTTP port without a token: local (the pod itself, so kubectl exec), anyone who reaches the port, or nobody.
   admin: local
 
-# -- A new cluster refuses everything that no grant allows. A cluster that exists stays as it is: kvorum access close, or open.
+# -- A new or restored cluster refuses everything that no grant allows. An open one stays open, and fails helm test, until access.closeExisting.
 closed: true
 # -- Ask the API server about the ServiceAccount tokens that programs have shown: a deleted pod then loses its rights within a minute, and not when its token expires. This needs a ClusterRole.
 reviewTokens: false
+
+access:
+  # -- Users by name, as in shop: {serviceAccounts: [shop/web], grants: [{rights: [read, write], subspace: shop}]} (docs/security.md). One that is taken out is removed; users made by hand stay.
+  users: {}
+  # -- Close a cluster that is open, and keep it closed. Programs without rights then fail.
+  closeExisting: false
+  # -- Keep the CA in a ConfigMap in the namespace of each declared ServiceAccount. These namespaces must exist.
+  publishCa: true
+  # -- Further namespaces that get the CA.
+  caNamespaces: []
+  # -- Issuers of ServiceAccount tokens besides the one that the API server names, such as its former one.
+  issuers: []
+  # -- Further keys that sign such tokens: https URLs or mounted files, each a JSON Web Key Set.
+  keySources: []
 
 tls:
   # -- Where the certificates come from: none (no encryption), generated (a job makes and renews them), secret (yours), or cert-manager, which must be installed.

@@ -167,6 +167,7 @@ template:
 {{- end -}}
 {{- $sections := dict
   "cluster" (dict "form_closed" .Values.closed)
+  "access" (include "kvorum.access.settings" . | fromYaml)
   "discovery" $discovery
   "database" (dict "base_path" "/var/lib/kvorum")
   "reads" (dict

@@ -32,7 +32,7 @@ spec:
         - port: 8090
           protocol: TCP
       from:
-        {{- toYaml (concat (list $pods) .Values.networkPolicy.httpFrom) | nindent 8 }}
+        {{- toYaml (concat (list $release) .Values.networkPolicy.httpFrom) | nindent 8 }}
   {{- if .Values.networkPolicy.egress }}
   egress:
     # 5353 is where the DNS of OpenShift listens: a policy sees the port behind the Service.

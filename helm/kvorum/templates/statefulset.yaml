@@ -143,6 +143,9 @@ spec:
             - name: scale
               mountPath: /etc/kvorum-scale
               readOnly: true
+            - name: access
+              mountPath: /etc/kvorum-access
+              readOnly: true
             - name: tmp
               mountPath: /tmp
             {{- if ne .Values.tls.mode "none" }}
@@ -170,6 +173,7 @@ spec:
           configMap:
             name: {{ include "kvorum.scale" . }}
             optional: true
+        {{- include "kvorum.access.volume" . | nindent 8 }}
         - name: tmp
           emptyDir: {}
         {{- if ne .Values.tls.mode "none" }}

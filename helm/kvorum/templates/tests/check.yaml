@@ -18,6 +18,7 @@ spec:
       {{- include "kvorum.container" . | nindent 6 }}
       args:
         - check
+        - --access
         - --endpoints
         - {{ include "kvorum.fullname" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:{{ int .Values.service.port }}
       {{- if ne .Values.tls.mode "none" }}

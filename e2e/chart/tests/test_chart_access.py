@@ -1,0 +1,96 @@
+"""Declared users from the values to what a node reads, and the CA's way to programs. Needs the `helm` command."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import textwrap
+from pathlib import Path
+
+import pytest
+import yaml
+
+from kvorum.security.accounts import Grant, hash_of
+from kvorum.security.declared import read_declared
+from kvorum_client.subspace import Subspace
+
+CHART = Path(__file__).resolve().parents[3] / "helm" / "kvorum"
+HELM = shutil.which("helm")
+pytestmark = pytest.mark.skipif(HELM is None, reason="there is no helm on the PATH; the chart is rendered by it")
+
+SHOP = {"serviceAccounts": ["shop/web", "123/job"], "grants": [{"rights": ["read"], "subspace": "shop/eu"}]}
+
+
+def helm(values, *command):
+    arguments = [HELM, *(command or ["template"]), "kvorum", str(CHART), "--namespace", "data", "--values", "-"]
+    return subprocess.run(arguments, input=yaml.dump(values), capture_output=True, text=True, timeout=60, check=False)
+
+
+def objects(values):
+    done = helm(values)
+    assert done.returncode == 0, done.stderr
+    found = filter(None, yaml.safe_load_all(done.stdout))
+    return {(each["kind"], each["metadata"]["namespace"], each["metadata"]["name"]): each for each in found}
+
+
+def test_node_reads_what_the_values_declare(tmp_path):
+    """The volume is laid out as the kubelet would; a user set to null is left out."""
+    ops = {"tokenSecrets": [{"name": "ops"}], "grants": [{"rights": ["write"], "prefix": 'a"<é', "family": "f"}]}
+    users = {"shop": SHOP, "ops.x@y": ops, "gone": None}
+    made = objects({"access": {"users": users, "closeExisting": True}, "backup": {"schedule": "0 * * * *"}})
+    volumes = made["StatefulSet", "data", "kvorum"]["spec"]["template"]["spec"]["volumes"]
+    declaration, secret = next(each for each in volumes if each["name"] == "access")["projected"]["sources"]
+    file, token = tmp_path / "access.toml", tmp_path / secret["secret"]["items"][0]["path"]
+    file.write_text(made["ConfigMap", "data", declaration["configMap"]["name"]]["data"]["access.toml"], "utf-8")
+    token.parent.mkdir(parents=True)
+    token.write_text("t" * 32)
+
+    declared = read_declared(file)
+
+    assert declared.closed
+    assert sorted(declared.users) == ["kvorum-backup", "ops.x@y", "shop"]
+    assert declared.users["shop"].grants[0].begin == Subspace(("shop", "eu")).prefix
+    assert declared.users["ops.x@y"].tokens == (hash_of("t" * 32),)
+    assert declared.users["ops.x@y"].grants == (Grant("write", b"f", 'a"<é'.encode(), 'a"<ê'.encode()),)
+    assert declared.users["kvorum-backup"].grants == (Grant("backup"),)
+    assert ("ServiceAccount", *declared.users["kvorum-backup"].service_accounts[0].split("/")) in made
+    assert declared.ca_config_maps == ("123/kvorum-data-ca", "shop/kvorum-data-ca")
+
+
+def test_new_user_restarts_no_pod_and_gets_the_ca_with_least_rights():
+    """And the pod that the notes print mounts that ConfigMap."""
+    values = {"access": {"users": {"shop": SHOP}}}
+    made, server = objects(values), ("StatefulSet", "data", "kvorum")
+    assert made[server] == objects({})[server]
+    assert "data" not in made["ConfigMap", "shop", "kvorum-data-ca"]
+    assert made["Role", "shop", "kvorum-data-ca"]["rules"] == [
+        {
+            "apiGroups": [""],
+            "resources": ["configmaps"],
+            "resourceNames": ["kvorum-data-ca"],
+            "verbs": ["get", "update"],
+        }
+    ]
+    notes = helm(values, "install", "--dry-run=client").stdout.partition("\nNOTES:")[2]
+    pod = yaml.safe_load(textwrap.dedent(next(part for part in notes.split("\n\n") if part.startswith("  spec:"))))
+    assert pod["spec"]["serviceAccountName"] == "web"
+    assert pod["spec"]["volumes"][0]["projected"]["sources"][1]["configMap"]["name"] == "kvorum-data-ca"
+    assert {key[1] for key in objects({"access": {"users": {"shop": SHOP}, "publishCa": False}})} == {"data"}
+
+
+@pytest.mark.parametrize(
+    "user",
+    [
+        {"serviceAccounts": ["web"]},
+        {"token": "in the values"},
+        {"grants": [{"rights": ["read"]}]},
+        {"grants": [{"rights": ["read"], "subspace": "*"}]},
+        {"grants": [{"rights": ["admin"], "subspace": "shop"}]},
+        {"serviceAccounts": ["shop/web"]},
+    ],
+)
+def test_bad_user_is_refused_by_its_name(user):
+    """The last one has the ServiceAccount of another."""
+    done = helm({"access": {"users": {"shop": SHOP, "wrong": user}}})
+    assert done.returncode != 0
+    assert "wrong" in done.stderr

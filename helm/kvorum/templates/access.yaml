@@ -1,0 +1,205 @@
+{{- include "kvorum.defaults" . }}
+{{/* The declared users by name, with that of the backups. */}}
+{{- define "kvorum.access.users" -}}
+{{- $users := dict -}}
+{{- range $name, $user := .Values.access.users -}}
+{{- if not (kindIs "invalid" $user) -}}
+{{- $_ := set $users $name $user -}}
+{{- end -}}
+{{- end -}}
+{{- if .Values.backup.schedule -}}
+{{- $backup := include "kvorum.backup.name" . -}}
+{{- if hasKey $users $backup -}}
+{{- fail (printf "access.users.%s: the chart declares this user for backup.schedule; choose another name" $backup) -}}
+{{- end -}}
+{{- $_ := set $users $backup (dict "serviceAccounts" (list (printf "%s/%s" .Release.Namespace $backup)) "grants" (list (dict "rights" (list "backup")))) -}}
+{{- end -}}
+{{- toYaml $users -}}
+{{- end -}}
+
+{{/* The ConfigMap with the CA. Two releases of one name may serve the same namespace. */}}
+{{- define "kvorum.access.ca" -}}{{ include "kvorum.fullname" . }}-{{ .Release.Namespace }}-ca{{- end -}}
+
+{{/* The namespaces that get it. */}}
+{{- define "kvorum.access.caNamespaces" -}}
+{{- $namespaces := list -}}
+{{- if and (ne .Values.tls.mode "none") .Values.scaling.useApi .Values.access.publishCa -}}
+{{- $namespaces = .Values.access.caNamespaces | default list -}}
+{{- range $user := .Values.access.users -}}
+{{- range ($user | default dict).serviceAccounts -}}
+{{- $namespaces = append $namespaces (splitList "/" . | first) -}}
+{{- end -}}
+{{- end -}}
+{{- end -}}
+{{- $namespaces | uniq | sortAlpha | toJson -}}
+{{- end -}}
+
+{{/* The section [access] of kvorum.toml. */}}
+{{- define "kvorum.access.settings" -}}
+file: /etc/kvorum-access/access.toml
+{{- with .Values.access.issuers }}
+issuers: {{ toJson . }}
+{{- end }}
+{{- with .Values.access.keySources }}
+key_sources: {{ toJson . }}
+{{- end }}
+{{- end -}}
+
+{{/* The declaration and its tokens. A missing Secret keeps no pod from starting: the nodes report it. */}}
+{{- define "kvorum.access.volume" -}}
+{{- $secrets := dict -}}
+{{- range $user := include "kvorum.access.users" . | fromYaml -}}
+{{- range $user.tokenSecrets -}}
+{{- $_ := set $secrets (printf "tokens/%s/%s" .name (.key | default "token")) . -}}
+{{- end -}}
+{{- end -}}
+- name: access
+  projected:
+    defaultMode: 0440
+    sources:
+      - configMap:
+          name: {{ include "kvorum.fullname" . }}-access
+          optional: true
+      {{- range $path, $secret := $secrets }}
+      - secret:
+          name: {{ quote $secret.name }}
+          optional: true
+          items: [{key: {{ $secret.key | default "token" | quote }}, path: {{ quote $path }}}]
+      {{- end }}
+{{- end -}}
+
+{{/* What NOTES say about access. */}}
+{{- define "kvorum.access.notes" -}}
+{{- $name := include "kvorum.fullname" . -}}
+{{- $exec := printf "kubectl -n %s exec %s-%d -c kvorum -- kvorum" .Release.Namespace $name (int .Values.firstOrdinal) -}}
+{{- $account := "" -}}
+{{- $subspace := "shop" -}}
+{{- range $user := .Values.access.users -}}
+{{- if and (not $account) ($user | default dict).serviceAccounts -}}
+{{- $account = first $user.serviceAccounts -}}
+{{- range $user.grants | default list | reverse }}{{ $subspace = .subspace | default $subspace }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- if .Values.access.closeExisting -}}
+The cluster refuses everybody who was given no rights. If it was open, it closes once all of access.users are applied.
+{{- else if .Values.closed -}}
+A new cluster refuses everybody who was given no rights, and so does a restored one. A cluster that was open before stays
+OPEN, and fails helm test, until you declare its users and set access.closeExisting=true.
+{{- else -}}
+Everybody who reaches the cluster may read and write everything, unless it was closed (docs/security.md).
+{{- end }}
+This says which it is:
+
+  {{ $exec }} access show
+{{- if and .Values.closed (not $account) }}
+
+Let a program in by the ServiceAccount of its pods, here to the part "shop" of the database, with these values:
+
+  access:
+    users:
+      shop:
+        serviceAccounts: [shop/web]   # namespace/name
+        grants: [{rights: [read, write], subspace: shop}]
+
+Or let everybody in: set closed=false, and run
+
+  {{ $exec }} access open
+{{- end }}
+{{- if and (ne .Values.tls.mode "none") (or .Values.closed .Values.tls.required $account) }}
+{{- $account = $account | default "shop/web" | splitList "/" }}
+
+A program's pod, here in the namespace {{ first $account }}; kvorum.connect() needs no arguments in it:
+
+  spec:
+    serviceAccountName: {{ last $account }}
+    containers:
+      - name: program
+        env:
+          - name: KVORUM_URL
+            value: kvorums://{{ $name }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}:{{ int .Values.service.port }}/{{ $subspace }}?ca_file=/var/run/secrets/kvorum/ca.crt
+        volumeMounts:
+          - {name: kvorum, mountPath: /var/run/secrets/kvorum, readOnly: true}
+    volumes:
+      - name: kvorum
+        projected:
+          sources:
+            - serviceAccountToken: {audience: kvorum, path: token}
+            - configMap: {name: {{ include "kvorum.access.ca" . }}, items: [{key: ca.crt, path: ca.crt}]}
+{{ if and .Values.scaling.useApi .Values.access.publishCa }}
+The cluster keeps that ConfigMap in the namespaces of declared ServiceAccounts, and in access.caNamespaces.
+{{- else }}
+Make that ConfigMap, and again whenever the CA changes:
+
+  kubectl -n {{ .Release.Namespace }} get secret {{ include "kvorum.tlsSecret" . }} -o 'go-template={{ "{{" }} index .data "ca.crt" | base64decode {{ "}}" }}' > ca.crt
+  kubectl -n {{ first $account }} create configmap {{ include "kvorum.access.ca" . }} --from-file=ca.crt
+{{- end }}
+{{- end }}
+{{- end -}}
+
+{{- if and .Values.access.closeExisting (not .Values.closed) }}
+{{- fail "access.closeExisting=true contradicts closed=false: set both to true, or both to false" }}
+{{- end }}
+{{- $ca := include "kvorum.access.ca" . }}
+{{- $namespaces := include "kvorum.access.caNamespaces" . | fromJsonArray }}
+{{- $taken := dict }}
+# The declared users. Running pods follow a change of it.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "kvorum.metadata" (list . (printf "%s-access" (include "kvorum.fullname" .)) dict dict "") | nindent 2 }}
+data:
+  access.toml: |
+    closed = {{ .Values.access.closeExisting }}
+    ca_config_maps = [{{ range $namespaces }}"{{ . }}/{{ $ca }}", {{ end }}]
+    [users]
+    {{- range $name, $user := include "kvorum.access.users" . | fromYaml }}
+    {{- range concat ($user.serviceAccounts | default list) ($user.certificates | default list) }}
+    {{- if hasKey $taken . }}
+    {{- fail (printf "access.users.%s: %s is the user %s already" $name . (get $taken .)) }}
+    {{- end }}
+    {{- $_ := set $taken . $name }}
+    {{- end }}
+    [users.{{ toJson $name }}]
+    service_accounts = {{ $user.serviceAccounts | default list | toJson }}
+    certificates = {{ $user.certificates | default list | toJson }}
+    token_files = [{{ range $user.tokenSecrets }}"tokens/{{ .name }}/{{ .key | default "token" }}", {{ end }}]
+    {{- range $user.grants }}
+    [[users.{{ toJson $name }}.grants]]
+    {{- range $key, $value := . }}
+    {{ $key }} = {{ toJson $value }}
+    {{- end }}
+    {{- end }}
+    {{- end }}
+{{- range $namespace := $namespaces }}
+---
+# The leader writes ca.crt into it. Rendered without data, so that no upgrade takes the CA away.
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "kvorum.metadata" (list $ $ca dict dict (quote $namespace)) | nindent 2 }}
+{{- if $.Values.rbac.create }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  {{- include "kvorum.metadata" (list $ $ca dict dict (quote $namespace)) | nindent 2 }}
+rules:
+  - apiGroups: [""]
+    resources: [configmaps]
+    resourceNames: [{{ $ca }}]
+    verbs: [get, update]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  {{- include "kvorum.metadata" (list $ $ca dict dict (quote $namespace)) | nindent 2 }}
+roleRef:
+  apiGroup: rbac.authorization.k8s.io
+  kind: Role
+  name: {{ $ca }}
+subjects:
+  - kind: ServiceAccount
+    name: {{ include "kvorum.serviceAccount" $ }}
+    namespace: {{ $.Release.Namespace }}
+{{- end }}
+{{- end }}
