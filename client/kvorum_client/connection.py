@@ -283,7 +283,9 @@ class Connection(asyncio.Protocol):
         """The text of a refusal, and what keeps the node from knowing who asks."""
         if code != "UNAUTHENTICATED":
             return text
-        why = self.stranger or ("" if self._shown else missing_in_pod())
+        if self.stranger:
+            return self.stranger  # the node's advice is for a client without a token
+        why = "" if self._shown else missing_in_pod()
         return f"{why}; {text}" if why else text
 
     def _known(self, reply: asyncio.Future[Any]) -> None:

@@ -117,6 +117,8 @@ class EmbeddedNode:
         self._counting = threading.Lock()
         self._stopping: asyncio.Task[None] | None = None
         self._halted = False
+        self._unaccepted: set[socket.socket] = set()
+        self._adopting: set[asyncio.Task[object]] = set()
 
     @property
     def is_shared(self) -> bool:
@@ -162,6 +164,8 @@ class EmbeddedNode:
                 shutil.rmtree(self.directory, ignore_errors=True)
             del _nodes[self.directory]
             self._ended.set_result(None)
+            for connection in list(self._unaccepted):
+                connection.close()
             if not self._opened.done():
                 self._opened.set_exception(self._failure)
 
@@ -200,9 +204,10 @@ class EmbeddedNode:
 
     def _hang_up(self) -> None:
         """End the calls under way, which else would wait for their timeouts, and then the loop."""
+        self._stop_sharing()
         if self._node is not None:
             self._node.server.abort()
-        self._loop.call_soon(self._loop.stop)
+        self._loop.call_soon(self._hang_up if self._is_adopting() else self._loop.stop)
 
     def _soon(self, function: Callable[[], object]) -> None:
         """Call a function in the node's thread, unless that has ended."""
@@ -219,17 +224,27 @@ class EmbeddedNode:
         if self._failure is not None or self._ended.done():
             msg = f"the embedded database has stopped: {self._failure or ENDING}"
             raise ConnectionRefusedError(msg)
-        assert self._node is not None, "it was opened"
         ours, theirs = socket.socketpair()
-        accepted = self._loop.connect_accepted_socket(self._node.server.connection, theirs)
-        accepting = asyncio.run_coroutine_threadsafe(accepted, self._loop)
+        self._unaccepted.add(theirs)
+        self._soon(lambda: self._accept(theirs))
+        if self._ended.done():
+            theirs.close()
         try:
-            # Not cancelled halfway: the node would keep a connection that nobody closes, and wait for it when it stops.
-            await asyncio.shield(asyncio.wrap_future(accepting))
             return await asyncio.get_running_loop().create_connection(protocol_factory, sock=ours)
         except BaseException:
             ours.close()
             raise
+
+    def _accept(self, connection: socket.socket) -> None:
+        if self._node is not None and self._serves():
+            self._unaccepted.remove(connection)
+            task = self._loop.create_task(self._loop.connect_accepted_socket(self._node.server.connection, connection))
+            self._adopting.add(task)
+            task.add_done_callback(self._adopting.discard)
+
+    def _is_adopting(self) -> bool:
+        """Whether connections are being given to the loop, which must not stop before; that takes a few turns."""
+        return bool(self._adopting or (self._listener is not None and self._listener.adopting))
 
     def read(self, key: bytes) -> bytes | None:
         """
@@ -307,7 +322,7 @@ class EmbeddedNode:
                 return
             self._halted = True
             self._stop_sharing()
-            if self._listener is not None and self._listener.adopting:
+            if self._is_adopting():
                 self._loop.call_soon(close)
                 return
             try:
