@@ -56,9 +56,10 @@ class Line:
         self.loop = loop
         self._on_end = on_end
         self._tls: Any = connection.extra_info("ssl_object")
+        self._original = connection.extra_info("socket")
         # A descriptor of its own: the loop may close the other one at any time, and its number may be used again.
-        self._socket: socket.socket = connection.extra_info("socket").dup()
-        self._watched = selector.unregister(connection.extra_info("socket").fileno())
+        self._socket: socket.socket = self._original.dup()
+        self._watched = selector.unregister(self._original.fileno())
         poller = select.poll()
         poller.register(self._socket, select.POLLIN)
         self._poll = poller.poll
@@ -130,13 +131,13 @@ class Line:
             return
         self._ended = True
         connection = self.connection
-        broken = self._broken or (idle and not self.is_quiet())
+        broken = self._broken or connection.retired or self._original.fileno() < 0 or (idle and not self.is_quiet())
         self._socket.close()
         connection.lent = False
-        if not connection.retired:
-            self._selector.register(self._watched.fileobj, self._watched.events, self._watched.data)
-        if broken or connection.retired:
+        if broken:
             connection.abort()
+        else:
+            self._selector.register(self._watched.fileobj, self._watched.events, self._watched.data)
         self._on_end()
 
     def drop(self) -> None:
@@ -179,18 +180,14 @@ class Lines:
 
     def lend(self, connection: Connection, selector: selectors.BaseSelector) -> None:
         """Make a line of an idle connection, if there is a descriptor for it."""
-        loop = asyncio.get_running_loop()
+        loop, raw = asyncio.get_running_loop(), connection.extra_info("socket")
+        if raw is None or raw.fileno() < 0 or raw.fileno() not in selector.get_map():
+            return  # the loop has seen its end, and will tell it in a moment
         with contextlib.suppress(OSError):
             # Not at once: the loop may have found the socket readable in this very turn.
-            loop.call_soon(self._offer, Line(connection, selector, loop, self._wake))
+            loop.call_soon(self.give_back, Line(connection, selector, loop, self._wake))
             self._lent.append(connection)
             self._timer = self._timer or loop.call_later(LEND_S, self._recall_all)
-
-    def _offer(self, line: Line) -> None:
-        if line.connection.retired or self.wanted:
-            line.end()
-        else:
-            self.idle.append(line)
 
     def recall(self) -> bool:
         """End one idle line; False if there is none."""
