@@ -16,7 +16,7 @@ pytestmark = pytest.mark.skipif(
 
 
 def _promtool(*arguments: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(["promtool", *arguments], capture_output=True, text=True, timeout=50, check=False)
+    return subprocess.run(["promtool", *arguments], capture_output=True, text=True, check=False)
 
 
 def test_alert_rules_are_valid() -> None:

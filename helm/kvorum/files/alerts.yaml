@@ -334,3 +334,45 @@ groups:
           summary: the event loop of a kvorum node stalls
           description: One in a hundred timers of {{ $labels.pod }} in {{ $labels.namespace }}/{{ $labels.job }} is {{ $value | humanizeDuration }} late or more.
           runbook_url: docs/operations/runbooks.md#kvorumeventloopstalled
+
+  - name: kvorum-protection
+    rules:
+      # Only for clusters that have a limit; the chart records it from backup.maxAge if backup.schedule is set. Without
+      # any backup, the age counts from when the limit was first recorded, so a new cluster has time for its first.
+      - alert: KvorumBackupTooOld
+        expr: >-
+          time() - (
+          max by (namespace, job) (kvorum_last_backup_timestamp_seconds > 0)
+          or min by (namespace, job) (min_over_time(timestamp(kvorum:backup_max_age:seconds)[35d:1h]))
+          ) > max by (namespace, job) (kvorum:backup_max_age:seconds)
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: kvorum has no recent backup
+          description: "{{ $labels.namespace }}/{{ $labels.job }} has had no good backup for at least {{ $value | humanizeDuration }}."
+          runbook_url: docs/operations/runbooks.md#kvorumbackuptooold
+
+      # A node that has applied nothing belongs to no cluster yet, and serves nobody.
+      - alert: KvorumOpenToEverybody
+        expr: >-
+          max by (namespace, job) (kvorum_access_closed) == 0
+          and max by (namespace, job) (kvorum_access_closed_wanted) == 1
+          and max by (namespace, job) (kvorum_raft_applied_index) > 0
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: kvorum should be closed, but is open
+          description: Whoever can reach {{ $labels.namespace }}/{{ $labels.job }} may read and change all its data.
+          runbook_url: docs/operations/runbooks.md#kvorumopentoeverybody
+
+      - alert: KvorumAccessNotApplied
+        expr: max by (namespace, job) (kvorum_access_problems) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: kvorum cannot apply its declared users
+          description: The users of {{ $labels.namespace }}/{{ $labels.job }} differ from those that are declared.
+          runbook_url: docs/operations/runbooks.md#kvorumaccessnotapplied

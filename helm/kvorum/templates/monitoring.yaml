@@ -75,6 +75,15 @@ spec:
     - {{- toYaml (set (deepCopy .) "rules" $rules) | nindent 6 }}
     {{- end }}
     {{- end }}
+    {{- if $.Values.backup.schedule }}
+    {{- $age := $.Values.backup.maxAge }}
+    {{- $seconds := mul (regexFind "[0-9]+" $age | atoi) (get (dict "s" 1 "m" 60 "h" 3600 "d" 86400) (trunc -1 $age)) }}
+    # The alerts watch all clusters that a Prometheus scrapes. This gives them the limit of this one.
+    - name: kvorum-backup-limit
+      rules:
+        - record: kvorum:backup_max_age:seconds
+          expr: {{ $seconds }} * group by (namespace, job) (kvorum_build_info{namespace="{{ $.Release.Namespace }}", pod=~"{{ include "kvorum.fullname" $ }}-[0-9]+"})
+    {{- end }}
     {{- with .extra }}
     - name: kvorum-extra
       rules:

@@ -868,3 +868,99 @@ tests:
               summary: the event loop of a kvorum node stalls
               description: One in a hundred timers of k-0 in db/bad is 236.8ms late or more.
               runbook_url: docs/operations/runbooks.md#kvorumeventloopstalled
+
+  # KvorumBackupTooOld: With a limit of 30 minutes: one backup and no more; always one, which a node has not heard of; no limit.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum:backup_max_age:seconds{namespace="db", job="bad", pod="k-0"}', values: 1800x60}
+      - {series: 'kvorum_last_backup_timestamp_seconds{namespace="db", job="bad", pod="k-0"}', values: 0 60x60}
+      - {series: 'kvorum:backup_max_age:seconds{namespace="db", job="good", pod="k-0"}', values: 1800x60}
+      - {series: 'kvorum_last_backup_timestamp_seconds{namespace="db", job="good", pod="k-0"}', values: 0+60x60}
+      - {series: 'kvorum_last_backup_timestamp_seconds{namespace="db", job="good", pod="k-1"}', values: 0x60}
+      - {series: 'kvorum_last_backup_timestamp_seconds{namespace="db", job="free", pod="k-0"}', values: 0 60x60}
+    alert_rule_test:
+      - eval_time: 35m
+        alertname: KvorumBackupTooOld
+        exp_alerts: []
+      - eval_time: 40m
+        alertname: KvorumBackupTooOld
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: bad}
+            exp_annotations:
+              summary: kvorum has no recent backup
+              description: db/bad has had no good backup for at least 39m 0s.
+              runbook_url: docs/operations/runbooks.md#kvorumbackuptooold
+
+  # KvorumBackupTooOld: Never a backup, with and without the gauge; a cluster that is newer than its limit; no limit.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum:backup_max_age:seconds{namespace="db", job="bad", pod="k-0"}', values: 1800x100}
+      - {series: 'kvorum_last_backup_timestamp_seconds{namespace="db", job="bad", pod="k-0"}', values: 0x100}
+      - {series: 'kvorum:backup_max_age:seconds{namespace="db", job="silent", pod="k-0"}', values: 1800x100}
+      - {series: 'kvorum:backup_max_age:seconds{namespace="db", job="good", pod="k-0"}', values: _x50 1800x50}
+      - {series: 'kvorum_last_backup_timestamp_seconds{namespace="db", job="good", pod="k-0"}', values: 0x100}
+      - {series: 'kvorum_last_backup_timestamp_seconds{namespace="db", job="free", pod="k-0"}', values: 0x100}
+    alert_rule_test:
+      - eval_time: 35m
+        alertname: KvorumBackupTooOld
+        exp_alerts: []
+      - eval_time: 90m
+        alertname: KvorumBackupTooOld
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: bad}
+            exp_annotations:
+              summary: kvorum has no recent backup
+              description: db/bad has had no good backup for at least 1h 30m 0s.
+              runbook_url: docs/operations/runbooks.md#kvorumbackuptooold
+          - exp_labels: {severity: warning, namespace: db, job: silent}
+            exp_annotations:
+              summary: kvorum has no recent backup
+              description: db/silent has had no good backup for at least 1h 30m 0s.
+              runbook_url: docs/operations/runbooks.md#kvorumbackuptooold
+
+  # KvorumOpenToEverybody: Open against the wish; closed, with a node that joins; meant to be open; not formed yet.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_access_closed{namespace="db", job="bad", pod="k-0"}', values: 0x20}
+      - {series: 'kvorum_access_closed_wanted{namespace="db", job="bad", pod="k-0"}', values: 1x20}
+      - {series: 'kvorum_raft_applied_index{namespace="db", job="bad", pod="k-0"}', values: 9x20}
+      - {series: 'kvorum_access_closed{namespace="db", job="good", pod="k-0"}', values: 1x20}
+      - {series: 'kvorum_access_closed_wanted{namespace="db", job="good", pod="k-0"}', values: 1x20}
+      - {series: 'kvorum_raft_applied_index{namespace="db", job="good", pod="k-0"}', values: 9x20}
+      - {series: 'kvorum_access_closed{namespace="db", job="open", pod="k-0"}', values: 0x20}
+      - {series: 'kvorum_access_closed_wanted{namespace="db", job="open", pod="k-0"}', values: 0x20}
+      - {series: 'kvorum_raft_applied_index{namespace="db", job="open", pod="k-0"}', values: 9x20}
+      - {series: 'kvorum_access_closed{namespace="db", job="new", pod="k-0"}', values: 0x20}
+      - {series: 'kvorum_access_closed_wanted{namespace="db", job="new", pod="k-0"}', values: 1x20}
+      - {series: 'kvorum_raft_applied_index{namespace="db", job="new", pod="k-0"}', values: 0x20}
+      - {series: 'kvorum_access_closed{namespace="db", job="good", pod="k-1"}', values: 0x20}
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: KvorumOpenToEverybody
+        exp_alerts: []
+      - eval_time: 11m
+        alertname: KvorumOpenToEverybody
+        exp_alerts:
+          - exp_labels: {severity: critical, namespace: db, job: bad}
+            exp_annotations:
+              summary: kvorum should be closed, but is open
+              description: Whoever can reach db/bad may read and change all its data.
+              runbook_url: docs/operations/runbooks.md#kvorumopentoeverybody
+
+  # KvorumAccessNotApplied: A problem that stays; one that ends with a rollout.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_access_problems{namespace="db", job="bad", pod="k-0"}', values: 1x20}
+      - {series: 'kvorum_access_problems{namespace="db", job="good", pod="k-0"}', values: 1x8 0x12}
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: KvorumAccessNotApplied
+        exp_alerts: []
+      - eval_time: 11m
+        alertname: KvorumAccessNotApplied
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: bad}
+            exp_annotations:
+              summary: kvorum cannot apply its declared users
+              description: The users of db/bad differ from those that are declared.
+              runbook_url: docs/operations/runbooks.md#kvorumaccessnotapplied

@@ -1,0 +1,199 @@
+"""What the dashboard shows: Prometheus answers its queries, and Grafana's libraries make text and colour of that."""
+
+from __future__ import annotations
+
+import fcntl
+import json
+import os
+import re
+import shutil
+import subprocess
+import time
+from pathlib import Path
+
+import pytest
+
+from cluster.prometheus import Prometheus, substituted
+
+ROOT = Path(__file__).resolve().parents[3]
+GRAFANA = ROOT / "e2e/monitoring/grafana"
+DASHBOARD = json.loads((ROOT / "helm/kvorum/files/dashboard.json").read_text())
+PANELS = {panel["title"]: panel for panel in DASHBOARD["panels"] if panel["type"] != "row"}
+TILES = [title for title, panel in PANELS.items() if panel["type"] == "stat"]
+NOW = int(time.time())
+HOUR = 3600
+
+pytestmark = [
+    pytest.mark.skipif(
+        not all(map(shutil.which, ("prometheus", "promtool", "node", "npm"))),
+        reason="this needs Prometheus and Node.js (Debian: apt install prometheus nodejs npm)",
+    ),
+    pytest.mark.slow,
+    pytest.mark.xdist_group("dashboard"),
+]
+
+LEADER, BACKUP, LIMIT = "kvorum_raft_is_leader", "kvorum_last_backup_timestamp_seconds", "kvorum:backup_max_age:seconds"
+HEALTHY = {
+    "up": 1,
+    'kvorum_build_info version="0.3.0"': 1,
+    LEADER: (0, 1, 0),
+    "kvorum_raft_applied_index": 9,
+    'kvorum_raft_members type="voter"': 3,
+    "kvorum_raft_voters_reachable": 3,
+    "kvorum_raft_quorum_size": 2,
+    'kvorum_alarm_active type="nospace"': 0,
+    'kvorum_alarm_active type="log_hangs"': 0,
+    "kvorum_health_check": 1,
+    "kvorum_volume_free_bytes": 50,
+    "kvorum_volume_size_bytes": 100,
+    "kvorum_access_closed": 1,
+    "kvorum_access_closed_wanted": 1,
+    BACKUP: NOW - 2 * HOUR,
+    LIMIT: 26 * HOUR,
+}
+"""Samples of three pods: one value for all, or one for each. None is absent."""
+
+SURVIVES, AGE = "Failures the cluster survives", "Age of the last backup"
+NO_DATA = dict.fromkeys(TILES, "gray: no data")
+SITUATIONS = {
+    "healthy": (
+        {},
+        {"Leader": "green: k-1 leads", SURVIVES: "green: 1", "Alarms": "green: 0", "Failed checks": "green: 0"}
+        | {
+            "Access": "green: closed",
+            "Backups": "green: in time",
+            AGE: "blue: 2 hours, 0 minutes",
+            "Nodes up": "blue: 3",
+        }
+        | {"Smallest free space": "green: 50%", "Version": "blue: 0.3.0 3"},
+    ),
+    "not scraped": (dict.fromkeys(HEALTHY), NO_DATA),
+    "all down": (dict.fromkeys(HEALTHY) | {"up": 0}, NO_DATA | {"Nodes up": "red: 0"}),
+    "no leader": ({LEADER: 0}, {"Leader": "red: cluster no leader", SURVIVES: "red: not serving"}),
+    "two leaders": ({LEADER: (1, 1, 0)}, {"Leader": "orange: k-0 one of several; orange: k-1 one of several"}),
+    "one unreachable": ({"kvorum_raft_voters_reachable": 2}, {SURVIVES: "orange: 0"}),
+    "leader alone": ({"kvorum_raft_voters_reachable": (2, 1, 2)}, {SURVIVES: "red: not serving"}),
+    "one bad disk": (
+        {name: (1, 0, 0) for name in HEALTHY if "alarm" in name}
+        | {"kvorum_health_check": (0, 1, 1), "kvorum_volume_free_bytes": (1, 50, 50)},
+        {"Alarms": "red: 1", "Failed checks": "orange: 1", "Smallest free space": "red: 1%"},
+    ),
+    "left open": ({"kvorum_access_closed": 0}, {"Access": "red: open, should be closed"}),
+    "meant to be open": ({"kvorum_access_closed": 0, "kvorum_access_closed_wanted": 0}, {"Access": "orange: open"}),
+    "a node joins": ({"kvorum_access_closed": (1, 1, 0)}, {"Access": "green: closed"}),
+    "not formed": ({"kvorum_access_closed": 0, "kvorum_raft_applied_index": 0}, {"Access": "gray: no data"}),
+    "old backup": ({BACKUP: NOW - 27 * HOUR}, {"Backups": "red: too old", AGE: "blue: 1 day, 3 hours"}),
+    "no backup": ({BACKUP: 0}, {"Backups": "orange: none yet", AGE: "orange: never"}),
+    "no schedule": ({LIMIT: None}, {"Backups": "gray: not watched", AGE: "blue: 2 hours, 0 minutes"}),
+}
+"""How each differs from a healthy cluster, and what tiles must show."""
+
+
+@pytest.fixture(scope="module")
+def grafana():
+    """Runs display.js. Its libraries are installed into build/grafana, again when the lock file has changed."""
+    folder, lock = ROOT / "build/grafana", (GRAFANA / "package-lock.json").read_text()
+    folder.mkdir(parents=True, exist_ok=True)
+    with (folder / "installed").open("a+") as installed:
+        fcntl.flock(installed, fcntl.LOCK_EX)
+        if (folder / "installed").read_text() != lock:
+            shutil.copytree(GRAFANA, folder, dirs_exist_ok=True)
+            subprocess.run(["npm", "ci"], cwd=folder, check=True)
+            installed.truncate(0)
+            installed.write(lock)
+
+    def run(asked):
+        environment = os.environ | {"NODE_PATH": str(folder / "node_modules"), "LC_ALL": "en_US.UTF-8"}
+        given = json.dumps([{"panel": PANELS[title], "series": series} for title, series in asked])
+        command = ["node", GRAFANA / "display.js"]
+        return json.loads(subprocess.check_output(command, input=given, text=True, env=environment))
+
+    return run
+
+
+def _samples():
+    for job, (changes, _) in SITUATIONS.items():
+        for series, values in (HEALTHY | changes).items():
+            name, *own = series.split()
+            for pod, value in enumerate(values if isinstance(values, tuple) else [values] * 3):
+                labels = ",".join(['namespace="db"', f'job="{job}"', f'pod="k-{pod}"', *own])
+                if value is not None:
+                    yield f"{name}{{{labels}}} {value} {NOW}\n"
+
+
+@pytest.fixture(scope="module")
+def prometheus(tmp_path_factory):
+    """It has each situation as a job."""
+    folder = tmp_path_factory.mktemp("dashboard")
+    (folder / "samples").write_text("".join(_samples()) + "# EOF\n")
+    subprocess.run(["promtool", "tsdb", "create-blocks-from", "openmetrics", "samples", "tsdb"], cwd=folder, check=True)
+    prometheus = Prometheus(folder, {})
+    try:
+        deadline = time.monotonic() + 120
+        while True:
+            try:
+                prometheus.query("up")
+                break
+            except OSError:
+                assert time.monotonic() < deadline, (folder / "prometheus.out").read_text()
+                time.sleep(0.05)
+        yield prometheus
+    finally:
+        prometheus.end()
+
+
+def _series(prometheus, title, job):
+    for target in PANELS[title]["targets"]:
+        query = substituted(target["expr"], {"$namespace": "db", "$job": job})
+        for found in prometheus.ask("query", query=query, time=NOW)["result"]:
+            labels = {f"{{{{{name}}}}}": value for name, value in found["metric"].items()}
+            yield substituted(target["legendFormat"], labels), float(found["value"][1])
+
+
+def _tile(title, values):
+    mode = PANELS[title]["options"]["textMode"]
+    parts = {"name": ["name"], "value_and_name": ["name", "text"]}.get(mode, ["text"])
+    return "; ".join(sorted(f"{value['color']}: {' '.join(map(value.get, parts)).strip()}" for value in values))
+
+
+def test_tiles_say_what_is_the_case(prometheus, grafana):
+    """Trouble is red or orange, and no tile has a colour or a number without data."""
+    expected = {(job, title): text for job, (_, tiles) in SITUATIONS.items() for title, text in tiles.items()}
+
+    shown = grafana([(title, list(_series(prometheus, title, job))) for job, title in expected])["shown"]
+
+    assert {key: _tile(key[1], values) for key, values in zip(expected, shown, strict=True)} == expected
+
+
+def test_graphs_show_indexes_whole_and_states_by_name(grafana):
+    """Two indexes that differ look different."""
+    expected = {(f"{what} per pod", 12_345_678): "12,345,678" for what in ("Term", "Commit index", "Applied index")}
+    roles = re.findall(r'role="(\w+)"}\) \* (\d)', PANELS["Role"]["targets"][0]["expr"])
+    expected |= {("Role", int(number)): role for role, number in roles} | {("Links up", 0): "down"}
+
+    shown = grafana([(title, [("k-0", value)]) for title, value in expected])["shown"]
+
+    assert len(roles) == 5
+    assert {key: values[0]["text"] for key, values in zip(expected, shown, strict=True)} == expected
+
+
+def test_grafana_knows_every_unit_and_mode(grafana):
+    """It takes any other word without complaint, and draws something else."""
+    known = grafana([])["known"]
+    used = {name: set(re.findall(rf'"{name}": "([^"]*)"', json.dumps(PANELS))) for name in known}
+
+    assert all(used.values())
+    assert {name: words - set(known[name]) for name, words in used.items()} == {name: set() for name in known}
+
+
+def test_percentiles_are_called_what_they_are():
+    """The legend, or else the title, names the quantile that the query asks for."""
+    names = [
+        (f"p{float(quantile[1]) * 100:g}", re.findall(r"\bp\d+", target["legendFormat"]) or title.split()[-1:])
+        for title, panel in PANELS.items()
+        for target in panel["targets"]
+        if (quantile := re.match(r"histogram_quantile\(([\d.]+)", target["expr"]))
+    ]
+
+    assert names
+    assert [(asked, called) for asked, called in names if called != [asked]] == []
