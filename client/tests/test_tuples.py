@@ -23,8 +23,10 @@ judge = pytest.importorskip("fdb.tuple")
 
 SINGLE = st.floats(width=32, allow_nan=False).map(SingleFloat)
 STAMP = st.builds(Versionstamp, st.binary(min_size=10, max_size=10), st.integers(0, 65_535))
+LAST_SHORT = (1 << 64) - 1
+INTEGER = (st.integers() | st.integers(-(1 << 80), 1 << 80)).filter(lambda number: abs(number) != LAST_SHORT)
 SIMPLE: st.SearchStrategy[Any] = st.one_of(
-    st.none(), st.binary(max_size=5), st.text(max_size=5), st.integers(), st.integers(-(1 << 80), 1 << 80),
+    st.none(), st.binary(max_size=5), st.text(max_size=5), INTEGER,
     st.floats(allow_nan=False), st.booleans(), st.uuids(), SINGLE, STAMP
 )  # fmt: skip
 TUPLES = st.recursive(SIMPLE, lambda inner: st.lists(inner, max_size=3).map(tuple), max_leaves=8).map(lambda x: (x,))
@@ -47,6 +49,13 @@ def test_tuple_has_the_bytes_of_foundationdb_and_comes_back(items: tuple[Element
     assert packed == judge.pack(theirs(items))
     assert unpack(packed) == items
     assert unpack(b"prefix" + packed, 6) == items
+
+
+@pytest.mark.parametrize(("number", "packed"), [(LAST_SHORT, "1c" + "ff" * 8), (-LAST_SHORT, "0c" + "00" * 8)])
+def test_largest_integer_of_eight_bytes_follows_the_specification(number: int, packed: str) -> None:
+    """The judge uses the form that the specification has for nine bytes and more; each reads the other's."""
+    assert pack((number,)).hex() == packed
+    assert unpack(judge.pack((number,))) == judge.unpack(pack((number,))) == (number,)
 
 
 @given(st.lists(st.integers(-(1 << 70), 1 << 70)), st.lists(st.text()))
