@@ -71,6 +71,7 @@ if TYPE_CHECKING:
 
     from kvorum.app.access import AccessAdministration
     from kvorum.app.declared_access import DeclaredAccess
+    from kvorum.app.restoring import Restoring
     from kvorum.config.settings import Settings
     from kvorum.core.ids import Index, NodeId
     from kvorum.core.ports import EngineStatistics, StorageEngine
@@ -108,6 +109,7 @@ class Node:
     """Everything one process runs. `start` once, `stop` once."""
 
     _declared: DeclaredAccess | None = None
+    _restoring: Restoring | None = None
     is_awaited = False
     """Whether another process waits to take the directory over; then closing leaves the tidying to it."""
 
@@ -305,6 +307,7 @@ class Node:
         self._watch_space()
         if self.encryption is not None:
             self.encryption.watch(self._loop)
+        self._offer_backup()
         self.cluster.start()
         if self.links is None:
             # A single node elects itself within milliseconds; then its first client need not wait (contract section
@@ -318,6 +321,15 @@ class Node:
             self.scaler.start(self.cluster, self.consensus, self.directory, self._fail)
         self._recognise_pods()
         self.started = True
+
+    def _offer_backup(self) -> None:
+        if self.settings.restore.source is not None:
+            from kvorum.app.restoring import Restoring  # noqa: PLC0415 - other nodes must not pay for it
+
+            events = self.scaler and self.scaler.events
+            self.cluster.birth.listed.backup = self._restoring = Restoring(
+                self.settings, self.stores, self.consensus, events
+            )
 
     async def _until_current(self) -> None:
         """Wait a moment; embedded, as long as it gets on with its log or with keys that ran out: calls would fail."""
@@ -370,6 +382,8 @@ class Node:
             await self.scaler.stop()
         for follower in self._followers:
             await follower.stop()
+        if self._restoring is not None:
+            await self._restoring.stop()
         await self.consensus.stop(STOP_GRACE_S)
         if self._space_timer is not None:
             self._space_timer.cancel()
@@ -453,6 +467,7 @@ class Node:
             "checks": dict(self.consensus.status.readiness()),
             "last_backup": last_backup(self.executor, self.consensus.standing.cluster_id),
             **self.cluster.status(),
+            **(self._restoring.status() if self._restoring is not None else {}),
             **({"access": self._declared.status()} if self._declared is not None else {}),
             **(
                 {"advice": self.consensus.standing.advice}

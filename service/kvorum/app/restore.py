@@ -37,6 +37,7 @@ from kvorum.statemachine.layout import (
 from kvorum.statemachine.transfer import Import
 from kvorum.storage.data_directory import RESTORING, DataDirectory, sync_directory
 from kvorum.storage.engines import open_engine
+from kvorum.storage.rocksdb import EngineTuning
 from kvorum.storage.wal.segmented_log import SegmentedLog
 
 if TYPE_CHECKING:
@@ -49,6 +50,8 @@ if TYPE_CHECKING:
 
 _IDENTITY: Final = "kvorum.json"
 _OWN: Final = frozenset({"lost+found"})
+_TUNING: Final = EngineTuning(write_buffer_size_mb=32, max_write_buffer_number=2, block_cache_size_mb=8)
+"""Bounds the memory of the command."""
 
 
 def restore(
@@ -128,7 +131,7 @@ def _fill(
     closed: bool,
 ) -> Manifest:
     store = directory.new_store_path()
-    engine = open_engine(directory.engine, store)
+    engine = open_engine(directory.engine, store, _TUNING)
     try:
         incoming = Import(engine)
         for chunk in chunks:

@@ -4,12 +4,14 @@ Forms a cluster: the rule, and the empty node that follows it (docs/design.md#bo
 The first listed node forms the cluster once every listed node has answered and none holds data. The first configuration
 lists those that answered, each with its data directory, as voters. So every cluster that can elect a leader is known to
 a majority of the listed nodes. A second one cannot be formed, because that takes a majority without data.
+
+With a `Backup`, the same rule decides when the cluster is formed from it instead (docs/design.md#bootstrap).
 """
 
 from __future__ import annotations
 
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 from kvorum.core.cluster import Configuration
 from kvorum.core.life import first_index_of, formed_by, make_cluster_id
@@ -35,6 +37,23 @@ one again at most 4 s after the last attempt (`peers.limits`), and mostly within
 """
 
 
+class Backup(Protocol):
+    """What a new cluster is restored from."""
+
+    @property
+    def cluster_id(self) -> bytes | None:
+        """Of the cluster that `install` would form; None until a whole backup was read."""
+
+    def prepare(self) -> str | None:
+        """Begin or go on reading. Returns what to wait for; None once it is read, or if an empty cluster will do."""
+
+    def install(self, members: Configuration) -> None:
+        """Form the cluster from what was read."""
+
+    def give_up(self) -> bool:
+        """Drop what was read; returns whether nothing is left of it."""
+
+
 @dataclass(slots=True)
 class Listed:
     """The nodes that may form a cluster: those of the configuration file, or the wanted pods of a StatefulSet."""
@@ -51,6 +70,7 @@ class Listed:
     """Whether the cluster asks from the start who somebody is (docs/security.md)."""
     has_record: bool = False
     """Whether a genesis record tells if a cluster was formed before. Then only a majority of the pods has to answer."""
+    backup: Backup | None = None
 
     @property
     def alone(self) -> bool:
@@ -90,7 +110,7 @@ def obstacle(
         return (
             f"the leader of cluster {next(iter(held.values())).hex()} to add this node. If the node is new: kvorum "
             "member add. If kvorum member list shows it at another endpoint: correct its entry in replica_endpoints. "
-            "If most disks are lost for good: docs/operations/recover.md"
+            "If most disks are lost for good, restore a new cluster from what is left: docs/operations/recover.md"
         )
     if caller is not None:
         return (
@@ -153,14 +173,23 @@ class Birth:
         """What keeps this node out of a cluster; empty once it is in one."""
         self.claim: bytes | None = None
         """Id of the cluster to be formed, while it must first be written to the genesis record; see `recorded`."""
+        self.empty: frozenset[NodeId] | None = None
+        """
+        With a `claim` for a restore: the pods that hold no data, if all wanted ones have said so.
+
+        Safety: only then may it replace a recorded cluster. A pod that is silent may hold writes that the backup lacks.
+        """
         self._recorded: bytes | None = None
         self._said = ""
 
     def consider(self) -> None:
         """Form the cluster if nothing prevents it."""
         consensus, standing = self._consensus, self._standing
-        claim, self.claim, self.waits_for = self.claim, None, ""
-        if consensus.entrance.entering or standing.stopping or not standing.holds_nothing:
+        claim, self.claim, self.empty, self.waits_for = self.claim, None, None, ""
+        if consensus.entrance.entering or standing.stopping or standing.stops_soon:
+            return
+        if not standing.holds_nothing:
+            self._give_up_backup()
             return
         contacts = consensus.contacts
         answers: dict[NodeId, bytes | None] = {
@@ -183,24 +212,49 @@ class Birth:
         why = obstacle(standing.node_id, self.listed, answers, patient=patient, caller=caller)
         if why is None and young and patient:
             why = "the new cluster to elect a leader"
-        if why is None:
-            cluster_id = claim or make_cluster_id(self._first_index(), standing.incarnation, closed=self.listed.closed)
-            if not self.listed.has_record or self._recorded == cluster_id:
-                configuration = first_configuration(standing.node_id, standing.incarnation, self.listed, found)
-                self._logger.info("forming a cluster", cluster_id=cluster_id.hex(), voters=configuration.voters)
-                consensus.entrance.enter(cluster_id, configuration)
-                return
-            self.claim, why = cluster_id, "the genesis record"
-            if self._recorded is not None and formed_by(self._recorded) != standing.incarnation:
-                why = (
-                    f"a member of cluster {self._recorded.hex()}, which was formed before, as the genesis record "
-                    "says. If all its volumes are lost for good, delete the data of the record: then a new, empty "
-                    "cluster is formed"
-                )
-        self.waits_for = why
-        if not patient and why != self._said:
+        if caller is not None or any(answers.values()):
+            self._give_up_backup()
+        if why is None and self.listed.backup is not None:
+            why = self.listed.backup.prepare()
+        self.waits_for = why = why or self._form(claim, found)
+        if why and not patient and why != self._said:
             self._said = why
             self._logger.info("this node holds no data and waits", waits_for=why)
+
+    def _form(self, claim: bytes | None, found: Mapping[NodeId, Incarnation]) -> str:
+        """Form the cluster with the empty peers that were found; or say why the genesis record does not allow it."""
+        standing, listed, backup = self._standing, self.listed, self.listed.backup
+        restored = backup and backup.cluster_id
+        cluster_id = restored or claim
+        cluster_id = cluster_id or make_cluster_id(self._first_index(), standing.incarnation, closed=listed.closed)
+        if not listed.has_record or self._recorded == cluster_id:
+            if backup and restored:
+                backup.install(listed.members)
+                return ""
+            configuration = first_configuration(standing.node_id, standing.incarnation, listed, found)
+            self._logger.info("forming a cluster", cluster_id=cluster_id.hex(), voters=configuration.voters)
+            self._consensus.entrance.enter(cluster_id, configuration)
+            return ""
+        self.claim, empty = cluster_id, frozenset({standing.node_id, *found})
+        if restored and all(member.node_id in empty for member in listed.members.members):
+            self.empty = empty
+        if self._recorded is None or formed_by(self._recorded) == standing.incarnation:
+            return "the genesis record"
+        before = f"cluster {self._recorded.hex()}, which was formed here before, as the genesis record says"
+        if restored:
+            return (
+                f"an answer from every wanted pod, and from every member of {before}: a silent one may hold newer "
+                f"data than the backup. So far these are empty: {', '.join(map(str, sorted(empty)))}. Start the "
+                "others; to give their data up, delete the data of the record"
+            )
+        return (
+            f"a member of {before}. If all its volumes are lost for good, restore a backup with the chart's value "
+            "restore.from (docs/operations/recover.md); for a new, empty cluster, delete the data of the record"
+        )
+
+    def _give_up_backup(self) -> bool:
+        """There is a cluster already. Returns whether the data directory has room for its state."""
+        return self.listed.backup is None or self.listed.backup.give_up()
 
     def recorded(self, cluster_id: bytes) -> None:
         """The genesis record now holds this id: `claim`, or that of a cluster that was recorded before."""
@@ -219,6 +273,8 @@ class Birth:
         seat = members.configuration.member(standing.node_id)
         if consensus.entrance.entering or standing.stopping or seat is None or seat.incarnation != standing.incarnation:
             return
+        if not self._give_up_backup():
+            return  # the peer repeats its list with every report
         greeting, report = consensus.contacts.greetings.get(peer), consensus.contacts.reports.get(peer)
         if members.index != first_index_of(members.cluster_id):
             consensus.entrance.join(members.cluster_id, members.configuration)

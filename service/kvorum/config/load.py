@@ -90,6 +90,9 @@ def _refuse_mistyped(mistyped: Mistyped, values: Values, data_if_alone: Path) ->
         if meant in _PROTECTIONS:
             msg = f"{warning} This node would run without that protection: correct it, or remove it"
             raise StartupError(msg)
+        if meant == Name("restore", "from"):
+            msg = f"{warning} This node could form an empty cluster: correct it, or remove it"
+            raise StartupError(msg)
         if meant in _PEERS and not any(name in values for name in _PEERS) and not data_if_alone.exists():
             msg = f"{warning} This node would begin a cluster of its own: correct it, or remove it"
             raise StartupError(msg)

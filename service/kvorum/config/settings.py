@@ -8,9 +8,9 @@ ports and data directory. `load.load_settings` builds it; it never changes after
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, ClassVar, Literal, TypeAlias
+from typing import TYPE_CHECKING, Annotated, ClassVar, Literal, TypeAlias, cast
 
-from pydantic import BaseModel, BeforeValidator, ConfigDict, Field
+from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, create_model
 
 from kvorum.config.endpoints import split_endpoint
 from kvorum.config.pod import Pod
@@ -186,6 +186,30 @@ class Tls(Section):
     """Between nodes: take TLS from others, also use it, or take nothing else."""
 
 
+if TYPE_CHECKING:
+    _From = Section
+else:
+    # No attribute of a class can be declared under this name.
+    _From = create_model("_From", __base__=Section, **{"from": (File | None, None)})
+
+
+class Restore(_From):
+    """The backup from which a new cluster is formed. A node that has data, or whose peers have, ignores it."""
+
+    or_empty: bool = False
+    """Form an empty cluster if `source` is a prefix without backups."""
+    identity_file: File | None = None
+    credentials_directory: File | None = None
+    """Holds a file for each variable of the object store, as a mounted Secret does."""
+    cloud_credentials: bool = False
+    keep_expired: bool = False
+
+    @property
+    def source(self) -> str | None:
+        """The key ``from``: a path or a URL; if it ends in ``/``, the newest backup there."""
+        return cast("str | None", getattr(self, "from"))
+
+
 Name = Annotated[str, Field(min_length=1, max_length=253)]
 
 
@@ -326,6 +350,7 @@ class Settings(BaseModel):
     tls: Tls = Tls()
     discovery: Discovery = Discovery()
     access: Access = Access()
+    restore: Restore = Restore()
     wal: Wal = Wal()
     quota: Quota = Quota()
     limits: Limits = Limits()

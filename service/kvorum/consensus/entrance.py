@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from kvorum.consensus.standing import Standing
     from kvorum.core.cluster import Configuration
     from kvorum.core.ids import Index, Term
+    from kvorum.core.ports import StorageEngine
     from kvorum.statemachine.executor import KvStoreExecutor
 
 
@@ -96,26 +97,11 @@ class Entrance:
     def _begin(
         self, cluster_id: bytes, index: Index, term: Term, configuration: Configuration, *, closed: bool = False
     ) -> None:
-        standing = self._standing
-        assert standing.holds_nothing, "it would lose what it has promised"
-        assert not self.entering, "one cluster at a time"
-        # Safety: deaf and silent until all of it is durable; a crash in between leaves a directory of no cluster.
-        standing.fall_silent(Silence.INSTALLING)
-        if standing.cluster_id is not None:
-            self._note_cluster(None)
-        standing.cluster_id = None
+        self.make_room()
         entry = Entry.create(index, term, EntryKind.CONFIGURATION, 0, configuration.encode())
-        hard_state = HardState(BIRTH_TERM, None)
-
-        def entered() -> None:
-            standing.cluster_id = cluster_id
-            self._note_cluster(cluster_id)
-            standing.end_silence(Silence.INSTALLING)
-            configurations = ((index, configuration),)
-            self._manager.start_machine(RecoveredLog(hard_state, index, term, index, (), configurations))
 
         def stored() -> None:
-            self._manager.reset_log(Manifest(cluster_id, index, term, 0, entry), entered, hard_state)
+            self._begin_log(Manifest(cluster_id, index, term, 0, entry))
 
         def begin() -> None:
             try:
@@ -128,6 +114,39 @@ class Entrance:
             self._applier.flush_now()
 
         begin()
+
+    def make_room(self) -> None:
+        """Belong to no cluster, and be `entering` one."""
+        standing = self._standing
+        assert standing.holds_nothing, "it would lose what it has promised"
+        assert not self.entering, "one cluster at a time"
+        # Safety: deaf and silent until all of it is durable; a crash in between leaves a directory of no cluster.
+        standing.fall_silent(Silence.INSTALLING)
+        if standing.cluster_id is not None:
+            self._note_cluster(None)
+        standing.cluster_id = None
+
+    def enter_restored(self, manifest: Manifest, engine: StorageEngine) -> None:
+        """After `make_room`: form a cluster whose first state is durable in the store of ``engine``."""
+        self._state.replace(engine)
+        self._applier.restart(manifest.index)
+        self._begin_log(manifest)
+
+    def _begin_log(self, manifest: Manifest) -> None:
+        """The store is durable: make the log so, then record the cluster and take part."""
+        standing, index, term = self._standing, manifest.index, manifest.term
+        hard_state = HardState(max(term, BIRTH_TERM), None)
+
+        def entered() -> None:
+            standing.cluster_id = manifest.cluster_id
+            self._note_cluster(manifest.cluster_id)
+            standing.end_silence(Silence.INSTALLING)
+            members = ((index, manifest.members),)
+            self._manager.start_machine(
+                RecoveredLog(hard_state, index, term, index, (), members, base_time_ms=manifest.time_ms)
+            )
+
+        self._manager.reset_log(manifest, entered, hard_state)
 
     def flushed(self) -> bool:
         """The store is durable; True if that was waited for here."""

@@ -9,13 +9,14 @@ from kvorum.kubernetes.client import Client, Failure, Reason
 from kvorum.kubernetes.decision import GONE, Intent
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping
+    from collections.abc import Collection, Iterable, Mapping
     from pathlib import Path
 
     from kvorum.config.pod import Pod
-    from kvorum.core.ids import Term
+    from kvorum.core.ids import NodeId, Term
 
 CLUSTER_ID_KEY: Final = "cluster_id"
+MEMBERS_KEY: Final = "members"
 TERM_ANNOTATION: Final = "kvorum.io/leader-term"
 CLUSTER_ANNOTATION: Final = "kvorum.io/cluster-id"
 
@@ -37,12 +38,27 @@ class KubernetesApi(Client):
         """Whether there is no pod of this name. A pod that is being deleted still exists."""
         return await self._call(lambda: self._find(self._path("pods", name)) is None)
 
-    async def claim_record(self, name: str, cluster_id: bytes, recorder: str) -> bytes | Failure:
+    async def claim_record(
+        self,
+        name: str,
+        cluster_id: bytes,
+        recorder: str,
+        *,
+        members: Iterable[NodeId] = (),
+        empty: Collection[NodeId] | None = None,
+    ) -> bytes | Failure:
         """
         Write the id of a cluster into the genesis record, unless it names another cluster (docs/design.md#bootstrap).
 
         An id that the same data directory has claimed before is replaced. The write fails if somebody else changes the
         record at the same time.
+
+        Args:
+            name: Of the ConfigMap.
+            cluster_id: What it is to hold.
+            recorder: The pod that asks.
+            members: Of that cluster, once it runs.
+            empty: For a restore: pods without data. Another cluster is replaced if all its members are among them.
 
         Returns:
             The id that the record holds now.
@@ -56,10 +72,14 @@ class KubernetesApi(Client):
             if held and len(held) != CLUSTER_ID_BYTES:
                 msg = f"{CLUSTER_ID_KEY} must be {2 * CLUSTER_ID_BYTES} hexadecimal digits, or absent"
                 raise ValueError(msg)
-            if held == cluster_id or (held and formed_by(held) != formed_by(cluster_id)):
+            lost = empty is not None and set(data.get(MEMBERS_KEY, "").split()) <= set(map(str, empty))
+            if held and formed_by(held) != formed_by(cluster_id) and not lost:
                 return held
-            document["data"] = {**data, CLUSTER_ID_KEY: cluster_id.hex(), "recorded_by": recorder}
-            self._request("PUT", path, document)
+            wanted = {} if held == cluster_id else {CLUSTER_ID_KEY: cluster_id.hex(), "recorded_by": recorder}
+            if ordinals := " ".join(map(str, sorted(members))):
+                wanted[MEMBERS_KEY] = ordinals
+            if data | wanted != data:
+                self._request("PUT", path, {**document, "data": data | wanted})
             return cluster_id
 
         return await self._call(claim)

@@ -116,7 +116,7 @@ class Scaler:
         self._loop = loop
         self._clock = clock
         self._randomness = randomness
-        self._events = Events(pod, clock)
+        self.events = Events(pod, clock)
         self._task: asyncio.Task[None] | None = None
         self._wake = asyncio.Event()
         self._left: asyncio.Future[bool] = loop.create_future()
@@ -211,7 +211,7 @@ class Scaler:
         if self._api is not None:
             if self._stopping_at is None:
                 await self._keep_records(self._api)
-            await self._events.send(self._api, self._intent.uid if self._intent is not None else "")
+            await self.events.send(self._api, self._intent.uid if self._intent is not None else "")
         await self._remove_aside()
 
     def _pause_s(self) -> float:
@@ -329,11 +329,11 @@ class Scaler:
         if by_hand or state in (ScaleState.NO_QUORUM, ScaleState.BLOCKED):
             if decision.reason != last.reason:
                 log.warning("scaling is blocked and needs help", state=state, reason=decision.reason)
-                self._events.add("ScalingBlocked", decision.reason, warning=True)
+                self.events.add("ScalingBlocked", decision.reason, warning=True)
         elif state != last.state or decision.step != Step.WAIT:
             log.info("scaling", step=decision.step, state=state, reason=decision.reason)
         if decision.step == Step.LEAVE != last.step:
-            self._events.add("MemberLeaves", f"node {self._pod.ordinal}: {decision.reason}")
+            self.events.add("MemberLeaves", f"node {self._pod.ordinal}: {decision.reason}")
         self._last = decision
 
     async def _perform(self, decision: Decision) -> None:
@@ -353,7 +353,7 @@ class Scaler:
             outcome = await cluster.change(change, CHANGE_S)
             if self._checked(_CHANGE, outcome if outcome.ok else Failure(outcome.text, decision.reason)) is not None:
                 event = "MemberAdded" if step == Step.ADD else "MemberRemoved"
-                self._events.add(event, f"{outcome.text}: {decision.reason}", warning=step == Step.REMOVE)
+                self.events.add(event, f"{outcome.text}: {decision.reason}", warning=step == Step.REMOVE)
 
     def _leave(self, *, left: bool) -> None:
         if not self._left.done():
@@ -372,32 +372,40 @@ class Scaler:
         term, own, now = standing.term, standing.cluster_id, self._clock()
         birth = self._cluster.birth
         if birth.claim is not None:
-            held = await self._claim_record(api, birth.claim)
+            claim = birth.claim
+            held = await self._claim_record(api, claim, empty=birth.empty)
             if held is not None:
                 birth.recorded(held)
+                self._tell_of_record(held, claim, f"pod {self._pod.name} waits for {birth.waits_for}")
         elif standing.may_serve and own and (term != self._kept[0] or now - self._kept[1] >= KEEP_S):
             self._kept = (term, now)
-            await self._claim_record(api, own)
+            held = await self._claim_record(api, own, members=[each.node_id for each in standing.members.members])
+            if held is not None:
+                self._tell_of_record(held, own, f"the genesis record names cluster {held.hex()}, not {own.hex()}")
             name = self._settings.leader_endpoint_slice
             if name is None or self._pod.ip is None:
                 return
             if self._checked(_SLICE, await api.write_leader_slice(name, self._pod, term, own)):
                 log.info("the leader's EndpointSlice now points to this pod", term=term)
 
-    async def _claim_record(self, api: KubernetesApi, own: bytes) -> bytes | None:
+    async def _claim_record(
+        self, api: KubernetesApi, own: bytes, *, members: Iterable[NodeId] = (), empty: frozenset[NodeId] | None = None
+    ) -> bytes | None:
         name = self._settings.genesis_config_map
         if name is None:
             return None
-        held = self._checked(_RECORD, await api.claim_record(name, own, self._pod.name))
-        if held is not None and held != own:
-            text = f"the genesis record names cluster {held.hex()}, not {own.hex()}"
-            clear = f"kubectl -n {self._pod.namespace} patch configmap {name} --type merge -p '{{\"data\": null}}'"
-            next_step = f"only if the data of that cluster is to be given up: {clear}"
-            self._checked(_FOREIGN, Failure("foreign", text), next_step)
-            self._events.add("ForeignGenesisRecord", f"{text}; {next_step}", warning=True)
-        elif held is not None:
+        return self._checked(_RECORD, await api.claim_record(name, own, self._pod.name, members=members, empty=empty))
+
+    def _tell_of_record(self, held: bytes, own: bytes, text: str) -> None:
+        """Report ``text`` if the genesis record holds another id than this node asked for."""
+        if held == own:
             self._checked(_FOREIGN, held)
-        return held
+            return
+        name = self._settings.genesis_config_map
+        clear = f"kubectl -n {self._pod.namespace} patch configmap {name} --type merge -p '{{\"data\": null}}'"
+        next_step = f"only if the data of that cluster is to be given up: {clear}"
+        self._checked(_FOREIGN, Failure("foreign", text), next_step)
+        self.events.add("ForeignGenesisRecord", f"{text}; {next_step}", warning=True)
 
     async def _remove_aside(self) -> None:
         """

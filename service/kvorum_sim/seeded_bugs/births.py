@@ -11,7 +11,7 @@ BUGS: Final = (
         "genesis record of another directory ignored",
         0,
         "The first pod forms a cluster although the genesis record says that another directory has formed one.",
-        (edit("cluster.birth:Birth.consider", ("or self._recorded == cluster_id", "or self._recorded")),),
+        (edit("cluster.birth:Birth._form", ("or self._recorded == cluster_id", "or self._recorded")),),
         tests=("sim/test_birth_of_pods.py",),
     ),
     Bug(
@@ -35,11 +35,7 @@ BUGS: Final = (
         (
             edit(
                 "consensus.entrance:Entrance._begin",
-                ("        self._note_cluster(cluster_id)\n", ""),
-                (
-                    "    standing.cluster_id = None\n",
-                    "    standing.cluster_id = None\n    self._note_cluster(cluster_id)\n",
-                ),
+                ("    self.make_room()\n", "    self.make_room()\n    self._note_cluster(cluster_id)\n"),
             ),
         ),
         kinds=("birth",),

@@ -61,7 +61,7 @@ class SimulatedApi:
     async def read_pod_absent(self, name):
         return await self._answer(lambda: int(name.rpartition("-")[2]) not in self._pods.present)
 
-    async def claim_record(self, _name, cluster_id, _recorder):
+    async def claim_record(self, _name, cluster_id, _recorder, **_):
         return await self._answer(lambda: self._pods.world.genesis.claim(cluster_id))
 
     async def write_leader_slice(self, _name, pod, term, _cluster_id):

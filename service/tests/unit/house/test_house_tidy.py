@@ -42,6 +42,7 @@ MAY_CREATE_TASKS: frozenset[str] = frozenset(
         # Awaited by whoever starts it or kept until it ends; what it raises ends the process.
         "service/kvorum/consensus/tasks.py",
         # Made by that module's `create_task`.
+        "service/kvorum/app/restoring.py",
         "service/kvorum/consensus/consensus.py",
         "service/kvorum/consensus/snapshots.py",
         "service/kvorum/cluster/cluster.py",

@@ -107,7 +107,8 @@ class FakeBirth:
     """Forms no cluster, but wants `claim` to stand in the genesis record, until some cluster does."""
 
     def __init__(self):
-        self.claim = None
+        self.claim = self.empty = None
+        self.waits_for = ""
         self.held = []
 
     def recorded(self, cluster_id):

@@ -104,3 +104,30 @@ async def test_genesis_claim_of_a_pod_that_is_stopped_never_answers(make, make_a
 
     assert pod.cluster.birth.held == []
     assert "data" not in server.objects[GENESIS_PATH]
+
+
+@pytest.mark.parametrize(
+    ("members", "empty", "replaced"),
+    [("0 1 2", {0, 1, 2}, True), ("", {0, 1, 2}, True), ("0 1 2 3 4", {0, 1, 2}, False), ("", None, False)],
+)
+async def test_genesis_record_gives_way_to_a_restore_if_all_its_members_are_empty(
+    make, server, members, empty, replaced
+) -> None:
+    """Fewer pods may be wanted than the cluster had: the volumes of the others may still hold its data."""
+    server.put(GENESIS_PATH, {"data": {"cluster_id": OTHER.hex(), "members": members}})
+    pod = make(genesis_config_map=GENESIS)
+    pod.cluster.birth.empty = empty
+
+    assert await claimed(pod, OWN) == (OWN if replaced else OTHER)
+    assert held(server) == (OWN if replaced else OTHER).hex()
+
+
+async def test_genesis_record_lists_the_members_of_a_running_cluster(make, server) -> None:
+    """The leader writes them, also into a record that has the right id already."""
+    server.put(GENESIS_PATH, {"data": {"cluster_id": bytes(16).hex()}})
+    pod = make(genesis_config_map=GENESIS)
+    pod.consensus.standing.may_serve = True
+    await until(lambda: "members" in server.objects[GENESIS_PATH]["data"])
+    pod.consensus.standing.may_serve = False
+
+    assert server.objects[GENESIS_PATH]["data"]["members"] == "0 1 2"

@@ -1,0 +1,230 @@
+"""
+Reads the backup of ``[restore] from`` for an empty node that is about to form a cluster; `cluster.birth` says when.
+
+The node runs meanwhile: it answers probes and peers. The backup goes into a second store, which replaces the empty one
+only once it is whole. Until the log is durable too, the directory belongs to no cluster, and a new start begins again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import os
+import threading
+from pathlib import Path
+from typing import TYPE_CHECKING, Final, TypeVar
+
+import structlog
+
+from kvorum.app.restore import begin_life
+from kvorum.backup.source import NoBackupError, find_backup
+from kvorum.consensus.tasks import create_task
+from kvorum.core.errors import KvorumError, WriteStalledError
+from kvorum.statemachine.transfer import Import
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from kvorum.app.restore import Life
+    from kvorum.backup.source import Backup
+    from kvorum.config.settings import Restore, Settings
+    from kvorum.consensus.consensus import Consensus
+    from kvorum.core.cluster import Configuration
+    from kvorum.core.snapshot import Manifest
+    from kvorum.kubernetes.events import Events
+    from kvorum.storage.staging import StagedStores
+
+T = TypeVar("T")
+
+PAUSE_S: Final = 0.5
+PAUSE_S_MAX: Final = 30.0
+"""The pause after a failure doubles between these."""
+
+PAUSE_PER_ATTEMPT: Final = 2
+"""It is also this many times as long as reading took, so that a large damaged backup is not downloaded all day."""
+
+POLL_S: Final = 0.02
+PROGRESS_S: Final = 10.0
+
+log = structlog.get_logger("kvorum.app")
+
+
+class Restoring:
+    """Implements `cluster.birth.Backup`. Nothing is looked at before `prepare`."""
+
+    def __init__(self, settings: Settings, stores: StagedStores, consensus: Consensus, events: Events | None) -> None:
+        self._settings = settings
+        self._stores = stores
+        self._consensus = consensus
+        self._events = events
+        self._task: asyncio.Task[None] | None = None
+        self._installing = False
+        self._backup: Backup | None = None
+        self._life: Life | None = None
+        self._found_none = False
+        self._error = ""
+        self._read_bytes = 0
+
+    @property
+    def cluster_id(self) -> bytes | None:
+        """See `cluster.birth.Backup`."""
+        return self._life and self._life.cluster_id
+
+    def prepare(self) -> str | None:
+        """See `cluster.birth.Backup`."""
+        if self._life is not None or self._found_none:
+            return None
+        if self._task is None or self._task.done():
+            self._task = create_task(asyncio.get_running_loop(), self._hold())
+        if self._error:
+            return f"a backup that can be restored ([restore] from): {self._error}"
+        return "its backup to be restored"
+
+    def give_up(self) -> bool:
+        """See `cluster.birth.Backup`."""
+        if self._task is None or self._installing:
+            return True
+        if not self._task.cancelling():
+            self._life, self._backup, self._error, self._found_none = None, None, "", False
+            self._task.cancel()
+        return self._task.done()
+
+    def install(self, members: Configuration) -> None:
+        """See `cluster.birth.Backup`."""
+        assert self._life is not None
+        assert self._task is not None
+        self._installing = True
+        self._task.cancel()
+        self._consensus.entrance.make_room()
+        manifest = self._life.manifest(members, self._settings.node_id)
+        self._task = create_task(asyncio.get_running_loop(), self._install(manifest, self._life.source))
+
+    async def stop(self) -> None:
+        """Give up, unless the new store is being installed; that is waited for."""
+        self.give_up()
+        if self._task is not None:
+            await asyncio.wait([self._task])
+
+    def status(self) -> dict[str, object]:
+        """For the status page; empty unless this process restores, or has."""
+        backup = self._backup
+        found = {"backup": backup.name, "bytes": backup.size, "read_bytes": self._read_bytes} if backup else {}
+        found |= {"error": self._error} if self._error else {}
+        return {"restore": found} if found else {}
+
+    async def _hold(self) -> None:
+        """Read the backup, again and again until that works. Then keep the new store until the task is cancelled."""
+        clock, pause_s = self._consensus.clock, PAUSE_S
+        try:
+            while True:
+                began, self._read_bytes = clock(), 0
+                try:
+                    self._life = await self._attempt()
+                    self._error = ""
+                except (KvorumError, OSError) as error:
+                    await self._stores.abandon()
+                    self._failed(str(error))
+                if self._life is not None:
+                    await asyncio.Future()
+                await asyncio.sleep(max(pause_s, PAUSE_PER_ATTEMPT * (clock() - began) if self._read_bytes else 0))
+                pause_s = min(2 * pause_s, PAUSE_S_MAX)
+        finally:
+            if not self._installing:
+                await self._stores.abandon()
+
+    async def _attempt(self) -> Life | None:
+        """Returns None if there is no backup, and none is needed."""
+        restore, self._backup = self._settings.restore, None
+        try:
+            backup = await _in_thread(lambda: _find(restore))
+        except NoBackupError as error:
+            if not (restore.or_empty and str(restore.source).endswith("/")):
+                raise
+            if not self._found_none:
+                self._tell("NothingToRestore", f"{error}; [restore] or_empty allows an empty cluster")
+            self._found_none = True
+            return None
+        self._backup, self._found_none = backup, False
+        self._tell("Restoring", f"restoring {backup.name}")
+        return await self._fill(backup)
+
+    async def _fill(self, backup: Backup) -> Life:
+        settings, clock = self._settings, self._consensus.clock
+        engine = await self._stores.begin()
+        incoming, chunks, told_at = Import(engine), backup.chunks(self._advanced), clock()
+        while chunk := await _in_thread(lambda: next(chunks, b"")):
+            incoming.take(chunk)
+            await _unstalled(lambda: list(incoming.rest()))
+            if clock() - told_at >= PROGRESS_S:
+                told_at = clock()
+                log.info("restoring", read_bytes=self._read_bytes, bytes=backup.size, rows=incoming.check.rows)
+        incarnation = self._consensus.standing.incarnation
+        keep, closed = settings.restore.keep_expired, settings.cluster.form_closed
+        life = await _unstalled(
+            lambda: begin_life(engine, incoming.check, incarnation, keep_expired=keep, closed=closed)
+        )
+        await self._stores.seal()
+        return life
+
+    async def _install(self, manifest: Manifest, source: Manifest) -> None:
+        assert self._backup is not None
+        entrance = self._consensus.entrance
+        await self._stores.commit(None)
+        entrance.enter_restored(manifest, self._stores.engine)
+        while entrance.entering:  # noqa: ASYNC110 - one sync of the log
+            await asyncio.sleep(POLL_S)
+        await self._stores.settle()
+        self._tell(
+            "Restored",
+            f"restored {self._backup.name}, index {source.index} of cluster {source.cluster_id.hex()}, as the new "
+            f"cluster {manifest.cluster_id.hex()}",
+        )
+
+    def _advanced(self, size: int) -> None:
+        self._read_bytes += size
+
+    def _failed(self, error: str) -> None:
+        self._error, self._found_none = error, False
+        log.error("the restore failed, and no cluster is formed; it is tried again", reason=error)
+        if self._events is not None:
+            self._events.add("RestoreFailed", f"no cluster is formed: {error}", warning=True)
+
+    def _tell(self, reason: str, text: str) -> None:
+        log.info(text)
+        if self._events is not None:
+            self._events.add(reason, text)
+
+
+def _find(restore: Restore) -> Backup:
+    """The files with the keys are read at each attempt: a Secret may be made or corrected after the pods."""
+    directory = restore.credentials_directory
+    files = filter(Path.is_file, Path(directory).iterdir()) if directory else ()
+    os.environ.update({file.name: file.read_text("utf-8-sig", "replace").strip() for file in files})
+    return find_backup(
+        restore.source or "",
+        identities=[Path(restore.identity_file)] if restore.identity_file else [],
+        cloud_credentials=restore.cloud_credentials,
+    )
+
+
+async def _unstalled(write: Callable[[], T]) -> T:
+    while True:
+        try:
+            return write()
+        except WriteStalledError:
+            await asyncio.sleep(POLL_S)
+
+
+async def _in_thread(call: Callable[[], T]) -> T:
+    """Like `asyncio.to_thread`, but an object store that does not answer cannot keep the process from ending."""
+    outcome: concurrent.futures.Future[T] = concurrent.futures.Future()
+    outcome.set_running_or_notify_cancel()
+
+    def run() -> None:
+        try:
+            outcome.set_result(call())
+        except BaseException as error:  # noqa: BLE001 - raised in whoever waits
+            outcome.set_exception(error)
+
+    threading.Thread(target=run, name="restore", daemon=True).start()
+    return await asyncio.wrap_future(outcome)
