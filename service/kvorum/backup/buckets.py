@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import os
 import re
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from datetime import timedelta
 from pathlib import Path
@@ -17,34 +17,42 @@ from kvorum.backup.folders import PlaceError, name_is_taken
 from kvorum.backup.streams import PIECE_BYTES
 
 if TYPE_CHECKING:
-    from collections.abc import Generator, Iterable, Iterator
+    from collections.abc import Generator, Iterable, Iterator, Mapping
 
 PART_BYTES: Final = 16 << 20
 """S3 takes 10,000 parts, so a backup may have 156 GiB."""
 _PARTS_AT_ONCE: Final = 2
 
+_VARIABLES: Final = {
+    "s3": {
+        "access_key_id": "AWS_ACCESS_KEY_ID",
+        "secret_access_key": "AWS_SECRET_ACCESS_KEY",
+        "session_token": "AWS_SESSION_TOKEN",
+        "region": "AWS_REGION AWS_DEFAULT_REGION",
+        "endpoint": "AWS_ENDPOINT_URL_S3 AWS_ENDPOINT_URL AWS_ENDPOINT",
+    },
+    "gs": {
+        "service_account_key": "GOOGLE_SERVICE_ACCOUNT_KEY",
+        "service_account": "GOOGLE_SERVICE_ACCOUNT GOOGLE_SERVICE_ACCOUNT_PATH",
+        "application_credentials": "GOOGLE_APPLICATION_CREDENTIALS",
+    },
+    "az": {
+        "account_name": "AZURE_STORAGE_ACCOUNT_NAME",
+        "account_key": "AZURE_STORAGE_ACCOUNT_KEY AZURE_STORAGE_ACCESS_KEY",
+        "sas_key": "AZURE_STORAGE_SAS_KEY AZURE_STORAGE_SAS_TOKEN",
+        "client_id": "AZURE_CLIENT_ID",
+        "client_secret": "AZURE_CLIENT_SECRET",
+        "tenant_id": "AZURE_TENANT_ID",
+        "endpoint": "AZURE_STORAGE_ENDPOINT AZURE_ENDPOINT",
+    },
+}
+"""Settings of obstore, and the variables that give each. It reads further ones from the process's environment."""
 _STATIC_KEYS: Final = {
-    "s3": ["AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY"],
-    "gs": [
-        "GOOGLE_APPLICATION_CREDENTIALS",
-        "GOOGLE_SERVICE_ACCOUNT",
-        "GOOGLE_SERVICE_ACCOUNT_PATH",
-        "GOOGLE_SERVICE_ACCOUNT_KEY",
-    ],
-    "az": [
-        "AZURE_STORAGE_ACCOUNT_NAME AZURE_STORAGE_ACCOUNT_KEY",
-        "AZURE_STORAGE_ACCOUNT_NAME AZURE_STORAGE_ACCESS_KEY",
-        "AZURE_STORAGE_ACCOUNT_NAME AZURE_STORAGE_SAS_KEY",
-        "AZURE_STORAGE_ACCOUNT_NAME AZURE_STORAGE_SAS_TOKEN",
-        "AZURE_STORAGE_ACCOUNT_NAME AZURE_CLIENT_ID AZURE_CLIENT_SECRET AZURE_TENANT_ID",
-    ],
+    "s3": [("access_key_id", "secret_access_key")],
+    "gs": [("service_account_key",), ("service_account",), ("application_credentials",)],
+    "az": [("account_key",), ("sas_key",), ("client_id", "client_secret", "tenant_id")],
 }
-"""Sets of variables, of which one keeps the library from looking for credentials; the usual one first."""
-_ENDPOINTS: Final = {
-    "s3": ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"),
-    "gs": ("GOOGLE_BASE_URL",),
-    "az": ("AZURE_STORAGE_ENDPOINT", "AZURE_ENDPOINT"),
-}
+"""With one of these sets of settings, obstore looks for no credentials; the usual one first."""
 _RETRIES: Final[Any] = {
     "max_retries": 6,
     "retry_timeout": timedelta(minutes=3),
@@ -55,25 +63,34 @@ _RETRIES: Final[Any] = {
 class Bucket:
     """A `Folder` in an object store. Endpoint, region and keys come from the environment."""
 
-    def __init__(self, scheme: str, bucket: str, prefix: str, *, cloud_credentials: bool) -> None:
+    def __init__(
+        self, scheme: str, bucket: str, prefix: str, environment: Mapping[str, str], *, cloud_credentials: bool
+    ) -> None:
         self._url, self._prefix = f"{scheme}://{bucket}/", prefix
-        keys = _STATIC_KEYS[scheme]
-        if not cloud_credentials and not any(all(map(os.environ.get, names.split())) for names in keys):
+        variables, keys = _VARIABLES[scheme], _STATIC_KEYS[scheme]
+        config: Any = {
+            setting: value
+            for setting, names in variables.items()
+            for name in reversed(names.split())
+            if (value := environment.get(name, "").strip())  # a Secret made from a file ends with a line break
+        }
+        if not cloud_credentials and not any(config.keys() >= set(settings) for settings in keys):
+            usual = " and ".join(variables[setting].split()[0] for setting in keys[0])
             message = (
-                f"no keys for {self._url}: set {' and '.join(keys[0].split())}, or let kvorum look for the "
-                "credentials of this machine or pod with --cloud-credentials"
+                f"no keys for {self._url}: set {usual}, or let kvorum look for the credentials of this machine or "
+                "pod with --cloud-credentials"
             )
             raise PlaceError(message)
-        endpoint = next(filter(None, map(os.environ.get, _ENDPOINTS[scheme])), "https://")
-        if not re.match(r"https?://", endpoint):
-            message = f"the endpoint of {self._url} ({_ENDPOINTS[scheme][0]}) must begin with https:// or http://"
+        endpoint = config.get("endpoint", "https://default")
+        if not re.fullmatch(r"https?://[\w.:\[\]-]+(/[\w./-]*)?", endpoint, re.ASCII):
+            message = f"the endpoint of {self._url} must have the form https://HOST:PORT or http://HOST:PORT"
             raise PlaceError(message)
         # The timeout covers a whole download, so it is silence that ends a request.
         options: Any = {"allow_http": endpoint.startswith("http://"), "timeout": "7d", "read_timeout": "60s"}
         with self._failing("", "opened"):
-            if scheme == "s3" and (authorities := os.environ.get("AWS_CA_BUNDLE")):
+            if scheme == "s3" and (authorities := environment.get("AWS_CA_BUNDLE")):
                 options["root_certificate"] = Path(authorities).read_bytes()
-            self._store = from_url(self._url, client_options=options, retry_config=_RETRIES)
+            self._store = from_url(self._url, config=config, client_options=options, retry_config=_RETRIES)
 
     def show(self, name: str) -> str:
         """See `Folder`."""
@@ -103,10 +120,15 @@ class Bucket:
             if not replace and self.size(name) is not None:
                 raise name_is_taken(self.show(name))
 
+        def checked() -> Iterator[bytes]:
+            yield from pieces
+            with ThreadPoolExecutor(1) as other:  # obstore calls this, and cannot be entered twice by a thread
+                other.submit(must_be_free).result()
+
         must_be_free()
         with self._failing(name, "written"):
             path = self._prefix + name
-            obstore.put(self._store, path, iter(pieces), chunk_size=PART_BYTES, max_concurrency=_PARTS_AT_ONCE)
+            obstore.put(self._store, path, checked(), chunk_size=PART_BYTES, max_concurrency=_PARTS_AT_ONCE)
 
     def delete(self, name: str) -> None:
         """See `Folder`."""

@@ -1,14 +1,8 @@
-"""
-Reads and writes snapshot files.
-
-A file gets its final name only once it is complete; reading checks all checksums, also of a newer format.
-"""
+"""Splits a snapshot into its chunks and checks all checksums, also of a newer format."""
 
 from __future__ import annotations
 
-import contextlib
 import hashlib
-import os
 from dataclasses import dataclass
 from http.client import HTTPException
 from typing import IO, TYPE_CHECKING, Final
@@ -18,12 +12,10 @@ from kvorum.core.snapshot import CHUNK_HEADER_BYTES, ChunkKind, Manifest, NewerF
 from kvorum.statemachine.transfer import StreamCheck
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
-    from pathlib import Path
+    from collections.abc import Iterable, Iterator
 
     from kvorum.core.cluster import Member
 
-PART_SUFFIX: Final = ".part"
 _ROWS_BYTES: Final = 8
 
 
@@ -87,13 +79,18 @@ class FileCheck:
             message = "the snapshot is not complete: it holds other rows than were sent"
             raise RemoteError(message)
 
-    def summary(self) -> SnapshotSummary:
-        """Once the END chunk was taken."""
+    @property
+    def manifest(self) -> Manifest:
+        """Once the first chunk was taken."""
         manifest = self._head or self.stream.manifest
         assert manifest is not None
+        return manifest
+
+    def summary(self) -> SnapshotSummary:
+        """Once the END chunk was taken."""
         _, end = decode_chunk(self._end)
         rows, digest = int.from_bytes(end[:_ROWS_BYTES]), end[_ROWS_BYTES:][: self._digest.digest_size]
-        return SnapshotSummary(manifest, rows, self._bytes or self.stream.bytes, digest.hex(), self._newer)
+        return SnapshotSummary(self.manifest, rows, self._bytes or self.stream.bytes, digest.hex(), self._newer)
 
 
 def read_chunks(source: IO[bytes]) -> Iterator[bytes]:
@@ -157,77 +154,3 @@ def verified_chunks(chunks: Iterable[bytes], check: StreamCheck | FileCheck) -> 
         except RemoteError as problem:
             raise SnapshotFileError(str(problem)) from problem
         yield chunk
-
-
-def verify_file(path: Path, advanced: Callable[[int], None]) -> SnapshotSummary:
-    """
-    Read a whole file and check all checksums.
-
-    Args:
-        path: The file.
-        advanced: Called with the bytes of each chunk.
-
-    Raises:
-        SnapshotFileError: It is not a complete snapshot.
-    """
-    check = FileCheck()
-    try:
-        with path.open("rb") as file:
-            for chunk in verified_chunks(read_chunks(file), check):
-                advanced(len(chunk))
-    except OSError as problem:
-        message = f"{path} cannot be read: {problem.strerror or problem}"
-        raise SnapshotFileError(message) from problem
-    except NoSnapshotError as problem:
-        message = f"{path} is not a kvorum snapshot"
-        raise SnapshotFileError(message) from problem
-    except SnapshotFileError as problem:
-        message = f"{path} is not a whole snapshot: {problem}"
-        raise SnapshotFileError(message) from problem
-    return check.summary()
-
-
-def write_file(path: Path, chunks: Iterable[bytes], advanced: Callable[[int, int], None]) -> SnapshotSummary:
-    """
-    Write a snapshot. The file gets its name only once it is complete, verified and on disk.
-
-    Args:
-        path: The file; one of that name is replaced.
-        chunks: The snapshot.
-        advanced: Called with the bytes of each chunk and the rows so far.
-
-    Raises:
-        SnapshotFileError: The stream broke off or is damaged, or the disk failed; no file is left behind.
-    """
-    part = path.with_name(path.name + PART_SUFFIX)
-    check = FileCheck()
-    try:
-        with part.open("wb") as file:
-            for chunk in verified_chunks(chunks, check):
-                file.write(chunk)
-                advanced(len(chunk), check.stream.rows)
-            file.flush()
-            os.fsync(file.fileno())
-        part.rename(path)
-        _sync_directory(path)
-    except SnapshotFileError as problem:
-        part.unlink(missing_ok=True)
-        message = f"the snapshot did not arrive whole: {problem}; try again"
-        raise SnapshotFileError(message) from problem
-    except OSError as problem:
-        with contextlib.suppress(OSError):  # a file that could not be created may not be removable either
-            part.unlink()
-        message = f"{path} cannot be written: {problem.strerror or problem}"
-        raise SnapshotFileError(message) from problem
-    except BaseException:
-        part.unlink(missing_ok=True)
-        raise
-    return check.summary()
-
-
-def _sync_directory(path: Path) -> None:
-    descriptor = os.open(path.absolute().parent, os.O_RDONLY | os.O_DIRECTORY)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)

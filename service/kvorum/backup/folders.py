@@ -4,17 +4,21 @@ from __future__ import annotations
 
 import os
 import tempfile
+import time
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.streams import as_pieces
+from kvorum.storage.data_directory import sync_directory
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterable, Iterator
 
-PART_SUFFIX: Final = ".part"
+_PART_SUFFIX: Final = ".kvorum.part"
+_ABANDONED_S: Final = 3600.0
+"""A part that was not written to for so long is of a save that was killed."""
 
 
 class PlaceError(SnapshotFileError):
@@ -54,6 +58,12 @@ class Directory:
     def __init__(self, path: Path) -> None:
         self.path = path
 
+    def create(self) -> None:
+        """Unless it exists. Its parent must, so that a mistyped mount point is noticed."""
+        with self._failing("", "created"), suppress(FileExistsError):
+            self.path.mkdir(0o700)
+            sync_directory(self.path.parent)
+
     def show(self, name: str) -> str:
         """See `Folder`."""
         return str(self.path / name) if name else f"{str(self.path).rstrip('/')}/"
@@ -79,7 +89,11 @@ class Directory:
     def write(self, name: str, pieces: Iterable[bytes], *, replace: bool) -> None:
         """See `Folder`."""
         with self._failing(name, "written"):
-            descriptor, part = tempfile.mkstemp(PART_SUFFIX, f"{name}.", self.path)
+            for old in self.path.glob(f".*{_PART_SUFFIX}"):
+                with suppress(OSError):
+                    if time.time() - old.stat().st_mtime > _ABANDONED_S:
+                        old.unlink()
+            descriptor, part = tempfile.mkstemp(_PART_SUFFIX, ".", self.path)
             try:
                 with os.fdopen(descriptor, "wb") as file:
                     file.writelines(pieces)
@@ -89,11 +103,7 @@ class Directory:
                     Path(part).replace(self.path / name)
             finally:
                 Path(part).unlink(missing_ok=True)
-            descriptor = os.open(self.path, os.O_RDONLY | os.O_DIRECTORY)
-            try:
-                os.fsync(descriptor)
-            finally:
-                os.close(descriptor)
+            sync_directory(self.path)
 
     def delete(self, name: str) -> None:
         """See `Folder`."""

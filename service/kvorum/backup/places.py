@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -11,6 +12,8 @@ from kvorum.backup.folders import Directory, PlaceError
 from kvorum.backup.streams import require
 
 if TYPE_CHECKING:
+    from collections.abc import Mapping
+
     from kvorum.backup.folders import Folder
 
 PIPE: Final = "-"
@@ -23,7 +26,9 @@ def is_url(place: str) -> bool:
     return _URL.fullmatch(place) is not None
 
 
-def locate(place: str, *, cloud_credentials: bool = False) -> tuple[Folder, str]:
+def locate(
+    place: str, *, cloud_credentials: bool = False, environment: Mapping[str, str] = os.environ
+) -> tuple[Folder, str]:
     """
     The folder and the name in it, which is empty for a place that ends in ``/``. No request is made.
 
@@ -36,7 +41,7 @@ def locate(place: str, *, cloud_credentials: bool = False) -> tuple[Folder, str]
             message = f"{scheme}:// is no place for backups; give a path, or a URL of s3://, gs://, az:// or file://"
             raise PlaceError(message)
         if scheme != "file":
-            return _in_bucket(scheme, host, path, cloud_credentials=cloud_credentials)
+            return _in_bucket(scheme, host, path, environment, cloud_credentials=cloud_credentials)
         if host not in {"", "localhost"} or not path:
             message = "a file URL has three slashes and an absolute path, as in file:///var/backups/"
             raise PlaceError(message)
@@ -49,7 +54,9 @@ def locate(place: str, *, cloud_credentials: bool = False) -> tuple[Folder, str]
     return Directory(Path(place).parent), Path(place).name
 
 
-def _in_bucket(scheme: str, bucket: str, path: str, *, cloud_credentials: bool) -> tuple[Folder, str]:
+def _in_bucket(
+    scheme: str, bucket: str, path: str, environment: Mapping[str, str], *, cloud_credentials: bool
+) -> tuple[Folder, str]:
     if not re.fullmatch(r"[\w.-]+", bucket, re.ASCII) or re.search(r"[?#]|//", path):
         # The URL is not repeated: it may hold a secret.
         message = f"expected {scheme}://BUCKET/PATH and nothing else; endpoint and keys come from the environment"
@@ -58,4 +65,4 @@ def _in_bucket(scheme: str, bucket: str, path: str, *, cloud_credentials: bool) 
     from kvorum.backup.buckets import Bucket  # noqa: PLC0415 - an extra
 
     prefix, slash, name = path[1:].rpartition("/")
-    return Bucket(scheme, bucket, prefix + slash, cloud_credentials=cloud_credentials), name
+    return Bucket(scheme, bucket, prefix + slash, environment, cloud_credentials=cloud_credentials), name

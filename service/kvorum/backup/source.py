@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import sys
 from contextlib import closing
 from typing import TYPE_CHECKING, cast
@@ -9,14 +10,14 @@ from typing import TYPE_CHECKING, cast
 from kvorum.backup.age import WrongKeyError, read_identities
 from kvorum.backup.chunks import FileCheck, NoSnapshotError, SnapshotFileError, read_chunks, verified_chunks
 from kvorum.backup.envelope import opened
-from kvorum.backup.folders import PlaceError
+from kvorum.backup.folders import Directory, PlaceError
 from kvorum.backup.names import backups_in
 from kvorum.backup.places import PIPE, locate
 from kvorum.backup.streams import as_file, as_pieces
 
 if TYPE_CHECKING:
     import io
-    from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+    from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
     from pathlib import Path
 
     from kvorum.backup.chunks import SnapshotSummary
@@ -26,12 +27,24 @@ class NoBackupError(SnapshotFileError):
     """The place answers, and holds no backup."""
 
 
+class EmptyPrefixError(NoBackupError):
+    """The prefix or directory was listed, and holds none."""
+
+
 class Backup:
     """One backup, which is read as a stream, and anew each time."""
 
     def __init__(
-        self, name: str, size: int | None, read: Callable[[], Iterator[bytes]], identities: Sequence[object]
+        self,
+        name: str,
+        size: int | None,
+        read: Callable[[], Iterator[bytes]],
+        identities: Sequence[object],
+        *,
+        is_local: bool = False,
     ) -> None:
+        self.is_local = is_local
+        """Whether it is a file, which is cheap to read twice."""
         self.name = name
         """Its path or URL, without secrets."""
         self.size = size
@@ -83,7 +96,13 @@ class Backup:
         self.size = size
 
 
-def find_backup(source: str, *, identities: Iterable[Path] = (), cloud_credentials: bool = False) -> Backup:
+def find_backup(
+    source: str,
+    *,
+    identities: Iterable[Path] = (),
+    cloud_credentials: bool = False,
+    environment: Mapping[str, str] = os.environ,
+) -> Backup:
     """
     Look a backup up, without reading it.
 
@@ -92,6 +111,7 @@ def find_backup(source: str, *, identities: Iterable[Path] = (), cloud_credentia
             older one takes its place: that would lose writes unasked.
         identities: Files with secret keys, for an encrypted backup.
         cloud_credentials: Without keys in the environment, ask the cloud's metadata service and the like.
+        environment: Has the endpoint, region and keys.
 
     Raises:
         NoBackupError: There is none.
@@ -100,11 +120,11 @@ def find_backup(source: str, *, identities: Iterable[Path] = (), cloud_credentia
     keys = read_identities(identities)
     if source == PIPE:
         return Backup("standard input", None, lambda: as_pieces(cast("io.BufferedReader", sys.stdin.buffer)), keys)
-    folder, name = locate(source, cloud_credentials=cloud_credentials)
+    folder, name = locate(source, cloud_credentials=cloud_credentials, environment=environment)
     if not name:
         if not (found := backups_in(folder)):
             message = f"there is no backup in {folder.show('')}"
-            raise NoBackupError(message)
+            raise EmptyPrefixError(message)
         name = found[-1].name
     if (size := folder.size(name)) is None:
         message = (
@@ -112,4 +132,4 @@ def find_backup(source: str, *, identities: Iterable[Path] = (), cloud_credentia
             "with / at its end"
         )
         raise NoBackupError(message)
-    return Backup(folder.show(name), size, lambda: folder.read(name), keys)
+    return Backup(folder.show(name), size, lambda: folder.read(name), keys, is_local=isinstance(folder, Directory))

@@ -1,4 +1,4 @@
-"""Declares the sub-commands for operators: members, leader, snapshots."""
+"""Declares the sub-commands for operators: members and leader."""
 
 from __future__ import annotations
 
@@ -8,14 +8,13 @@ from typing import Annotated
 import typer
 
 from kvorum.cli.options import LOCALHOST, Endpoints, HttpEndpoints, Output
-from kvorum.cli.output import OutputFormat, fail
-from kvorum.core.exit_codes import ExitCode
+from kvorum.cli.output import OutputFormat
+from kvorum.cli.snapshot_commands import snapshot as snapshot  # noqa: PLC0414
 
 member = typer.Typer(
     help="Members of the cluster: list, add, promote, remove, replace, relocate.", no_args_is_help=True
 )
 leader = typer.Typer(help="The leader: show or move it.", no_args_is_help=True)
-snapshot = typer.Typer(help="The data of a cluster in one file: save, check, restore.", no_args_is_help=True)
 
 NodeId = Annotated[int, typer.Argument(help="The node's id, as kvorum member list shows it.", min=0)]
 Wait = Annotated[float, typer.Option("--timeout", help="Seconds the change may take.", min=0.1, max=600.0)]
@@ -25,7 +24,6 @@ PeerEndpoint = Annotated[
 Force = Annotated[
     bool, typer.Option("--force", help="Do it although too few voters answer, or the node is up or far behind.")
 ]
-File = Annotated[Path, typer.Argument(help="The snapshot file.")]
 
 
 @member.command("list")
@@ -164,100 +162,3 @@ def move_leader(
     from kvorum.cli.members import MemberCommand
 
     MemberCommand(endpoints, http_endpoints, timeout, output).move_leader(node_id)
-
-
-@snapshot.command("save")
-def save_snapshot(
-    *,
-    file: File,
-    force: Annotated[bool, typer.Option("--force", help="Replace a file of that name.")] = False,
-    stale: Annotated[
-        bool,
-        typer.Option(
-            "--stale",
-            help="Save the data of the first node that answers, even if no majority confirms that it is complete: "
-            "acknowledged writes may be missing. For a cluster that has lost its majority.",
-        ),
-    ] = False,
-    from_directory: Annotated[
-        Path | None,
-        typer.Option(
-            "--from-directory",
-            help="Read this data directory instead of asking a node; no node may run on it. Everything in its log is "
-            "saved, which may include writes that were never acknowledged.",
-        ),
-    ] = None,
-    up_to: Annotated[
-        int | None,
-        typer.Option(
-            "--up-to",
-            help="With --from-directory: last log entry to include, for a cluster that cannot apply the next one.",
-            min=0,
-        ),
-    ] = None,
-    endpoints: Endpoints = LOCALHOST,
-    http_endpoints: HttpEndpoints = None,
-    output: Output = OutputFormat.TEXT,
-) -> None:
-    """Write the data of the cluster to a file while it goes on serving. All checksums are checked."""
-    from kvorum.cli.snapshots import save, save_directory
-
-    if from_directory is not None:
-        save_directory(file, from_directory, up_to=up_to, force=force, output=output)
-    if up_to is not None:
-        fail("--up-to needs --from-directory: a running node always saves its current data", ExitCode.USAGE)
-    save(file, endpoints=endpoints, https=http_endpoints, stale=stale, force=force, output=output)
-
-
-@snapshot.command("status")
-def show_snapshot(*, file: File, output: Output = OutputFormat.TEXT) -> None:
-    """Check a snapshot file completely, and show what it holds. Exit code 1 if it is damaged."""
-    from kvorum.cli.snapshots import status
-
-    status(file, output)
-
-
-@snapshot.command("restore")
-def restore_snapshot(
-    *,
-    file: File,
-    config: Annotated[
-        Path | None, typer.Option("--config", "-c", help="TOML configuration file of the new node.")
-    ] = None,
-    node_id: Annotated[
-        int | None, typer.Option("--node-id", "-n", help="Its index in replica_endpoints.", min=0)
-    ] = None,
-    port: Annotated[int | None, typer.Option("--port", "-p", help="Its client port.", min=1, max=65535)] = None,
-    db_path: Annotated[
-        Path | None, typer.Option("--db-path", "-d", help="Its data directory, used as it is; missing or empty.")
-    ] = None,
-    force: Annotated[
-        bool, typer.Option("--force", help="Do it although another listed node serves another cluster.")
-    ] = False,
-    keep_expired: Annotated[
-        bool,
-        typer.Option(
-            "--keep-expired",
-            help="Let keys go on with the time to live that they had left. By default the time since the snapshot "
-            "counts, and keys that ran out meanwhile are gone.",
-        ),
-    ] = False,
-    output: Output = OutputFormat.TEXT,
-) -> None:
-    """
-    Create a new cluster from a snapshot file, in the empty data directory of one node.
-
-    Restore on one node only; start the others with empty data directories: they copy the data.
-    """
-    from kvorum.cli.snapshots import restore
-
-    restore(
-        file,
-        config=config,
-        node_id=node_id,
-        port=port,
-        db_path=db_path,
-        force=force,
-        keep_expired=keep_expired,
-        output=output,
-    )

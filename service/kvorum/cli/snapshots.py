@@ -1,110 +1,82 @@
-"""``kvorum snapshot``: saves the data of a cluster to a file, and makes a new cluster from it."""
+"""``kvorum snapshot``: lists, checks and proves backups, and makes a new cluster from one."""
 
 from __future__ import annotations
 
 import asyncio
 import os
+import shutil
 import socket
 import sys
-from contextlib import closing, contextmanager
-from datetime import UTC, datetime
-from typing import IO, TYPE_CHECKING, Final, NoReturn, cast
+import tempfile
+from contextlib import closing
+from pathlib import Path
+from typing import TYPE_CHECKING, NoReturn
 
-from kvorum.backup.chunks import SnapshotFileError, SnapshotSummary, read_chunks, verify_file, write_file
-from kvorum.cli.admin_client import AdminClient, AdminError, end, http_endpoints
-from kvorum.cli.output import OutputFormat, console, fail, print_json
+from kvorum.backup.names import backups_in
+from kvorum.backup.places import PIPE, locate
+from kvorum.backup.source import NoBackupError, find_backup
+from kvorum.cli.output import OutputFormat, fail, print_json, usage_error
+from kvorum.cli.progress import progress
+from kvorum.cli.snapshot_output import one_line_if_it_fails, print_list, print_summary
 from kvorum.config.endpoints import join_endpoint
-from kvorum.core.errors import KvorumError, StartupError
+from kvorum.core.errors import StartupError
 from kvorum.core.exit_codes import ExitCode
 from kvorum.core.life import BIRTH_TERM
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
-    from pathlib import Path
-
-    from rich.console import Console
-    from rich.progress import Progress, TaskID
-
+    from kvorum.backup.chunks import SnapshotSummary
+    from kvorum.backup.source import Backup
     from kvorum.config.settings import Flags, Settings
-
-READ_TIMEOUT_S: Final = 60.0
-"""How long a node may send nothing before the transfer counts as broken."""
+    from kvorum.core.snapshot import Manifest
 
 
-def save(path: Path, *, endpoints: str, https: str | None, stale: bool, force: bool, output: OutputFormat) -> NoReturn:
-    """Write the data of the cluster to a file; with ``stale``, whatever the first node that answers has."""
-    _must_be_writable(path, force=force)
-    client = AdminClient(http_endpoints(endpoints, https), READ_TIMEOUT_S)
-    with _one_line_if_it_fails(), client.open("GET", "/snapshot?stale=true" if stale else "/snapshot") as response:
-        summary = _write(path, read_chunks(cast("IO[bytes]", response)))
-    note = f"kvorum snapshot status {path} reads it again"
-    if stale:
-        note = (
-            f"index {summary.manifest.index:,} is what {client.answered_by} alone had applied; acknowledged writes "
-            "after it may be missing. If the majority is lost for good, stop the node and save its directory, which "
-            "holds more: --from-directory"
-        )
-    _print_summary(path, summary, output, note)
-    raise SystemExit(ExitCode.DONE)
+def found(source: str, identities: list[Path] | None, *, cloud: bool) -> Backup:
+    """The backup that a command's arguments name."""
+    if source == PIPE and sys.stdin.isatty():
+        usage_error("standard input is a terminal; pipe a backup into it, or name a file")
+    with one_line_if_it_fails():
+        try:
+            return find_backup(source, identities=identities or (), cloud_credentials=cloud)
+        except NoBackupError as problem:
+            usage_error(str(problem))
 
 
-def save_directory(path: Path, directory: Path, *, up_to: int | None, force: bool, output: OutputFormat) -> NoReturn:
-    """
-    Write the content of a data directory to a file, up to an entry of its log or to the end.
-
-    No node may run on it.
-    """
-    from kvorum.app.directory_snapshot import directory_snapshot
-
-    _must_be_writable(path, force=force)
-    with _one_line_if_it_fails(), closing(directory_snapshot(directory, up_to)) as chunks:
-        summary = _write(path, chunks)
-    where = "the end" if up_to is None else "an entry"
-    note = (
-        f"index {summary.manifest.index:,} is {where} of the log in {directory}; acknowledged writes after it may be "
-        "missing, and the last ones before it may never have been acknowledged"
-    )
-    if up_to is None:
-        note += ". Nothing is missing if this was the only node, as with a file: database"
-    _print_summary(path, summary, output, note)
-    raise SystemExit(ExitCode.DONE)
+def list_backups(prefix: str, output: OutputFormat, *, cloud: bool) -> None:
+    """Print the backups in a directory or under a prefix."""
+    with one_line_if_it_fails():
+        folder, _ = locate((prefix or ".").removesuffix("/") + "/", cloud_credentials=cloud)
+        print_list(folder, backups_in(folder), output)
 
 
-@contextmanager
-def _one_line_if_it_fails() -> Iterator[None]:
-    try:
-        yield
-    except AdminError as problem:
-        end(problem, change=False)
-    except KvorumError as problem:
-        fail(str(problem))
-    except KeyboardInterrupt:
-        fail("interrupted; no file was written", ExitCode.INTERRUPTED)
+def status(backup: Backup, output: OutputFormat) -> None:
+    """Check a backup completely, and print what it holds."""
+    summary = _verified(backup)
+    print_summary(backup.name, backup.size or 0, summary, output)
 
 
-def _must_be_writable(path: Path, *, force: bool) -> None:
-    if path.is_dir():
-        fail(f"{path} is a directory; give the name of a file in it", ExitCode.USAGE)
-    if path.exists() and not path.is_file():
-        fail(f"{path} is no regular file, and would be replaced by one; give another name", ExitCode.USAGE)
-    if path.exists() and not force:
-        fail(f"{path} exists; give another name, or --force to replace it", ExitCode.USAGE)
+def prove(backup: Backup, scratch: Path | None, output: OutputFormat) -> None:
+    """Restore a backup for a moment, and print what it holds."""
+    from kvorum.app.proof import prove as restored_hash
+
+    with (
+        one_line_if_it_fails(),
+        tempfile.TemporaryDirectory(prefix="kvorum-prove-", dir=scratch) as directory,
+        progress("proving", backup.size) as advanced,
+        closing(backup.chunks(advanced)) as chunks,
+    ):
+        state_hash = restored_hash(chunks, Path(directory))
+    assert backup.summary is not None
+    note = f"proven: the restored store has the hash of the saved one; state hash {state_hash}"
+    print_summary(backup.name, backup.size or 0, backup.summary, output, note, state_hash=state_hash)
 
 
-def _write(path: Path, chunks: Iterable[bytes]) -> SnapshotSummary:
-    with _progress(total=False) as progress:
-        task = progress.add_task("saving", total=None, rows=0)
-        return write_file(path, chunks, lambda size, rows: progress.update(task, advance=size, rows=rows))
-
-
-def status(path: Path, output: OutputFormat) -> NoReturn:
-    """Check a file completely, and print what it holds."""
-    _print_summary(path, _verified(path), output, note=None)
-    raise SystemExit(ExitCode.DONE)
+def _verified(backup: Backup) -> SnapshotSummary:
+    with one_line_if_it_fails(), progress("verifying", backup.size) as advanced:
+        return backup.verify(advanced)
 
 
 def restore(
-    path: Path,
+    backup: Backup,
     *,
     config: Path | None,
     node_id: int | None,
@@ -115,8 +87,6 @@ def restore(
     output: OutputFormat,
 ) -> NoReturn:
     """Fill the data directory of a new cluster's first node; the flags are those with which the node will start."""
-    from kvorum.app.node import first_configuration
-    from kvorum.app.restore import restore as fill
     from kvorum.config.settings import Flags
 
     settings = _settings(config, Flags(port=port, node_id=node_id, db_path=db_path))
@@ -124,25 +94,16 @@ def restore(
     _must_be_free(directory)
     if not force:
         _must_be_alone(settings)
-    # Find damage before anything is written.
-    summary = _verified(path)
-    if summary.newer is not None:
-        fail(f"{summary.newer}; restore it with the release that saved it, or a later one")
-    try:
-        with path.open("rb") as file, _progress(total=True) as progress:
-            task = progress.add_task("restoring", total=path.stat().st_size, rows=0)
-            chunks = _counted(read_chunks(file), progress, task)
-            configuration, algorithm = first_configuration(settings), settings.consensus.algorithm
-            engine = settings.database.engine
-            manifest = fill(
-                chunks, directory, configuration, settings.node_id, algorithm, engine, keep_expired=keep_expired
-            )
-    except (KvorumError, OSError) as problem:
-        left = f"; {directory} is not usable as it is: remove what is in it before you try again"
-        fail(f"{problem}{left if directory.exists() else ''}")
-    except KeyboardInterrupt:
-        fail(f"interrupted; remove what is in {directory} before you try again", ExitCode.INTERRUPTED)
+    if backup.is_local:  # find damage before anything is written; other backups are fetched only once
+        summary = _verified(backup)
+        if summary.newer is not None:
+            fail(f"{summary.newer}; restore it with the release that saved it, or a later one")
+    with one_line_if_it_fails("interrupted; nothing was restored"):
+        manifest = _fill(backup, settings, keep_expired=keep_expired)
+    assert backup.summary is not None
+    summary = backup.summary
     document = {
+        "from": backup.name,
         "data_directory": str(directory),
         "node_id": settings.node_id,
         "cluster_id": manifest.cluster_id.hex(),
@@ -158,6 +119,30 @@ def restore(
             document, settings.node_id, others=len(settings.client_endpoints) > 1 or settings.pod is not None
         )
     raise SystemExit(ExitCode.DONE)
+
+
+def _fill(backup: Backup, settings: Settings, *, keep_expired: bool) -> Manifest:
+    from kvorum.app.node import first_configuration
+    from kvorum.app.restore import restore as fill
+    from kvorum.storage.data_directory import RESTORING
+
+    try:
+        with progress("restoring", backup.size) as advanced, closing(backup.chunks(advanced)) as chunks:
+            return fill(
+                chunks,
+                settings.data_directory,
+                first_configuration(settings),
+                settings.node_id,
+                settings.consensus.algorithm,
+                settings.database.engine,
+                keep_expired=keep_expired,
+                closed=settings.cluster.form_closed,
+            )
+    except StartupError:
+        raise  # it says what to do, and the draft may be that of another restore
+    except BaseException:
+        shutil.rmtree(settings.data_directory / RESTORING, ignore_errors=True)
+        raise
 
 
 def _settings(config: Path | None, flags: Flags) -> Settings:
@@ -213,12 +198,6 @@ def _other_nodes(settings: Settings) -> list[str]:
     return [join_endpoint(str(address[0]), pod.client_port) for *_, address in found if address[0] != pod.ip]
 
 
-def _counted(chunks: Iterator[bytes], progress: Progress, task: TaskID) -> Iterator[bytes]:
-    for chunk in chunks:
-        yield chunk
-        progress.update(task, advance=len(chunk))
-
-
 def _print_restored(document: dict[str, object], node_id: int, *, others: bool) -> None:
     print(f"{document['data_directory']} holds {document['rows']:,} rows of index {document['from_index']:,}")
     print(f"new cluster {document['cluster_id']}, which begins at index {document['index']:,}")
@@ -226,87 +205,3 @@ def _print_restored(document: dict[str, object], node_id: int, *, others: bool) 
     print("; then the others" if others else "")
     if others:
         print("Restore on one node only; start the others with empty data directories: they copy the data")
-
-
-def _verified(path: Path) -> SnapshotSummary:
-    if not path.is_file():
-        fail(f"{path} is no file; give a file that kvorum snapshot save wrote", ExitCode.USAGE)
-    try:
-        with _progress(total=True) as progress:
-            task = progress.add_task("verifying", total=path.stat().st_size, rows=0)
-            return verify_file(path, lambda size: progress.update(task, advance=size))
-    except SnapshotFileError as problem:
-        fail(str(problem))
-    except KeyboardInterrupt:
-        fail("interrupted", ExitCode.INTERRUPTED)
-
-
-def _progress(*, total: bool) -> Progress:
-    """Progress on a terminal: a bar if the size is known, else figures. Nothing otherwise."""
-    from rich.console import Console
-    from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TransferSpeedColumn
-
-    columns = [TextColumn("{task.description}"), DownloadColumn(), TransferSpeedColumn()]
-    columns.insert(1, BarColumn() if total else TextColumn("{task.fields[rows]:,} rows"))
-    terminal = Console(stderr=True)
-    return Progress(*columns, console=terminal, transient=True, disable=not terminal.is_terminal)
-
-
-def _print_summary(path: Path, summary: SnapshotSummary, output: OutputFormat, note: str | None) -> None:
-    manifest = summary.manifest
-    if summary.newer is not None:
-        text = f"every checksum of {path} holds, but only a newer release can restore it ({summary.newer})"
-        print(f"kvorum: {text}", file=sys.stderr)
-    if output is OutputFormat.JSON:
-        print_json(
-            {
-                "file": str(path),
-                "file_bytes": path.stat().st_size,
-                "cluster_id": manifest.cluster_id.hex(),
-                "index": manifest.index,
-                "term": manifest.term,
-                "time_ms": manifest.time_ms,
-                "members": [
-                    {
-                        "node_id": member.node_id,
-                        "client_endpoint": member.client_endpoint,
-                        "peer_endpoint": member.peer_endpoint,
-                        "voter": member.voter,
-                    }
-                    for member in summary.members
-                ],
-                "rows": summary.rows,
-                "bytes": summary.bytes,
-                "sha256": summary.sha256,
-            }
-        )
-        return
-    _print_text(console(), path, summary)
-    if note is not None:
-        console().print(note, markup=False)
-
-
-def _print_text(terminal: Console, path: Path, summary: SnapshotSummary) -> None:
-    from rich.table import Table
-
-    manifest = summary.manifest
-    when = (
-        datetime.fromtimestamp(manifest.time_ms / 1000, UTC).isoformat(timespec="seconds") if manifest.time_ms else "-"
-    )
-    members = ", ".join(
-        f"{member.node_id} at {member.client_endpoint}{'' if member.voter else ' (learner)'}"
-        for member in summary.members
-    )
-    table = Table(show_header=False)
-    for name, value in (
-        ("file", f"{path}, {path.stat().st_size:,} bytes, every checksum holds"),
-        ("applied index", f"{manifest.index:,}"),
-        ("term", str(manifest.term)),
-        ("time of that entry", when),
-        ("cluster", manifest.cluster_id.hex()),
-        ("members", members),
-        ("rows", f"{summary.rows:,} with {summary.bytes:,} bytes"),
-        ("SHA-256 of the rows", summary.sha256),
-    ):
-        table.add_row(name, value)
-    terminal.print(table)

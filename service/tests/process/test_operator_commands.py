@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
+from kvorum.backup.source import find_backup
 from kvorum.cli.output import OutputFormat
 from kvorum.cli.snapshots import restore
 from kvorum.testing import LocalCluster, LocalNode, find_free_ports
@@ -169,7 +170,7 @@ def test_operator_saves_a_snapshot_and_restores_it_into_a_new_cluster(cluster: L
 
     saved = done("snapshot", "save", str(file), "-e", endpoints)
     assert done("snapshot", "status", str(file)) == saved
-    assert not file.with_name(file.name + ".part").exists()
+    assert not list(file.parent.glob("*.part"))
     again = kvorum("snapshot", "save", str(file), "-e", endpoints)
     assert again.returncode == 2
     assert "--force" in again.stderr
@@ -247,7 +248,7 @@ def restore_in_a_pod_beside(node: LocalNode, file: Path, monkeypatch: pytest.Mon
         pod.setenv("POD_NAMESPACE", "shop")
         with pytest.raises(SystemExit):
             restore(
-                file,
+                find_backup(str(file)),
                 config=None,
                 node_id=None,
                 port=int(node.endpoint.rpartition(":")[2]),

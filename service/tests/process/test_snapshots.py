@@ -13,7 +13,8 @@ import time
 from http.client import HTTPConnection
 from typing import IO, TYPE_CHECKING, cast
 
-from kvorum.backup.chunks import read_chunks, write_file
+from kvorum.backup.chunks import read_chunks
+from kvorum.backup.destination import Destination
 from tests.process.harness import Cluster, Writers, eventually, kvorum, restore, save
 from tests.process.wire import atomic_set, get, get_read_version, set_key
 
@@ -203,7 +204,7 @@ async def test_snapshot_of_a_follower_that_is_behind_waits_for_what_was_acknowle
     response = await asyncio.to_thread(connection.getresponse)
     assert response.status == 200, response.read()
     chunks = read_chunks(cast("IO[bytes]", response))
-    summary = await asyncio.to_thread(write_file, tmp_path / "one.snapshot", chunks, lambda *_: None)
+    summary = (await asyncio.to_thread(Destination(str(tmp_path / "one.snapshot")).write, chunks)).summary
     connection.close()
     assert summary.manifest.index >= acknowledged
 

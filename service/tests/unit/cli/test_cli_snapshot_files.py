@@ -9,7 +9,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from kvorum.backup.chunks import SnapshotFileError, read_chunks, verify_file, write_file
+from kvorum.backup.chunks import SnapshotFileError, read_chunks
+from kvorum.backup.destination import Destination
+from kvorum.backup.source import find_backup
 from kvorum.core.cluster import Configuration, Member
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.snapshot import Manifest
@@ -19,6 +21,14 @@ from kvorum_sim.memory_engine import MemoryEngine
 
 if TYPE_CHECKING:
     from pathlib import Path
+
+
+def write_file(path, chunks, advanced):
+    return Destination(str(path), replace=True).write(chunks, advanced).summary
+
+
+def verify_file(path, advanced):
+    return find_backup(str(path)).verify(advanced)
 
 
 @pytest.fixture(scope="module")

@@ -1,0 +1,77 @@
+"""Proves a backup: restores it, opens the result anew, and compares it with the store that it was saved from."""
+
+from __future__ import annotations
+
+from collections import deque
+from contextlib import closing
+from typing import TYPE_CHECKING, Final
+
+from kvorum.app.restore import restore
+from kvorum.core.cluster import Configuration, Member
+from kvorum.core.errors import StorageFailedError
+from kvorum.core.snapshot import ChunkKind, decode_chunk
+from kvorum.statemachine.expiry import CLOCK_AT_KEY
+from kvorum.statemachine.hashing import hash_state
+from kvorum.statemachine.layout import CURRENT, STATE_KEY
+from kvorum.statemachine.transfer import Export, parse_rows
+from kvorum.storage.data_directory import DataDirectory
+from kvorum.storage.engines import open_engine
+from kvorum.storage.rocksdb import EngineTuning
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+    from pathlib import Path
+
+_RENEWED: Final = (STATE_KEY, CLOCK_AT_KEY)
+"""The rows that a restore changes on purpose."""
+
+
+class _Original:
+    """Notes, as a snapshot passes, what the restored store is compared with."""
+
+    def __init__(self) -> None:
+        self.rows: dict[bytes, bytes] = {}
+        self.end = b""
+        """Has the number and the hash of all rows, as the saving node read them from its store."""
+
+    def passing(self, chunks: Iterable[bytes]) -> Iterator[bytes]:
+        in_meta = True
+        for self.end in chunks:
+            yield self.end  # first, so that the restore refuses a newer format
+            if in_meta and (chunk := decode_chunk(self.end))[0] == ChunkKind.ROWS:
+                rows = parse_rows(chunk[1])
+                self.rows |= {key: row for key, row in rows if key in _RENEWED}
+                in_meta = not rows or rows[-1][0] < CURRENT
+
+
+def prove(chunks: Iterable[bytes], scratch: Path) -> str:
+    """
+    Restore a snapshot into an empty directory, which is of no use afterwards.
+
+    Returns:
+        The state hash, as `kvorum verify` gives it for the old cluster at the snapshot's index.
+
+    Raises:
+        KvorumError: It cannot be restored, or the result differs.
+    """
+    original = _Original()
+    alone = Configuration.of([Member(0, "localhost:9090", "localhost:7090")])
+    manifest = restore(original.passing(chunks), scratch, alone, 0)
+    with (
+        closing(DataDirectory.open(scratch)) as directory,
+        closing(open_engine(directory.engine, directory.state_path, EngineTuning(block_cache_size_mb=8))) as engine,
+    ):
+        batch = engine.batch()
+        for key in _RENEWED:
+            if key in original.rows:
+                batch.put(key, original.rows[key])
+            else:
+                batch.delete(key)
+        engine.write(batch)
+        [end] = deque(Export(engine.snapshot(), manifest).chunks(), 1)
+        [hashed] = deque(hash_state(engine.snapshot()), 1)
+    if end != original.end:
+        message = "the restored store has another hash than the one that was saved"
+        raise StorageFailedError(message)
+    assert hashed is not None
+    return hashed[1]

@@ -1,0 +1,127 @@
+"""Writes a backup."""
+
+from __future__ import annotations
+
+import os
+import sys
+from contextlib import closing
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from itertools import chain
+from typing import TYPE_CHECKING
+
+from kvorum.backup.age import parse_recipients
+from kvorum.backup.chunks import FileCheck, SnapshotFileError, verified_chunks
+from kvorum.backup.envelope import sealed
+from kvorum.backup.folders import Directory, PlaceError
+from kvorum.backup.names import name_of
+from kvorum.backup.places import PIPE, is_url, locate
+from kvorum.backup.streams import require
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+
+    from kvorum.backup.chunks import SnapshotSummary
+    from kvorum.backup.folders import Folder
+
+
+@dataclass(frozen=True, slots=True)
+class Saved:
+    """A backup that is complete and durable."""
+
+    name: str
+    """Its path or URL, without secrets."""
+    size: int
+    """Bytes as stored."""
+    summary: SnapshotSummary
+
+
+class Destination:
+    """Where a backup goes, and in which form."""
+
+    def __init__(
+        self, place: str, *, encrypt_to: Iterable[str] = (), replace: bool = False, cloud_credentials: bool = False
+    ) -> None:
+        """
+        Check the arguments, without a request.
+
+        Args:
+            place: A path, ``-`` or a URL. If it ends in ``/``, each backup gets a name of its own there.
+            encrypt_to: Public keys.
+            replace: Whether a name that was given may be taken.
+            cloud_credentials: Without keys in the environment, ask the cloud's metadata service and the like.
+        """
+        self._recipients = parse_recipients(encrypt_to)
+        self.folder: Folder | None = None
+        """None: standard output."""
+        self.name = place
+        """In the folder; empty if each backup gets its own."""
+        if place != PIPE:
+            self.folder, self.name = locate(place, cloud_credentials=cloud_credentials)
+        if self.name.endswith(".age") and not self._recipients:
+            message = f"the name {self.name} says that it is encrypted: add --encrypt-to"
+            raise SnapshotFileError(message)
+        self._replace = replace and bool(self.name)
+        # Every release reads a plain file, and needs no extra for it.
+        self._plain = not (is_url(place) or place.endswith(("/", ".zst")) or place == PIPE or self._recipients)
+        if not self._plain:
+            require("zstandard", "compression")
+
+    def write(self, chunks: Iterable[bytes], advanced: Callable[[int, int], None] = lambda _, __: None) -> Saved:
+        """
+        Verify a snapshot and store it. It gets its name only once it is complete and durable.
+
+        Args:
+            chunks: The snapshot, as `chunks.read_chunks` or an export yields it.
+            advanced: Called with the bytes of each chunk and the rows so far.
+
+        Raises:
+            SnapshotFileError: The stream broke off or is damaged, or the place failed.
+        """
+        check, size = FileCheck(), 0
+
+        def arriving() -> Iterator[bytes]:
+            try:
+                for chunk in verified_chunks(chunks, check):
+                    advanced(len(chunk), check.stream.rows)
+                    yield chunk
+            except SnapshotFileError as problem:
+                message = f"the snapshot did not arrive whole: {problem}; try again"
+                raise SnapshotFileError(message) from problem
+
+        def counted(pieces: Iterable[bytes]) -> Iterator[bytes]:
+            nonlocal size
+            for piece in pieces:
+                size += len(piece)
+                yield piece
+
+        rest = arriving()
+        stream = chain([next(rest)], rest)
+        name = self.name or name_of(check.manifest, datetime.now(UTC), encrypted=bool(self._recipients))
+        if self._plain:
+            shown = self._store(name, counted(stream))
+        else:
+            with closing(sealed(stream, self._recipients)) as pieces:
+                shown = self._store(name, counted(pieces))
+        return Saved(shown, size, check.summary())
+
+    def _store(self, name: str, pieces: Iterator[bytes]) -> str:
+        if self.folder is None:
+            _write_out(pieces)
+            return "standard output"
+        if isinstance(self.folder, Directory) and not self.name:
+            self.folder.create()
+        self.folder.write(name, pieces, replace=self._replace)
+        return self.folder.show(name)
+
+
+def _write_out(pieces: Iterator[bytes]) -> None:
+    """Past Python's buffer, which would try a failed write again at the exit."""
+    try:
+        for piece in pieces:
+            rest = memoryview(piece)
+            while rest:
+                rest = rest[os.write(sys.stdout.fileno(), rest) :]
+    except OSError as problem:
+        message = f"standard output cannot be written: {problem.strerror or problem}"
+        raise PlaceError(message) from problem

@@ -1,0 +1,126 @@
+"""``kvorum snapshot save``: writes a backup, tells the cluster, and deletes old backups."""
+
+from __future__ import annotations
+
+import re
+import sys
+from contextlib import closing, redirect_stdout
+from time import monotonic
+from typing import IO, TYPE_CHECKING, Final, cast
+
+from kvorum.backup.chunks import SnapshotFileError, read_chunks
+from kvorum.backup.destination import Destination
+from kvorum.backup.folders import Directory, name_is_taken
+from kvorum.backup.names import backups_in
+from kvorum.backup.retention import Retention, parse_age
+from kvorum.cli.admin_client import AdminClient, http_endpoints
+from kvorum.cli.last_backup import report_backup
+from kvorum.cli.output import OutputFormat, fail, note, usage_error
+from kvorum.cli.progress import progress
+from kvorum.cli.snapshot_output import one_line_if_it_fails, print_summary
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+    from pathlib import Path
+
+    from kvorum.backup.destination import Saved
+
+READ_TIMEOUT_S: Final = 60.0
+"""How long a node may send nothing before the transfer counts as broken."""
+
+_INTERRUPTED: Final = "interrupted; no file was written"
+
+
+class SaveCommand:
+    """One save. Wrong arguments end the command before a node is asked."""
+
+    def __init__(
+        self,
+        place: str,
+        encrypt_to: list[str],
+        keep: int | None,
+        keep_for: str | None,
+        output: OutputFormat,
+        *,
+        force: bool,
+        cloud: bool,
+    ) -> None:
+        self._output = output
+        # Of the variable, an SSH key arrives in words.
+        words = " ".join(encrypt_to).replace(",", " ")
+        recipients = re.split(r"\s+(?=age1|ssh-|AGE-)", words.strip()) if encrypt_to else []
+        try:
+            self._retention = Retention(keep, None if keep_for is None else parse_age(keep_for))
+            self._to = Destination(place, encrypt_to=recipients, replace=force, cloud_credentials=cloud)
+        except (ValueError, SnapshotFileError) as problem:
+            usage_error(str(problem))
+        folder, name = self._to.folder, self._to.name
+        if name and self._retention != Retention():
+            usage_error("--keep and --keep-for need a directory or prefix, with / at its end")
+        if folder is None and sys.stdout.isatty():
+            usage_error("standard output is a terminal; pipe the backup into a program, or name a file")
+        if isinstance(folder, Directory) and name:
+            _must_be_writable(folder.path / name, force=force)
+
+    def from_cluster(self, endpoints: str, https: str | None, *, stale: bool) -> None:
+        """Save the data of the cluster; with ``stale``, whatever the first node that answers has."""
+        client, began = AdminClient(http_endpoints(endpoints, https), READ_TIMEOUT_S), monotonic()
+        path = "/snapshot?stale=true" if stale else "/snapshot"
+        with one_line_if_it_fails(_INTERRUPTED), client.open("GET", path) as response:
+            saved = self._write(read_chunks(cast("IO[bytes]", response)))
+        manifest = saved.summary.manifest
+        if stale:
+            text = (
+                f"index {manifest.index:,} is what {client.answered_by} alone had applied; acknowledged writes "
+                "after it may be missing. If the majority is lost for good, stop the node and save its directory, "
+                "which holds more: --from-directory"
+            )
+        else:
+            text = f"kvorum snapshot status {saved.name if self._to.folder else '-'} reads it again"
+            with one_line_if_it_fails("interrupted; the backup is good"):
+                report_backup(client, saved.name, saved.size, manifest, monotonic() - began)
+        self._finish(saved, text)
+
+    def from_directory(self, directory: Path, up_to: int | None) -> None:
+        """Save a data directory on which no node runs, up to an entry of its log or to the end."""
+        from kvorum.app.directory_snapshot import directory_snapshot
+
+        with one_line_if_it_fails(_INTERRUPTED), closing(directory_snapshot(directory, up_to)) as chunks:
+            saved = self._write(chunks)
+        where = "the end" if up_to is None else "an entry"
+        text = (
+            f"index {saved.summary.manifest.index:,} is {where} of the log in {directory}; acknowledged writes after "
+            "it may be missing, and the last ones before it may never have been acknowledged"
+        )
+        if up_to is None:
+            text += ". Nothing is missing if this was the only node, as with a file: database"
+        self._finish(saved, text)
+
+    def _write(self, chunks: Iterable[bytes]) -> Saved:
+        with progress("saving") as advanced:
+            return self._to.write(chunks, advanced)
+
+    def _finish(self, saved: Saved, text: str) -> None:
+        folder = self._to.folder
+        with redirect_stdout(sys.stdout if folder else sys.stderr):
+            print_summary(saved.name, saved.size, saved.summary, self._output, text)
+        if folder is None or self._retention == Retention():
+            return
+        with one_line_if_it_fails("interrupted; the backup is good"):
+            try:
+                backups = backups_in(folder)
+                for own in (each for each in backups if folder.show(each.name) == saved.name):
+                    for old in self._retention.expired(backups, own):
+                        folder.delete(old.name)
+                        note(f"deleted {folder.show(old.name)}")
+            except SnapshotFileError as problem:
+                fail(f"the backup is good, but old ones remain: {problem}")
+
+
+def _must_be_writable(path: Path, *, force: bool) -> None:
+    if path.is_dir():
+        usage_error(f"{path} is a directory; give the name of a file in it, or end with / to have one chosen")
+    if path.exists() and not path.is_file():
+        usage_error(f"{path} is no regular file, and would be replaced by one; give another name, or - for a pipe")
+    if path.exists() and not force:
+        usage_error(str(name_is_taken(str(path))))
