@@ -6,6 +6,7 @@ import asyncio
 import socket
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum.app.last_backup import record_of
 from kvorum.cluster.changes import Action, Change
 from kvorum.config.endpoints import join_endpoint, same_endpoint, split_endpoint
 from kvorum.config.load import PEER_PORT_DISTANCE
@@ -13,6 +14,7 @@ from kvorum.consensus.reads import confirm
 from kvorum.core.algorithms import ALGORITHMS, DEFAULT
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.observe.callers import Callers
+from kvorum.security.accounts import LAST_BACKUP, Right
 from kvorum.security.changes import ACTIONS
 
 if TYPE_CHECKING:
@@ -54,6 +56,7 @@ def http_callers(settings: Settings, access: AccessAdministration) -> Callers:
         closed=access.closed,
         catch_up=access.catch_up,
         administrator=access.administrator,
+        saver=lambda token: access.administrator(token, Right.BACKUP),
     )
 
 
@@ -162,6 +165,8 @@ class Administration:
             return refusal
         if action in ACTIONS:
             return await self._access.perform(action, arguments, timeout_s)
+        if action == "backup-report":
+            return await self._note_backup(arguments, timeout_s)
         try:
             change = _change(_CHANGES[action], arguments)
         except ValueError as problem:
@@ -182,6 +187,13 @@ class Administration:
         # Only an answer of the leader proves that the change was not made.
         code = ErrorCode.TIMEOUT if outcome.configuration is None else ErrorCode.CONFLICT
         return Refusal(code, outcome.text, *(self._standing.leader_hint() or (None, None)))
+
+    async def _note_backup(self, report: Mapping[str, Any], timeout_s: float) -> dict[str, Any] | Refusal:
+        try:
+            record = record_of(report, self._standing.cluster_id)
+        except ValueError as problem:
+            return Refusal(ErrorCode.INVALID_ARGUMENT, str(problem))
+        return await self._access.keep(LAST_BACKUP, record, timeout_s) or {}
 
     def _beyond_algorithm(self, change: Change) -> str | None:
         """What the algorithm cannot do of a change; None if it can do it."""

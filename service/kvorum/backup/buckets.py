@@ -54,9 +54,9 @@ _STATIC_KEYS: Final = {
 }
 """With one of these sets of settings, obstore looks for no credentials; the usual one first."""
 _RETRIES: Final[Any] = {
-    "max_retries": 6,
+    "max_retries": 5,
     "retry_timeout": timedelta(minutes=3),
-    "backoff": {"init_backoff": timedelta(seconds=0.2), "max_backoff": timedelta(seconds=10), "base": 3},
+    "backoff": {"init_backoff": timedelta(seconds=0.2), "max_backoff": timedelta(seconds=10), "base": 2},
 }
 
 
@@ -149,5 +149,8 @@ def _one_line(text: str) -> str:
     first, _, details = text.partition("\n\nDebug source:")
     if answer := re.search(r"<Code>(.*?)</Code>\s*<Message>([^<\n]*)", first):
         return f"{answer[2]} ({answer[1]})"
+    first = re.sub(r".*Error performing \w+ (https?://[^/\s]+).*? - ", r"\1: ", " ".join(first.split())).rstrip(":")
+    if re.search(r"status code: 40[13]", first):
+        return f"{first}; check the keys and their rights"
     causes = re.findall(r'message: "(.*)"', details)[-1:]
-    return re.sub(r"\?\S+|(?<=//)[^/\s]*@", "", " ".join(": ".join([first, *causes]).split()))
+    return re.sub(r"\?\S+|(?<=//)[^/\s]*@", "", ": ".join([first, *causes]))

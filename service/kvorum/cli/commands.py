@@ -10,9 +10,10 @@ from typer.core import TyperGroup
 
 from kvorum.cli.access_commands import access, grant, revoke, role, user
 from kvorum.cli.lease_commands import lease
-from kvorum.cli.operator_commands import leader, member, snapshot
+from kvorum.cli.operator_commands import leader, member
 from kvorum.cli.options import LOCALHOST, Endpoints, HttpEndpoints, Output, Timeout
 from kvorum.cli.output import OutputFormat, usage_error
+from kvorum.cli.snapshot_commands import snapshot
 from kvorum.cli.url_option import with_url
 from kvorum.config.compat import like_first_release
 from kvorum.core import algorithms, engines

@@ -19,8 +19,9 @@ if TYPE_CHECKING:
 def report_backup(client: AdminClient, name: str, size: int, manifest: Manifest, age_s: float) -> None:
     """A failure is only noted: the backup is good, and an alert on its age errs on the safe side."""
     report = {"name": name if name.isprintable() else ascii(name), "bytes": size, "age_ms": int(age_s * 1000)}
+    report |= {"cluster_id": manifest.cluster_id.hex(), "index": manifest.index, "timeout_s": 10}
     try:
-        client.post("/admin/backup", report | {"cluster_id": manifest.cluster_id.hex(), "index": manifest.index})
+        client.post("/admin/backup", report)
     except AdminError as problem:
         if "older release" not in str(problem):
             note(f"the backup is good, but kvorum status may not show it: {problem}")

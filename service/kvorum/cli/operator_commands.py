@@ -9,7 +9,6 @@ import typer
 
 from kvorum.cli.options import LOCALHOST, Endpoints, HttpEndpoints, Output
 from kvorum.cli.output import OutputFormat
-from kvorum.cli.snapshot_commands import snapshot as snapshot  # noqa: PLC0414
 
 member = typer.Typer(
     help="Members of the cluster: list, add, promote, remove, replace, relocate.", no_args_is_help=True

@@ -45,6 +45,7 @@ ACTIONS: Final = {
     "/admin/members/replace": "member-replace",
     "/admin/leader/move": "leader-move",
     "/admin/log/compact": "log-compact",
+    "/admin/backup": "backup-report",
     "/admin/access/close": "access-close",
     "/admin/access/open": "access-open",
     "/admin/users/add": "user-add",

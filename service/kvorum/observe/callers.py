@@ -30,6 +30,8 @@ LOCAL, ANYONE, NOBODY = "local", "anyone", "nobody"
 _LOOPBACK: Final = frozenset({"127.0.0.1", "::1"})
 """Not all of 127.0.0.0/8: a service mesh forwards requests from outside with another address of that range."""
 
+_BACKUP_PATHS: Final = frozenset({"/snapshot", "/admin/backup"})
+
 _PROXY_HEADERS: Final = ("forwarded", "via", "x-forwarded-", "x-real-ip", "x-envoy-", "l5d-")
 _OTHER_SITES: Final = frozenset({"cross-site", "same-site"})
 
@@ -49,6 +51,7 @@ class Callers:
         closed: Callable[[], bool] = lambda: False,
         catch_up: Callable[..., Awaitable[Refusal | None]] = _up_to_date,
         administrator: Callable[[str], str | None] = lambda _token: None,
+        saver: Callable[[str], str | None] = lambda _token: None,
     ) -> None:
         """
         Set the rule.
@@ -59,10 +62,12 @@ class Callers:
             closed: Whether the cluster enforces rights: then neither an address nor `ANYONE` is enough.
             catch_up: Waits until ``closed`` can be trusted, or says why it cannot; takes ``stale`` of `refusal`.
             administrator: Whom a token belongs to, if they have the right to admin.
+            saver: Likewise for the right to back up.
         """
         self._closed = closed
         self._catch_up = catch_up
         self._administrator = administrator
+        self._saver = saver
         self._allowed = allowed
         self._names = frozenset({"localhost", *(name.lower().removesuffix(".") for name in names)})
 
@@ -81,9 +86,11 @@ class Callers:
             return Refusal(ErrorCode.PERMISSION_DENIED, "a web page may neither change anything here nor take the data")
         token = _token(request)
         if token is not None:
-            if self._administrator(token) is not None:
+            if self._owner(request) is not None:
                 return None
             text = "the token in the request belongs to no administrator of this cluster"
+            if request.path in _BACKUP_PATHS:
+                text += ", nor to a user with the right to back up (kvorum grant NAME backup)"
             return Refusal(ErrorCode.PERMISSION_DENIED, text)
         return None if _is_on_socket(request) else await self._refusal_by_address(request, stale=stale)
 
@@ -109,7 +116,12 @@ class Callers:
 
     def name_of(self, request: web.Request) -> str:
         """Who asks, for the log: the owner of its token, or "nobody"."""
-        return self._administrator(_token(request) or "") or "nobody"
+        return self._owner(request) or "nobody"
+
+    def _owner(self, request: web.Request) -> str | None:
+        """Whom the token belongs to, if they may ask this."""
+        token = _token(request) or ""
+        return self._administrator(token) or (self._saver(token) if request.path in _BACKUP_PATHS else None)
 
     def _not_local(self, request: web.Request) -> str | None:
         """Why a request does not count as coming from this machine; None if it does."""

@@ -51,12 +51,18 @@ def save(chunks: list[bytes], file):
             self.end_headers()
             self.wfile.write(b"".join(chunks))
 
+        def do_POST(self):
+            self.rfile.read(int(self.headers["Content-Length"]))
+            self.send_error(404)
+
         def log_message(self, *_):
             pass
 
     with HTTPServer(("127.0.0.1", 0), Handler) as server:
-        threading.Thread(target=server.handle_request, daemon=True).start()
-        return run("save", file, "--http-endpoints", f"127.0.0.1:{server.server_port}", "-o", "json")
+        threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
+        saved = run("save", file, "--http-endpoints", f"127.0.0.1:{server.server_port}", "-o", "json")
+        server.shutdown()
+        return saved
 
 
 def run(*arguments):
