@@ -26,7 +26,7 @@ from kvorum_client.overlay import (
 from kvorum_client.wire import new_struct
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
     from types import TracebackType
 
     from kvorum_client.arguments import Data
@@ -49,6 +49,22 @@ FIND_CONFLICT_S: Final = 1.0
 
 FIRST_READS_MAX: Final = 8
 """Reads remembered to find out what a transaction collides on."""
+
+ONE_REQUEST: Final = 8
+"""The cluster version from which reads name their version, additions check their key, and leases join queues."""
+
+_OF_THE_NEWEST: Final = {
+    "snapshotGet": "get",
+    "snapshotGetRange": "getRange",
+    "getMany": "getMany",
+    "getKeys": "getKeys",
+}
+"""For each method that reads at a version, the one that reads the same of the newest state."""
+
+
+def takes_one_request(caller: Caller) -> bool:
+    """Whether the cluster is known to have reached `ONE_REQUEST`."""
+    return (caller.nodes.cluster_version or 0) >= ONE_REQUEST
 
 
 class Transaction:
@@ -84,6 +100,8 @@ class Transaction:
         self._required: dict[tuple[bytes, str | None], KvorumError] = {}
         """Keys of `require` that were not read yet."""
         self._unmet: KvorumError | None = None
+        self._counters: dict[bytes, Callable[[bytes | None], None]] = {}
+        """Keys of `add_to_counter`, with their checks."""
         self._contender = contender
         self._first_reads: list[Read] = []
         self._asking = 0
@@ -130,6 +148,18 @@ class Transaction:
                 self._read_version = int(reply.read_version)
                 self._caller.news += 1
         return self._read_version
+
+    async def _read(self, method: str, fields: dict[str, object], family: str | None = None) -> Any:
+        """Do `_ask` at the read version. The first read asks for the newest state; its reply brings that version."""
+        if self._read_version is None and takes_one_request(self._caller):
+            reply = await self._ask(_OF_THE_NEWEST[method], fields | {"consistency": "read_index"}, family)
+            if reply is not None and reply.read_version is not None:  # a node of 0.2.0 does not name it
+                if self._read_version is None:
+                    self._read_version = reply.read_version
+                # Safety: of reads that began at once, those that show another moment than the first answer ask again.
+                if reply.read_version == self._read_version:
+                    return reply
+        return await self._ask(method, fields | {"read_version": await self._fix_read_version()}, family)
 
     async def _ask(self, method: str, fields: dict[str, object], family: str | None = None) -> Any:
         """Make a call that reads; None if the family did not exist at the read version. A failure is remembered."""
@@ -204,8 +234,8 @@ class Transaction:
         if asked := [key for key in own if key not in values]:
             for key in asked[:FIRST_READS_MAX]:
                 await self._begin_read((name, key, key + b"\x00"))
-            fields = {"column_family": family, "keys_only": keys_only, "read_version": await self._fix_read_version()}
-            for key, found in zip(asked, await look_up(self._ask, asked, fields), strict=True):
+            fields = {"column_family": family, "keys_only": keys_only}
+            for key, found in zip(asked, await look_up(self._read, asked, fields), strict=True):
                 self._conflicts.add_key(name, key)
                 values[key] = self._overlay.over(name, key, (found.value or b"") if found.found else None)
         return [values[key] for key in keys]
@@ -218,8 +248,7 @@ class Transaction:
         return await self._stored(key, family)
 
     async def _stored(self, key: bytes, family: str | None) -> bytes | None:
-        fields = {"key": key, "read_version": await self._fix_read_version(), "column_family": family}
-        reply = await self._ask("snapshotGet", fields, family)
+        reply = await self._read("snapshotGet", {"key": key, "column_family": family}, family)
         return reply.value if reply is not None and reply.found else None
 
     def written(self, key: Data, *, family: str | None = None) -> tuple[bool, bytes | None]:
@@ -238,15 +267,10 @@ class Transaction:
             return value
         if conflict:
             await self._begin_read((name, key, key + b"\x00"))
-        fields: dict[str, object] = {
-            "key": key,
-            "read_version": await self._fix_read_version(),
-            "column_family": family,
-        }
-        reply = await self._ask("snapshotGet", fields, family)
+        found = await self._stored(key, family)
         if conflict:
             self._conflicts.add_key(name, key)
-        return self._overlay.over(name, key, reply.value if reply is not None and reply.found else None)
+        return self._overlay.over(name, key, found)
 
     async def _get_range(
         self,
@@ -283,9 +307,8 @@ class Transaction:
                 "limit": page.limit,
                 "reverse": reverse or None,
                 "column_family": family,
-                "read_version": await self._fix_read_version(),
             }
-            reply = await self._ask("getKeys" if keys_only else "snapshotGetRange", fields, family)
+            reply = await self._read("getKeys" if keys_only else "snapshotGetRange", fields, family)
             if reply is None:
                 read.feed((), None)
                 continue
@@ -378,6 +401,21 @@ class Transaction:
         becomes eight of them (a negative one as two's complement).
         """
         self._operate("ADD", key, _number("amount", amount), family)
+
+    def _add_to_counter(self, key: bytes, amount: int, check: Callable[[bytes | None], None]) -> bool:
+        """
+        Do `add`, and have the commit look at what the key holds; False if the cluster cannot, and nothing was done.
+
+        If that is no counter of eight bytes, ``check`` is given the value: it raises, or the addition is done.
+        """
+        if not takes_one_request(self._caller):
+            return False
+        self._must_be_open()
+        operand = _number("amount", amount)
+        self._overlay.operate(DEFAULT_FAMILY, key, "ADD", operand)
+        self._operations.append(operation("ADD_TO_COUNTER", key, operand, None))
+        self._counters[key] = check
+        return True
 
     def min(self, key: Data, number: int | bytes, *, family: str | None = None) -> None:
         """Keep the smaller of two numbers without a sign at commit; a missing key gets this one."""
@@ -533,11 +571,23 @@ class Transaction:
             or None,
         }
         reply = await commit(self._caller, fields, self._timeout_s)
+        if reply.unmet:
+            reply = await commit(self._caller, fields | {"operations": await self._checked_here()}, self._timeout_s)
         self.committed_version = int(reply.committed_version)
         self.generated_keys = tuple(reply.generated_keys or ())
         self.generated_values = tuple(reply.generated_values or ())
         self.incremented = tuple(reply.numbers or ())
         return self.committed_version
+
+    async def _checked_here(self) -> list[Any]:
+        """The cluster has found a value that is no counter: raise what its check does, or give plain additions."""
+        found = await look_up(self._ask, [*self._counters], {"consistency": "read_index"})
+        for check, each in zip(self._counters.values(), found, strict=True):
+            check(each.value)
+        return [
+            operation("ADD", each.key, each.value, None) if each.type == "ADD_TO_COUNTER" else each
+            for each in self._operations
+        ]
 
     async def finish(self) -> None:
         """Commit unless that was done, or given up by `cancel`; an earlier commit that failed raises again."""

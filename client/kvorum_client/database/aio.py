@@ -36,7 +36,6 @@ from kvorum_client.database.pending import must_have_begun
 from kvorum_client.database.swap import Swap
 from kvorum_client.database.url import parse
 from kvorum_client.errors import ConflictError
-from kvorum_client.inline import on_loop
 from kvorum_client.subspace import Key, Subspace
 from kvorum_client.tokens import Token
 
@@ -399,7 +398,7 @@ class AsyncDatabase:
                 msg = f"{body!r} returned a call that nobody awaited: write `return await ...`"
                 raise TypeError(msg)
             must_have_begun(writes)
-            await on_loop(tr.check_numbers())
+            await tr.check_numbers()
             return result
 
         try:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from kvorum_client.database.codecs import (
@@ -21,6 +22,7 @@ from kvorum_client.database.given import keys_of, lifetime, pairs_of, to_be_stam
 from kvorum_client.database.pending import to_await, writes_if_awaited
 from kvorum_client.database.swap import Swap
 from kvorum_client.errors import InvalidRequestError
+from kvorum_client.inline import on_loop
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -213,17 +215,25 @@ class AsyncTransaction(AsyncReadTransaction):
         is_written, value = self.client.written(packed)
         if is_written:
             _check_number(self.codec, key, value)
+        elif isinstance(amount, int) and _counts_as_the_cluster(self.codec):
+            check = partial(_check_number, self.codec, key)
+            if self.client._add_to_counter(packed, amount, check):  # noqa: SLF001 - of this package
+                return
         self.client.add(packed, amount)
         if not is_written:
             self._counted[packed] = self.codec, key
 
     async def check_numbers(self) -> None:
-        """Refuse to add to what is no integer; the commit would make garbage of it. `AsyncDatabase.run` does this."""
+        """Refuse to add to what is no integer, where the commit cannot check that. `AsyncDatabase.run` does this."""
         if not self._counted or self.client.closed:
             return
         counted = self._counted.copy()
         self._counted.clear()
-        found = await asyncio.gather(*map(self.client.stored, counted))
+
+        async def read() -> list[bytes | None]:
+            return await asyncio.gather(*map(self.client.stored, counted))
+
+        found = await on_loop(read())
         for (codec, key), value in zip(counted.values(), found, strict=True):
             _check_number(codec, key, value)
 
@@ -234,6 +244,11 @@ class AsyncTransaction(AsyncReadTransaction):
     def cancel(self) -> None:
         """Write nothing."""
         self.client.cancel()
+
+
+def _counts_as_the_cluster(codec: Any) -> bool:
+    """Whether it takes all the cluster's counters for numbers, as the built-in ones that count do."""
+    return str(getattr(codec.is_number, "__module__", "")).startswith("kvorum_client.")
 
 
 def _check_number(codec: Codec, key: Key, value: bytes | None) -> None:

@@ -14,7 +14,6 @@ from kvorum_client.database.given import age_of, keys_of, lifetime, pairs_of, ti
 from kvorum_client.database.loop_thread import loop_thread
 from kvorum_client.database.swap import Swap
 from kvorum_client.errors import ConflictError, KvorumError
-from kvorum_client.inline import on_loop
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator
@@ -291,7 +290,7 @@ class Database:
             return AsyncTransaction(attempts.begin(), db.space, db.codec)
 
         async def finished() -> None:
-            await on_loop(transaction.check_numbers())
+            await transaction.check_numbers()
             await transaction.client.finish()
 
         async def left() -> None:

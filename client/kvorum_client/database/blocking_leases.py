@@ -21,12 +21,12 @@ if TYPE_CHECKING:
 
 
 class _Held:
-    """Something that lasts for a block, held by a task on the loop while the block runs in its own thread."""
+    """Something that lasts for a block, kept alive on the loop while the block runs in its own thread."""
 
     def __init__(self, held: AsyncLease | AsyncLock, thread: LoopThread) -> None:
         self._held = held
         self._thread = thread
-        self._holding = Holding(held)
+        self._holding = Holding(held._take)  # noqa: SLF001 - one class in two faces
         self._entered = threading.Lock()
 
     @property
@@ -46,7 +46,7 @@ class _Held:
             self._thread.call(holding.begin())
         except BaseException:
             # Ctrl-C or a gevent timeout may come when it is held already; it would be renewed for ever.
-            self._thread.loop.call_soon_threadsafe(holding.end.set)
+            self._thread.loop.call_soon_threadsafe(holding.give_up)
             self._thread.call(holding.given_up(leases.LEAVE_S))
             raise
 
@@ -63,8 +63,13 @@ class _Held:
     def _finish(self, holding: Holding) -> None:
         if self._thread.process != os.getpid():
             return  # a forked child leaves the block; its parent still holds this
-        self._thread.loop.call_soon_threadsafe(holding.end.set)  # also if the wait below is interrupted
-        self._thread.call(holding.finish())
+        try:
+            self._thread.call(holding.finish())
+        except KvorumError:
+            raise
+        except BaseException:
+            self._thread.loop.call_soon_threadsafe(holding.give_up)  # it may have been interrupted before it began
+            raise
 
 
 class Lease(_Held):

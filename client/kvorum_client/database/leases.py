@@ -12,6 +12,7 @@ import threading
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Self, cast
 
 from kvorum_client.database.given import timeout_of
+from kvorum_client.database.joining import Joining
 from kvorum_client.database.pending import MayBeAwaited
 from kvorum_client.database.renewal import PAUSE_S, Holding, Renewal, is_transient
 from kvorum_client.errors import KvorumError, LeaseLostError, LeaseNotFoundError, UnavailableError
@@ -67,6 +68,10 @@ class AsyncLease:
         return self._lease is not None and self._lease.lost
 
     async def __aenter__(self) -> Self:
+        await (await self._take()).begin_block()
+        return self
+
+    async def _take(self) -> Renewal:
         if self._entered:
             raise RuntimeError(ENTERED_BEFORE)
         self._entered = True
@@ -74,9 +79,8 @@ class AsyncLease:
         if lease.is_late:  # the grant had to wait, perhaps for an election, so little of its time is certain
             lease.give_up()
             lease = await Renewal.grant(self._client, self.ttl)
-        await lease.begin_block()
         self._lease = lease
-        return self
+        return lease
 
     async def __aexit__(
         self, kind: type[BaseException] | None, problem: BaseException | None, traceback: TracebackType | None
@@ -144,8 +148,10 @@ class AsyncLock:
         self._acquired: Holding | None = None
         self._lease: Renewal | None = None
         """Keeps its place in the queue; None while it has none."""
+        self._joining: Joining | None = None
+        """Its request for one, until that is answered."""
         self._number = 0
-        """Of that place."""
+        """Of its place."""
         self._obstacle = "the cluster did not say in time whether the lock is free"
         self.token = 0
         """Larger for every later holder, from when the lock is held: other systems can refuse a smaller one."""
@@ -157,6 +163,10 @@ class AsyncLock:
         return lease is not None and lease.lost
 
     async def __aenter__(self) -> Self:
+        await (await self._take()).begin_block()
+        return self
+
+    async def _take(self) -> Renewal:
         if not self._in_use.acquire(blocking=False):
             raise RuntimeError(ENTERED_BEFORE)
         # The client's own timeout ends a single try: an outage must not look as if somebody else did the work.
@@ -165,14 +175,13 @@ class AsyncLock:
             async with limit:
                 lease = await self._acquire(limit)
         except (Exception, asyncio.CancelledError) as problem:
-            if self._lease is not None:
-                await asyncio.wait((self._lease.give_up(),), timeout=LEAVE_S)
+            if (place := self._lease or self._joining) is not None and (leaving := place.give_up()) is not None:
+                await asyncio.wait((leaving,), timeout=LEAVE_S)
             if isinstance(problem, TimeoutError):
                 raise TimeoutError(self._obstacle) from None
             raise
-        await lease.begin_block()
         self.token = self._number
-        return self
+        return lease
 
     async def __aexit__(
         self, kind: type[BaseException] | None, problem: BaseException | None, traceback: TracebackType | None
@@ -196,11 +205,7 @@ class AsyncLock:
         """
         taken = False
         with self._acquiring(blocking=blocking, timeout=timeout) as holding:
-            try:
-                await holding.begin()
-            except asyncio.CancelledError:
-                await holding.given_up(LEAVE_S)
-                raise
+            await holding.begin()
             taken = True
         return taken  # noqa: RET504 - the context may end the block early
 
@@ -220,7 +225,7 @@ class AsyncLock:
             raise RuntimeError(msg)
         # One of its own: that of an interrupted call may still be leaving the queue.
         turn = AsyncLock(self._client, self._name, self._ttl, wait_s if blocking else 0)
-        holding = Holding(turn)
+        holding = Holding(turn._take)
         try:
             yield holding
         except BaseException as problem:
@@ -275,8 +280,8 @@ class AsyncLock:
         warned = False
         while True:
             try:
-                lease = self._lease = self._lease or await self._join()
-                while (ahead := await self._client.run(self._ahead)) is not None:
+                lease, is_first = (self._lease, False) if self._lease else await self._join()
+                while not is_first and (ahead := await self._client.run(self._ahead)) is not None:
                     self._obstacle = HELD
                     if self._timeout == 0:
                         raise TimeoutError
@@ -298,15 +303,24 @@ class AsyncLock:
                 return lease
             await asyncio.sleep(PAUSE_S)
 
-    async def _join(self) -> Renewal:
-        """Get a lease, and with it the last place in the queue."""
-        lease = self._lease = await Renewal.grant(self._client, self._ttl)
+    async def _join(self) -> tuple[Renewal, bool]:
+        """Get a lease, and with it the last place in the queue; and whether that is known to be the first one."""
+        holder = json.dumps(holder_name()).encode()
+        if self._joining is None and Joining.is_possible(self._client):
+            self._joining = Joining(self._client, self._queue.prefix, holder, self._ttl)
+        if self._joining is None:
+            lease = self._lease = await Renewal.grant(self._client, self._ttl)
+        else:
+            lease, reply = await self._joining.send()
+            self._lease, self._joining = lease, None
+            if reply.place is not None:  # else the cluster was replaced by one of 0.2.0, which only grants
+                self._number = reply.place
+                return lease, bool(reply.first)
 
         async def stand_behind(tr: Transaction) -> int:
             # Of two that join at once, one has to begin again because of this read.
             await tr.get_range(*self._queue.range(), limit=1, reverse=True, family=LOCKS)
             number = await tr.get_read_version()  # these grow, so they number those who come
-            holder = json.dumps(holder_name()).encode()
             tr.set(self._queue.pack(number), holder, lease=lease.id, family=LOCKS)
             return number
 
@@ -316,7 +330,7 @@ class AsyncLock:
             lease.give_up()  # the commit may still take effect, and this program would wait behind itself
             self._lease = None
             raise
-        return lease
+        return lease, False
 
     async def _ahead(self, tr: Transaction) -> tuple[bytes, int] | None:
         """The key directly before its own in the queue, if any, and the version at which it was there."""

@@ -16,7 +16,7 @@ from kvorum_client.errors import (
 )
 
 if TYPE_CHECKING:
-    from contextlib import AbstractAsyncContextManager
+    from collections.abc import Awaitable, Callable
     from types import TracebackType
 
     from kvorum_client.client import KvorumClient
@@ -52,8 +52,12 @@ class Renewal:
         self._loop = asyncio.get_running_loop()
         self._process = os.getpid()
         self._alarm: asyncio.Timeout | None = None
-        """Cancels the block; None before that has begun."""
-        self._task = asyncio.create_task(self._keep())
+        """Cancels the block, if that runs in a task."""
+        self._begun = self._stopped = self._ran_out = False
+        self._task: asyncio.Task[None] | None = None
+        """Renews or revokes it; most leases of locks end before they need one."""
+        self._timer = self._loop.call_at(self._next_renewal, self._start)
+        """Starts that task; afterwards it stands in for the alarm of a block that has none."""
 
     @classmethod
     async def grant(cls, client: KvorumClient, ttl: float) -> Self:
@@ -64,7 +68,7 @@ class Renewal:
     @property
     def ended(self) -> bool:
         """Whether it is not renewed any more."""
-        return self._task.done()
+        return self._stopped or (self._task is not None and self._task.done())
 
     @property
     def is_late(self) -> bool:
@@ -74,16 +78,29 @@ class Renewal:
     @property
     def lost(self) -> bool:
         """Whether it may have ended in the cluster since its block began."""
-        alarm = self._alarm
-        return alarm is not None and (self.ended or alarm.expired() or self._loop.time() >= self._end)
+        expired = self._alarm is not None and self._alarm.expired()
+        return self._begun and (self.ended or expired or self._loop.time() >= self._end)
 
     @property
     def _end(self) -> float:
         return self._sent + self._ttl * (1 - DRIFT)
 
+    @property
+    def _next_renewal(self) -> float:
+        return max(self._loop.time() + PAUSE_S, self._sent + self._ttl / RENEWALS)
+
+    def _start(self) -> None:
+        self._task = asyncio.create_task(self._keep())
+        self._set_alarm(self._end)
+
+    def _stop(self) -> None:
+        self._stopped = True
+        self._timer.cancel()
+        if self._task is not None:
+            self._task.cancel()
+
     async def _keep(self) -> None:
         while True:
-            await asyncio.sleep(max(PAUSE_S, self._sent + self._ttl / RENEWALS - self._loop.time()))
             try:
                 await self.renew()
             except LeaseNotFoundError:
@@ -92,7 +109,8 @@ class Renewal:
             except ClientClosedError:
                 return
             except KvorumError:
-                continue  # the alarm ends the block if this lasts too long
+                pass  # the alarm ends the block if this lasts too long
+            await asyncio.sleep(self._next_renewal - self._loop.time())
 
     async def renew(self) -> None:
         """Give it its whole time again; raises LeaseNotFoundError if it has ended."""
@@ -103,24 +121,45 @@ class Renewal:
         self._set_alarm(self._end)
 
     def _set_alarm(self, when: float) -> None:
-        if self._alarm is not None and not self._alarm.expired():
-            self._alarm.reschedule(when)
+        if self._alarm is not None:
+            if not self._alarm.expired():
+                self._alarm.reschedule(when)
+        elif self._begun and self._task is not None:
+            self._timer.cancel()
+            self._timer = self._loop.call_at(when, self._run_out)
+
+    def _run_out(self) -> None:
+        self._ran_out = True
+        self._stop()
+
+    def begin(self) -> None:
+        """Begin a block that is no task's: only `lost` and `end` tell if the lease does not last."""
+        self._begun = True
+        self._set_alarm(self._end)
 
     async def begin_block(self) -> None:
         """From now on the running task is cancelled before the lease can end."""
         self._alarm = await asyncio.timeout_at(self._end).__aenter__()
+        self._begun = True
 
     async def end_block(
         self, kind: type[BaseException] | None, problem: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        """Revoke the lease; raises LeaseLostError if it has not lasted."""
+        """Do `end` for the block of a task."""
         assert self._alarm is not None
+        if self._process == os.getpid():
+            try:
+                await self._alarm.__aexit__(kind, problem, traceback)
+            except TimeoutError:
+                self._ran_out = True
+        await self.end(problem)
+
+    async def end(self, problem: BaseException | None = None) -> None:
+        """Revoke the lease; raises LeaseLostError if it has not lasted."""
         if self._process != os.getpid():
             return  # a forked child leaves the block; the lease is its parent's
-        self._task.cancel()
-        try:
-            await self._alarm.__aexit__(kind, problem, traceback)
-        except TimeoutError:
+        self._stop()
+        if self._ran_out:
             msg = f"the lease was not renewed within {self._ttl:g} s: the cluster could not be reached, or has ended it"
             raise _lost(msg) from problem
         try:
@@ -136,7 +175,7 @@ class Renewal:
 
     def give_up(self) -> asyncio.Task[None]:
         """Revoke it in the background: left alone, it would get its whole time again after an outage."""
-        self._task.cancel()
+        self._stop()
         self._task = asyncio.create_task(self._revoke())
         return self._task
 
@@ -151,45 +190,43 @@ class Renewal:
 
 
 class Holding:
-    """The block of a lease or a lock in a task of its own, so that any task or thread can begin and end it."""
+    """The block of a lease or a lock that belongs to no task, so that any task or thread can begin and end it."""
 
-    def __init__(self, held: AbstractAsyncContextManager[object]) -> None:
-        self._held = held
-        self._task: asyncio.Task[None] | None = None
-        self.end = asyncio.Event()
-        """Ends the block."""
+    def __init__(self, take: Callable[[], Awaitable[Renewal]]) -> None:
+        self._take = take
+        self._lease: Renewal | None = None
+        self._busy: asyncio.Task[object] | None = None
+        """The last one that has taken or revoked the lease."""
+        self._given_up = False
 
     async def begin(self) -> None:
         """Wait until the block has begun."""
-        begun = asyncio.Event()
-        self._task = asyncio.create_task(self._hold(begun))
-        self._task.add_done_callback(lambda task: task.cancelled() or task.exception())  # the block may never end
-        waiting = asyncio.create_task(begun.wait())
-        try:
-            await asyncio.wait((waiting, self._task), return_when=asyncio.FIRST_COMPLETED)
-        except asyncio.CancelledError:
-            self._task.cancel()
-            raise
-        finally:
-            waiting.cancel()
-        if self._task.done():
-            await self._task
+        self._busy = asyncio.current_task()
+        self._lease = await self._take()
+        self._lease.begin()
+        if self._given_up:
+            self.give_up()
 
-    async def _hold(self, begun: asyncio.Event) -> None:
-        async with self._held:
-            begun.set()
-            await self.end.wait()
+    def give_up(self) -> None:
+        """End it in the background, also if it has yet to begin: whoever waited for that was interrupted."""
+        self._given_up = True
+        lease, self._lease = self._lease, None
+        if lease is not None:
+            self._busy = lease.give_up()
 
     async def given_up(self, within_s: float) -> None:
         """Wait until it is out of the queue: the program may close the database next."""
-        if self._task is not None:
-            await asyncio.wait((self._task,), timeout=within_s)
+        if self._busy is not None:
+            await asyncio.wait((self._busy,), timeout=within_s)
 
     async def finish(self) -> None:
         """End the block; raises LeaseLostError if it was lost before."""
-        assert self._task is not None
-        self.end.set()
-        await asyncio.shield(self._task)
+        assert self._lease is not None
+        try:
+            await self._lease.end()
+        except asyncio.CancelledError:
+            self.give_up()
+            raise
 
 
 def _lost(text: str) -> LeaseLostError:

@@ -99,7 +99,8 @@ class GrantLeaseCall(_LeaseWrite):
         holder = optional_bytes(fields["holder"]) or b""
         if queue is not None:
             check_cluster_version(edge.state.cluster_version, ONE_REQUEST, "a lease that joins a queue")
-            if not 0 < len(queue) <= (most := edge.key_bytes_max - PLACE_BYTES_MAX):
+            most = edge.key_bytes_max - PLACE_BYTES_MAX
+            if not 0 < len(queue) <= most:
                 refuse(ErrorCode.INVALID_KEY, f"queue: the name of a lock has 1 to {most} bytes, not {len(queue)}")
             check_value(holder, HOLDER_BYTES_MAX, "holder")
         owner = edge.access.user_of(*self.connection.proofs).encode() if edge.access.closed else b""

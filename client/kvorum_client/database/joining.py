@@ -1,0 +1,91 @@
+"""Gets a lease and a place in the queue of a lock with one request, and leaves neither behind."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Any, Final
+from weakref import WeakSet
+
+from kvorum_client.arguments import milliseconds
+from kvorum_client.database.renewal import PAUSE_S, Renewal, is_transient
+from kvorum_client.errors import KvorumError
+from kvorum_client.retry import Deadline
+from kvorum_client.transaction import takes_one_request
+
+if TYPE_CHECKING:
+    from kvorum_client.calls import Caller
+    from kvorum_client.client import KvorumClient
+    from kvorum_client.sessions import Lane
+
+_in_doubt: Final[WeakSet[Caller]] = WeakSet()
+"""Those that have given up such a request and do not know yet what became of it. A long outage must not add more."""
+
+
+class Joining:
+    """
+    The request of one program.
+
+    Only its reply names the lease. So it keeps one identity however often it is sent, and whoever gives up after it
+    may have been done sends it until it is answered, and revokes that lease.
+    """
+
+    def __init__(self, client: KvorumClient, queue: bytes, holder: bytes, ttl: float) -> None:
+        self._client = client
+        self._caller = client._caller  # noqa: SLF001 - of this package
+        self._ttl = ttl
+        self._fields: dict[str, object] = {"ttl_ms": milliseconds("ttl", ttl), "queue": queue, "holder": holder}
+        self._identity: tuple[Lane, int] | None = None
+        self._sent = 0.0
+        """When it was sent first."""
+        self._may_be_done = False
+
+    @staticmethod
+    def is_possible(client: KvorumClient) -> bool:
+        """Whether the cluster takes such a request, and this client can repeat one."""
+        caller = client._caller  # noqa: SLF001 - of this package
+        return takes_one_request(caller) and caller.sessions is not None and caller not in _in_doubt
+
+    async def send(self) -> tuple[Renewal, Any]:
+        """The lease, and the reply. After an error, send it again or give up."""
+        caller = self._caller
+        if self._identity is None:
+            assert caller.sessions is not None
+            deadline = Deadline(caller.settings.timeout_s)
+            self._sent, self._identity = deadline.begun, await caller.sessions.acquire(deadline)
+            self._fields |= {"client_id": self._identity[0].client_id, "request_id": self._identity[1]}
+        before, self._may_be_done = self._may_be_done, True
+        try:
+            reply = await caller.call("grantLease", self._fields, retry_unknown=True)
+        except KvorumError as problem:
+            self._may_be_done = before or not problem.outcome_known
+            raise
+        self._close()
+        return Renewal(self._client, reply.lease_id, self._ttl, self._sent), reply
+
+    def give_up(self) -> asyncio.Task[None] | None:
+        """Undo it in the background, if it may have been done."""
+        if not self._may_be_done:
+            self._close()
+            return None
+        _in_doubt.add(self._caller)
+        return asyncio.create_task(self._undo())
+
+    async def _undo(self) -> None:
+        try:
+            while True:
+                try:
+                    lease, _ = await self.send()
+                    break
+                except KvorumError as problem:
+                    if not is_transient(problem):
+                        return
+                await asyncio.sleep(PAUSE_S)
+        finally:
+            self._close()
+            _in_doubt.discard(self._caller)
+        await lease.give_up()
+
+    def _close(self) -> None:
+        identity, self._identity = self._identity, None
+        if identity is not None and self._caller.sessions is not None:
+            self._caller.sessions.release(*identity)
