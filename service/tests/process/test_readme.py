@@ -78,6 +78,7 @@ def test_readme_blocks_run_as_they_stand(tmp_path: Path) -> None:
     script = "".join(blocks(README.read_text(encoding="utf-8")))
     script += programs_on("file:./again") + programs_on("kvorum://localhost:9090,localhost:9091,localhost:9092/again")
     script += "".join(blocks((OPERATIONS / "operate.md").read_text(encoding="utf-8")))
+    script += "".join(blocks((OPERATIONS / "backup.md").read_text(encoding="utf-8")))
     script += "".join(map(on_what_is_left, PAGES))
     assert script.count("\nkvorum ") >= COMMANDS_MIN
     named = sorted(set(PORT.findall(script)))
