@@ -9,6 +9,7 @@ import typer
 from typer.core import TyperGroup
 
 from kvorum.cli.access_commands import access, grant, revoke, role, user
+from kvorum.cli.export_commands import export, import_keys
 from kvorum.cli.lease_commands import lease
 from kvorum.cli.operator_commands import leader, member
 from kvorum.cli.options import LOCALHOST, Endpoints, HttpEndpoints, Output, Timeout
@@ -69,6 +70,8 @@ app.add_typer(user, name="user")
 app.add_typer(role, name="role")
 app.command()(grant)
 app.command()(revoke)
+app.command()(export)
+app.command("import")(import_keys)
 
 
 def _version_asked(asked: bool) -> None:

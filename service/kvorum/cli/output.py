@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import sys
+from contextlib import contextmanager
 from enum import StrEnum
 from typing import TYPE_CHECKING, NoReturn
 
@@ -11,7 +12,7 @@ from kvorum.config.text import clean
 from kvorum.core.exit_codes import ExitCode
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine
+    from collections.abc import Coroutine, Iterator
 
     from rich.console import Console
 
@@ -105,10 +106,18 @@ def run_async(work: Coroutine[object, object, int]) -> NoReturn:
     """Run a command's coroutine and end with the exit code it returns; a client error becomes one line."""
     import asyncio
 
+    with client_errors():
+        code = asyncio.run(work)
+    raise SystemExit(code)
+
+
+@contextmanager
+def client_errors() -> Iterator[None]:
+    """End the command with one line, and the exit code of its kind, if the client raises an error."""
     from kvorum_client import KvorumError, LeaseNotFoundError, OutcomeUnknownError, UnavailableError
 
     try:
-        code = asyncio.run(work)
+        yield
     except OutcomeUnknownError as problem:
         fail(str(problem), ExitCode.UNKNOWN)
     except UnavailableError as problem:
@@ -119,4 +128,3 @@ def run_async(work: Coroutine[object, object, int]) -> NoReturn:
         fail(str(problem))
     except KeyboardInterrupt:
         fail("interrupted", ExitCode.INTERRUPTED)
-    raise SystemExit(code)

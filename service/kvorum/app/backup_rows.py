@@ -1,0 +1,62 @@
+"""The keys of a backup, read from a store that exists only for that."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from typing import TYPE_CHECKING, Final
+
+from kvorum.app.restore import _TUNING, _exhaust
+from kvorum.core.engines import DEFAULT
+from kvorum.statemachine.executor import KvStoreExecutor
+from kvorum.statemachine.expiry import LEASED_PREFIX, LEASED_PREFIX_END, _lease_of
+from kvorum.statemachine.ranges import RangeQuery, RangeResult
+from kvorum.statemachine.transfer import Import
+from kvorum.storage.engines import open_engine
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator
+    from pathlib import Path
+
+    from kvorum.core.ports import StorageEngine
+    from kvorum.core.snapshot import Manifest
+
+PAGE_KEYS: Final = 1000
+
+
+class Unpacked:
+    """The store of a backup."""
+
+    def __init__(self, engine: StorageEngine, manifest: Manifest) -> None:
+        self.manifest = manifest
+        batch = engine.batch()
+        for row, version in engine.iterate(LEASED_PREFIX, LEASED_PREFIX_END):  # stores of 0.2.0 lack these rows
+            batch.put(*_lease_of(row, version))
+        engine.write(batch)
+        self._store = KvStoreExecutor(engine)
+
+    def pages(self, family: bytes, begin: bytes, end: bytes) -> Iterator[list[tuple[bytes, bytes, float | None]]]:
+        """Key, value, and the seconds that it had left; None for a key of a lease."""
+        while True:
+            *_, page = self._store.scan(RangeQuery(family, begin, end=end, limit=PAGE_KEYS))
+            assert isinstance(page, RangeResult)
+            yield [(key, value, self._left_s(family, key)) for key, value in page.pairs]
+            if page.next_key is None:
+                return
+            begin = page.next_key
+
+    def _left_s(self, family: bytes, key: bytes) -> float | None:
+        lease, left_ms = self._store.time_left(family, key, self.manifest.time_ms)
+        return math.inf if left_ms is None else None if lease else left_ms / 1000
+
+
+@contextlib.contextmanager
+def unpacked(chunks: Iterable[bytes], directory: Path) -> Iterator[Unpacked]:
+    """Fill a store in an empty directory; raises what a restore does."""
+    with contextlib.closing(open_engine(DEFAULT, directory, _TUNING)) as engine:
+        incoming = Import(engine)
+        for chunk in chunks:
+            _exhaust(incoming, incoming.take(chunk), engine)
+        assert incoming.check.manifest is not None, "the chunks were verified"
+        engine.flush()
+        yield Unpacked(engine, incoming.check.manifest)

@@ -1,0 +1,201 @@
+"""The lines of an export, written and read (docs/formats/export.md)."""
+
+from __future__ import annotations
+
+import base64
+import codecs
+import contextlib
+import io
+import json
+import math
+from datetime import UTC, datetime
+from typing import IO, TYPE_CHECKING, Any, Final, NoReturn
+
+from kvorum.core.limits import KEY_BYTES_CEILING
+from kvorum_client.database.codecs import JsonCodec
+from kvorum_client.past import Row
+from kvorum_client.tuples import pack, unpack
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+FORMAT: Final = 1
+
+LINE_CHARACTERS_MAX: Final = 32 * 1024 * 1024
+"""Room for a value of 4 MiB in which every byte is escaped."""
+
+TTL_S_MAX: Final = 3660 * 86_400
+
+_JSON: Final = JsonCodec()
+_dump: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
+_KEYS: Final = frozenset({"key", "key_base64"})
+_VALUES: Final = frozenset({"value", "text", "base64"})
+_FIELDS: Final = _KEYS | _VALUES | {"ttl"}
+_PACKED: Final = {
+    b"\x1f\x8b": "compressed with gzip",
+    b"\x28\xb5\x2f\xfd": "compressed with zstd",
+    b"PK\x03\x04": "a zip archive",
+    b"age-encryption": "encrypted with age",
+}
+
+
+class LineError(ValueError):
+    """The text is no export; the message says where and why."""
+
+
+# --- writing ----------------------------------------------------------------------------------------------------------
+
+
+def first_line(subspace: str, family: str | None, version: int, time_s: float) -> bytes:
+    """Says what follows, and from when times to live count."""
+    time = datetime.fromtimestamp(time_s, UTC).isoformat(timespec="milliseconds")
+    said = {"kvorum_export": FORMAT, "subspace": subspace, "family": family, "version": version, "time": time}
+    return (_dump(said) + "\n").encode()
+
+
+def last_line(keys: int) -> bytes:
+    """Shows that nothing was cut off."""
+    return b'{"kvorum_end":%d}\n' % keys
+
+
+def line_of(key: bytes, value: bytes, ttl_s: float) -> bytes:
+    """One key, without the prefix of its subspace, in the most readable form that gives the same bytes back."""
+    ttl = b"" if ttl_s == math.inf else b',"ttl":%r' % round(ttl_s, 3)
+    return b"{%s,%s%s}\n" % (_shown_key(key), _shown_value(value), ttl)
+
+
+def _shown_key(key: bytes) -> bytes:
+    with contextlib.suppress(ValueError):
+        items = unpack(key)
+        if all(type(each) is str or (type(each) is int and abs(each) < 2**53) for each in items) and pack(items) == key:
+            return b'"key":' + _dump(items[0] if len(items) == 1 else items).encode()
+    return b'"key_base64":"%s"' % base64.b64encode(key)
+
+
+def _shown_value(value: bytes) -> bytes:
+    with contextlib.suppress(ValueError, TypeError, RecursionError):
+        decoded = _JSON.decode(value)
+        if _JSON.encode(decoded) == value and (type(decoded) is not int or abs(decoded) < 2**53):
+            return b'"value":' + (b"%d" % decoded if type(decoded) is int else value)
+    with contextlib.suppress(UnicodeError):
+        if (text := value.decode()).replace("\n", "").isprintable():
+            return b'"text":' + _dump(text).encode()
+    return b'"base64":"%s"' % base64.b64encode(value)
+
+
+# --- reading ----------------------------------------------------------------------------------------------------------
+
+
+class Reader:
+    """The rows of one export or several, or of lines that somebody has written."""
+
+    def __init__(self, file: io.BufferedReader) -> None:
+        head = file.peek(16)
+        for magic, kind in _PACKED.items():
+            if head.startswith(magic):
+                msg = f"it is {kind}; unpack it, or pipe it into kvorum import -"
+                raise LineError(msg)
+        is_wide = head.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+        self._text: IO[str] = io.TextIOWrapper(file, "utf-16" if is_wide else "utf-8", "surrogateescape")
+        self.number = 0
+        """Of the line that was read last."""
+        self.characters = 0
+        self.time_s: float | None = None
+        """From when the times to live count, if the export says so."""
+        self.family: str | None = None
+        self._is_open = False
+
+    def __iter__(self) -> Iterator[Row]:
+        """Raises LineError."""
+        try:
+            while line := self._text.readline(LINE_CHARACTERS_MAX):
+                self.number += 1
+                self.characters += len(line)
+                if (row := self._read(line)) is not None:
+                    yield row
+        except (ValueError, TypeError, OverflowError) as problem:
+            msg = f"line {self.number + isinstance(problem, UnicodeDecodeError)}: {problem}"
+            raise LineError(msg) from None
+        if self._is_open:
+            msg = f"it was cut short after line {self.number}: its last line, with kvorum_end, is missing"
+            raise LineError(msg)
+
+    def _read(self, line: str) -> Row | None:
+        if len(line) == LINE_CHARACTERS_MAX:
+            _refuse(f"it has more than {LINE_CHARACTERS_MAX:,} characters")
+        if not line.isascii():
+            try:
+                line.encode()
+            except UnicodeError:
+                _refuse("it is not UTF-8; save the file as that")
+        if not (line := line.lstrip("\ufeff").strip()):
+            return None
+        fields = _object(line)
+        if "kvorum_export" in fields:
+            self._begin(fields)
+            return None
+        if "kvorum_end" in fields:
+            self._is_open = False
+            return None
+        return _row(fields)
+
+    def _begin(self, fields: dict[str, Any]) -> None:
+        if self._is_open:
+            _refuse("another export begins, and the one before it was cut short")
+        if fields["kvorum_export"] != FORMAT:
+            _refuse(f"this export has format {fields['kvorum_export']!r:.20}; import it with the release that wrote it")
+        time, family = fields.get("time"), fields.get("family")
+        if not isinstance(time, str) or not isinstance(family, str | None):
+            _refuse("time and family must be strings")
+        moment = datetime.fromisoformat(time)
+        self.time_s = moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()
+        self.family, self._is_open = family, True
+
+
+def _refuse(text: str) -> NoReturn:
+    raise ValueError(text)
+
+
+def _object(line: str) -> dict[str, Any]:
+    try:
+        fields = json.loads(line)
+    except RecursionError:
+        _refuse("it is nested too deeply")
+    except json.JSONDecodeError as problem:
+        _refuse(f"it is no JSON object on one line: {problem.msg}, at {line[problem.pos :][:20]!a}")
+    if not isinstance(fields, dict):
+        _refuse('it is no JSON object such as {"key": "name", "value": 1}')
+    return fields
+
+
+def _row(fields: dict[str, Any]) -> Row:
+    if unknown := fields.keys() - _FIELDS:
+        _refuse(f"{min(unknown)[:40]!r} is no field of a line; there are {', '.join(sorted(_FIELDS))}")
+    if len(fields.keys() & _KEYS) != 1 or len(fields.keys() & _VALUES) != 1:
+        _refuse("it needs one of key and key_base64, and one of value, text and base64")
+    if "key" in fields:
+        items = fields["key"] if isinstance(fields["key"], list) else [fields["key"]]
+        if not all(type(each) in {str, int} for each in items):
+            _refuse("key must be a string, an integer or a list of those; write others as key_base64")
+        key = pack(tuple(items))
+    else:
+        key = _decoded("key_base64", fields["key_base64"])
+    if len(key) > KEY_BYTES_CEILING:
+        _refuse(f"the key has {len(key):,} bytes")
+    if "value" in fields:
+        value = _JSON.encode(fields["value"])
+    elif "text" in fields:
+        value = fields["text"].encode() if isinstance(fields["text"], str) else _refuse("text must be a string")
+    else:
+        value = _decoded("base64", fields["base64"])
+    ttl = fields.get("ttl")
+    if ttl is not None and (type(ttl) not in {int, float} or not 0 <= ttl <= TTL_S_MAX + 86_400):
+        _refuse("ttl must be a number of seconds, from 0 to ten years")
+    return Row(key, value, math.inf if ttl is None else ttl)
+
+
+def _decoded(name: str, text: Any) -> bytes:
+    try:
+        return base64.b64decode(text, validate=True)
+    except (ValueError, TypeError):
+        _refuse(f"{name} is not base64")
