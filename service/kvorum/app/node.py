@@ -326,7 +326,7 @@ class Node:
         if self.settings.restore.source is not None:
             from kvorum.app.restoring import Restoring  # noqa: PLC0415 - other nodes must not pay for it
 
-            events = self.scaler and self.scaler.events
+            events = self.scaler.events if self.scaler is not None else None
             self.cluster.birth.listed.backup = self._restoring = Restoring(
                 self.settings, self.stores, self.consensus, events
             )

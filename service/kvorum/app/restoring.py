@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Final, TypeVar
 import structlog
 
 from kvorum.app.restore import begin_life
-from kvorum.backup.source import NoBackupError, find_backup
+from kvorum.backup.source import EmptyPrefixError, find_backup
 from kvorum.consensus.tasks import create_task
 from kvorum.core.errors import KvorumError, WriteStalledError
 from kvorum.statemachine.transfer import Import
@@ -137,8 +137,8 @@ class Restoring:
         restore, self._backup = self._settings.restore, None
         try:
             backup = await _in_thread(lambda: _find(restore))
-        except NoBackupError as error:
-            if not (restore.or_empty and str(restore.source).endswith("/")):
+        except EmptyPrefixError as error:
+            if not restore.or_empty:
                 raise
             if not self._found_none:
                 self._tell("NothingToRestore", f"{error}; [restore] or_empty allows an empty cluster")
@@ -199,11 +199,11 @@ def _find(restore: Restore) -> Backup:
     """The files with the keys are read at each attempt: a Secret may be made or corrected after the pods."""
     directory = restore.credentials_directory
     files = filter(Path.is_file, Path(directory).iterdir()) if directory else ()
-    os.environ.update({file.name: file.read_text("utf-8-sig", "replace").strip() for file in files})
     return find_backup(
         restore.source or "",
         identities=[Path(restore.identity_file)] if restore.identity_file else [],
         cloud_credentials=restore.cloud_credentials,
+        environment={**os.environ, **{file.name: file.read_text("utf-8-sig", "replace").strip() for file in files}},
     )
 
 

@@ -1,0 +1,160 @@
+"""What the chart renders for backups and for a restore. Needs the `helm` command."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+import pytest
+import typer
+import yaml
+
+from kvorum.cli.commands import app
+from kvorum.config.load import Flags, load_settings
+
+CHART = Path(__file__).resolve().parents[3] / "helm" / "kvorum"
+KEY = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
+SCHEDULE = "backup.schedule=17 * * * *"
+BUCKET = (SCHEDULE, "backup.to=s3://safe/kvorum", "backup.credentialsSecret=keys")
+
+
+def render(*values):
+    sets = [word for value in values for word in ("--set", value)]
+    command = ["helm", "template", "kvorum", str(CHART), "--namespace", "data", *sets]
+    return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+
+
+def objects(*values):
+    done = render(*values)
+    assert done.returncode == 0, done.stderr
+    return {(each["kind"], each["metadata"]["name"]): each for each in yaml.safe_load_all(done.stdout) if each}
+
+
+def job_pod(found):
+    return found["CronJob", "kvorum-backup"]["spec"]["jobTemplate"]["spec"]["template"]
+
+
+def mounted(pod):
+    """The volume behind each mount of the first container."""
+    volumes = {volume["name"]: volume for volume in pod["spec"]["volumes"]}
+    return {
+        mount["mountPath"].rstrip("/"): volumes.get(mount["name"])
+        for mount in pod["spec"]["containers"][0]["volumeMounts"]
+    }
+
+
+def restore_settings(pod, tmp_path):
+    file = tmp_path / "kvorum.toml"
+    file.write_text(pod["metadata"]["annotations"]["kvorum.io/config"])
+    environment = {"POD_NAME": "kvorum-0", "POD_NAMESPACE": "data"}
+    settings, warnings = load_settings(config_file=file, environment=environment, flags=Flags())
+    assert warnings == []
+    return settings.restore
+
+
+def test_schedule_changes_nothing_in_the_pods():
+    """Without a schedule nothing of backups is rendered; with one, no pod restarts or gets the bucket's keys."""
+    plain, scheduled = objects(), objects(*BUCKET)
+
+    assert not [name for _, name in plain if "backup" in name]
+    assert plain["StatefulSet", "kvorum"] == scheduled["StatefulSet", "kvorum"]
+
+
+def test_job_for_a_bucket():
+    """Its command is one that kvorum takes, with the Secret, a token and the restrictions of the other pods."""
+    more = ("backup.keepFor=30d", f"backup.encryptTo={{{KEY}}}", "backup.timeZone=Asia/Tokyo", "firstOrdinal=4")
+    found = objects(*BUCKET, *more, "backup.cloudCredentials=true", "jobs.podLabels.team=shop")
+    pod, server = job_pod(found), found["StatefulSet", "kvorum"]["spec"]["template"]["spec"]
+    container = pod["spec"]["containers"][0]
+    group, command, *arguments = container["args"]
+    given = typer.main.get_command(app).commands[group].commands[command].make_context(command, arguments).params
+
+    assert container["args"][:3] == ["snapshot", "save", "s3://safe/kvorum/"]
+    assert (given["keep"], list(given["encrypt_to"]), given["cloud_credentials"]) == (14, [KEY], True)
+    assert given["endpoints"].startswith("kvorum-4.kvorum-headless.data.svc.cluster.local:9090,kvorum-5.")
+    assert found["CronJob", "kvorum-backup"]["spec"]["timeZone"] == "Asia/Tokyo"
+    assert container["envFrom"] == [{"secretRef": {"name": "keys"}}]
+    assert ("ServiceAccount", pod["spec"]["serviceAccountName"]) in found
+    assert pod["spec"]["securityContext"] == server["securityContext"]
+    assert container["securityContext"] == server["containers"][0]["securityContext"]
+    assert pod["metadata"]["labels"]["team"] == "shop"
+    assert ("PersistentVolumeClaim", "kvorum-backup") not in found
+
+
+def test_policies_let_job_and_restore_through():
+    """The job reaches the HTTP port and the store; the pods reach the store only if they may have to restore."""
+    found = objects(*BUCKET, "backup.ports={9000}")
+    labels = job_pod(found)["metadata"]["labels"]
+    servers, job = (found["NetworkPolicy", name]["spec"] for name in ("kvorum-backup-servers", "kvorum-backup"))
+    store = {"ports": [{"port": 9000, "protocol": "TCP"}]}
+    restoring = objects("restore.from=s3://safe/kvorum/", "restore.credentialsSecret=keys", "backup.ports={9000}")
+
+    assert servers["ingress"][0]["from"] == [{"podSelector": job["podSelector"]}]
+    assert job["podSelector"]["matchLabels"].items() <= labels.items()
+    assert store in job["egress"]
+    assert "egress" not in servers
+    assert restoring["NetworkPolicy", "kvorum-backup-servers"]["spec"]["egress"] == [store]
+
+
+def test_backup_volume_outlasts_the_data():
+    """Neither an uninstall nor the documented deletion by labels takes it; a job binds it for helm --wait."""
+    found = objects(SCHEDULE)
+    claim, pod = found["PersistentVolumeClaim", "kvorum-backup"]["metadata"], job_pod(found)
+    (binder,) = (each["spec"]["template"] for (kind, name), each in found.items() if kind == "Job" and "bind" in name)
+
+    assert claim["annotations"]["helm.sh/resource-policy"] == "keep"
+    assert "app.kubernetes.io/instance" not in claim["labels"]
+    assert pod["spec"]["containers"][0]["args"][2] == "/var/backups/kvorum/"
+    for each in (pod, binder):
+        assert mounted(each)["/var/backups/kvorum"]["persistentVolumeClaim"] == {"claimName": "kvorum-backup"}
+    assert ("PersistentVolumeClaim", "kvorum-backup") not in objects(SCHEDULE, "backup.volume.existingClaim=mine")
+
+
+def test_restore_reuses_the_keys_of_the_backups(tmp_path):
+    """The node finds them where they are mounted, and a pod starts even if the Secrets are gone."""
+    found = objects(*BUCKET, "restore.from=s3://safe/kvorum/", "restore.identitySecret=age", "restore.orEmpty=true")
+    pod = found["StatefulSet", "kvorum"]["spec"]["template"]
+    settings, volumes = restore_settings(pod, tmp_path), mounted(pod)
+    secrets = [
+        volumes[path]["secret"] for path in (settings.credentials_directory, str(Path(settings.identity_file).parent))
+    ]
+
+    assert (settings.source, settings.or_empty, settings.cloud_credentials) == ("s3://safe/kvorum/", True, False)
+    assert [(secret["secretName"], secret["optional"]) for secret in secrets] == [("keys", True), ("age", True)]
+
+
+def test_restore_from_the_backup_volume(tmp_path):
+    """The pods mount it read-only."""
+    found = objects("restore.from=volume:old.snapshot", "backup.volume.accessModes={ReadWriteMany}")
+    pod = found["StatefulSet", "kvorum"]["spec"]["template"]
+    source = Path(restore_settings(pod, tmp_path).source)
+
+    assert source.name == "old.snapshot"
+    assert mounted(pod)[str(source.parent)]["persistentVolumeClaim"] == {"claimName": "kvorum-backup", "readOnly": True}
+
+
+def test_open_cluster_without_tls_is_backed_up_without_a_token():
+    """The way out that the refusal below names."""
+    pod = job_pod(objects(*BUCKET, "tls.mode=none", "closed=false", "http.admin=anyone"))
+
+    assert "env" not in pod["spec"]["containers"][0]
+
+
+@pytest.mark.parametrize(
+    ("values", "named"),
+    [
+        ((SCHEDULE, "backup.to=s3://safe/kvorum/"), "backup.credentialsSecret"),
+        ((SCHEDULE, "backup.to=file:///tmp/"), "s3://"),
+        ((*BUCKET, "tls.mode=none"), "tls.mode"),
+        ((*BUCKET, "http.admin=nobody"), "http.admin"),
+        ((*BUCKET, "backup.encryptTo={AGE-SECRET-KEY-1ABC}"), "encryptTo"),
+        (("restore.from=s3://safe/kvorum/",), "restore.credentialsSecret"),
+        (("restore.from=volume:",), "ReadWriteMany"),
+    ],
+)
+def test_values_that_could_never_work_are_refused(values, named):
+    """At once, and not when the first backup fails at night."""
+    done = render(*values)
+
+    assert done.returncode != 0
+    assert named in done.stderr
