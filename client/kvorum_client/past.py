@@ -52,7 +52,7 @@ class Past:
 
     async def pages(self) -> AsyncIterator[list[Row]]:
         """All rows in order. Each has the time to live that its key has when the page is read."""
-        fields = {**self._range, "read_version": self._version, "limit": PAGE_KEYS}
+        fields: dict[str, object] = {**self._range, "read_version": self._version, "limit": PAGE_KEYS}
         lifetimes = {"column_family": self._family, "keys_only": True, "with_ttl": True, "consistency": "read_index"}
         expired: set[bytes] = set()
         while True:
