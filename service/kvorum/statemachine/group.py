@@ -67,7 +67,6 @@ from kvorum.statemachine.layout import (
     USE_APPLIED,
     VERSION_LIMIT,
     StateRow,
-    change_record,
     clear_record,
     pack_family,
     pack_state,
@@ -337,8 +336,9 @@ class ApplyGroup:
             self.outcomes.append(None)
             return
         operation = yield from decode_in_steps(entry.record, _OPCODE_AT)
-        alone = isinstance(operation, AccessChange) or (isinstance(operation, AtomicCommit) and operation.clears)
-        if alone and self.outcomes:
+        if self.outcomes and (
+            isinstance(operation, AccessChange) or (isinstance(operation, AtomicCommit) and operation.clears)
+        ):
             # It looks at the store, where the entries before it have to be.
             self.full = True
             return
@@ -438,7 +438,7 @@ class ApplyGroup:
         """Leases and deadlines as the group leaves them; groups without any never make this."""
         if self._lifetimes is None:
             self._lifetimes = StagedLifetimes(
-                self._known_lifetimes, self._engine, self._put, self._changes, self._conflict_check().versions
+                self._known_lifetimes, self._engine, self._put, self._changes, self._versions
             )
         self._lifetimes.cluster_version = self.cluster_version
         return self._lifetimes
@@ -449,9 +449,10 @@ class ApplyGroup:
         """Why the keys of a commit cannot end as it wants; None if they can."""
         keys = []
         for (name, key), binding in bindings.items():
-            family = self.family_of(name)
-            keys.append((None if family is None else family.current, key, binding))
-        return (yield from self._staged_lifetimes().refusal(keys))
+            if binding.kind == MutationKind.LEASED:
+                family = self.family_of(name)
+                keys.append((None if family is None else family.current, key, binding))
+        return (yield from self._staged_lifetimes().refusal(keys)) if keys else None
 
     def _bind(self, effect: _Effect, entry: Entry) -> Generator[None, None, None]:
         """Note when the keys of a commit end, whose rows are staged."""
@@ -655,21 +656,18 @@ class ApplyGroup:
 
     def _put_rows(self, index: Index, version: bytes, family_name: bytes, key: bytes, value: bytes | None) -> None:
         """Stage the rows of one key's net effect: a value, or None for a delete."""
-        family = self.family_of(family_name)
+        family = self._catalogue.by_name.get(family_name) or self.new_families.get(family_name)
         if family is None:
             family = self._catalogue.next_entry(len(self.new_families), index)
             self.new_families[family_name] = family
-        put = self._put
-        history = family.history + pack_u32(len(key)) + key + version
+        put, sized_key = self._put, pack_u32(len(key)) + key
         if value is None:
-            put(family.current + key, TOMBSTONE + version[1:])
-            put(history + KIND_DELETE, b"")
-            self._changes.append(change_record(version, KIND_DELETE, family.varint, key))
-            return
-        inline = len(value) <= INLINE_VALUE_BYTES_MAX
-        put(family.current + key, version + value if inline else IN_HISTORY + version[1:])
-        put(history + KIND_SET, value)
-        self._changes.append(change_record(version, KIND_SET, family.varint, key))
+            kind, row = KIND_DELETE, TOMBSTONE + version[1:]
+        else:
+            kind, row = KIND_SET, version + value if len(value) <= INLINE_VALUE_BYTES_MAX else IN_HISTORY + version[1:]
+        put(family.current + key, row)
+        put(b"".join((family.history, sized_key, version, kind)), value or b"")
+        self._changes.append(b"".join((version, kind, family.varint, sized_key)))  # `layout.change_record`
 
     def family_of(self, name: bytes) -> FamilyEntry | None:
         """The family of this name, created before this group or in it."""
@@ -679,6 +677,9 @@ class ApplyGroup:
         """For the commit at hand, which sees all that stands before it."""
         overlay = self._conflict_check().overlay
         return NewestValues(self._engine, overlay, self._entries, self._nets, self.family_of)
+
+    def _versions(self, keys: Sequence[bytes]) -> list[Index]:
+        return self._conflict_check().versions(keys)
 
     def _conflict_check(self) -> ConflictCheck:
         """The group's conflict check, made when the first commit with a conflict set comes by."""
