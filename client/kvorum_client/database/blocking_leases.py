@@ -23,10 +23,10 @@ if TYPE_CHECKING:
 class _Held:
     """Something that lasts for a block, kept alive on the loop while the block runs in its own thread."""
 
-    def __init__(self, held: AsyncLease | AsyncLock, thread: LoopThread) -> None:
+    def __init__(self, held: AsyncLease | AsyncLock, holding: Holding, thread: LoopThread) -> None:
         self._held = held
         self._thread = thread
-        self._holding = Holding(held._take)  # noqa: SLF001 - one class in two faces
+        self._holding = holding
         self._entered = threading.Lock()
 
     @property
@@ -43,7 +43,7 @@ class _Held:
     def _begin(self, holding: Holding) -> None:
         self._thread = self._thread.here()
         try:
-            self._thread.call(holding.begin())
+            self._thread.run(holding.begin())
         except BaseException:
             # Ctrl-C or a gevent timeout may come when it is held already; it would be renewed for ever.
             self._thread.loop.call_soon_threadsafe(holding.give_up)
@@ -64,11 +64,11 @@ class _Held:
         if self._thread.process != os.getpid():
             return  # a forked child leaves the block; its parent still holds this
         try:
-            self._thread.call(holding.finish())
+            self._thread.run(holding.finish())
         except KvorumError:
             raise
         except BaseException:
-            self._thread.loop.call_soon_threadsafe(holding.give_up)  # it may have been interrupted before it began
+            self._thread.loop.call_soon_threadsafe(holding.give_up)  # the release was interrupted
             raise
 
 
@@ -76,7 +76,7 @@ class Lease(_Held):
     """A lease that is renewed for as long as the ``with`` block runs; see `Database.lease`."""
 
     def __init__(self, lease: AsyncLease, thread: LoopThread) -> None:
-        super().__init__(lease, thread)
+        super().__init__(lease, Holding(lease._take), thread)  # noqa: SLF001 - one class in two faces
         self.lease = lease
 
     @property
@@ -94,7 +94,7 @@ class Lock(_Held):
     """A lock that one program holds at a time; see `Database.lock`."""
 
     def __init__(self, lock: AsyncLock, thread: LoopThread) -> None:
-        super().__init__(lock, thread)
+        super().__init__(lock, lock._holding(), thread)  # noqa: SLF001 - one class in two faces
         self.lock = lock
 
     @property

@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakSet
 
 from kvorum_client.arguments import milliseconds
-from kvorum_client.database.renewal import PAUSE_S, Renewal, is_transient
+from kvorum_client.database.renewal import PAUSE_S, Renewal, is_transient, the_loop
 from kvorum_client.errors import KvorumError
+from kvorum_client.inline import here
 from kvorum_client.retry import Deadline
 from kvorum_client.transaction import takes_one_request
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from kvorum_client.calls import Caller
     from kvorum_client.client import KvorumClient
-    from kvorum_client.sessions import Lane
 
 _in_doubt: Final[WeakSet[Caller]] = WeakSet()
 """Those that have given up such a request and do not know yet what became of it. A long outage must not add more."""
@@ -34,7 +37,7 @@ class Joining:
         self._caller = client._caller  # noqa: SLF001 - of this package
         self._ttl = ttl
         self._fields: dict[str, object] = {"ttl_ms": milliseconds("ttl", ttl), "queue": queue, "holder": holder}
-        self._identity: tuple[Lane, int] | None = None
+        self._return_identity: Callable[[], None] | None = None
         self._sent = 0.0
         """When it was sent first."""
         self._may_be_done = False
@@ -45,22 +48,31 @@ class Joining:
         caller = client._caller  # noqa: SLF001 - of this package
         return takes_one_request(caller) and caller.sessions is not None and caller not in _in_doubt
 
-    async def send(self) -> tuple[Renewal, Any]:
-        """The lease, and the reply. After an error, send it again or give up."""
-        caller = self._caller
-        if self._identity is None:
-            assert caller.sessions is not None
-            deadline = Deadline(caller.settings.timeout_s)
-            self._sent, self._identity = deadline.begun, await caller.sessions.acquire(deadline)
-            self._fields |= {"client_id": self._identity[0].client_id, "request_id": self._identity[1]}
+    async def send(self, timeout_s: float | None = None) -> tuple[Renewal, Any]:
+        """The lease, and the reply; also `inline`. After an error, send it again or give up."""
+        if "client_id" not in self._fields:
+            await self._identify()
         before, self._may_be_done = self._may_be_done, True
         try:
-            reply = await caller.call("grantLease", self._fields, retry_unknown=True)
+            reply = await self._caller.call("grantLease", self._fields, timeout_s=timeout_s, retry_unknown=True)
         except KvorumError as problem:
             self._may_be_done = before or not problem.outcome_known
             raise
         self._close()
         return Renewal(self._client, reply.lease_id, self._ttl, self._sent), reply
+
+    async def _identify(self) -> None:
+        sessions = self._caller.sessions
+        assert sessions is not None
+        self._sent = the_loop().time()
+        if here.host is None:
+            lane, request_id = await sessions.acquire(Deadline(self._caller.settings.timeout_s))
+            self._return_identity = partial(sessions.release, lane, request_id)
+        else:
+            lane = sessions.borrow()
+            request_id, lane.next_id = lane.next_id, lane.next_id + 1
+            self._return_identity = partial(sessions.give_back, lane)
+        self._fields |= {"client_id": lane.client_id, "request_id": request_id}
 
     def give_up(self) -> asyncio.Task[None] | None:
         """Undo it in the background, if it may have been done."""
@@ -86,6 +98,6 @@ class Joining:
         await lease.give_up()
 
     def _close(self) -> None:
-        identity, self._identity = self._identity, None
-        if identity is not None and self._caller.sessions is not None:
-            self._caller.sessions.release(*identity)
+        give_back, self._return_identity = self._return_identity, None
+        if give_back is not None:
+            give_back()

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Self, cast
 from kvorum_client.database.given import timeout_of
 from kvorum_client.database.joining import Joining
 from kvorum_client.database.pending import MayBeAwaited
-from kvorum_client.database.renewal import PAUSE_S, Holding, Renewal, is_transient
+from kvorum_client.database.renewal import PAUSE_S, Holding, Renewal, is_transient, the_loop
 from kvorum_client.errors import KvorumError, LeaseLostError, LeaseNotFoundError, UnavailableError
 from kvorum_client.results import WatchRange
 from kvorum_client.subspace import Subspace
@@ -107,6 +107,10 @@ def holder_name() -> str:
     return f"{socket.gethostname()}, process {os.getpid()}"
 
 
+def _holder() -> bytes:
+    return json.dumps(holder_name()).encode()
+
+
 class LockHolder(NamedTuple):
     """Who holds a lock."""
 
@@ -152,6 +156,7 @@ class AsyncLock:
         """Its request for one, until that is answered."""
         self._number = 0
         """Of its place."""
+        self._asked_at: float | None = None
         self._obstacle = "the cluster did not say in time whether the lock is free"
         self.token = 0
         """Larger for every later holder, from when the lock is held: other systems can refuse a smaller one."""
@@ -166,16 +171,43 @@ class AsyncLock:
         await (await self._take()).begin_block()
         return self
 
+    def _holding(self) -> Holding:
+        return Holding(self._take, self._take_at_once, self._leave)
+
+    async def _take_at_once(self) -> Renewal | None:
+        """Take a free lock in the thread of a blocking caller; after None, `_take` goes on from where this got."""
+        if not Joining.is_possible(self._client) or not self._in_use.acquire(blocking=False):
+            return None
+        self._asked_at = the_loop().time()
+        try:
+            lease, is_first = await self._join_at_once(ASK_S)
+        except KvorumError as problem:
+            if not is_transient(problem):
+                raise
+        else:
+            lease.keep()
+            if is_first and not lease.is_late:
+                self.token = self._number
+                return lease
+        self._in_use.release()
+        return None
+
+    def _leave(self) -> asyncio.Task[None] | None:
+        """Give up its place in the background, if it may have one."""
+        place = self._lease or self._joining
+        return None if place is None else place.give_up()
+
     async def _take(self) -> Renewal:
         if not self._in_use.acquire(blocking=False):
             raise RuntimeError(ENTERED_BEFORE)
+        asked_at = self._asked_at or the_loop().time()
         # The client's own timeout ends a single try: an outage must not look as if somebody else did the work.
-        limit = asyncio.timeout(max(self._timeout, ASK_S) if self._timeout else None)
+        limit = asyncio.timeout_at(asked_at + max(self._timeout, ASK_S) if self._timeout else None)
         try:
             async with limit:
-                lease = await self._acquire(limit)
+                lease = await self._acquire(limit, None if self._timeout is None else asked_at + self._timeout)
         except (Exception, asyncio.CancelledError) as problem:
-            if (place := self._lease or self._joining) is not None and (leaving := place.give_up()) is not None:
+            if (leaving := self._leave()) is not None:
                 await asyncio.wait((leaving,), timeout=LEAVE_S)
             if isinstance(problem, TimeoutError):
                 raise TimeoutError(self._obstacle) from None
@@ -225,7 +257,7 @@ class AsyncLock:
             raise RuntimeError(msg)
         # One of its own: that of an interrupted call may still be leaving the queue.
         turn = AsyncLock(self._client, self._name, self._ttl, wait_s if blocking else 0)
-        holding = Holding(turn._take)
+        holding = turn._holding()
         try:
             yield holding
         except BaseException as problem:
@@ -274,9 +306,8 @@ class AsyncLock:
         tr.client.require(self._queue.pack(self.token), family=LOCKS, otherwise=LeaseLostError(text))
         return MayBeAwaited(tr.client.check_required)
 
-    async def _acquire(self, limit: asyncio.Timeout) -> Renewal:
+    async def _acquire(self, limit: asyncio.Timeout, due: float | None) -> Renewal:
         """Wait until it is the first in the queue, through any outage. Whoever loses its place joins again."""
-        due = None if self._timeout is None else asyncio.get_running_loop().time() + self._timeout
         warned = False
         while True:
             try:
@@ -305,23 +336,15 @@ class AsyncLock:
 
     async def _join(self) -> tuple[Renewal, bool]:
         """Get a lease, and with it the last place in the queue; and whether that is known to be the first one."""
-        holder = json.dumps(holder_name()).encode()
-        if self._joining is None and Joining.is_possible(self._client):
-            self._joining = Joining(self._client, self._queue.prefix, holder, self._ttl)
-        if self._joining is None:
-            lease = self._lease = await Renewal.grant(self._client, self._ttl)
-        else:
-            lease, reply = await self._joining.send()
-            self._lease, self._joining = lease, None
-            if reply.place is not None:  # else the cluster was replaced by one of 0.2.0, which only grants
-                self._number = reply.place
-                return lease, bool(reply.first)
+        if self._joining is not None or Joining.is_possible(self._client):
+            return await self._join_at_once()
+        lease = self._lease = await Renewal.grant(self._client, self._ttl)
 
         async def stand_behind(tr: Transaction) -> int:
             # Of two that join at once, one has to begin again because of this read.
             await tr.get_range(*self._queue.range(), limit=1, reverse=True, family=LOCKS)
             number = await tr.get_read_version()  # these grow, so they number those who come
-            tr.set(self._queue.pack(number), holder, lease=lease.id, family=LOCKS)
+            tr.set(self._queue.pack(number), _holder(), lease=lease.id, family=LOCKS)
             return number
 
         try:
@@ -331,6 +354,14 @@ class AsyncLock:
             self._lease = None
             raise
         return lease, False
+
+    async def _join_at_once(self, timeout_s: float | None = None) -> tuple[Renewal, bool]:
+        """Do that with one request."""
+        self._joining = self._joining or Joining(self._client, self._queue.prefix, _holder(), self._ttl)
+        lease, reply = await self._joining.send(timeout_s)
+        # A node of 0.2.0 has only granted the lease: then the place is not found, and this program joins again.
+        self._lease, self._number, self._joining = lease, reply.place or 0, None
+        return lease, bool(reply.first)
 
     async def _ahead(self, tr: Transaction) -> tuple[bytes, int] | None:
         """The key directly before its own in the queue, if any, and the version at which it was there."""

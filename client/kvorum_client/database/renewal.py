@@ -14,6 +14,7 @@ from kvorum_client.errors import (
     OutcomeUnknownError,
     TransactionTooOldError,
 )
+from kvorum_client.inline import here, on_loop
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -40,8 +41,17 @@ def is_transient(problem: KvorumError) -> bool:
     )
 
 
+def the_loop() -> asyncio.AbstractEventLoop:
+    """The running one, or that which serves a coroutine that runs `inline`."""
+    return asyncio.get_running_loop() if here.host is None else here.host.loop
+
+
 class Renewal:
-    """Renews a lease through any outage, until it is stopped or the cluster says that the lease has ended."""
+    """
+    Renews a lease through any outage, until it is stopped or the cluster says that the lease has ended.
+
+    It can be made, begun and ended `inline`; whoever makes it there calls `keep`, once an interrupt cannot lose it.
+    """
 
     def __init__(self, client: KvorumClient, lease: int, ttl: float, sent: float) -> None:
         self.id = lease
@@ -49,15 +59,17 @@ class Renewal:
         self._ttl = ttl
         self._sent = sent
         """When the latest grant or renewal was sent that the cluster has acknowledged."""
-        self._loop = asyncio.get_running_loop()
+        self._loop = the_loop()
         self._process = os.getpid()
         self._alarm: asyncio.Timeout | None = None
         """Cancels the block, if that runs in a task."""
         self._begun = self._stopped = self._ran_out = False
         self._task: asyncio.Task[None] | None = None
         """Renews or revokes it; most leases of locks end before they need one."""
-        self._timer = self._loop.call_at(self._next_renewal, self._start)
+        self._timer: asyncio.TimerHandle | None = None
         """Starts that task; afterwards it stands in for the alarm of a block that has none."""
+        if here.host is None:
+            self.keep()
 
     @classmethod
     async def grant(cls, client: KvorumClient, ttl: float) -> Self:
@@ -89,15 +101,35 @@ class Renewal:
     def _next_renewal(self) -> float:
         return max(self._loop.time() + PAUSE_S, self._sent + self._ttl / RENEWALS)
 
+    def _soon(self, work: Callable[[], object]) -> None:
+        """Do something on the loop, without waiting for its thread."""
+        if here.host is None:
+            work()
+        else:
+            self._loop.call_soon_threadsafe(work)
+
+    def _set_timer(self, when: float, work: Callable[[], None]) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        if not self._stopped:
+            self._timer = self._loop.call_at(when, work)
+
+    def keep(self) -> None:
+        """Have it renewed in time."""
+        self._soon(lambda: self._set_timer(self._next_renewal, self._start))
+
     def _start(self) -> None:
         self._task = asyncio.create_task(self._keep())
         self._set_alarm(self._end)
 
     def _stop(self) -> None:
         self._stopped = True
-        self._timer.cancel()
-        if self._task is not None:
-            self._task.cancel()
+        self._soon(self._cancel)
+
+    def _cancel(self) -> None:
+        for pending in (self._timer, self._task):
+            if pending is not None:
+                pending.cancel()
 
     async def _keep(self) -> None:
         while True:
@@ -125,8 +157,7 @@ class Renewal:
             if not self._alarm.expired():
                 self._alarm.reschedule(when)
         elif self._begun and self._task is not None:
-            self._timer.cancel()
-            self._timer = self._loop.call_at(when, self._run_out)
+            self._set_timer(when, self._run_out)
 
     def _run_out(self) -> None:
         self._ran_out = True
@@ -135,7 +166,8 @@ class Renewal:
     def begin(self) -> None:
         """Begin a block that is no task's: only `lost` and `end` tell if the lease does not last."""
         self._begun = True
-        self._set_alarm(self._end)
+        if self._task is not None:
+            self._soon(lambda: self._set_alarm(self._end))
 
     async def begin_block(self) -> None:
         """From now on the running task is cancelled before the lease can end."""
@@ -169,7 +201,7 @@ class Renewal:
                 msg = "the lease had ended in the cluster before its block did"
                 raise _lost(msg) from None
         except KvorumError:
-            self.give_up()
+            self._soon(self.give_up)
             if problem is None:
                 raise
 
@@ -190,10 +222,24 @@ class Renewal:
 
 
 class Holding:
-    """The block of a lease or a lock that belongs to no task, so that any task or thread can begin and end it."""
+    """
+    The block of a lease or a lock that belongs to no task, so that any task or thread can begin and end it.
 
-    def __init__(self, take: Callable[[], Awaitable[Renewal]]) -> None:
+    Args:
+        take: Gets the lease, on the loop; if it fails it leaves nothing behind.
+        take_at_once: Tries that `inline` first.
+        leave: Undoes what that try has done.
+    """
+
+    def __init__(
+        self,
+        take: Callable[[], Awaitable[Renewal]],
+        take_at_once: Callable[[], Awaitable[Renewal | None]] | None = None,
+        leave: Callable[[], asyncio.Task[None] | None] = lambda: None,
+    ) -> None:
         self._take = take
+        self._take_at_once = take_at_once
+        self._leave = leave
         self._lease: Renewal | None = None
         self._busy: asyncio.Task[object] | None = None
         """The last one that has taken or revoked the lease."""
@@ -201,6 +247,15 @@ class Holding:
 
     async def begin(self) -> None:
         """Wait until the block has begun."""
+        if here.host is not None and self._take_at_once is not None and (lease := await self._take_at_once()):
+            self._lease = lease
+            lease.begin()
+        else:
+            await on_loop(self._begin_on_loop())
+
+    async def _begin_on_loop(self) -> None:
+        if self._given_up:
+            return
         self._busy = asyncio.current_task()
         self._lease = await self._take()
         self._lease.begin()
@@ -213,6 +268,8 @@ class Holding:
         lease, self._lease = self._lease, None
         if lease is not None:
             self._busy = lease.give_up()
+        elif self._busy is None:
+            self._busy = self._leave()
 
     async def given_up(self, within_s: float) -> None:
         """Wait until it is out of the queue: the program may close the database next."""
@@ -225,7 +282,8 @@ class Holding:
         try:
             await self._lease.end()
         except asyncio.CancelledError:
-            self.give_up()
+            if here.host is None:  # else the blocking caller has the loop do that
+                self.give_up()
             raise
 
 

@@ -1,0 +1,43 @@
+"""A blocking caller takes and releases a free lock in its own thread; on ``memory:``."""
+
+from __future__ import annotations
+
+import pytest
+
+import kvorum
+from kvorum_client.database.joining import Joining
+from kvorum_client.database.loop_thread import LoopThread
+
+
+@pytest.fixture
+def db():
+    with kvorum.connect("memory:") as opened:
+        opened.ping()
+        yield opened
+
+
+def test_free_lock_begins_no_coroutine_of_its_own_on_the_loop(db, monkeypatch):
+    """One that is held does, and leaves the queue when its time is over."""
+    handed, call = [], LoopThread.call
+    monkeypatch.setattr(LoopThread, "call", lambda self, work: handed.append(work.__qualname__) or call(self, work))
+    with db.lock("job") as lock:
+        assert not [name for name in handed if not name.startswith("DirectCaller")]
+        assert not db.lock("job").acquire(timeout=0.01)
+        assert "Holding._begin_on_loop" in handed
+        assert db.lock("job").holder().token == lock.token
+    assert not db.lock("job").locked()
+
+
+def test_interrupt_before_the_lease_is_known_leaves_no_place(db, monkeypatch):
+    """The request is sent again, to find out which lease to revoke."""
+    close = Joining._close
+
+    def interrupted(_):
+        monkeypatch.setattr(Joining, "_close", close)
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(Joining, "_close", interrupted)
+    with pytest.raises(KeyboardInterrupt):
+        db.lock("job", ttl=600).acquire()
+    with db.lock("job", timeout=30):
+        pass
