@@ -193,6 +193,7 @@ def test_chart_is_stored_as_rendered_for_flux_and_argo_cd(release: Release, tmp_
     run(["helm", "package", str(CHART), "--version", "0.3.0+fff783d", "--destination", str(tmp_path)])
     values = "leaderService.enabled=true,backup.schedule=17 * * * *"
     objects = rendered(release, "--set", values, name="a" * 53, chart=next(tmp_path.glob("*.tgz")))
+    release.kubectl.apply(*(each for each in objects if each["kind"] == "ServiceAccount"))  # a pod's must exist
 
     assert {"StatefulSet", "CronJob", "Job", "Pod"} <= {each["kind"] for each in objects}
     assert missing(objects, accepted(release, objects)) == []
