@@ -30,6 +30,8 @@ jobs:
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # the upgrade scenarios build earlier releases from the history
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"

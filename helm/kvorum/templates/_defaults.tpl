@@ -14,13 +14,16 @@ from added-values.yaml. Older values are left alone: where one is missing, someb
 {{- include "kvorum.keepTlsStep" . -}}
 {{- end -}}
 
-{{/* Adds the keys that are missing: (list VALUES DEFAULTS). Helm's merge would also replace false, 0 and "". */}}
+{{/*
+Adds the keys that are missing: (list VALUES DEFAULTS). Helm's merge would also replace false, 0 and "". Resources count
+as one value, so that a limit can be set to null.
+*/}}
 {{- define "kvorum.fill" -}}
 {{- $values := index . 0 -}}
 {{- range $key, $default := index . 1 -}}
 {{- if kindIs "invalid" (index $values $key) -}}
 {{- $_ := set $values $key $default -}}
-{{- else if and (kindIs "map" $default) (kindIs "map" (index $values $key)) -}}
+{{- else if and (kindIs "map" $default) (kindIs "map" (index $values $key)) (ne $key "resources") -}}
 {{- include "kvorum.fill" (list (index $values $key) $default) -}}
 {{- end -}}
 {{- end -}}
