@@ -54,6 +54,9 @@ class _ForApply(NamedTuple):
 ASK_AGAIN_S: Final = 0.5
 """A question to the leader without an answer for this long is asked again: the answer may be lost with its own link."""
 
+SAY_WAITING_S: Final = 0.05
+"""The shortest time between two questions whose only purpose is to tell the leader that clients wait here."""
+
 _LATE: Final = Refusal(ErrorCode.TIMEOUT, "the read was not finished in time; retry")
 
 
@@ -104,6 +107,7 @@ class Reads:
         self._numbers = count(first_request)
         self._arrivals = count()
         self._for_apply: list[_ForApply] = []
+        self._said_waiting_at = float("-inf")
         self._closed: Refusal | None = None
 
     @property
@@ -257,6 +261,14 @@ class Reads:
             pending.refused(self._closed)
             return
         heapq.heappush(self._for_apply, _ForApply(index, next(self._arrivals), expires, refusal, pending))
+        self._say_waiting(self._clock())
+
+    def _say_waiting(self, now: float) -> None:
+        """A busy leader holds nothing back from a follower that asks (`raft.pace`); the answer is of no interest."""
+        leader = self._standing.leader
+        if now - self._said_waiting_at >= SAY_WAITING_S and leader is not None and leader != self._standing.node_id:
+            self._said_waiting_at = now
+            self._send(leader, frames.READ_INDEX, frames.encode_read(next(self._numbers), confirm=False))
 
     def applied(self, index: Index) -> None:
         """This node now shows everything up to ``index``."""
@@ -291,6 +303,8 @@ class Reads:
             heapq.heapify(self._for_apply)
             for entry in overdue:
                 entry.pending.refused(entry.refusal)
+        if self._for_apply:
+            self._say_waiting(now)
 
     def _is_late(self, waiting: _Waiting, now: float) -> bool:
         _, received, deadline, _ = waiting

@@ -17,7 +17,7 @@ from kvorum.core.machine import DropReads, Role, ServeReads
 from kvorum.raft.followers import Followers
 from kvorum.raft.membership import change_flaw
 from kvorum.raft.messages import AppendRequest, CommitNotice, Heartbeat, TimeoutNow
-from kvorum.raft.pace import HELD_BYTES_MAX, Pace
+from kvorum.raft.pace import AWAITED_S, HELD_BYTES_MAX, Pace
 from kvorum.raft.progress import PROBE, REPLICATE, SNAPSHOT
 from kvorum.raft.quorum import agreed_index
 from kvorum.raft.transfer import Transfer, most_up_to_date
@@ -300,11 +300,11 @@ class Replicator(Followers):
     # --- what was held back -----------------------------------------------------------------------
 
     def peer_waits(self, peer: NodeId) -> None:
-        """Hold nothing back from this follower, for a heartbeat interval."""
+        """Hold nothing back from this follower for a while."""
         state = self._state
         progress = self._progress.get(peer)
         if progress is not None:
-            progress.awaited_until = state.clock + state.settings.heartbeat_s
+            progress.awaited_until = state.clock + AWAITED_S
             if self._pace.holds:
                 self.commit_to_tell = True
                 self._fill(progress)
