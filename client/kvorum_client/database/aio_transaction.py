@@ -215,7 +215,7 @@ class AsyncTransaction(AsyncReadTransaction):
         is_written, value = self.client.written(packed)
         if is_written:
             _check_number(self.codec, key, value)
-        elif isinstance(amount, int) and _counts_as_the_cluster(self.codec):
+        elif type(amount) is int and _counts_as_the_cluster(self.codec):
             check = partial(_check_number, self.codec, key)
             if self.client._add_to_counter(packed, amount, check):  # noqa: SLF001 - of this package
                 return

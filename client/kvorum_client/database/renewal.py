@@ -254,11 +254,10 @@ class Holding:
             await on_loop(self._begin_on_loop())
 
     async def _begin_on_loop(self) -> None:
-        if self._given_up:
-            return
-        self._busy = asyncio.current_task()
-        self._lease = await self._take()
-        self._lease.begin()
+        if not self._given_up:
+            self._busy = asyncio.current_task()
+            self._lease = await self._take()
+            self._lease.begin()
         if self._given_up:
             self.give_up()
 
