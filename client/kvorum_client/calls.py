@@ -196,6 +196,11 @@ class Caller:
         """Whether `close` was called."""
         return self._closed
 
+    @property
+    def takes_calls(self) -> bool:
+        """False once it is closed, and while calls wait for the start of a watch."""
+        return not (self._closed or self._starts.pending)
+
     def waiting(self) -> contextlib.AbstractContextManager[object]:
         """Inside of it something waits for the cluster; the application is told why."""
         return self._waiting or _NOBODY_ASKS

@@ -7,13 +7,14 @@ State that several callers share is changed only there, so an exception from a s
 
 from __future__ import annotations
 
+import sys
 import threading
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 if TYPE_CHECKING:
     import asyncio
     import selectors
-    from collections.abc import Coroutine
+    from collections.abc import AsyncIterator, Coroutine
 
 T = TypeVar("T")
 
@@ -58,3 +59,15 @@ async def on_loop(work: Coroutine[Any, Any, T]) -> T:
     """Await a coroutine that needs the event loop."""
     host = here.host
     return await work if host is None else host.call(work)
+
+
+async def next_of(items: AsyncIterator[T]) -> T | None:
+    """The next item, or None. An event loop of the caller's thread must not learn of generators: its end ends them."""
+    if here.host is None:
+        return await anext(items, None)
+    hooks = sys.get_asyncgen_hooks()
+    try:
+        sys.set_asyncgen_hooks(None, None)
+        return await anext(items, None)
+    finally:
+        sys.set_asyncgen_hooks(*hooks)

@@ -14,6 +14,7 @@ from kvorum_client.database.given import age_of, keys_of, lifetime, pairs_of, ti
 from kvorum_client.database.loop_thread import loop_thread
 from kvorum_client.database.swap import Swap
 from kvorum_client.errors import ConflictError, KvorumError
+from kvorum_client.inline import next_of
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator
@@ -236,11 +237,7 @@ class Database:
 
     def _steps(self, pages: AsyncIterator[list[T]]) -> Iterator[list[T]]:
         run = self._thread.run
-
-        async def following() -> list[T] | None:
-            return await anext(pages, None)
-
-        while (page := run(following())) is not None:
+        while (page := run(next_of(pages))) is not None:
             yield page
 
     def count(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> int:

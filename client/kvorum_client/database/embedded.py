@@ -109,7 +109,7 @@ class EmbeddedClient(OwnedClient):
 
     async def get(self, key: Data, *, max_age_s: float | None = None, **options: Any) -> bytes | None:
         """See `KvorumClient.get`. Where the store is in this process, the caller reads it."""
-        if max_age_s is None and not options and type(key) is bytes and not self._observed and not self._caller.closed:
+        if max_age_s is None and not options and type(key) is bytes and not self._observed and self._caller.takes_calls:
             if here.host is None:
                 await asyncio.sleep(0)  # a task that asks in a loop must not keep the others from running
             try:

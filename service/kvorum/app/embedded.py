@@ -18,6 +18,7 @@ import socket
 import sys
 import tempfile
 import threading
+import traceback
 import weakref
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from pathlib import Path
@@ -95,6 +96,12 @@ class _Executor(ThreadPoolExecutor):
         except Exception as error:  # noqa: BLE001 - belongs to whoever waits for it
             done.set_exception(error)
         return done
+
+
+def _is_of_the_store(error: Exception) -> bool:
+    """False for what a signal handler has raised. The type does not tell: the engine raises a bare Exception too."""
+    *_, (frame, _) = traceback.walk_tb(error.__traceback__)
+    return str(frame.f_globals.get("__name__")).startswith("kvorum.")
 
 
 class EmbeddedNode:
@@ -264,7 +271,7 @@ class EmbeddedNode:
                 return store.get(b"", key)
             except Exception as error:
                 # The engine is closed by now, or has failed; or a large value was swept between its two rows.
-                if self._serves() and type(error) not in {Exception, AssertionError}:
+                if not _is_of_the_store(error):
                     raise
         raise LookupError
 
