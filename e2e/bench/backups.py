@@ -36,6 +36,7 @@ if TYPE_CHECKING:
 
 COMMIT_BYTES = 500_000
 COMMITS_AT_ONCE = 4
+CALLS_AT_ONCE = 16
 MEMORY_MIB_MAX = 300
 P99_RATIO_MAX = 2.0
 GROWTH_MAX = 1.2
@@ -65,10 +66,13 @@ class Bench:
 
     def later_tools(self, prefix: str, scratch: Path) -> dict[str, list[object]]:
         """What runs after each save, in this order; the scratch directory is emptied after all of them."""
+        lines = [scratch / "keys.jsonl", "--url", f"kvorum://{self._cluster.leader}"]
         source = [prefix, "--identity", self._folder / "key"]
         return {
             "restore": ["snapshot", "restore", *source, "--db-path", scratch / "restored"],
             "prove": ["snapshot", "prove", *source, "--scratch", scratch],
+            "export": ["export", *lines],
+            "import": ["import", *lines],  # into the same cluster, so that the tool's memory is its own
         }
 
     async def run(self) -> None:
@@ -105,10 +109,12 @@ class Bench:
 
     async def _p99_during(self, work: Awaitable[None], endpoint: str) -> float:
         latencies: list[float] = []
+        room = asyncio.Semaphore(CALLS_AT_ONCE)
 
         async def call(number: int, due: float) -> None:
             key = b"probe/%d" % (number // 2 % 100)
-            await (client.get(key) if number % 2 else client.set(key, bytes(100)))
+            async with room:
+                await (client.get(key) if number % 2 else client.set(key, bytes(100)))
             latencies.append(time.monotonic() - due)
 
         async with KvorumClient([endpoint], timeout_s=60.0) as client, asyncio.TaskGroup() as calls:
@@ -163,6 +169,9 @@ def main() -> int:
                 weed.kill()
     except (BenchError, ClusterError, KvorumError, OSError) as error:
         print(f"backups: {error}", file=sys.stderr)
+        return 2
+    except ExceptionGroup as errors:
+        print(f"backups: {errors.exceptions[0]}", file=sys.stderr)
         return 2
     except KeyboardInterrupt:
         return 130

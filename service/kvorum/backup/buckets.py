@@ -74,7 +74,7 @@ class Bucket:
             for name in reversed(names.split())
             if (value := environment.get(name, "").strip())  # a Secret made from a file ends with a line break
         }
-        if not cloud_credentials and not any(config.keys() >= set(settings) for settings in keys):
+        if not cloud_credentials and not any(all(map(config.get, settings)) for settings in keys):
             usual = " and ".join(variables[setting].split()[0] for setting in keys[0])
             message = (
                 f"no keys for {self._url}: set {usual}, or let kvorum look for the credentials of this machine or "
