@@ -41,6 +41,7 @@ class Joining:
         self._sent = 0.0
         """When it was sent first."""
         self._may_be_done = False
+        self._undoing: asyncio.Task[None] | None = None
 
     @staticmethod
     def is_possible(client: KvorumClient) -> bool:
@@ -80,7 +81,8 @@ class Joining:
             self._close()
             return None
         _in_doubt.add(self._caller)
-        return asyncio.create_task(self._undo())
+        self._undoing = asyncio.create_task(self._undo())
+        return self._undoing
 
     async def _undo(self) -> None:
         try:

@@ -330,7 +330,7 @@ blocking.LEAVE_S = leases.LEAVE_S = 60  # the machine may be slow
 signal.signal(signal.SIGALRM, lambda *_: sys.exit())
 class Alarm(kvorum.Observer):
     def call_begun(self, method, family):
-        if method == "snapshotGetRange":
+        if method == "getRange":
             signal.alarm(1)
 with kvorum.connect(sys.argv[1], observer=Alarm()) as db, db.lock("standby", ttl=600):
     print("entered")
