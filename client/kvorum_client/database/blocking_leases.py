@@ -125,4 +125,4 @@ class Lock(_Held):
     def confirm(self, tr: Transaction) -> None:
         """Have a transaction commit only if this program holds the lock; raises LeaseLostError if it does not."""
         must_be_transaction(tr, Transaction)
-        self._thread.here().call(self.lock.confirm(tr.transaction))
+        tr._thread.run(self.lock.confirm(tr.transaction))  # noqa: SLF001 - in turn with its reads and its commit

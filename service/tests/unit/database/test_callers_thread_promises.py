@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import signal
+import threading
 
 import pytest
 
 import kvorum
 from kvorum_client import reads
+from kvorum_client.direct import DirectCaller
+from kvorum_client.inline import on_loop
 
 
 def test_embedded_get_waits_for_the_start_of_a_watch():
@@ -63,3 +66,26 @@ def test_embedded_get_passes_on_what_a_signal_handler_raises(monkeypatch):
                 db.get("colour")
         finally:
             signal.signal(signal.SIGUSR1, before)
+
+
+def test_commit_waits_for_the_confirm_of_another_thread(monkeypatch):
+    """As it does for any read that is under way."""
+    asking, call = threading.Event(), DirectCaller.call
+
+    async def slowly(*arguments, **options):
+        if not asking.is_set():
+            asking.set()
+            await on_loop(asyncio.sleep(0.1))
+        return await call(*arguments, **options)
+
+    def body(tr):
+        tr.set("colour", "red")
+        monkeypatch.setattr(DirectCaller, "call", slowly)
+        thread = threading.Thread(target=lock.confirm, args=(tr,))
+        thread.start()
+        assert asking.wait(30)
+        return thread
+
+    with kvorum.connect("memory:") as db, db.lock("job", ttl=600) as lock:
+        db.run(body).join()
+        assert db.get("colour") == "red"
