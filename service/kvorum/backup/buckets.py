@@ -47,7 +47,7 @@ _VARIABLES: Final = {
     },
 }
 """Settings of obstore, and the variables that give each. It reads further ones from the process's environment."""
-_STATIC_KEYS: Final = {
+_STATIC_KEYS: Final[dict[str, list[tuple[str, ...]]]] = {
     "s3": [("access_key_id", "secret_access_key")],
     "gs": [("service_account_key",), ("service_account",), ("application_credentials",)],
     "az": [("account_key",), ("sas_key",), ("client_id", "client_secret", "tenant_id")],
