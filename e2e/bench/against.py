@@ -52,7 +52,8 @@ def main() -> int:
         with contextlib.ExitStack() as stack:
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="kvorum-bench-", dir=options.dir)))
             earlier = stack.enter_context(Earlier(folder, commit))
-            bench = Bench(Generator(folder), [stack.enter_context(Kvorum(folder)), earlier], options)
+            present = stack.enter_context(Kvorum(folder))
+            bench = Bench(Generator(folder), [present, earlier], options)
             bench.preload()
             for work in options.only:
                 for connections in options.connections:
@@ -60,6 +61,8 @@ def main() -> int:
                     print(f"\n{work}, against {commit}")
                     print(pair_lines(row, (Kvorum.name, Earlier.name)), end="")
                     print(f"   p50 x {row['ratios']['p50_ms']:.2f}", flush=True)
+            ours, theirs = max(present.resident_mib()), max(earlier.resident_mib())
+            print(f"\nlargest node: kvorum {ours:.0f} MiB   earlier {theirs:.0f} MiB   x {ours / theirs:.2f}")
     except (BenchError, ClusterError, subprocess.CalledProcessError) as error:
         print(f"bench: {error}", file=sys.stderr)
         return 1

@@ -45,7 +45,7 @@ SERVERS: Final = {
     "redis": ("redis-server", (7, 2), "conda-forge has it"),
 }
 WARM_UP_S: Final = 0.1
-SETTLE_S_MAX: Final = 45.0
+SETTLE_S_MAX: Final = 600.0
 
 
 def server_version(program: str) -> str:
@@ -164,8 +164,8 @@ def settle(stores: list[Store]) -> None:
     deadline = time.monotonic() + SETTLE_S_MAX
     while time.monotonic() < deadline:
         before = sum(store.cpu_seconds() for store in stores)
-        time.sleep(0.5)
-        if sum(store.cpu_seconds() for store in stores) - before < 0.1:
+        time.sleep(5)  # longer than the pause between two passes of kvorum's sweep
+        if sum(store.cpu_seconds() for store in stores) - before < 0.6:
             return
     print(f"the servers are still busy {SETTLE_S_MAX:.0f} s after their start; measuring anyway", flush=True)
 
