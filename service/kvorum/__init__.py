@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from kvorum_client.database import *  # noqa: F403
+    from kvorum_client.recipes import *  # noqa: F403
 
 __version__ = "0.3.0"
 _FUNCTIONS = ("connect", "connect_async", "transactional")
@@ -35,9 +36,13 @@ def __getattr__(name: str) -> Any:
     if name in _FUNCTIONS or name == "__all__" or name[:1].isupper():
         from importlib import import_module  # noqa: PLC0415
 
-        client = import_module("kvorum_client.database")
-        if name == "__all__" or name in client.__all__:
-            return getattr(client, name)
+        names: list[str] = []
+        for package in map(import_module, ("kvorum_client.database", "kvorum_client.recipes")):
+            if name in package.__all__:
+                return getattr(package, name)
+            names += package.__all__
+        if name == "__all__":
+            return names
     msg = f"module 'kvorum' has no attribute {name!r}"
     raise AttributeError(msg)
 

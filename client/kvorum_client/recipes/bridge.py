@@ -1,0 +1,143 @@
+"""
+Runs the async logic of a recipe for a caller without asyncio.
+
+That logic may await the calls of `AsyncDatabase` and `AsyncTransaction`, `sleep`, and a `Bridge.handler`. Whatever else
+needs an event loop (watches, leases, locks, timeouts, tasks) stands in a coroutine that it awaits through `on_loop`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+
+from kvorum_client.database.aio import AsyncDatabase
+from kvorum_client.database.aio_transaction import AsyncTransaction
+from kvorum_client.database.blocking import Database
+from kvorum_client.database.blocking_transaction import OneAtATime, Transaction
+from kvorum_client.database.renewal import the_loop
+from kvorum_client.inline import here, on_loop
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine
+
+    from kvorum_client.database.loop_thread import LoopThread
+
+__all__ = ["Bridge", "monotonic", "must_be_async", "on_loop", "sleep"]
+
+T = TypeVar("T")
+
+_Errand: TypeAlias = "tuple[Callable[[], Any], asyncio.Future[tuple[Any, BaseException | None]]]"
+"""A function for the caller's thread, and where its result or its exception goes."""
+
+_errands: ContextVar[asyncio.Queue[_Errand | None]] = ContextVar("errands")
+
+
+async def sleep(seconds: float) -> None:
+    """Do `asyncio.sleep`, on either face."""
+    await on_loop(asyncio.sleep(seconds))
+
+
+def monotonic() -> float:
+    """The time of the event loop, on either face."""
+    return the_loop().time()
+
+
+def must_be_async(db: object) -> AsyncDatabase:
+    """The database of an async recipe."""
+    if not isinstance(db, AsyncDatabase):
+        msg = f"this needs what connect_async gives, not {type(db).__name__}; with connect, take the name without Async"
+        raise TypeError(msg)
+    return db
+
+
+class Bridge:
+    """What the blocking face of a recipe has of its database. It goes on working in a forked child."""
+
+    def __init__(self, db: Database) -> None:
+        if not isinstance(db, Database):
+            msg = f"this needs what connect gives, not {type(db).__name__}; with connect_async, take the Async class"
+            raise TypeError(msg)
+        self._blocking = db
+        self.db = db.db
+        """For the logic."""
+
+    @property
+    def thread(self) -> LoopThread:
+        """The loop of this process."""
+        return self._blocking._thread  # noqa: SLF001 - of this package
+
+    def run(self, work: Coroutine[Any, Any, T]) -> T:
+        """Run logic that calls no handler: in this thread, where that is possible."""
+        return self.thread.run(work)
+
+    def call(self, work: Coroutine[Any, Any, T]) -> T:
+        """Run all of it on the loop; an interrupt cancels it."""
+        return self.thread.call(work)
+
+    def drive(self, work: Coroutine[Any, Any, T]) -> T:
+        """Like `run`, for logic that awaits a `handler`; it must not do that inside of `on_loop`."""
+        thread = self.thread
+        if thread.selector is not None:
+            return thread.run(work)
+        task, errands = thread.call(_begin(work))  # beside gevent, and on Windows
+        try:
+            while (errand := thread.call(errands.get())) is not None:
+                function, answer = errand
+                try:
+                    outcome: tuple[Any, BaseException | None] = function(), None
+                except Exception as problem:  # noqa: BLE001 - raised in the logic
+                    outcome = None, problem
+                thread.loop.call_soon_threadsafe(_answer, answer, outcome)
+        except BaseException:
+            thread.loop.call_soon_threadsafe(task.cancel)
+            raise
+        return task.result()
+
+    def handler(self, function: Callable[..., T]) -> Callable[..., Coroutine[Any, Any, T]]:
+        """A program's function as logic awaits it. It runs in the thread of `drive`, with blocking transactions."""
+
+        def blocking(*arguments: Any) -> T:
+            result = function(
+                *(Transaction(a, OneAtATime(self.thread)) if isinstance(a, AsyncTransaction) else a for a in arguments)
+            )
+            if inspect.iscoroutine(result) or inspect.isgenerator(result):
+                result.close()
+                msg = f"{function!r} is async or a generator: pass an ordinary function, or use connect_async"
+                raise TypeError(msg)
+            return result
+
+        async def awaited(*arguments: Any) -> T:
+            host = here.host
+            if host is None:
+                return await _send(lambda: blocking(*arguments))
+            try:
+                here.host = None  # the function may run an event loop of its own
+                return blocking(*arguments)
+            finally:
+                here.host = host
+
+        return awaited
+
+
+async def _begin(work: Coroutine[Any, Any, T]) -> tuple[asyncio.Task[T], asyncio.Queue[_Errand | None]]:
+    errands: asyncio.Queue[_Errand | None] = asyncio.Queue()
+    _errands.set(errands)
+    task = asyncio.create_task(work)
+    task.add_done_callback(lambda _: errands.put_nowait(None))
+    return task, errands
+
+
+async def _send(function: Callable[[], T]) -> T:
+    answer: asyncio.Future[tuple[T, BaseException | None]] = asyncio.get_running_loop().create_future()
+    _errands.get().put_nowait((function, answer))
+    result, problem = await answer
+    if problem is not None:
+        raise problem
+    return result
+
+
+def _answer(answer: asyncio.Future[T], outcome: T) -> None:
+    if not answer.done():
+        answer.set_result(outcome)

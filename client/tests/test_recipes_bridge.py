@@ -1,0 +1,30 @@
+import threading
+
+import pytest
+
+import kvorum
+from kvorum_client.recipes.bridge import Bridge, sleep
+
+
+@pytest.mark.parametrize("inline", [True, False])
+def test_handlers_run_in_the_thread_of_the_caller(inline, monkeypatch):
+    """Async logic calls a blocking handler in the caller's thread, also where the logic has to run on the loop."""
+    with kvorum.connect("memory:") as db:
+        bridge = Bridge(db)
+        if not inline:
+            monkeypatch.setattr(bridge.thread, "selector", None)
+
+        def count(tr):
+            tr.set("n", tr.get("n", 0) + 1)
+            return threading.current_thread()
+
+        async def logic(handler):
+            await sleep(0)
+            return await bridge.db.run(handler)
+
+        assert bridge.drive(logic(bridge.handler(count))) is threading.current_thread()
+        assert db.get("n") == 1
+        with pytest.raises(ZeroDivisionError):
+            bridge.drive(logic(bridge.handler(lambda tr: 1 / 0)))
+        with pytest.raises(TypeError, match="is async"):
+            bridge.drive(logic(bridge.handler(logic)))
