@@ -74,6 +74,10 @@ class Bucket:
             for name in reversed(names.split())
             if (value := environment.get(name, "").strip())  # a Secret made from a file ends with a line break
         }
+        for setting, value in config.items():
+            if setting != "service_account_key" and not value.isprintable():
+                message = f"{variables[setting].replace(' ', ' or ')} must be one line of text, saved as UTF-8"
+                raise PlaceError(message)
         if not cloud_credentials and not any(all(map(config.get, settings)) for settings in keys):
             usual = " and ".join(variables[setting].split()[0] for setting in keys[0])
             message = (
@@ -139,7 +143,10 @@ class Bucket:
     def _failing(self, name: str, done: str) -> Iterator[None]:
         try:
             yield
-        except (BaseError, OSError, ValueError) as problem:
+        except BaseException as problem:
+            # obstore panics at a setting that it cannot put into a request; that class cannot be imported.
+            if not isinstance(problem, BaseError | OSError | ValueError) and type(problem).__name__ != "PanicException":
+                raise
             message = f"{self.show(name)} cannot be {done}: {_one_line(str(problem))}"
             raise PlaceError(message) from None
 

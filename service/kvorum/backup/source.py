@@ -125,7 +125,9 @@ def find_backup(
         if not (found := backups_in(folder)):
             message = f"there is no backup in {folder.show('')}"
             raise EmptyPrefixError(message)
-        name = found[-1].name
+        # Within a cluster the index decides: a stale save or a wrong clock gives older data a later time.
+        own = (each for each in found if each.cluster_id == found[-1].cluster_id)
+        name = max(own, key=lambda each: (each.index, each.time)).name
     if (size := folder.size(name)) is None:
         message = (
             f"{folder.show(name)} is no file; give a file that kvorum snapshot save wrote, or a directory or prefix "

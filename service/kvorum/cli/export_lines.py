@@ -103,21 +103,28 @@ class Reader:
         self.time_s: float | None = None
         """From when the times to live count, if the export says so."""
         self.family: str | None = None
+        self.subspaces: set[str] = set()
+        """From which the exports were taken."""
         self._is_open = False
 
     def __iter__(self) -> Iterator[Row]:
         """Raises LineError."""
+        is_empty = True
         try:
             while line := self._text.readline(LINE_CHARACTERS_MAX):
                 self.number += 1
                 self.characters += len(line)
                 if (row := self._read(line)) is not None:
+                    is_empty = False
                     yield row
         except (ValueError, TypeError, OverflowError) as problem:
             msg = f"line {self.number + isinstance(problem, UnicodeDecodeError)}: {problem}"
             raise LineError(msg) from None
         if self._is_open:
             msg = f"it was cut short after line {self.number}: its last line, with kvorum_end, is missing"
+            raise LineError(msg)
+        if is_empty and self.time_s is None:
+            msg = "it is empty"
             raise LineError(msg)
 
     def _read(self, line: str) -> Row | None:
@@ -150,6 +157,7 @@ class Reader:
         moment = datetime.fromisoformat(time)
         self.time_s = moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()
         self.family, self._is_open = family, True
+        self.subspaces.add(str(fields.get("subspace") or ""))
 
 
 def _refuse(text: str) -> NoReturn:

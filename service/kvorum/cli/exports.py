@@ -13,13 +13,14 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeVar
 
-from kvorum.backup.folders import Directory, name_is_taken
+from kvorum.backup.folders import Directory
 from kvorum.cli.encryption import tls, using
 from kvorum.cli.export_lines import first_line, last_line, line_of
 from kvorum.cli.notation import show_key
 from kvorum.cli.output import client_errors, fail, note, say_waiting, usage_error
 from kvorum.cli.progress import progress
 from kvorum.cli.snapshot_output import one_line_if_it_fails
+from kvorum.cli.snapshot_save import must_be_writable
 from kvorum.core.limits import KEY_BYTES_MAX
 from kvorum_client import TransactionTooOldError
 from kvorum_client.database.aio import open_database
@@ -83,8 +84,8 @@ class Export:
         self._subspace = subspace
         self._family = family
         self._force = force
-        if file != PIPE and not force and Path(file).exists():
-            fail(str(name_is_taken(file)))
+        if file != PIPE:
+            must_be_writable(Path(file), force=force, or_else="")
 
     def from_url(self, url: str, version: int | None) -> None:
         """At a version, or the newest."""

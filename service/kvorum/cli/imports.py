@@ -30,6 +30,16 @@ _Write = tuple[int, bytes, bytes, float | None, str | None]
 """Line, key, value, time to live, family."""
 
 
+def _must_not_be_above(target: str, origins: set[str]) -> None:
+    """Whoever forgets the subspace in the URL would delete the keys of all other applications."""
+    for origin in sorted(origins - {target}):
+        if not target or origin.startswith(f"{target}/"):
+            usage_error(
+                f"this is an export of {origin}, and --replace would delete all of {target or 'the database'}: "
+                "name the subspace in the URL or with --subspace, or leave --replace out"
+            )
+
+
 class Import:
     """See the module text."""
 
@@ -44,6 +54,7 @@ class Import:
         self._keep_expired = keep_expired
         self._persist = persist
         self._written = self._expired = 0
+        self._cleared = ""
 
     def run(self, output: OutputFormat, *, replace: bool) -> None:
         """Check a file whole, then write it; a pipe is checked as it comes."""
@@ -53,10 +64,12 @@ class Import:
         if replace and not is_file:
             usage_error("--replace needs a file, which is checked before anything is deleted")
         try:
-            size, families = self._check() if is_file else (None, set())
-            with opened(self._url, self._subspace, must_exist=False) as (runner, db, _):
+            size, families, origins = self._check() if is_file else (None, set(), set())
+            with opened(self._url, self._subspace, must_exist=False) as (runner, db, target):
                 if replace:
+                    _must_not_be_above(target, origins)
                     runner.run(self._clear(db, families))
+                    self._cleared = "the old keys are deleted, and "
                 with self._open() as file, progress("importing", size) as advanced:
                     reader, done = Reader(file), 0
                     for writes in self._commits(reader, db.space.prefix):
@@ -64,10 +77,10 @@ class Import:
                         advanced(reader.characters - done, self._written)
                         done = reader.characters
         except LineError as problem:
-            fail(f"{self._name}: {problem}; {self._written:,} keys were imported")
+            fail(f"{self._name}: {problem}; {self._cleared}{self._written:,} keys were imported")
         except SystemExit:
-            if self._written:
-                note(f"{self._written:,} keys were imported; the import can be repeated")
+            if self._written or self._cleared:
+                note(f"{self._cleared}{self._written:,} keys were imported; the import can be repeated")
             raise
         if output is OutputFormat.JSON:
             print_json({"imported": self._written, "expired": self._expired})
@@ -78,8 +91,8 @@ class Import:
     def _open(self) -> io.BufferedReader:
         return cast("io.BufferedReader", sys.stdin.buffer) if self._file == PIPE else Path(self._file).open("rb")
 
-    def _check(self) -> tuple[int, set[str | None]]:
-        """Characters of the file, and the families that it writes to."""
+    def _check(self) -> tuple[int, set[str | None], set[str]]:
+        """Characters of the file, the families that it writes to, and the subspaces that it was taken from."""
         families: set[str | None] = set()
         with self._open() as file, progress("checking", Path(self._file).stat().st_size) as advanced:
             reader, done = Reader(file), 0
@@ -88,10 +101,7 @@ class Import:
                 if not number % COMMIT_KEYS:
                     advanced(reader.characters - done)
                     done = reader.characters
-        if not families and reader.time_s is None:
-            msg = "it is empty"
-            raise LineError(msg)
-        return reader.characters, families or {self._family or reader.family}
+        return reader.characters, families or {self._family or reader.family}, reader.subspaces
 
     async def _clear(self, db: AsyncDatabase, families: set[str | None]) -> None:
         async with db.client.transaction() as transaction:

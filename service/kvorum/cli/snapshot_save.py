@@ -60,7 +60,7 @@ class SaveCommand:
         if folder is None and sys.stdout.isatty():
             usage_error("standard output is a terminal; pipe the backup into a program, or name a file")
         if isinstance(folder, Directory) and name:
-            _must_be_writable(folder.path / name, force=force)
+            must_be_writable(folder.path / name, force=force)
 
     def from_cluster(self, endpoints: str, https: str | None, *, stale: bool) -> None:
         """Save the data of the cluster; with ``stale``, whatever the first node that answers has."""
@@ -117,9 +117,10 @@ class SaveCommand:
                 fail(f"the backup is good, but old ones remain: {problem}")
 
 
-def _must_be_writable(path: Path, *, force: bool) -> None:
+def must_be_writable(path: Path, *, force: bool, or_else: str = ", or end with / to have one chosen") -> None:
+    """End the command unless a new file may get this name."""
     if path.is_dir():
-        usage_error(f"{path} is a directory; give the name of a file in it, or end with / to have one chosen")
+        usage_error(f"{path} is a directory; give the name of a file in it{or_else}")
     if path.exists() and not path.is_file():
         usage_error(f"{path} is no regular file, and would be replaced by one; give another name, or - for a pipe")
     if path.exists() and not force:

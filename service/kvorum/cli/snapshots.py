@@ -148,8 +148,10 @@ def _fill(backup: Backup, settings: Settings, *, keep_expired: bool) -> Manifest
 def _settings(config: Path | None, flags: Flags) -> Settings:
     from kvorum.config.load import load_settings
 
+    # That variable is an option of this command, and would count as a mistyped setting.
+    environment = {name: value for name, value in os.environ.items() if name != "KVORUM_CLOUD_CREDENTIALS"}
     try:
-        settings, warnings = load_settings(config_file=config, environment=os.environ, flags=flags)
+        settings, warnings = load_settings(config_file=config, environment=environment, flags=flags)
     except StartupError as problem:
         fail(str(problem))
     for warning in warnings:

@@ -1,0 +1,80 @@
+"""Slips with backups, exports and imports that must cost no data."""
+
+from __future__ import annotations
+
+import json
+import os
+
+import pytest
+from typer.testing import CliRunner
+
+import kvorum
+from kvorum.backup.folders import PlaceError
+from kvorum.backup.source import find_backup
+from kvorum.cli.commands import app
+from tests.process.harness import kvorum as command
+
+
+def test_replace_spares_the_neighbours_if_the_subspace_is_forgotten(tmp_path):
+    """An export of shop/eu replaces neither the whole database nor shop, but may replace another name."""
+    file, url = str(tmp_path / "export"), f"file:{tmp_path}/db"
+    with kvorum.connect(url) as db:
+        db.set_many(before := {("shop", "eu", "a"): 1, ("shop", "us", "a"): 2, ("shop2", "a"): 3})
+        assert command("export", file, "--url", url, "--subspace", "shop/eu").returncode == 0
+        for above in ("", "shop"):
+            refused = command("import", file, "--url", url, "--subspace", above, "--replace")
+            assert (refused.returncode, "shop/eu" in refused.stderr, dict(db.items())) == (2, True, before)
+        assert command("import", file, "--url", url, "--subspace", "sho", "--replace").returncode == 0
+        assert dict(db.items()) == before | {("sho", "a"): 1}
+
+
+def test_import_that_fails_says_what_it_has_deleted(tmp_path):
+    """Only the cluster knows that this key is too long."""
+    (file := tmp_path / "export").write_text(json.dumps({"key": "k" * 20_000, "value": 1}))
+    failed = command("import", str(file), "--url", f"file:{tmp_path}/db", "--replace")
+    assert (failed.returncode, "old keys are deleted" in failed.stderr) == (1, True)
+
+
+def test_import_of_an_empty_pipe_fails(tmp_path):
+    """That is what an export leaves that could not begin, and a shell reports only the last exit code."""
+    failed = command("import", "-", "--url", f"file:{tmp_path}/db")
+    assert (failed.returncode, "it is empty" in failed.stderr) == (1, True)
+
+
+def test_export_replaces_no_pipe_or_device_by_a_file(tmp_path):
+    """Nor does it advise --force for one."""
+    os.mkfifo(fifo := tmp_path / "fifo")
+    for flags in ((), ("--force",)):
+        refused = command("export", str(fifo), "--url", "memory:", *flags)
+        assert (refused.returncode, "- for a pipe" in refused.stderr, fifo.is_fifo()) == (2, True, True)
+
+
+def test_newest_backup_of_a_cluster_is_the_one_with_most_writes(tmp_path):
+    """Not a later save of a node that was behind, nor one of a job whose clock was ahead."""
+    for day, cluster, index in (("01", "a", 99), ("02", "b", 7), ("03", "b", 5)):
+        (tmp_path / f"kvorum-203001{day}T000000Z-{cluster * 32}-{index}.snapshot.zst").touch()
+    assert find_backup(f"{tmp_path}/").name.endswith("b-7.snapshot.zst")
+
+
+@pytest.mark.parametrize(
+    ("wrong", "said"),
+    [
+        ({"AWS_ACCESS_KEY_ID": "id\nhidden"}, "AWS_ACCESS_KEY_ID"),
+        ({"AWS_SESSION_TOKEN": "hidden".encode("utf-16-le").decode()}, "AWS_SESSION_TOKEN"),
+        ({"AWS_ENDPOINT_URL": "http://127.0.0.1:99999"}, "InvalidPort"),
+    ],
+)
+def test_setting_that_the_library_cannot_send_is_an_error(wrong, said):
+    """The library panics at these, before any request; a node that restores must go on and try again."""
+    keys = {"AWS_ENDPOINT_URL": "http://127.0.0.1:99999", "AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "hidden"}
+    with pytest.raises(PlaceError, match=said) as raised:
+        find_backup("s3://bucket/", environment=keys | wrong)
+    assert "hidden" not in str(raised.value)
+
+
+def test_restore_does_not_call_its_own_variable_unknown(tmp_path):
+    """It resembles a setting of nodes."""
+    (file := tmp_path / "backup").touch()
+    arguments = ["snapshot", "restore", str(file), "--db-path", str(tmp_path / "data")]
+    said = CliRunner().invoke(app, arguments, env={"KVORUM_CLOUD_CREDENTIALS": "false"}).stderr
+    assert ("cut short" in said, "ignored" in said) == (True, False)
