@@ -46,6 +46,9 @@ def locate(
             message = "a file URL has three slashes and an absolute path, as in file:///var/backups/"
             raise PlaceError(message)
         place = unquote(path)
+    elif mistyped := re.match(r"(s3|gs|az):", place, re.IGNORECASE):
+        message = f"a URL has two slashes, as in {mistyped[1]}://BUCKET/PATH; begin a path of that name with ./"
+        raise PlaceError(message)
     if place.endswith("/"):
         return Directory(Path(place)), ""
     if not Path(place).name:
