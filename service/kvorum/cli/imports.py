@@ -54,6 +54,8 @@ class Import:
         self._keep_expired = keep_expired
         self._persist = persist
         self._written = self._expired = 0
+        self._to_clear: set[str | None] = set()
+        """Families that are cleared in the first commit: a cluster that takes no writes keeps its keys."""
         self._cleared = ""
 
     def run(self, output: OutputFormat, *, replace: bool) -> None:
@@ -68,14 +70,15 @@ class Import:
             with opened(self._url, self._subspace, must_exist=False) as (runner, db, target):
                 if replace:
                     _must_not_be_above(target, origins)
-                    runner.run(self._clear(db, families))
-                    self._cleared = "the old keys are deleted, and "
+                    self._to_clear = families
                 with self._open() as file, progress("importing", size) as advanced:
                     reader, done = Reader(file), 0
                     for writes in self._commits(reader, db.space.prefix):
                         runner.run(self._commit(db, writes))
                         advanced(reader.characters - done, self._written)
                         done = reader.characters
+                if self._to_clear:
+                    runner.run(self._commit(db, []))
         except LineError as problem:
             fail(f"{self._name}: {problem}; {self._cleared}{self._written:,} keys were imported")
         except SystemExit:
@@ -103,11 +106,6 @@ class Import:
                     done = reader.characters
         return reader.characters, families or {self._family or reader.family}, reader.subspaces
 
-    async def _clear(self, db: AsyncDatabase, families: set[str | None]) -> None:
-        async with db.client.transaction() as transaction:
-            for family in families:
-                transaction.clear_range(*span_of(db.space), family=family)
-
     def _commits(self, reader: Reader, prefix: bytes) -> Iterator[list[_Write]]:
         writes: list[_Write] = []
         size = 0
@@ -132,13 +130,19 @@ class Import:
         """What the cluster refuses for its size or content is halved, until it passes or one line is left."""
         try:
             async with db.client.transaction() as transaction:
+                for family in self._to_clear:
+                    transaction.clear_range(*span_of(db.space), family=family)
                 for _, key, value, ttl_s, family in writes:
                     transaction.set(key, value, ttl_s=ttl_s, family=family)
         except (InvalidRequestError, TooLargeError) as problem:
+            if not writes:
+                raise
             if len(writes) == 1:
                 msg = f"line {writes[0][0]}: {problem}"
                 raise LineError(msg) from None
         else:
+            if self._to_clear:
+                self._to_clear, self._cleared = set(), "the old keys are deleted, and "
             self._written += len(writes)
             return
         await self._commit(db, writes[: len(writes) // 2])

@@ -29,10 +29,19 @@ def test_replace_spares_the_neighbours_if_the_subspace_is_forgotten(tmp_path):
 
 
 def test_import_that_fails_says_what_it_has_deleted(tmp_path):
-    """Only the cluster knows that this key is too long."""
-    (file := tmp_path / "export").write_text(json.dumps({"key": "k" * 20_000, "value": 1}))
-    failed = command("import", str(file), "--url", f"file:{tmp_path}/db", "--replace")
-    assert (failed.returncode, "old keys are deleted" in failed.stderr) == (1, True)
+    """Nothing, if the cluster refuses the first write, as it does this key, and all at its quota."""
+    file, url, bad = tmp_path / "export", f"file:{tmp_path}/db", json.dumps({"key": "k" * 20_000, "value": 1})
+    nothing = '{"kvorum_export": 1, "time": "2030-01-01"}\n{"kvorum_end": 0}'
+    with kvorum.connect(url) as db:
+        db.set("old", 1)
+        for text, code, left, told in (
+            (bad, 1, {"old": 1}, False),
+            ('{"key": "new", "value": 2}\n' + bad, 1, {"new": 2}, True),
+            (nothing, 0, {}, False),
+        ):
+            file.write_text(text)
+            ended = command("import", str(file), "--url", url, "--replace")
+            assert (ended.returncode, dict(db.items()), "old keys are deleted" in ended.stderr) == (code, left, told)
 
 
 def test_import_of_an_empty_pipe_fails(tmp_path):
