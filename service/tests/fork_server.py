@@ -35,11 +35,12 @@ IMPORTED = (
 )
 """Beside the packages `kvorum.cli` and `kvorum.app`: what they import late."""
 MESSAGE_BYTES = 1 << 18
+_READ_LATER = ("KVORUM_", "THRIFT_PORT", "PYTEST_", "AWS_")
 
 
 def _read_at_import(environment):
     """The variables by which Python or a library may have set itself up."""
-    return {name: v for name, v in environment.items() if not name.startswith(("KVORUM_", "THRIFT_PORT", "PYTEST_"))}
+    return {name: v for name, v in environment.items() if not name.startswith(_READ_LATER)}
 
 
 ENVIRONMENT = _read_at_import(os.environ)

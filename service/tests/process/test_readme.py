@@ -9,11 +9,15 @@ from __future__ import annotations
 
 import os
 import re
+import signal
 import subprocess
 import sys
+from contextlib import suppress
 from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING
+
+import pytest
 
 from kvorum.cli.local_cluster import find_free_ports
 
@@ -73,6 +77,7 @@ def on_what_is_left(page: Path) -> str:
     return f"kill -KILL $(jobs -pr); wait\n{block}\nkvorum get greeting | grep hello\nmv data/node_0 {page.stem}\n"
 
 
+@pytest.mark.timeout(900)  # some sixty interpreters start in turn
 def test_readme_blocks_run_as_they_stand(tmp_path: Path) -> None:
     """Only the ports differ, because those of the README may be in use here. The first command that fails ends it."""
     script = "".join(blocks(README.read_text(encoding="utf-8")))
@@ -93,10 +98,15 @@ def test_readme_blocks_run_as_they_stand(tmp_path: Path) -> None:
 
     output = tmp_path / "output"
     with output.open("wb") as file:
-        ended = subprocess.run(
-            ["bash", "-c", f"{STARTED}set -eux; trap 'kill -KILL $(jobs -p)' EXIT\n{script}"],
-            cwd=tmp_path, env=environment, stdin=subprocess.DEVNULL, stdout=file, stderr=file, timeout=600, check=False,
+        ended = subprocess.Popen(
+            ["bash", "-c", f"{STARTED}set -eux\n{script}"],
+            cwd=tmp_path, env=environment, stdin=subprocess.DEVNULL, stdout=file, stderr=file, start_new_session=True,
         )  # fmt: skip
+    try:
+        ended.wait()
+    finally:  # also the nodes, and also after a timeout
+        with suppress(ProcessLookupError):
+            os.killpg(ended.pid, signal.SIGKILL)
 
     said = "".join(file.read_text(errors="replace") for file in [*tmp_path.glob("node?.log"), output])
     assert ended.returncode == 0, said[-5000:]
