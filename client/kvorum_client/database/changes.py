@@ -92,6 +92,8 @@ class AsyncChanges:
         self._watch: Watch | None = None if initial else client.watch(ranges=[self._range], from_version=from_version)
         """None until the present values were handed out."""
         self._closed = False
+        self.beyond = 0
+        """How many changes after `version` were handed out: the first ones of a commit that has more."""
 
     @property
     def version(self) -> int | None:
@@ -146,6 +148,7 @@ class AsyncChanges:
             if self._closed:
                 raise StopAsyncIteration from None
             raise
+        self.beyond = 0 if (self._watch.version or 0) >= event.version else self.beyond + 1
         return self._change(event)
 
     def _change(self, event: WatchEvent) -> Change:

@@ -36,7 +36,8 @@ class HasId(Protocol):
         ...
 
 
-def _seconds(name: str, given: Seconds) -> float:
+def seconds_of(name: str, given: Seconds) -> float:
+    """A number or a timedelta as a number."""
     if isinstance(given, timedelta):
         return given.total_seconds()
     check_seconds(name, given)
@@ -45,7 +46,7 @@ def _seconds(name: str, given: Seconds) -> float:
 
 def ttl_of(ttl: Seconds, bounds: tuple[float, float, str] = KEY_TTL) -> float:
     """Seconds that a key lives, or with `LEASE_TTL` a lease or a lock."""
-    seconds = _seconds("ttl", ttl)
+    seconds = seconds_of("ttl", ttl)
     shortest, longest, text = bounds
     if not shortest - 0.001 < seconds <= longest:  # it is rounded up to milliseconds
         msg = f"ttl is {seconds} s; it must be {text}"
@@ -57,7 +58,7 @@ def timeout_of(timeout: Seconds | None) -> float | None:
     """Seconds to wait."""
     if timeout is None:
         return None
-    seconds = _seconds("timeout", timeout)
+    seconds = seconds_of("timeout", timeout)
     if math.isnan(seconds):
         msg = "timeout is nan; it must be a number of seconds, or None"
         raise InvalidRequestError(msg)
@@ -68,7 +69,7 @@ def age_of(max_age: Seconds | None) -> float | None:
     """Seconds that an answer may be old."""
     if max_age is None:
         return None
-    seconds = _seconds("max_age", max_age)
+    seconds = seconds_of("max_age", max_age)
     if not 0 <= seconds <= AGE_MAX_S:
         msg = f"max_age must be 0 to {AGE_MAX_S:g} seconds, not {seconds}"
         raise InvalidRequestError(msg)

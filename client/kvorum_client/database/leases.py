@@ -92,23 +92,37 @@ class AsyncLease:
 LOCKS: Final = "kvorum.locks"
 """Column family of the queues, so that locks and data of the same name have nothing to do with each other."""
 
-END_OF_NAME: Final = b"\x03"
-"""
-Stands between the name of a lock and the numbers of its queue. No element of a tuple begins with it, so the queue of
-``"job"`` does not contain that of ``("job", 7)``. It is below `BEHIND_ALL`, so a grant for the name covers it.
-"""
+HOLDER_BYTES_MAX: Final = 512
+"""Longest value of a place that the grant of a lease can write."""
 
-HELD: Final = "somebody else holds the lock, or this program does: locks are not reentrant"
-"""Why a program did not get it in time."""
+
+class Kind(NamedTuple):
+    """What a queue is for: locks, semaphores and elections differ only in this."""
+
+    end_of_name: bytes
+    """
+    Stands between the name and the numbers of the queue. No element of a tuple begins with it, so the queue of
+    ``"job"`` does not contain that of ``("job", 7)``. It is below `BEHIND_ALL`, so a grant for the name covers it.
+    """
+    taken: str
+    """Why a program did not get its turn in time."""
+    permits: int = 1
+    """How many at its head have their turn."""
+
+    def queue(self, name: Subspace) -> Subspace:
+        """The keys of the places."""
+        return Subspace(prefix=name.prefix + self.end_of_name)
+
+
+LOCK: Final = Kind(b"\x03", "somebody else holds the lock, or this program does: locks are not reentrant")
+SEMAPHORE: Final = Kind(b"\x04", "all permits of the semaphore are taken")
+ELECTION: Final = Kind(b"\x06", "another candidate leads")
+SUBSCRIPTION: Final = Kind(b"\x07", "another program runs the subscription")
 
 
 def holder_name() -> str:
     """What operators see of this program in a queue."""
     return f"{socket.gethostname()}, process {os.getpid()}"
-
-
-def _holder() -> bytes:
-    return json.dumps(holder_name()).encode()
 
 
 class LockHolder(NamedTuple):
@@ -118,6 +132,12 @@ class LockHolder(NamedTuple):
     """Its host and its process."""
     token: int
     """What `AsyncLock.token` is there."""
+
+
+async def first_places(client: KvorumClient, queue: Subspace, count: int) -> list[tuple[int, bytes]]:
+    """The numbers and values of the places at the head of a queue."""
+    found = await client.run(lambda tr: tr.get_range(*queue.range(), limit=count, family=LOCKS))
+    return [(cast("int", queue.unpack(key)), value) for key, value in found]
 
 
 class HasTransaction(Protocol):
@@ -141,10 +161,21 @@ class AsyncLock:
     went to another one, so whatever must not happen twice should be a transaction that calls `confirm`.
     """
 
-    def __init__(self, client: KvorumClient, name: Subspace, ttl: float, timeout: float | None) -> None:
+    def __init__(
+        self,
+        client: KvorumClient,
+        name: Subspace,
+        ttl: float,
+        timeout: float | None,
+        kind: Kind = LOCK,
+        value: bytes | None = None,
+    ) -> None:
         self._client = client
         self._name = name
-        self._queue = Subspace(prefix=name.prefix + END_OF_NAME)
+        self._kind = kind
+        self._queue = kind.queue(name)
+        self._value = value
+        """Of its place, instead of the name of this program."""
         self._ttl = ttl
         self._timeout = timeout
         self._in_use = threading.Lock()
@@ -176,7 +207,7 @@ class AsyncLock:
 
     async def _take_at_once(self) -> Renewal | None:
         """Take a free lock in the thread of a blocking caller; after None, `_take` goes on from where this got."""
-        if not Joining.is_possible(self._client) or not self._in_use.acquire(blocking=False):
+        if not self._can_join_at_once() or not self._in_use.acquire(blocking=False):
             return None
         self._asked_at = the_loop().time()
         try:
@@ -256,13 +287,13 @@ class AsyncLock:
             msg = "this lock object is in use, and not reentrant: call db.lock() for each thread or task"
             raise RuntimeError(msg)
         # One of its own: that of an interrupted call may still be leaving the queue.
-        turn = AsyncLock(self._client, self._name, self._ttl, wait_s if blocking else 0)
+        turn = AsyncLock(self._client, self._name, self._ttl, wait_s if blocking else 0, self._kind, self._value)
         holding = turn._holding()
         try:
             yield holding
         except BaseException as problem:
             self._in_use.release()
-            if not isinstance(problem, TimeoutError) or turn._obstacle != HELD:
+            if not isinstance(problem, TimeoutError) or turn._obstacle != self._kind.taken:
                 raise
         else:
             self._acquired, self._lease, self.token = holding, turn._lease, turn.token
@@ -279,17 +310,15 @@ class AsyncLock:
 
     async def holder(self) -> LockHolder | None:
         """Who holds it now, this program or another one; None if it is free."""
+        return next(iter(await self._holders()), None)
 
-        async def first(tr: Transaction) -> LockHolder | None:
-            for key, name in await tr.get_range(*self._queue.range(), limit=1, family=LOCKS):
-                return LockHolder(json.loads(name), cast("int", self._queue.unpack(key)))
-            return None
-
-        return await self._client.run(first)
+    async def _holders(self) -> list[LockHolder]:
+        places = await first_places(self._client, self._queue, self._kind.permits)
+        return [LockHolder(json.loads(name), token) for token, name in places]
 
     async def locked(self) -> bool:
         """Whether anybody holds it now."""
-        return await self.holder() is not None
+        return len(await self._holders()) == self._kind.permits
 
     def confirm(self, tr: HasTransaction) -> Coroutine[Any, Any, None]:
         """
@@ -307,13 +336,13 @@ class AsyncLock:
         return MayBeAwaited(tr.client.check_required)
 
     async def _acquire(self, limit: asyncio.Timeout, due: float | None) -> Renewal:
-        """Wait until it is the first in the queue, through any outage. Whoever loses its place joins again."""
+        """Wait for its turn in the queue, through any outage. Whoever loses its place joins again."""
         warned = False
         while True:
             try:
                 lease, is_first = (self._lease, False) if self._lease else await self._join()
                 while not is_first and (ahead := await self._client.run(self._ahead)) is not None:
-                    self._obstacle = HELD
+                    self._obstacle = self._kind.taken
                     if self._timeout == 0:
                         raise TimeoutError
                     limit.reschedule(due)
@@ -334,9 +363,15 @@ class AsyncLock:
                 return lease
             await asyncio.sleep(PAUSE_S)
 
+    def _holder(self) -> bytes:
+        return json.dumps(holder_name()).encode() if self._value is None else self._value
+
+    def _can_join_at_once(self) -> bool:
+        return Joining.is_possible(self._client) and len(self._value or b"") <= HOLDER_BYTES_MAX
+
     async def _join(self) -> tuple[Renewal, bool]:
         """Get a lease, and with it the last place in the queue; and whether that is known to be the first one."""
-        if self._joining is not None or Joining.is_possible(self._client):
+        if self._joining is not None or self._can_join_at_once():
             return await self._join_at_once()
         lease = self._lease = await Renewal.grant(self._client, self._ttl)
 
@@ -344,7 +379,7 @@ class AsyncLock:
             # Of two that join at once, one has to begin again because of this read.
             await tr.get_range(*self._queue.range(), limit=1, reverse=True, family=LOCKS)
             number = await tr.get_read_version()  # these grow, so they number those who come
-            tr.set(self._queue.pack(number), _holder(), lease=lease.id, family=LOCKS)
+            tr.set(self._queue.pack(number), self._holder(), lease=lease.id, family=LOCKS)
             return number
 
         try:
@@ -357,29 +392,30 @@ class AsyncLock:
 
     async def _join_at_once(self, timeout_s: float | None = None) -> tuple[Renewal, bool]:
         """Do that with one request."""
-        self._joining = self._joining or Joining(self._client, self._queue.prefix, _holder(), self._ttl)
+        self._joining = self._joining or Joining(self._client, self._queue.prefix, self._holder(), self._ttl)
         lease, reply = await self._joining.send(timeout_s)
         # A node of 0.2.0 has only granted the lease: then the place is not found, and this program joins again.
         self._lease, self._number, self._joining = lease, reply.place or 0, None
         return lease, bool(reply.first)
 
     async def _ahead(self, tr: Transaction) -> tuple[bytes, int] | None:
-        """The key directly before its own in the queue, if any, and the version at which it was there."""
-        begin, own = self._queue.range()[0], self._queue.pack(self._number)
-        found = await tr.get_range(begin, own + b"\x00", limit=2, reverse=True, family=LOCKS)
+        """The key as many places before its own as there are permits, if any, and the version at which it was there."""
+        begin, own, permits = self._queue.range()[0], self._queue.pack(self._number), self._kind.permits
+        found = await tr.get_range(begin, own + b"\x00", limit=permits + 1, reverse=True, family=LOCKS)
         if not found or found[0].key != own:
             msg = "the lease has ended while it waited"
             raise LeaseNotFoundError(msg)
-        return (found[1].key, await tr.get_read_version()) if len(found) > 1 else None
+        return (found[-1].key, await tr.get_read_version()) if len(found) > permits else None
 
     async def _deleted(self, key: bytes, version: int, lease: Renewal) -> None:
-        """Wait until somebody has left the queue, or this program has lost its place."""
-        own = WatchRange(key, key + b"\x00", LOCKS)
-        async with self._client.watch(ranges=[own], from_version=version) as watch:
+        """Wait until a place from this key to its own has changed, or this program has lost its place."""
+        own, permits = self._queue.pack(self._number), self._kind.permits
+        async with self._client.watch(ranges=[WatchRange(key, own, LOCKS)], from_version=version) as watch:
             while not lease.ended:
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(LOOK_S):
-                        await anext(watch)  # nothing but its deletion happens to such a key
+                        await anext(watch)
                         return
-                if await self._client.get(key, family=LOCKS, consistency="read_index") is None:
+                left = await self._client.get_range(key, own, limit=permits, family=LOCKS, consistency="read_index")
+                if len(left) < permits:
                     return

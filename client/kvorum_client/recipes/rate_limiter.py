@@ -1,0 +1,115 @@
+"""Counts hits in windows that the wall clock names, so that a hit is one increment, and no key has to be reset."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from kvorum_client.database.given import KEY_TTL, seconds_of
+from kvorum_client.errors import InvalidRequestError
+from kvorum_client.recipes.bridge import Bridge, must_be_async
+
+if TYPE_CHECKING:
+    from kvorum_client.database import AsyncDatabase, Database
+    from kvorum_client.database.given import Seconds
+    from kvorum_client.subspace import Key
+
+FAMILY: Final = "kvorum.rates"
+"""Column family of the counters, so that they are not among a program's keys."""
+
+LIMIT_MAX: Final = 10**12
+"""Leaves room in 64 bits for the hits that are refused."""
+
+
+class Hit(NamedTuple):
+    """The answer of a rate limiter. It is true if the hit is allowed."""
+
+    allowed: bool
+    remaining: int
+    """What is left of the limit in this window."""
+    retry_after: float
+    """Seconds until the next window if it was refused, else 0."""
+    reset_after: float
+    """Seconds until the next window."""
+
+    def __bool__(self) -> bool:
+        return self.allowed
+
+
+class AsyncRateLimiter:
+    """
+    Allows each key ``limit`` hits in every window of ``per`` seconds, in all programs together.
+
+    ::
+
+        logins = kvorum.AsyncRateLimiter(db, "logins", 5, per=60)
+        if not (hit := await logins.hit(address)):
+            ...  # answer 429, with hit.retry_after
+
+    Windows begin at multiples of ``per`` on the callers' clocks, so twice the limit can pass around the end of one.
+
+    Args:
+        db: Where it is.
+        name: Which limiter; it has nothing to do with keys of that name.
+        limit: 1 to a trillion.
+        per: 0.1 s to ten years.
+    """
+
+    def __init__(self, db: AsyncDatabase, name: Key, limit: int, *, per: Seconds) -> None:
+        self._client = must_be_async(db).client
+        self._limit = _counted("limit", limit, LIMIT_MAX)
+        self._per = float(seconds_of("per", per))
+        if not KEY_TTL[0] <= self._per <= KEY_TTL[1]:
+            msg = f"per is {per}; it must be {KEY_TTL[2]}"
+            raise InvalidRequestError(msg)
+        self._space = db.space / name / self._per
+
+    def _window(self, key: Key) -> tuple[bytes, float]:
+        """The counter of the present window, and the seconds that it has left."""
+        number, passed = divmod(time.time(), self._per)
+        return (self._space / key).pack(int(number)), self._per - passed
+
+    async def hit(self, key: Key = (), *, cost: int = 1) -> Hit:
+        """
+        Count ``cost`` against the limit of a key, if that much is left.
+
+        It takes one request; a second one gives back the cost of a refused hit if a cheaper one could still pass.
+        """
+        _counted("cost", cost, self._limit)
+        counter, left_s = self._window(key)
+        count = await self._client.increment(counter, cost, family=FAMILY, ttl_s=self._per)
+        if count <= self._limit:
+            return Hit(True, self._limit - count, 0.0, left_s)
+        if (remaining := self._limit - (count - cost)) > 0:
+            await self._client.increment(counter, -cost, family=FAMILY, ttl_s=self._per)
+        return Hit(False, max(0, remaining), left_s, left_s)
+
+    async def reset(self, key: Key = ()) -> None:
+        """Give a key its whole limit again."""
+        await self._client.delete(self._window(key)[0], family=FAMILY)
+
+
+class RateLimiter:
+    """The same as `AsyncRateLimiter` for code without asyncio. Threads may share it."""
+
+    def __init__(self, db: Database, name: Key, limit: int, *, per: Seconds) -> None:
+        self._bridge = Bridge(db)
+        self._logic = AsyncRateLimiter(self._bridge.db, name, limit, per=per)
+
+    def hit(self, key: Key = (), *, cost: int = 1) -> Hit:
+        """Count ``cost`` against the limit of a key, if that much is left."""
+        return self._bridge.run(self._logic.hit(key, cost=cost))
+
+    def reset(self, key: Key = ()) -> None:
+        """Give a key its whole limit again."""
+        self._bridge.run(self._logic.reset(key))
+
+
+def _counted(name: str, number: int, largest: int) -> int:
+    if type(number) is not int:
+        msg = f"{name} must be int, not {type(number).__name__}"
+        raise TypeError(msg)
+    if not 1 <= number <= largest:
+        msg = f"{name} is {number}; it must be 1 to {largest:,}"
+        raise InvalidRequestError(msg)
+    return number

@@ -1,0 +1,73 @@
+"""A lock that several programs hold at a time: the first so many of its queue."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final
+
+from kvorum_client.database.blocking_leases import Lock
+from kvorum_client.database.given import LEASE_TTL, timeout_of, ttl_of
+from kvorum_client.database.leases import SEMAPHORE, AsyncLock, LockHolder
+from kvorum_client.errors import InvalidRequestError
+from kvorum_client.recipes.bridge import Bridge, must_be_async
+
+if TYPE_CHECKING:
+    from kvorum_client.database import AsyncDatabase, Database
+    from kvorum_client.database.given import Seconds
+    from kvorum_client.subspace import Key
+
+PERMITS_MAX: Final = 1000
+"""Whoever asks for a permit reads as many places."""
+
+
+class AsyncSemaphore:
+    """
+    Lets a number of programs do something at a time, in the order in which they ask. Tasks may share it.
+
+    ::
+
+        exports = kvorum.AsyncSemaphore(db, "exports", 3)
+        async with exports.permit():
+            ...  # cancelled if the permit is lost
+
+    Args:
+        db: Where it is.
+        name: Which semaphore; it has nothing to do with keys or locks of that name.
+        permits: How many, 1 to 1,000. Each program goes by its own number, so give all of them the same.
+        ttl: Seconds after which the permit of a dead holder comes back.
+    """
+
+    def __init__(self, db: AsyncDatabase, name: Key, permits: int, *, ttl: Seconds = 10.0) -> None:
+        if type(permits) is not int:
+            msg = f"permits must be int, not {type(permits).__name__}"
+            raise TypeError(msg)
+        if not 1 <= permits <= PERMITS_MAX:
+            msg = f"permits is {permits}; it must be 1 to {PERMITS_MAX:,}"
+            raise InvalidRequestError(msg)
+        self._client = must_be_async(db).client
+        self._name = db.space / name
+        self._kind = SEMAPHORE._replace(permits=permits)
+        self._ttl = ttl_of(ttl, LEASE_TTL)
+
+    def permit(self, *, timeout: Seconds | None = None) -> AsyncLock:
+        """One permit: it is taken, fenced and given back as a lock is; ``timeout`` is as for `AsyncDatabase.lock`."""
+        return AsyncLock(self._client, self._name, self._ttl, timeout_of(timeout), self._kind)
+
+    async def holders(self) -> list[LockHolder]:
+        """Who has a permit now, the oldest first."""
+        return await self.permit()._holders()  # noqa: SLF001 - of this package
+
+
+class Semaphore:
+    """The same as `AsyncSemaphore` for code without asyncio. Threads may share it."""
+
+    def __init__(self, db: Database, name: Key, permits: int, *, ttl: Seconds = 10.0) -> None:
+        self._bridge = Bridge(db)
+        self._logic = AsyncSemaphore(self._bridge.db, name, permits, ttl=ttl)
+
+    def permit(self, *, timeout: Seconds | None = None) -> Lock:
+        """One permit: it is taken, fenced and given back as a lock is; ``timeout`` is as for `Database.lock`."""
+        return Lock(self._logic.permit(timeout=timeout), self._bridge.thread)
+
+    def holders(self) -> list[LockHolder]:
+        """Who has a permit now, the oldest first."""
+        return self._bridge.run(self._logic.holders())
