@@ -1,0 +1,158 @@
+"""``kvorum lock``: runs a command in a process group of its own, of which nothing outlives the lock."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import signal
+import subprocess
+from dataclasses import replace
+from typing import TYPE_CHECKING, Final
+
+from kvorum.cli.encryption import tls, using
+from kvorum.cli.notation import read_key
+from kvorum.cli.output import client_errors, fail, note, say_waiting, usage_error
+from kvorum.core.exit_codes import ExitCode
+from kvorum_client import InvalidRequestError, KvorumError, LeaseLostError
+from kvorum_client.database.aio import open_database
+from kvorum_client.database.leases import LOCK
+from kvorum_client.database.url import parse
+
+if TYPE_CHECKING:
+    from kvorum_client.database import AsyncLock
+
+PASSED_ON: Final = (
+    signal.SIGHUP,
+    signal.SIGINT,
+    signal.SIGQUIT,
+    signal.SIGTERM,
+    signal.SIGUSR1,
+    signal.SIGUSR2,
+    signal.SIGWINCH,
+)
+
+GUARD: Final = 'read group || exit; read done || kill -s KILL -- "-$group"'
+"""A shell that kills the command if its input ends unannounced: this process was killed, and renews nothing."""
+
+LOOK_S: Final = 0.02
+"""How often it is asked whether a group has ended; nothing tells."""
+
+CANNOT_RUN, NOT_FOUND, BY_SIGNAL = 126, 127, 128
+"""Exit codes, as shells have them."""
+
+
+def run_locked(
+    url: str, name: str, command: list[str], *, ttl_s: float, wait_s: float | None, kill_after_s: float
+) -> int:
+    """Do all of it, and return the exit code."""
+    try:
+        address, key = parse(url), read_key(name)
+    except ValueError as problem:
+        usage_error(str(problem))
+    with using(address):
+        address = replace(address, tls=tls(), values="bytes")
+
+    async def connected() -> int:
+        async with open_database(address, on_wait=say_waiting) as db:
+            try:
+                lock = db.lock(key, ttl=ttl_s, timeout=wait_s)
+            except (InvalidRequestError, TypeError, ValueError) as problem:
+                usage_error(str(problem))
+            return await _Run(command, kill_after_s).under(lock)
+
+    with client_errors():
+        return asyncio.run(connected())
+
+
+class _Run:
+    """One command, from the wait for its lock to the end of its last process."""
+
+    def __init__(self, command: list[str], kill_after_s: float) -> None:
+        self._command = command
+        self._kill_after_s = kill_after_s
+        self._group: int | None = None
+        self._waiting = asyncio.current_task()
+        """What a signal cancels, until the lock is held."""
+        self._signal = 0
+        """Which one that was."""
+        self._code: int | None = None
+
+    async def under(self, lock: AsyncLock) -> int:
+        loop = asyncio.get_running_loop()
+        for number in PASSED_ON:
+            if signal.getsignal(number) != signal.SIG_IGN:  # as under nohup; the command inherits that
+                loop.add_signal_handler(number, self._on_signal, number)
+        # Stopped, this process would lose the lock while the command goes on.
+        loop.add_signal_handler(signal.SIGTSTP, note, "a command that holds a lock cannot be suspended")
+        try:
+            async with lock:
+                self._waiting = None
+                await self._run(lock.token)
+        except asyncio.CancelledError:
+            return BY_SIGNAL + self._signal
+        except TimeoutError as problem:
+            is_busy = str(problem) == LOCK.taken
+            fail(str(problem).partition(",")[0], ExitCode.LOCK_BUSY if is_busy else ExitCode.NO_CLUSTER)
+        except LeaseLostError as problem:
+            fail(f"the lock was lost, and the command has ended: {problem}", ExitCode.LOCK_LOST)
+        except KvorumError as problem:
+            if self._code is None:
+                raise
+            note(f"the lock stays taken until its ttl is over: {problem}")
+        assert self._code is not None
+        return self._code
+
+    def _on_signal(self, number: int) -> None:
+        if self._group is not None:
+            self._send(number)
+        elif number != signal.SIGWINCH:
+            self._signal = number
+            if self._waiting is not None:
+                self._waiting.cancel()
+
+    def _send(self, number: int) -> bool:
+        """Signal the command and its children; returns whether any of them is there."""
+        assert self._group is not None
+        try:
+            os.killpg(self._group, number)
+        except (ProcessLookupError, PermissionError):
+            return False
+        return True
+
+    async def _run(self, token: int) -> None:
+        # Sessions, not only groups: a group in the background is stopped when it reads the terminal.
+        with subprocess.Popen(  # noqa: ASYNC220 - returns at once
+            ["/bin/sh", "-c", GUARD], stdin=subprocess.PIPE, stderr=subprocess.DEVNULL, start_new_session=True
+        ) as guard:
+            assert guard.stdin is not None
+            pipe = guard.stdin.fileno()
+            try:
+                child = subprocess.Popen(  # noqa: ASYNC220 - no signal and no loss of the lock may come in between
+                    self._command,
+                    env=os.environ | {"KVORUM_LOCK_TOKEN": str(token)},
+                    start_new_session=True,
+                    preexec_fn=lambda: os.write(pipe, b"%d\n" % os.getpid()),  # noqa: PLW1509 - it never runs unguarded
+                )
+            except OSError as problem:
+                note(f"{self._command[0]}: {problem.strerror}")
+                self._code = NOT_FOUND if isinstance(problem, FileNotFoundError) else CANNOT_RUN
+                return
+            self._group = child.pid
+            ended = asyncio.get_running_loop().run_in_executor(None, child.wait)
+            try:
+                code = await asyncio.shield(ended)
+                self._code = code if code >= 0 else BY_SIGNAL - code
+            finally:
+                await self._end_group()
+                os.write(pipe, b"done\n")
+
+    async def _end_group(self) -> None:
+        try:
+            self._send(signal.SIGTERM)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(self._kill_after_s):
+                    while self._send(0):  # noqa: ASYNC110 - see LOOK_S
+                        await asyncio.sleep(LOOK_S)
+        finally:
+            self._send(signal.SIGKILL)

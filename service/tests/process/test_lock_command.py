@@ -1,0 +1,118 @@
+"""``kvorum lock``, as a shell runs it."""
+
+from __future__ import annotations
+
+import asyncio
+import signal
+import subprocess
+import sys
+from contextlib import ExitStack
+
+import pytest
+
+import kvorum
+
+STUBBORN = "trap '' TERM; sleep 600 & echo running; wait"
+"""A command with a child; both ignore SIGTERM, and keep their output open while they live."""
+
+
+@pytest.fixture(scope="module")
+def url(tmp_path_factory):
+    return f"file:{tmp_path_factory.mktemp('locks')}"
+
+
+@pytest.fixture(scope="module")
+def db(url):
+    with kvorum.connect(url) as db:
+        yield db
+
+
+@pytest.fixture
+def start(url, db, request):
+    def start(*options, script=None):
+        command = [sys.executable, "-m", "kvorum", "lock", request.node.name, "--url", url, *options]
+        command += ["--", "sh", "-c", script] if script else []
+        pipe = subprocess.PIPE
+        process = ends.enter_context(subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, text=True))
+        ends.callback(process.kill)
+        return process
+
+    with ExitStack() as ends:
+        yield start
+
+
+@pytest.fixture
+def lock(db, request):
+    return db.lock(request.node.name)
+
+
+def leases(url, *, revoke=False):
+    async def listed():
+        async with kvorum.connect_async(url) as db:
+            found = await db.client.list_leases()
+            if revoke:
+                await db.client.revoke_lease(found[-1].lease_id)
+            return found
+
+    return asyncio.run(listed())
+
+
+def test_the_command_holds_the_lock_of_programs_and_gives_its_exit_code(start, lock):
+    """It has the token and the input; what it leaves running ends before the lock is free."""
+    process = start(script="sleep 600 & echo $KVORUM_LOCK_TOKEN; read code; exit $code")
+    assert int(process.stdout.readline()) == lock.holder().token
+    assert process.communicate("3\n") == ("", "")
+    assert process.returncode == 3
+    assert not lock.locked()
+
+
+def test_signals_are_passed_on(start, lock):
+    """A command that one of them kills is reported as a shell does."""
+    process = start(script="trap 'echo heard' USR1; echo running; while :; do sleep 600 & wait; done")
+    process.stdout.readline()
+    process.send_signal(signal.SIGUSR1)
+    assert process.stdout.readline() == "heard\n"
+    process.terminate()
+    process.communicate()
+    assert process.returncode == 128 + signal.SIGTERM
+    assert not lock.locked()
+
+
+def test_the_command_and_its_children_end_when_the_lock_is_lost(start, url):
+    """Even if they ignore SIGTERM."""
+    process = start("--ttl", "3", "--kill-after", "0.1", script=STUBBORN)
+    assert process.stdout.readline() == "running\n"
+    leases(url, revoke=True)
+    assert "the lock was lost" in process.communicate()[1]
+    assert process.returncode == 76
+
+
+def test_the_command_and_its_children_end_when_kvorum_is_killed(start, url):
+    """Nobody would renew their lock."""
+    process = start("--ttl", "600", script=STUBBORN)
+    assert process.stdout.readline() == "running\n"
+    process.kill()
+    assert process.communicate(timeout=60) == ("", "")
+    leases(url, revoke=True)
+
+
+def test_nothing_runs_without_the_lock(start, lock, url):
+    """With --wait 0 it says so; a waiter that is terminated leaves the queue."""
+    with lock:
+        impatient, waiter = start("--wait", "0", script="echo ran"), start(script="echo ran")
+        assert impatient.communicate() == ("", "kvorum: somebody else holds the lock\n")
+        while len(leases(url)) < 2:
+            with pytest.raises(subprocess.TimeoutExpired):
+                waiter.wait(0.05)
+        waiter.terminate()
+        assert waiter.communicate() == ("", "")
+        assert (impatient.returncode, waiter.returncode) == (75, 128 + signal.SIGTERM)
+        assert len(leases(url)) == 1
+
+
+def test_a_command_that_does_not_exist_frees_the_lock(start, lock):
+    """The exit code is that of a shell."""
+    process = start("--", "no-such-program")
+    assert process.communicate()[1] == "kvorum: no-such-program: No such file or directory\n"
+    assert process.returncode == 127
+    assert not lock.locked()
