@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo quick test coverage e2e e2e-kind check fix bench programs strategies calls endurance restart sim crash teeth abuse lock docs aiorocksdb raftos clean
+.PHONY: help install demo quick test frameworks coverage e2e e2e-kind check fix bench programs strategies calls endurance restart sim crash teeth abuse lock docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -36,6 +36,21 @@ WORKERS ?= 5
 
 test: $(READY) ## run all tests
 	@$(BIN)/pytest --numprocesses=$(WORKERS) --dist=loadgroup $(TESTS)
+
+# Django, LangGraph and FastMCP are large, so they stay out of .venv.
+FRAMEWORKS := build/frameworks
+FRAMEWORKS_LOCK := .ci/requirements-frameworks.lock
+
+frameworks: $(FRAMEWORKS)/django/.ready ## test the back ends for frameworks, also with their makers' suites
+	@$(FRAMEWORKS)/bin/pytest -o pythonpath="service client $(FRAMEWORKS)/django/tests" client/frameworks/tests $(TESTS)
+
+# Only Django's source package has its tests.
+$(FRAMEWORKS)/django/.ready: pyproject.toml $(FRAMEWORKS_LOCK)
+	@$(MAKE) --no-print-directory install VENV=$(FRAMEWORKS) LOCK=$(FRAMEWORKS_LOCK)
+	@rm -rf $(@D)
+	@$(FRAMEWORKS)/bin/python -m pip download --quiet --disable-pip-version-check --no-deps --no-binary django --dest $(@D) $$(grep '^django==' $(FRAMEWORKS_LOCK))
+	@tar -xzf $(@D)/*.tar.gz -C $(@D) --strip-components=1 --wildcards '*/tests/cache' '*/tests/sessions_tests'
+	@touch $@
 
 coverage: $(READY) ## run all tests, more slowly, and say how much of the code they reach
 	@$(BIN)/coverage erase

@@ -1,0 +1,56 @@
+"""Django's own tests, from its source package."""
+
+import pytest
+from cache import tests as cache_tests
+from django.test import SimpleTestCase, TestCase, override_settings
+from django.test.utils import setup_databases, teardown_databases
+from sessions_tests import tests as session_tests
+
+from kvorum_client.backends.django import SessionStore
+
+
+@pytest.fixture(scope="module", autouse=True)
+def _tables():
+    made = setup_databases(verbosity=0, interactive=False, serialized_aliases=())
+    yield
+    teardown_databases(made, verbosity=0)
+
+
+class OnKvorum:
+    @pytest.fixture(autouse=True)
+    def _caches(self, request):
+        # pytest gives no parameters to a TestCase, so each kind of database has a class.
+        on_cluster = type(self).__name__.endswith("OnCluster")
+        url = request.getfixturevalue("cluster").url if on_cluster else request.getfixturevalue("shared_file")
+        backend = "kvorum_client.backends.django.KvorumCache"
+        with override_settings(CACHES=cache_tests.caches_setting_for_tests(BACKEND=backend, LOCATION=url)):
+            yield
+
+
+@pytest.fixture(scope="module")
+def shared_file(tmp_path_factory):
+    return f"file:{tmp_path_factory.mktemp('file')}"
+
+
+class TestCache(OnKvorum, cache_tests.BaseCacheTests, TestCase):
+    test_cull = test_zero_cull = test_cull_delete_when_store_empty = None  # nothing is evicted
+
+
+class TestCacheOnCluster(TestCache):
+    pass
+
+
+class TestSessionsInTheCache(OnKvorum, session_tests.CacheSessionTests):
+    pass
+
+
+class TestSessionsInTheCacheOnCluster(TestSessionsInTheCache):
+    pass
+
+
+class TestSessionStore(OnKvorum, session_tests.SessionTestsMixin, SimpleTestCase):
+    backend = SessionStore
+
+
+class TestSessionStoreOnCluster(TestSessionStore):
+    pass

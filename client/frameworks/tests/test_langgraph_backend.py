@@ -1,0 +1,169 @@
+"""The checkpointer under LangGraph's conformance suite, and under real graphs."""
+
+import asyncio
+import operator
+import os
+from concurrent.futures import ThreadPoolExecutor
+from typing import Annotated, TypedDict
+
+import pytest
+from langgraph.channels.delta import DeltaChannel
+from langgraph.checkpoint.conformance import checkpointer_test, validate
+from langgraph.graph import START, MessagesState, StateGraph
+from langgraph.types import Command, interrupt
+
+import kvorum
+from kvorum_client.backends.connection import shared_database
+from kvorum_client.backends.langgraph import KvorumSaver
+from kvorum_client.database.leases import LOCKS
+
+THREAD = {"configurable": {"thread_id": "chat"}}
+
+
+class Log(TypedDict):
+    log: Annotated[list, operator.add]
+
+
+def graph_of(saver, node=lambda state: {"log": ["answer"]}, state=Log):
+    builder = StateGraph(state).add_node("node", node).add_edge(START, "node")
+    return builder.compile(checkpointer=saver)
+
+
+def stored_bytes(url):
+    return sum(len(value) for _, value in shared_database(url).with_codec("bytes").items())
+
+
+@pytest.mark.parametrize("face", ["url", "async database"])
+async def test_conformance(url, face):
+    """All capabilities, the optional ones too."""
+
+    @checkpointer_test(name="kvorum")
+    async def saver():
+        if face == "url":
+            yield KvorumSaver(url)
+        else:
+            yield KvorumSaver(db)
+
+    async with kvorum.connect_async(url) as db:
+        results = (await validate(saver)).results
+    assert [failure for result in results.values() for failure in result.failures] == []
+    assert all(result.passed for result in results.values())
+    assert sum(result.tests_passed for result in results.values()) >= 81
+
+
+def test_a_conversation_is_interrupted_resumed_forked_and_copied(url):
+    """Blocking and async calls, and two savers, share it."""
+
+    def ask(state):
+        return {"messages": [("ai", interrupt("what now?"))]}
+
+    def said(config):
+        return [message.content for message in graph.get_state(config).values.get("messages", [])]
+
+    graph, replica = (graph_of(KvorumSaver(url), ask, MessagesState) for _ in range(2))
+    assert graph.invoke({"messages": [("user", "hi")]}, THREAD)["__interrupt__"][0].value == "what now?"
+    asyncio.run(replica.ainvoke(Command(resume="tea"), THREAD))
+    last, asked, _ = graph.get_state_history(THREAD)
+    fork = graph.update_state(asked.config, {"messages": [("ai", "coffee")]}, as_node="node")
+    assert (said(last.config), said(fork)) == (["hi", "tea"], ["hi", "coffee"])
+    graph.checkpointer.copy_thread("chat", 7)
+    graph.checkpointer.delete_thread("chat")
+    assert (said(THREAD), said({"configurable": {"thread_id": 7}})) == ([], ["hi", "coffee"])
+    assert len([*graph.checkpointer.list(None)]) == 4
+    graph.checkpointer.prune([7], strategy="delete")
+    assert stored_bytes(url) == 0
+
+
+def test_pruning_frees_the_space_of_a_thread_of_50_mb(url):
+    """Its last state is above the limits of a value and of a transaction."""
+
+    class Document(TypedDict):
+        text: bytes
+
+    texts = [os.urandom(size * 1_000_000) for size in (7, 7, 11)]
+    answers = iter(texts)
+    graph = graph_of(KvorumSaver(url), lambda state: {"text": next(answers)}, Document)
+    for _ in texts:
+        graph.invoke({"text": b""}, THREAD)
+    assert stored_bytes(url) > 50_000_000
+    graph.checkpointer.prune(["chat"])
+    assert 11_000_000 < stored_bytes(url) < 11_010_000
+    assert [state.values for state in graph.get_state_history(THREAD)] == [{"text": texts[-1]}]
+
+
+def test_pruning_keeps_what_a_delta_channel_is_rebuilt_from(url):
+    """Before its first snapshot and after; what lies before a snapshot goes."""
+
+    class Deltas(TypedDict):
+        log: Annotated[
+            list, DeltaChannel(lambda log, writes: log + [x for w in writes for x in w], snapshot_frequency=5)
+        ]
+
+    graph, expected = graph_of(KvorumSaver(url), state=Deltas), []
+    for turn in range(6):
+        graph.invoke({"log": [turn]}, THREAD)
+        expected += [turn, "answer"]
+        if turn == 3:
+            graph.update_state(THREAD, {"log": ["edit"]})
+            expected += ["edit"]
+        graph.checkpointer.prune(["chat"])
+        assert graph.get_state(THREAD).values["log"] == expected
+    assert len([*graph.checkpointer.list(THREAD)]) < 9
+
+
+def test_runs_on_one_thread_wait_for_each_other(url):
+    """Blocking and async ones; no message is lost."""
+    graph = graph_of(KvorumSaver(url))
+
+    async def arun(number):
+        async with graph.checkpointer.alock("chat"):
+            await graph.ainvoke({"log": [number]}, THREAD)
+
+    def run(number):
+        if number % 2:
+            return asyncio.run(arun(number))
+        with graph.checkpointer.lock("chat"):
+            return graph.invoke({"log": [number]}, THREAD)
+
+    with ThreadPoolExecutor(6) as pool:
+        [*pool.map(run, range(6))]
+    log = graph.get_state(THREAD).values["log"]
+    assert (sorted(log[::2]), log[1::2]) == ([*range(6)], ["answer"] * 6)
+
+
+async def test_a_second_run_can_fail_instead(url):
+    """Other threads are free, and a waiter that is cancelled leaves nothing behind."""
+    saver = KvorumSaver(url)
+    with KvorumSaver(url).lock("chat"), saver.lock("other", timeout=0):
+        with pytest.raises(TimeoutError, match="another run has the thread 'chat'"), saver.lock("chat", timeout=0):
+            pass
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0.1), saver.alock("chat"):
+                pass
+    async with saver.alock("chat", timeout=60):
+        pass
+
+
+def test_a_run_that_lost_its_lock_saves_nothing_more(url):
+    """As after a long pause: its place in the lock's queue is gone."""
+    saver = KvorumSaver(url)
+
+    async def end_locks(tr):
+        tr.client.clear_range(b"", b"\xff", family=LOCKS)
+
+    def node(state):
+        saver._run(saver._values.db.run(end_locks))
+        return {"log": ["late"]}
+
+    graph = graph_of(saver, node)
+    with pytest.raises(kvorum.LeaseLostError), saver.lock("chat"):
+        graph.invoke({"log": ["question"]}, THREAD, durability="sync")
+    assert graph.get_state(THREAD).values["log"] == ["question"]
+
+
+def test_wrong_arguments_delete_nothing(kvorum_db):
+    """One id would be taken apart into letters."""
+    with pytest.raises(TypeError, match="list of ids"):
+        KvorumSaver(kvorum_db).prune("chat")
+    with pytest.raises(ValueError, match="strategy"):
+        KvorumSaver(kvorum_db).prune(["chat"], strategy="latest")

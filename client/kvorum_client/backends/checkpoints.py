@@ -1,0 +1,272 @@
+"""
+What `langgraph.KvorumSaver` stores, and its logic for both faces.
+
+==========================================================  ======================================================
+``("checkpoint", thread, namespace, id)``                   its parent's id, itself without values, its metadata
+``("channel", thread, namespace, channel, version)``        a value, which checkpoints share until it changes
+``("write", thread, namespace, id, task, index)``           what a task has written since that checkpoint
+==========================================================  ======================================================
+"""
+
+from __future__ import annotations
+
+import itertools
+import json
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from langgraph.checkpoint.base import WRITES_IDX_MAP, CheckpointTuple, get_checkpoint_id, get_checkpoint_metadata
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
+
+    from langchain_core.runnables import RunnableConfig
+    from langgraph.checkpoint.base import ChannelVersions, Checkpoint, CheckpointMetadata, SerializerProtocol
+
+    from kvorum_client.backends.values import Name, Values
+    from kvorum_client.database import AsyncLock, AsyncTransaction
+
+KINDS: Final = ("channel", "write", "checkpoint")
+"""A checkpoint comes after what it needs."""
+PAGE: Final = 20
+"""Values that are in memory at once while a thread is copied."""
+
+
+class Record(NamedTuple):
+    """A checkpoint as it is stored."""
+
+    parent: str | None
+    checkpoint: Any
+    metadata: Any
+
+    def channels(self, key: Name) -> dict[str, Name]:
+        """Where its values are, if it has them."""
+        versions = self.checkpoint["channel_versions"]
+        return {channel: ("channel", *key[1:3], channel, str(version)) for channel, version in versions.items()}
+
+
+def _place(config: RunnableConfig) -> tuple[str, str]:
+    return str(config["configurable"]["thread_id"]), config["configurable"].get("checkpoint_ns") or ""
+
+
+def _config(thread: str, namespace: str, checkpoint_id: str) -> RunnableConfig:
+    return {"configurable": {"thread_id": thread, "checkpoint_ns": namespace, "checkpoint_id": checkpoint_id}}
+
+
+def _needed(records: Mapping[Name, Record], channels: Collection[Name]) -> set[Name]:
+    """The latest checkpoint of each namespace, and the ancestors from whose writes its delta channels are rebuilt."""
+    deltas = {name for record in records.values() for name in record.metadata.get("counters_since_delta_snapshot", ())}
+    needed = set()
+    for latest in {key[:3]: key for key in records}.values():
+        key, unknown = latest, deltas & records[latest].channels(latest).keys()
+        while key in records and key not in needed:
+            needed.add(key)
+            unknown -= {name for name, place in records[key].channels(key).items() if place in channels}
+            if unknown:
+                key = (*key[:3], records[key].parent)
+    return needed
+
+
+class Checkpoints:
+    """The threads in a database. A write to a thread in ``locks`` commits only while that lock is held."""
+
+    def __init__(self, values: Values, serde: SerializerProtocol, locks: Mapping[str, AsyncLock]) -> None:
+        self._values = values
+        self._serde = serde
+        self._locks = locks
+
+    def _dump(self, plain: Any, *objects: Any) -> bytes:
+        """A line of JSON with ``plain`` and the types and sizes of the objects, then their bytes."""
+        typed = [*map(self._serde.dumps_typed, objects)]
+        line = json.dumps([plain, [(kind, len(data)) for kind, data in typed]])
+        return b"".join([line.encode(), b"\n", *(data for _, data in typed)])
+
+    def _load(self, stored: bytes) -> list[Any]:
+        start = stored.index(b"\n") + 1
+        plain, parts = json.loads(stored[:start])
+        loaded = [plain]
+        for kind, size in parts:
+            loaded.append(self._serde.loads_typed((kind, stored[start : start + size])))
+            start += size
+        return loaded
+
+    async def _confirm(self, tr: AsyncTransaction, thread: str) -> None:
+        if thread in self._locks:
+            await self._locks[thread].confirm(tr)
+
+    async def _keys(self, start: Name, **options: Any) -> list[Name]:
+        return await self._values.db.run(lambda tr: self._values.keys(tr, start, **options))
+
+    # --- reading ------------------------------------------------------------------------------------------------------
+
+    async def get(self, config: RunnableConfig) -> CheckpointTuple | None:
+        """The checkpoint that is named, or else the latest."""
+        start = ("checkpoint", *_place(config))
+        if checkpoint_id := get_checkpoint_id(config):
+            return await self._find((*start, checkpoint_id), {})
+
+        async def latest(tr: AsyncTransaction) -> CheckpointTuple | None:
+            for key, stored in (await self._values.items(tr, start, limit=1, reverse=True)).items():
+                return await self._whole(tr, key, Record(*self._load(stored)))
+            return None
+
+        return await self._values.db.run(latest)
+
+    async def search(
+        self, config: RunnableConfig | None, wanted: Mapping[str, Any], before: RunnableConfig | None, limit: int | None
+    ) -> AsyncIterator[CheckpointTuple]:
+        """Checkpoints whose metadata has what is ``wanted``, the newest first; each is fetched when it is asked for."""
+        given = config.get("configurable", {}) if config else {}
+        only, end = given.get("checkpoint_id"), get_checkpoint_id(before) if before else None
+        namespace = given.get("checkpoint_ns")
+        start: Name = ("checkpoint", str(given["thread_id"])) if "thread_id" in given else ("checkpoint",)
+        if len(start) == 2 and namespace is not None:
+            start += (namespace,)
+        is_first_page = len(start) == 3 and not (wanted or only or end)
+        keys = await self._keys(start, reverse=True, limit=(limit or None) if is_first_page else None)
+        count = 0
+        for key in sorted(keys, key=lambda key: key[3], reverse=True):
+            if count == limit:
+                return
+            if namespace not in (None, key[2]) or (only and key[3] != only) or (end and key[3] >= end):
+                continue
+            if (found := await self._find(key, wanted)) is not None:
+                count += 1
+                yield found
+
+    async def _find(self, key: Name, wanted: Mapping[str, Any]) -> CheckpointTuple | None:
+        async def found(tr: AsyncTransaction) -> CheckpointTuple | None:
+            (stored,) = await self._values.read(tr, [key])
+            if stored is None:
+                return None
+            record = Record(*self._load(stored))
+            if any(record.metadata.get(name) != value for name, value in wanted.items()):
+                return None
+            return await self._whole(tr, key, record)
+
+        return await self._values.db.run(found)
+
+    async def _whole(self, tr: AsyncTransaction, key: Name, record: Record) -> CheckpointTuple:
+        channels = record.channels(key)
+        found = zip(channels, await self._values.read(tr, [*channels.values()]), strict=True)
+        values = {channel: self._load(stored)[1] for channel, stored in found if stored is not None}
+        writes = []
+        for (*_, task, index), stored in (await self._values.items(tr, ("write", *key[1:]))).items():
+            (channel, path), value = self._load(stored)
+            writes.append(((path, task, index), (task, channel, value)))  # the order in which the run applied them
+        return CheckpointTuple(
+            config=_config(*key[1:]),
+            checkpoint={**record.checkpoint, "channel_values": values},
+            metadata=record.metadata,
+            parent_config=_config(key[1], key[2], record.parent) if record.parent else None,
+            pending_writes=[write for _, write in sorted(writes, key=lambda pair: pair[0])],
+        )
+
+    # --- writing ------------------------------------------------------------------------------------------------------
+
+    async def put(
+        self, config: RunnableConfig, checkpoint: Checkpoint, metadata: CheckpointMetadata, changed: ChannelVersions
+    ) -> RunnableConfig:
+        """Write a checkpoint and the values that changed, in one commit."""
+        thread, namespace = _place(config)
+        rest: dict[str, Any] = {**checkpoint}
+        values = rest.pop("channel_values")
+        stored: dict[Name, bytes] = {
+            ("channel", thread, namespace, channel, str(version)): self._dump(None, values[channel])
+            for channel, version in changed.items()
+            if channel in values
+        }
+        record = self._dump(get_checkpoint_id(config), rest, get_checkpoint_metadata(config, metadata))
+        stored["checkpoint", thread, namespace, checkpoint["id"]] = record
+
+        async def choose(tr: AsyncTransaction) -> Collection[Name]:
+            await self._confirm(tr, thread)
+            return stored
+
+        await self._values.write(stored, choose=choose)
+        return _config(thread, namespace, checkpoint["id"])
+
+    async def put_writes(self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task: str, path: str) -> None:
+        """Write what a task made. If it runs again, the first writes stay, but not errors, interrupts and the like."""
+        start = ("write", *_place(config), config["configurable"]["checkpoint_id"], task)
+        stored: dict[Name, bytes] = {
+            (*start, WRITES_IDX_MAP.get(channel, index)): self._dump((channel, path), value)
+            for index, (channel, value) in enumerate(writes)
+        }
+
+        async def choose(tr: AsyncTransaction) -> Collection[Name]:
+            await self._confirm(tr, start[1])
+            return stored.keys() - {key for key in await self._values.keys(tr, start) if key[-1] >= 0}
+
+        await self._values.write(stored, choose=choose)
+
+    async def copy(self, source: str, target: str) -> None:
+        """Copy a thread, in many commits; each checkpoint that has arrived is complete."""
+
+        async def listed(tr: AsyncTransaction) -> list[Name]:
+            return [key for kind in KINDS for key in await self._values.keys(tr, (kind, str(source)))]
+
+        keys = await self._values.db.run(listed)
+        for first in range(0, len(keys), PAGE):
+            page = keys[first : first + PAGE]
+            found = zip(page, await self._values.get_many(page), strict=True)
+            await self._values.set_many({(key[0], str(target), *key[2:]): stored for key, stored in found if stored})
+
+    # --- deleting -----------------------------------------------------------------------------------------------------
+
+    async def delete(self, thread: str) -> None:
+        """Delete a thread, in one commit."""
+
+        async def deleted(tr: AsyncTransaction) -> None:
+            await self._confirm(tr, str(thread))
+            for kind in KINDS:
+                self._values.clear_between(tr, (kind, str(thread)), (kind, str(thread)))
+
+        await self._values.db.run(deleted)
+
+    async def prune(self, threads: Iterable[str], strategy: str) -> None:
+        """Delete threads, or all of them that their latest state does not need."""
+        if strategy not in ("keep_latest", "delete"):
+            msg = f"strategy must be 'keep_latest' or 'delete', not {strategy!r}"
+            raise ValueError(msg)
+        for thread in _several(threads):
+            await (self.delete(thread) if strategy == "delete" else self._keep(thread, _needed))
+
+    async def delete_runs(self, run_ids: Iterable[str]) -> None:
+        """Delete the checkpoints of runs; this reads those of all threads."""
+        runs = {*_several(run_ids)}
+
+        def others(records: Mapping[Name, Record], _: Collection[Name]) -> set[Name]:
+            return {key for key, record in records.items() if str(record.metadata.get("run_id")) not in runs}
+
+        for thread in await self._values.children(("checkpoint",)) if runs else ():
+            await self._keep(thread, others)
+
+    async def _keep(self, thread: str, choose: Callable[[Mapping[Name, Record], Collection[Name]], set[Name]]) -> None:
+        """Delete the other checkpoints of a thread, their writes, and the values of no other, in one commit."""
+        values = self._values
+
+        async def thinned(tr: AsyncTransaction) -> None:
+            found = await values.items(tr, ("checkpoint", thread))
+            records = {key: Record(*self._load(stored)) for key, stored in found.items()}
+            channels = await values.keys(tr, ("channel", thread))
+            kept = choose(records, {*channels})
+            if not (dropped := records.keys() - kept):
+                return
+            await self._confirm(tr, thread)
+            writes = await values.keys(tr, ("write", thread))
+            # A task's writes may arrive before their checkpoint, so those of an unknown one stay.
+            dropped |= {key for key in writes if ("checkpoint", *key[1:4]) in dropped}
+            dropped |= {*channels} - {place for key in kept for place in records[key].channels(key).values()}
+            for keys in (records, channels, writes):
+                for is_dropped, (*run,) in itertools.groupby(keys, dropped.__contains__):
+                    if is_dropped:
+                        values.clear_between(tr, run[0], run[-1])
+
+        await values.db.run(thinned)
+
+
+def _several(names: Iterable[str]) -> list[str]:
+    if isinstance(names, str):
+        msg = f"give a list of ids, such as [{names!r}]"
+        raise TypeError(msg)
+    return [*map(str, names)]

@@ -1,0 +1,217 @@
+"""
+Django's cache and sessions.
+
+::
+
+    CACHES = {"default": {"BACKEND": "kvorum_client.backends.django.KvorumCache", "LOCATION": "file:./app-data"}}
+    SESSION_ENGINE = "kvorum_client.backends.django"
+
+Async methods run the blocking ones in Django's thread for that, because pickling a value may query the ORM.
+"""
+
+from __future__ import annotations
+
+import math
+import pickle
+import time
+from typing import TYPE_CHECKING, Any
+
+from asgiref.sync import sync_to_async
+from django.conf import settings
+from django.contrib.sessions.backends.base import CreateError, SessionBase, UpdateError
+from django.core.cache import caches
+from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
+from django.core.exceptions import ImproperlyConfigured
+
+from kvorum_client.backends.connection import Connection
+from kvorum_client.backends.values import Head, Name, Values
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Mapping
+
+    from kvorum_client.database import AsyncTransaction
+
+__all__ = ["KvorumCache", "SessionStore"]
+
+
+def _pickled(value: Any) -> bytes:
+    return pickle.dumps(value, 5)  # not the newest protocol: replicas may run different Pythons
+
+
+def _unpickled(value: bytes) -> Any:
+    return pickle.loads(value)  # noqa: S301 - as all of Django's caches do; docs/frameworks.md says whom that trusts
+
+
+class KvorumCache(BaseCache):
+    """A cache whose ``LOCATION`` is a URL of `kvorum.connect`; without one, that in KVORUM_URL."""
+
+    def __init__(self, location: object, params: dict[str, Any]) -> None:
+        super().__init__(params)
+        if not isinstance(location, str):
+            msg = f"LOCATION must be one URL, such as 'kvorum://host1,host2/app' or 'file:./app-data', not {location!r}"
+            raise ImproperlyConfigured(msg)
+        if isinstance(params.get("TIMEOUT"), float):
+            self.default_timeout = params["TIMEOUT"]  # Django would make 0 of 0.5
+        self.connection = Connection(location or None)
+        self._run = self.connection.run
+        self._values = Values(self.connection.db / "django-cache")
+
+    def _key(self, key: Any, version: int | None) -> Name:
+        return (self.make_and_validate_key(key, version=version),)
+
+    def _until(self, timeout: Any) -> float:
+        until = self.get_backend_timeout(timeout)
+        return math.inf if until is None else until
+
+    def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
+        """The value of a key, or ``default``."""
+        found = self._run(self._values.get(self._key(key, version)))
+        return default if found is None else _unpickled(found)
+
+    def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
+        """The keys that are there, with their values of one moment."""
+        keys = [*keys]
+        found = self._run(self._values.get_many([self._key(key, version) for key in keys]))
+        return {key: _unpickled(value) for key, value in zip(keys, found, strict=True) if value is not None}
+
+    def has_key(self, key: Any, version: int | None = None) -> bool:
+        """Whether a key is there."""
+        return self._run(self._values.exists(self._key(key, version)))
+
+    def set(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> None:
+        """Write a key."""
+        self.set_many({key: value}, timeout, version)
+
+    def set_many(
+        self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
+    ) -> list[Any]:
+        """Write keys; the list of those that failed is empty, because a failure raises."""
+        values = {self._key(key, version): _pickled(value) for key, value in data.items()}
+        self._run(self._values.set_many(values, self._until(timeout)))
+        return []
+
+    def add(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
+        """Write a key unless it is there; of several who try at once, one succeeds."""
+        name, pickled = self._key(key, version), _pickled(value)
+        return self._run(self._values.set_if(name, pickled, self._until(timeout), exists=False))
+
+    def touch(self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
+        """Give a key another timeout; returns whether it is there."""
+        return self._run(self._values.touch(self._key(key, version), self._until(timeout)))
+
+    def incr(self, key: Any, delta: Any = 1, version: int | None = None) -> Any:
+        """Add to a number, atomically, and return the sum. The key keeps its timeout; a missing one is a ValueError."""
+        name, values = self._key(key, version), self._values
+
+        async def added(tr: AsyncTransaction) -> Any:
+            (head,) = await values.heads(tr, [name])
+            if head is None or (found := await values.whole(tr, name, head)) is None:
+                msg = f"Key '{key}' not found"
+                raise ValueError(msg)
+            total = _unpickled(found) + delta
+            await values.put(tr, {name: Head(False, head.until, _pickled(total))})
+            return total
+
+        return self._run(values.db.run(added))
+
+    def delete(self, key: Any, version: int | None = None) -> bool:
+        """Delete a key; returns whether it was there."""
+        return bool(self._run(self._values.remove_many([self._key(key, version)])))
+
+    def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
+        """Delete keys."""
+        self._run(self._values.remove_many([self._key(key, version) for key in keys]))
+
+    def clear(self) -> None:
+        """Delete the keys of all caches at this URL, and nothing else: `SessionStore` keeps its sessions."""
+        self._run(self._values.clear())
+
+    # Django's own versions of these go key by key, and its `aincr` is not atomic and resets the timeout.
+
+    async def aincr(self, key: Any, delta: Any = 1, version: int | None = None) -> Any:
+        """See `incr`."""
+        return await sync_to_async(self.incr)(key, delta, version)
+
+    async def ahas_key(self, key: Any, version: int | None = None) -> bool:
+        """See `has_key`."""
+        return await sync_to_async(self.has_key)(key, version)
+
+    async def aget_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
+        """See `get_many`."""
+        return await sync_to_async(self.get_many)(keys, version)
+
+    async def aset_many(
+        self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
+    ) -> list[Any]:
+        """See `set_many`."""
+        return await sync_to_async(self.set_many)(data, timeout, version)
+
+    async def adelete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
+        """See `delete_many`."""
+        await sync_to_async(self.delete_many)(keys, version)
+
+
+class SessionStore(SessionBase):
+    """
+    Sessions in the database of the cache that ``SESSION_CACHE_ALIAS`` names, apart from its keys.
+
+    Unlike Django's sessions in a cache, they are signed and not pickled, an outage raises instead of logging the user
+    out, and a request that overlaps a logout cannot bring the session back.
+    """
+
+    _session_key: str | None
+
+    def __init__(self, session_key: str | None = None) -> None:
+        super().__init__(session_key)
+        cache = caches[settings.SESSION_CACHE_ALIAS]
+        if not isinstance(cache, KvorumCache):
+            msg = f"SESSION_CACHE_ALIAS must name a KvorumCache, but {settings.SESSION_CACHE_ALIAS!r} is {type(cache)}"
+            raise ImproperlyConfigured(msg)
+        self._run = cache.connection.run
+        self._values = Values(cache.connection.db / "django-sessions" / cache.key_prefix)
+
+    def _key(self, session_key: str) -> Name:
+        """A cookie may hold anything; what is cut here is longer than any session's key."""
+        return (session_key[:250].encode(errors="replace"),)
+
+    def load(self) -> Any:
+        """The data of the session; one that has ended gets a new key."""
+        found = self._run(self._values.get(self._key(self.session_key))) if self.session_key else None
+        if found is None:
+            self._session_key = None
+            return {}
+        return self.decode(found.decode())
+
+    def exists(self, session_key: str | None) -> bool:
+        """Whether there is such a session."""
+        return self._run(self._values.exists(self._key(session_key))) if session_key else False
+
+    def create(self) -> None:
+        """Save the session under a new key."""
+        while True:
+            self._session_key = self._get_new_session_key()
+            try:
+                self.save(must_create=True)
+            except CreateError:
+                continue
+            self.modified = True
+            return
+
+    def save(self, must_create: bool = False) -> None:  # noqa: FBT001, FBT002 - Django's signature
+        """Write a new session, or one that still exists."""
+        if self.session_key is None:
+            self.create()
+            return
+        key = self._key(self.session_key)
+        data = self.encode(self._get_session(no_load=must_create)).encode()
+        if not self._run(self._values.set_if(key, data, time.time() + self.get_expiry_age(), exists=not must_create)):
+            raise CreateError if must_create else UpdateError
+
+    def delete(self, session_key: str | None = None) -> None:
+        """Delete a session, by default this one."""
+        if session_key := self.session_key if session_key is None else session_key:
+            self._run(self._values.remove_many([self._key(session_key)]))
+
+    @classmethod
+    def clear_expired(cls) -> None:
+        """Do nothing: the database deletes them."""

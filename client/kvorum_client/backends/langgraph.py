@@ -1,0 +1,227 @@
+"""
+A checkpointer for LangGraph, for ``invoke`` and ``ainvoke`` alike.
+
+::
+
+    graph = builder.compile(checkpointer=KvorumSaver("file:./app-data"))
+"""
+
+from __future__ import annotations
+
+import contextlib
+import secrets
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any
+
+from langgraph.checkpoint.base import BaseCheckpointSaver
+
+from kvorum_client.backends.checkpoints import Checkpoints
+from kvorum_client.backends.connection import Connection, Source
+from kvorum_client.backends.values import Values
+from kvorum_client.inline import next_of
+from kvorum_client.recipes.bridge import on_loop
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+
+    from langchain_core.runnables import RunnableConfig
+    from langgraph.checkpoint.base import (
+        ChannelVersions,
+        Checkpoint,
+        CheckpointMetadata,
+        CheckpointTuple,
+        SerializerProtocol,
+    )
+
+    from kvorum_client.database import AsyncLock
+    from kvorum_client.database.given import Seconds
+
+__all__ = ["KvorumSaver"]
+
+_held: ContextVar[Mapping[tuple[Values, str], AsyncLock]] = ContextVar("held")
+"""The locks around this run, by saver and thread. LangGraph copies the context to where it saves."""
+
+
+async def _acquire(lock: AsyncLock, thread: str) -> None:
+    if not await on_loop(lock.acquire()):
+        msg = f"another run has the thread {thread!r}"
+        raise TimeoutError(msg)
+
+
+async def _release(lock: AsyncLock) -> None:
+    """On the loop, so that it also finds a lock that was granted while its caller was interrupted."""
+
+    async def release() -> None:
+        if lock.token:
+            await lock.release()
+
+    await on_loop(release())
+
+
+class KvorumSaver(BaseCheckpointSaver[str]):
+    """
+    Keeps the threads of graphs; `BaseCheckpointSaver` says what its methods do.
+
+    Args:
+        db: A URL or an open database; by default the URL in KVORUM_URL.
+        serde: How values become bytes; by default as LangGraph does it.
+    """
+
+    def __init__(self, db: Source = None, *, serde: SerializerProtocol | None = None) -> None:
+        super().__init__(serde=serde)
+        connection = Connection(db)
+        self._run, self._arun = connection.run, connection.arun
+        self._values = Values(connection.db / "langgraph")
+
+    @property
+    def _logic(self) -> Checkpoints:
+        """Made for each call: LangGraph copies a saver to give it another ``serde``."""
+        locks = {thread: lock for (values, thread), lock in _held.get({}).items() if values is self._values}
+        return Checkpoints(self._values, self.serde, locks)
+
+    def get_next_version(self, current: str | int | None, channel: None = None) -> str:  # noqa: ARG002 - deprecated
+        """A larger version, which no other branch of the thread has."""
+        return f"{int(str(current or 0).partition('.')[0]) + 1:012}.{secrets.token_hex(8)}"
+
+    # --- one run at a time --------------------------------------------------------------------------------------------
+
+    @contextlib.contextmanager
+    def lock(self, thread_id: str, *, timeout: Seconds | None = None, ttl: Seconds = 10.0) -> Iterator[None]:
+        """
+        Be the only block, in any process, that has this thread. If the lock is lost, saving raises LeaseLostError.
+
+        Args:
+            thread_id: Which thread.
+            timeout: Seconds to wait before a TimeoutError; 0: only if it is free. None: for ever.
+            ttl: Seconds after which the thread of a dead process is free.
+        """
+        with self._noted(str(thread_id), timeout, ttl) as lock:
+            try:
+                self._run(_acquire(lock, thread_id))
+                yield
+            finally:
+                self._run(_release(lock))
+
+    @contextlib.asynccontextmanager
+    async def alock(
+        self, thread_id: str, *, timeout: Seconds | None = None, ttl: Seconds = 10.0
+    ) -> AsyncIterator[None]:
+        """See `lock`."""
+        with self._noted(str(thread_id), timeout, ttl) as lock:
+            try:
+                await self._arun(_acquire(lock, thread_id))
+                yield
+            finally:
+                await self._arun(_release(lock))
+
+    @contextlib.contextmanager
+    def _noted(self, thread: str, timeout: Seconds | None, ttl: Seconds) -> Iterator[AsyncLock]:
+        lock = self._values.db.lock(thread, timeout=timeout, ttl=ttl)
+        before = _held.get({})
+        _held.set({**before, (self._values, thread): lock})
+        try:
+            yield lock
+        finally:
+            _held.set(before)  # a reset would fail in a generator that ends in another context
+
+    # --- blocking -----------------------------------------------------------------------------------------------------
+
+    def get_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
+        """The checkpoint that is named, or else the thread's latest."""
+        return self._run(self._logic.get(config))
+
+    def list(
+        self,
+        config: RunnableConfig | None,
+        *,
+        filter: dict[str, Any] | None = None,  # noqa: A002 - LangGraph's name
+        before: RunnableConfig | None = None,
+        limit: int | None = None,
+    ) -> Iterator[CheckpointTuple]:
+        """Checkpoints, the newest first."""
+        search = self._logic.search(config, filter or {}, before, limit)
+        while (found := self._run(next_of(search))) is not None:
+            yield found
+
+    def put(
+        self,
+        config: RunnableConfig,
+        checkpoint: Checkpoint,
+        metadata: CheckpointMetadata,
+        new_versions: ChannelVersions,
+    ) -> RunnableConfig:
+        """Save a checkpoint, in one commit."""
+        return self._run(self._logic.put(config, checkpoint, metadata, new_versions))
+
+    def put_writes(
+        self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task_id: str, task_path: str = ""
+    ) -> None:
+        """Save the writes of a task, in one commit."""
+        self._run(self._logic.put_writes(config, writes, task_id, task_path))
+
+    def delete_thread(self, thread_id: str) -> None:
+        """Delete a thread."""
+        self._run(self._logic.delete(thread_id))
+
+    def delete_for_runs(self, run_ids: Sequence[str]) -> None:
+        """Delete the checkpoints of runs; this reads those of all threads."""
+        self._run(self._logic.delete_runs(run_ids))
+
+    def copy_thread(self, source_thread_id: str, target_thread_id: str) -> None:
+        """Copy a thread, in several commits."""
+        self._run(self._logic.copy(source_thread_id, target_thread_id))
+
+    def prune(self, thread_ids: Sequence[str], *, strategy: str = "keep_latest") -> None:
+        """Delete what the latest state of threads does not need; with the strategy ``"delete"``, all of them."""
+        self._run(self._logic.prune(thread_ids, strategy))
+
+    # --- async --------------------------------------------------------------------------------------------------------
+
+    async def aget_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
+        """See `get_tuple`."""
+        return await self._arun(self._logic.get(config))
+
+    async def alist(
+        self,
+        config: RunnableConfig | None,
+        *,
+        filter: dict[str, Any] | None = None,  # noqa: A002 - LangGraph's name
+        before: RunnableConfig | None = None,
+        limit: int | None = None,
+    ) -> AsyncIterator[CheckpointTuple]:
+        """See `list`."""
+        search = self._logic.search(config, filter or {}, before, limit)
+        while (found := await self._arun(next_of(search))) is not None:
+            yield found
+
+    async def aput(
+        self,
+        config: RunnableConfig,
+        checkpoint: Checkpoint,
+        metadata: CheckpointMetadata,
+        new_versions: ChannelVersions,
+    ) -> RunnableConfig:
+        """See `put`."""
+        return await self._arun(self._logic.put(config, checkpoint, metadata, new_versions))
+
+    async def aput_writes(
+        self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task_id: str, task_path: str = ""
+    ) -> None:
+        """See `put_writes`."""
+        await self._arun(self._logic.put_writes(config, writes, task_id, task_path))
+
+    async def adelete_thread(self, thread_id: str) -> None:
+        """See `delete_thread`."""
+        await self._arun(self._logic.delete(thread_id))
+
+    async def adelete_for_runs(self, run_ids: Sequence[str]) -> None:
+        """See `delete_for_runs`."""
+        await self._arun(self._logic.delete_runs(run_ids))
+
+    async def acopy_thread(self, source_thread_id: str, target_thread_id: str) -> None:
+        """See `copy_thread`."""
+        await self._arun(self._logic.copy(source_thread_id, target_thread_id))
+
+    async def aprune(self, thread_ids: Sequence[str], *, strategy: str = "keep_latest") -> None:
+        """See `prune`."""
+        await self._arun(self._logic.prune(thread_ids, strategy))

@@ -1,0 +1,278 @@
+"""
+Values of any size that end at an exact time.
+
+=============================  ====================================================================================
+``("value", *key)``            the head: its kind, its deadline, then the value, or the id and number of its chunks
+``("chunks", *key)``           that id again, so that a writer finds what to delete without reading the old value
+``("chunks", *key, id, n)``    a chunk
+=============================  ====================================================================================
+
+Chunks are uploaded under a new id with a short TTL, which removes those of a writer that dies. One commit then writes
+the head, gives the chunks its TTL, and deletes the chunks that they replace. A reader takes both from one snapshot.
+
+The cluster deletes a key a little after its TTL, so readers also compare the deadline with their own clock.
+"""
+
+from __future__ import annotations
+
+import itertools
+import math
+import secrets
+import struct
+import time
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
+
+from kvorum_client.database import UnavailableError
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
+
+    from kvorum_client.database import AsyncDatabase, AsyncTransaction
+
+Name: TypeAlias = tuple[Any, ...]
+"""The key of a value. None begins with another one."""
+
+CHUNK_BYTES: Final = 1_000_000
+"""A larger value is split."""
+COMMIT_BYTES: Final = 4_000_000
+COMMIT_VALUES: Final = 250
+"""With the longest keys, each named twice, they still fit into a transaction beside `COMMIT_BYTES`."""
+VALUE_BYTES_MAX: Final = 1_000_000_000
+UPLOAD_TTL_S = 600.0
+UPLOADS_MAX: Final = 3
+"""How often a value is uploaded if its chunks are cleared before the commit."""
+TTL_MIN_S: Final = 0.1
+TTL_MAX_S: Final = 3650 * 86_400
+
+_HEAD: Final = struct.Struct("<?d")
+_CHUNKS: Final = struct.Struct("<16sI")
+
+
+class Head(NamedTuple):
+    """What is stored under the key of a value."""
+
+    is_split: bool
+    until: float
+    """When it ends, in seconds since 1970; infinite if it stays."""
+    body: bytes
+
+
+def _head(stored: bytes | None) -> Head | None:
+    if stored is None:
+        return None
+    is_split, until = _HEAD.unpack_from(stored)
+    return Head(is_split, until, stored[_HEAD.size :]) if until > time.time() else None
+
+
+def _ttl(until: float) -> float | None:
+    left = until - time.time()
+    return None if left > TTL_MAX_S else max(left, TTL_MIN_S)
+
+
+def _batches(values: Mapping[Name, bytes]) -> Iterator[dict[Name, bytes]]:
+    batch: dict[Name, bytes] = {}
+    size = 0
+    for key, value in values.items():
+        if batch and (len(batch) == COMMIT_VALUES or size + len(value) > COMMIT_BYTES):
+            yield batch
+            batch, size = {}, 0
+        batch[key] = value
+        size += len(value)
+    if batch:
+        yield batch
+
+
+class _ChunksGoneError(Exception):
+    """Uploaded chunks were cleared, or have expired, before their commit."""
+
+
+class Values:
+    """The values in one part of a database. Methods that take a transaction need one of `db`."""
+
+    def __init__(self, db: AsyncDatabase) -> None:
+        self.db = db.with_codec("bytes")
+
+    # --- reading ------------------------------------------------------------------------------------------------------
+
+    async def get_many(self, keys: Sequence[Name]) -> list[bytes | None]:
+        """Values of one moment; None for each that is missing."""
+        heads = [*map(_head, await self.db.get_many([("value", *key) for key in keys]))]
+        if any(head and head.is_split for head in heads):
+            return await self.db.run(lambda tr: self.read(tr, keys))
+        return [head.body if head else None for head in heads]
+
+    async def get(self, key: Name) -> bytes | None:
+        """One value."""
+        head = _head(await self.db.get(("value", *key)))
+        if head and head.is_split:
+            return (await self.db.run(lambda tr: self.read(tr, [key])))[0]
+        return head.body if head else None
+
+    async def exists(self, key: Name) -> bool:
+        """Whether there is such a value; its chunks are not fetched."""
+        return _head(await self.db.get(("value", *key))) is not None
+
+    async def heads(self, tr: AsyncTransaction, keys: Sequence[Name]) -> list[Head | None]:
+        """The heads of values that have not ended."""
+        return [*map(_head, await tr.get_many([("value", *key) for key in keys]))]
+
+    async def read(self, tr: AsyncTransaction, keys: Sequence[Name]) -> list[bytes | None]:
+        """Do `get_many` in a transaction."""
+        return [await self.whole(tr, key, head) for key, head in zip(keys, await self.heads(tr, keys), strict=True)]
+
+    async def items(self, tr: AsyncTransaction, start: Name, **options: Any) -> dict[Name, bytes]:
+        """The values whose keys begin with ``start``, in order; the options are ``limit`` and ``reverse``."""
+        found = await tr.items(("value", *start), **options)
+        values = {key[1:]: await self.whole(tr, key[1:], _head(stored)) for key, stored in found}
+        return {key: value for key, value in values.items() if value is not None}
+
+    async def keys(self, tr: AsyncTransaction, start: Name, **options: Any) -> list[Name]:
+        """The keys of `items`, and those of values that have only just ended."""
+        return [key[1:] for key in await tr.keys(("value", *start), **options)]
+
+    async def children(self, start: Name, limit: int | None = None) -> list[Any]:
+        """The different elements that follow ``start`` in keys, with one read for each."""
+        found: list[Any] = []
+
+        async def following(tr: AsyncTransaction) -> list[Name]:
+            return await self.keys(tr, start, begin=("value", *start, found[-1], True) if found else None, limit=1)
+
+        while len(found) != limit and (keys := await self.db.run(following)):
+            found.append(keys[0][len(start)])
+        return found
+
+    async def whole(self, tr: AsyncTransaction, key: Name, head: Head | None) -> bytes | None:
+        """The value of a head that this transaction has read."""
+        if head is None or not head.is_split:
+            return head.body if head else None
+        upload, count = _CHUNKS.unpack(head.body)
+        chunks = await tr.snapshot.items(("chunks", *key, upload))
+        if len(chunks) == count:
+            return b"".join(chunk for _, chunk in chunks)
+        if head.until < math.inf:
+            return None  # they are expiring, and this machine's clock is behind
+        msg = f"key {key!r}: {count - len(chunks)} of the value's {count} chunks were deleted by another program"
+        raise ValueError(msg)
+
+    # --- writing ------------------------------------------------------------------------------------------------------
+
+    async def set_many(self, values: Mapping[Name, bytes], until: float = math.inf) -> None:
+        """Write any number of values, in as many commits as that takes."""
+        for batch in _batches(values):
+            await self.write(batch, until)
+
+    async def set_if(self, key: Name, value: bytes, until: float, *, exists: bool) -> bool:
+        """Write a value only if there is one, or only if there is none; returns whether it did."""
+
+        async def choose(tr: AsyncTransaction) -> list[Name]:
+            (head,) = await self.heads(tr, [key])
+            return [key] if (head is not None) == exists else []
+
+        return bool(await self.write({key: value}, until, choose))
+
+    async def write(
+        self,
+        values: Mapping[Name, bytes],
+        until: float = math.inf,
+        choose: Callable[[AsyncTransaction], Awaitable[Collection[Name]]] | None = None,
+    ) -> list[Name]:
+        """Write values in one commit, or those of them that ``choose`` names in its transaction; returns their keys."""
+        heads: dict[Name, Head] = {}
+
+        async def publish(tr: AsyncTransaction) -> list[Name]:
+            chosen = values if choose is None else await choose(tr)
+            await self.put(tr, {key: heads[key] for key in chosen})
+            for key in heads.keys() - chosen:
+                if heads[key].is_split:
+                    tr.clear(("chunks", *key, _CHUNKS.unpack(heads[key].body)[0]))
+            return [*chosen]
+
+        for _ in range(UPLOADS_MAX):
+            room = COMMIT_BYTES
+            for key, value in sorted(values.items(), key=lambda item: len(item[1])):
+                is_split = len(value) > min(room, CHUNK_BYTES)
+                heads[key] = Head(is_split, until, await self._upload(key, value) if is_split else value)
+                room -= 0 if is_split else len(value)
+            try:
+                return await self.db.run(publish)
+            except _ChunksGoneError:
+                continue
+        msg = f"nothing was written: {UPLOADS_MAX} uploads were cleared, or took more than {UPLOAD_TTL_S:g} s"
+        raise UnavailableError(msg)
+
+    async def _upload(self, key: Name, value: bytes) -> bytes:
+        if len(value) > VALUE_BYTES_MAX:
+            msg = f"key {key!r}: the value has {len(value):,} bytes; the limit is {VALUE_BYTES_MAX:,}"
+            raise ValueError(msg)
+        upload, starts = secrets.token_bytes(16), range(0, len(value), CHUNK_BYTES)
+        for number, start in enumerate(starts):
+            await self.db.set(("chunks", *key, upload, number), value[start : start + CHUNK_BYTES], ttl=UPLOAD_TTL_S)
+        return _CHUNKS.pack(upload, len(starts))
+
+    async def put(self, tr: AsyncTransaction, heads: Mapping[Name, Head]) -> None:
+        """Write heads, and have their chunks end with them."""
+        await self._drop_chunks(tr, [*heads], but={head.body for head in heads.values() if head.is_split})
+        for key, head in heads.items():
+            ttl = _ttl(head.until)
+            tr.set(("value", *key), _HEAD.pack(head.is_split, head.until) + head.body, ttl=ttl)
+            if not head.is_split:
+                continue
+            upload, count = _CHUNKS.unpack(head.body)
+            if await tr.count(("chunks", *key, upload)) != count:
+                raise _ChunksGoneError
+            tr.set(("chunks", *key), head.body, ttl=ttl)
+            for number in range(count):
+                if ttl is None:
+                    tr.persist(("chunks", *key, upload, number))
+                else:
+                    tr.expire(("chunks", *key, upload, number), ttl)
+
+    async def touch(self, key: Name, until: float) -> bool:
+        """Give a value another deadline; returns whether there is one."""
+
+        async def touched(tr: AsyncTransaction) -> bool:
+            (head,) = await self.heads(tr, [key])
+            if head is not None:
+                await self.put(tr, {key: head._replace(until=until)})
+            return head is not None
+
+        try:
+            return await self.db.run(touched)
+        except _ChunksGoneError:
+            return False
+
+    # --- deleting -----------------------------------------------------------------------------------------------------
+
+    async def remove_many(self, keys: Iterable[Name]) -> int:
+        """Delete any number of values; returns how many there were."""
+
+        async def removed(tr: AsyncTransaction) -> int:
+            heads = await self.heads(tr, batch)
+            await self._drop_chunks(tr, [key for key, head in zip(batch, heads, strict=True) if head and head.is_split])
+            tr.delete_many([("value", *key) for key in batch])
+            return sum(head is not None for head in heads)
+
+        left, count = iter(dict.fromkeys(keys)), 0
+        while batch := [*itertools.islice(left, COMMIT_VALUES)]:
+            count += await self.db.run(removed)
+        return count
+
+    async def _drop_chunks(self, tr: AsyncTransaction, keys: Sequence[Name], but: Collection[bytes] = ()) -> None:
+        """Delete the published chunks of values; those that others are uploading stay."""
+        for key, found in zip(keys, await tr.get_many([("chunks", *key) for key in keys]), strict=True):
+            if found is not None and found not in but:
+                tr.delete(("chunks", *key))
+                tr.clear(("chunks", *key, _CHUNKS.unpack(found)[0]))
+
+    async def clear(self, start: Name = ()) -> None:
+        """Delete all values whose keys begin with ``start``, in one commit."""
+
+        async def cleared(tr: AsyncTransaction) -> None:
+            self.clear_between(tr, start, start)
+
+        await self.db.run(cleared)
+
+    def clear_between(self, tr: AsyncTransaction, first: Name, last: Name) -> None:
+        """Delete the values from the key ``first`` to the last key that is ``last`` or begins with it."""
+        for part in ("value", "chunks"):
+            tr.clear(part, begin=(part, *first), end=(part, *last, True))  # True sorts after text, bytes and numbers
