@@ -69,7 +69,9 @@ def must_have_begun(writes: list[Any]) -> None:
     for write in forgotten:
         write.close()
     if forgotten:
-        msg = f"a write that reads its key first was not awaited: write `await tr.{forgotten[0].__name__}(...)`"
+        name = forgotten[0].__name__
+        call = name if "." in name else f"tr.{name}"
+        msg = f"a write that reads its key first was not awaited: write `await {call}(...)`"
         raise TypeError(msg)
 
 

@@ -7,16 +7,27 @@ Each recipe is async code; `bridge` gives it a second face for code without asyn
 from __future__ import annotations
 
 from kvorum_client.recipes.election import AsyncElection, Election, Leader
+from kvorum_client.recipes.jobs import Job, JobLostError, QueueStats
+from kvorum_client.recipes.queue import AsyncQueue
+from kvorum_client.recipes.queue_blocking import Queue, Schedule
 from kvorum_client.recipes.rate_limiter import AsyncRateLimiter, Hit, RateLimiter
+from kvorum_client.recipes.schedule import AsyncSchedule
 from kvorum_client.recipes.semaphore import AsyncSemaphore, Semaphore
 
 __all__ = [
     "AsyncElection",
+    "AsyncQueue",
     "AsyncRateLimiter",
+    "AsyncSchedule",
     "AsyncSemaphore",
     "Election",
     "Hit",
+    "Job",
+    "JobLostError",
     "Leader",
+    "Queue",
+    "QueueStats",
     "RateLimiter",
+    "Schedule",
     "Semaphore",
 ]

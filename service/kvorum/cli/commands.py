@@ -15,6 +15,7 @@ from kvorum.cli.lock_command import lock
 from kvorum.cli.operator_commands import leader, member
 from kvorum.cli.options import LOCALHOST, Endpoints, HttpEndpoints, Output, Timeout
 from kvorum.cli.output import OutputFormat, usage_error
+from kvorum.cli.queue_commands import queue
 from kvorum.cli.snapshot_commands import snapshot
 from kvorum.cli.url_option import with_url
 from kvorum.config.compat import like_first_release
@@ -65,6 +66,7 @@ app.add_typer(member, name="member")
 app.add_typer(leader, name="leader")
 app.add_typer(snapshot, name="snapshot")
 app.add_typer(lease, name="lease")
+app.add_typer(queue, name="queue")
 app.add_typer(wal, name="wal")
 app.add_typer(access, name="access")
 app.add_typer(user, name="user")
@@ -499,7 +501,7 @@ def compact_wal(
 
 
 _EXIT_CODES = "\n".join(["Exit codes:", *(f"{code:>3}  {code.meaning}" for code in ExitCode)])
-for _group in (app, member, leader, snapshot, lease, wal, access, user, role):
+for _group in (app, member, leader, snapshot, lease, queue, wal, access, user, role):
     _group.info.epilog = _EXIT_CODES
     for _command in _group.registered_commands:
         _command.epilog = _EXIT_CODES

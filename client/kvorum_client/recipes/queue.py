@@ -1,0 +1,314 @@
+"""`AsyncQueue`: jobs whose effects commit together with their end."""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+import math
+import os
+import traceback
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar, cast
+
+from kvorum_client.database.aio_transaction import AsyncTransaction
+from kvorum_client.database.codecs import encode_value
+from kvorum_client.database.given import KEY_TTL, LEASE_TTL, timeout_of, ttl_of
+from kvorum_client.errors import InvalidRequestError, OutcomeUnknownError, UnavailableError
+from kvorum_client.recipes import jobs
+from kvorum_client.recipes.bridge import must_be_async, on_loop
+from kvorum_client.recipes.jobs import QUEUES, Job, JobLostError, Jobs, QueueStats
+from kvorum_client.recipes.stop import Stop
+from kvorum_client.recipes.taker import Taker, log, persist
+from kvorum_client.subspace import Subspace
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Coroutine
+    from types import TracebackType
+
+    from kvorum_client.database.aio import AsyncDatabase
+    from kvorum_client.database.given import Seconds
+    from kvorum_client.subspace import Key
+    from kvorum_client.transaction import Transaction
+
+T = TypeVar("T")
+
+KEY_BYTES_MAX: Final = 1000
+
+
+class AsyncQueue:
+    """
+    A queue of jobs, for any number of producers and workers.
+
+    ::
+
+        orders = kvorum.AsyncQueue(db, "orders")
+        await orders.put({"item": "tea"})
+
+        async def ship(tr, job):
+            tr.add(("shipped", job.value["item"]))
+
+        await orders.work(ship)
+
+    Args:
+        db: Holds it, under ``("kvorum.queues", name)``; its codec is that of the jobs' values.
+        name: Which queue.
+        attempts: How often a job is tried before it becomes a dead letter.
+        backoff: Seconds before the second attempt; they double for each further one, up to an hour.
+        ttl: Seconds after which the jobs of a dead worker come back. A living worker keeps its jobs however long.
+    """
+
+    def __init__(
+        self, db: AsyncDatabase, name: str, *, attempts: int = 5, backoff: Seconds = 1.0, ttl: Seconds = 10.0
+    ) -> None:
+        self.db = must_be_async(db)
+        self.name = must_be_name(name)
+        if type(attempts) is not int or attempts < 1:
+            msg = f"attempts must be a whole number from 1 on, not {attempts!r}"
+            raise InvalidRequestError(msg)
+        self._jobs = Jobs(db.space / (QUEUES, name), db.codec, attempts, _duration("backoff", backoff))
+        self._ttl = ttl_of(ttl, LEASE_TTL)
+        self._stop = Stop()
+        self._closed = False
+        self._takers: list[Taker] = []
+        """Those of `take` that no call uses at the moment."""
+
+    @staticmethod
+    async def names(db: AsyncDatabase) -> list[str]:
+        """The queues of a database."""
+        space = must_be_async(db).space / QUEUES
+        begin, end = space.range()
+        names: list[str] = []
+        while found := await db.client.get_range(begin, end, limit=1):
+            names.append(cast("tuple[str, ...]", space.unpack(found[0].key))[0])
+            _, begin = space.range(names[-1])
+        return names
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, problem: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Do `stop`, and put back the jobs of `take` that are not finished."""
+        self._closed = True
+        self.stop()
+        while (taker := self._idle_taker()) is not None:
+            await on_loop(taker.close())
+
+    def stop(self) -> None:
+        """
+        Have `work` return after its present job, and `take` give None; for good, with this object.
+
+        Any thread may call it, and so may a signal handler.
+        """
+        self._stop.set()
+
+    def _within(
+        self, tr: AsyncTransaction | None, name: str, step: Callable[[Transaction], Coroutine[Any, Any, T]]
+    ) -> Coroutine[Any, Any, T]:
+        """Do a step in the caller's transaction, which does not commit if ``await`` is forgotten; or in a new one."""
+        if tr is None:
+            return self.db.client.run(step)
+        if not isinstance(tr, AsyncTransaction):
+            msg = f"tr must be the transaction that db.run passes to its function, not {type(tr).__name__}"
+            raise TypeError(msg)
+        if tr.client._caller is not self.db.client._caller:  # noqa: SLF001 - of this package
+            msg = "the transaction and the queue must come from the same call of connect"
+            raise ValueError(msg)
+        work: Any = step(tr.client)
+        work.__name__ = f"queue.{name}"
+        tr._writes.append(work)  # noqa: SLF001 - of this package
+        return cast("Coroutine[Any, Any, T]", work)
+
+    def put(
+        self,
+        value: Any,
+        *,
+        delay: Seconds = 0,
+        key: Key = None,
+        remember: Seconds = 0,
+        tr: AsyncTransaction | None = None,
+    ) -> Coroutine[Any, Any, str | None]:
+        """
+        Add a job; returns its id, or None if it is a duplicate.
+
+        Args:
+            value: What the worker gets.
+            delay: Seconds before it may run: from now by this machine's clock, until then by a worker's.
+            key: Add nothing while a job with this key waits, runs or is a dead letter.
+            remember: Nor for so many seconds after this one was finished.
+            tr: Add it if and when this transaction commits.
+        """
+        stored = encode_value(self.db.codec, (QUEUES, self.name), value)
+        delay_s, remember_s = _duration("delay", delay), _duration("remember", remember)
+        packed = b"" if key is None else Subspace().pack(key)
+        if len(packed) > KEY_BYTES_MAX or (remember_s and not packed):
+            msg = f"a job's key may have {KEY_BYTES_MAX} bytes, not {len(packed)}" if packed else "remember needs a key"
+            raise InvalidRequestError(msg)
+        remember_s = remember_s and max(remember_s, KEY_TTL[0])
+        due = jobs.wall() + delay_s
+        step = partial(self._jobs.put, stored=stored, due=due, delayed=delay_s > 0, key=packed, remember_s=remember_s)
+        return self._within(tr, "put", step)
+
+    # --- workers ------------------------------------------------------------------------------------------------------
+
+    def _new_taker(self, *, ahead: bool) -> Taker:
+        return Taker(self.db.client, self._jobs, self._ttl, self._stop, ahead=ahead)
+
+    def _idle_taker(self) -> Taker | None:
+        with contextlib.suppress(IndexError):
+            while (taker := self._takers.pop()).process != os.getpid():
+                pass  # of the parent of a fork
+            return taker
+        return None
+
+    async def take(self, timeout: Seconds | None = None) -> Job | None:  # noqa: ASYNC109 - None is an answer
+        """
+        Wait for a job, and hold it until `finish`, `fail` or `close`. `work` does all that, and is faster.
+
+        Returns None after ``timeout`` seconds without one; 0 only looks. Without a timeout it outlasts any outage.
+        """
+        wait_s = timeout_of(timeout)
+        taker = self._idle_taker() or self._new_taker(ahead=False)
+        try:
+            return await taker.take(wait_s)
+        finally:
+            self._takers.append(taker)
+            if self._closed:
+                await self.close()
+
+    def _held(self, job: Job) -> tuple[bytes, jobs.Record]:
+        held = job._held if isinstance(job, Job) else None  # noqa: SLF001 - of this package
+        if held is None or not held[0].startswith(self._jobs.space.pack("running")):
+            msg = f"{job!r} is no job that was taken from the queue {self.name!r}"
+            raise ValueError(msg)
+        return held[0], job._record  # noqa: SLF001 - of this package
+
+    def finish(self, job: Job, *, tr: AsyncTransaction | None = None) -> Coroutine[Any, Any, None]:
+        """
+        End a job; with ``tr``, together with the writes of that transaction.
+
+        Raises:
+            JobLostError: From the commit, which wrote nothing: the job was finished, or went back to the queue.
+        """
+        held = self._held(job)
+
+        async def step(transaction: Transaction) -> None:
+            self._jobs.finish(transaction, *held)
+
+        return self._within(tr, "finish", step)
+
+    async def fail(self, job: Job, error: BaseException | str, *, retry: bool = True) -> None:
+        """Have a job tried again later; after its last attempt, or without ``retry``, it becomes a dead letter."""
+        await self.db.client.run(self._failing(job, error, retry=retry))
+
+    def _failing(self, job: Job, error: object, *, retry: bool) -> Callable[[Transaction], Awaitable[None]]:
+        held = self._held(job)
+        text = "".join(traceback.format_exception(error)).strip() if isinstance(error, BaseException) else str(error)
+
+        async def step(transaction: Transaction) -> None:
+            self._jobs.fail(transaction, *held, text, retry=retry)
+
+        return step
+
+    async def work(
+        self, handler: Callable[[AsyncTransaction, Job], Awaitable[object]], *, idle: Seconds | None = None
+    ) -> int:
+        """
+        Run jobs, one at a time, until `stop`; returns how many were finished. It outlasts any outage.
+
+        Args:
+            handler: Gets a transaction and the job. Its writes commit with the end of the job, exactly once; its other
+                effects may be repeated. If it raises, nothing is written, and the job is tried again later.
+            idle: Return once no job came for so many seconds; 0: as soon as none waits.
+        """
+        if not inspect.iscoroutinefunction(handler) and not inspect.iscoroutinefunction(type(handler).__call__):
+            msg = f"{handler!r} is no async function: write async def, or use connect and Queue"
+            raise TypeError(msg)
+        must_take_two(handler)
+        idle_s, finished = timeout_of(idle), 0
+        taker = self._new_taker(ahead=True)
+        try:
+            while (job := await taker.take(idle_s)) is not None:
+                finished += await self._handle(taker, job, handler)
+        finally:
+            await on_loop(taker.close())
+        return finished
+
+    async def _handle(
+        self, taker: Taker, job: Job, handler: Callable[[AsyncTransaction, Job], Awaitable[object]]
+    ) -> bool:
+        key, record = self._held(job)
+        begun = handled = False
+
+        async def body(tr: AsyncTransaction) -> None:
+            nonlocal begun, handled
+            if begun:  # perhaps because the job was lost
+                self._jobs.finish(tr.client, key, record)
+                await tr.client.check_required()
+            begun, handled = True, False
+            await handler(tr, job)
+            self._jobs.finish(tr.client, key, record)
+            handled = True
+
+        try:
+            await self.db.run(body)
+        except Exception as problem:  # noqa: BLE001 - whatever a handler raises fails its job
+            log.warning("queue %r: attempt %d of job %s failed", self.name, job.attempt, job.id, exc_info=problem)
+            if handled and isinstance(problem, UnavailableError | OutcomeUnknownError):
+                taker.give_back([key])
+            else:
+                with contextlib.suppress(JobLostError):
+                    await persist(self.db.client, self._failing(job, problem, retry=True), self._stop)
+            return False
+        return True
+
+    # --- operators ----------------------------------------------------------------------------------------------------
+
+    async def stats(self) -> QueueStats:
+        """How many jobs there are, and the oldest that waits. It takes no longer for a long queue."""
+        return await self.db.client.run(self._jobs.stats)
+
+    async def dead(self, *, after: str | None = None, limit: int = 100) -> list[Job]:
+        """Dead letters in the order in which they were put; ``after`` is the id of the last one of the page before."""
+        return await self.db.client.run(partial(self._jobs.dead, after=after, limit=limit))
+
+    async def retry(self, job_id: str) -> bool:
+        """Put a dead letter at the end of the queue, with all its attempts; returns whether there was such a one."""
+        return await self.db.client.run(partial(self._jobs.unbury, name=job_id, retry=True))
+
+    async def discard(self, job_id: str) -> bool:
+        """Delete a dead letter; returns whether there was such a one."""
+        return await self.db.client.run(partial(self._jobs.unbury, name=job_id, retry=False))
+
+
+def must_be_name(name: str) -> str:
+    """The name of a queue or of a schedule."""
+    if not isinstance(name, str) or not name:
+        msg = f"a name is a string that is not empty, not {name!r}"
+        raise TypeError(msg)
+    return name
+
+
+def must_take_two(handler: Callable[..., object]) -> None:
+    """Refuse a handler with which every job would become a dead letter."""
+    try:
+        with contextlib.suppress(ValueError):  # it has no signature
+            inspect.signature(handler, follow_wrapped=False).bind(None, None)
+    except TypeError:
+        msg = f"{handler!r} must take a transaction and a job: def handler(tr, job)"
+        raise TypeError(msg) from None
+
+
+def _duration(name: str, given: Seconds) -> float:
+    try:
+        seconds = timeout_of(given)
+    except (TypeError, InvalidRequestError):
+        seconds = math.nan
+    if seconds is None or not 0 <= seconds <= KEY_TTL[1]:
+        msg = f"{name} must be seconds or a timedelta, from 0 to ten years, not {given!r}"
+        raise InvalidRequestError(msg)
+    return seconds

@@ -1,0 +1,268 @@
+"""One worker's way to its next job: its lease, its claims, and its wait while the queue is empty."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import logging
+import math
+import os
+import random
+from collections import deque
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from kvorum_client.database import leases
+from kvorum_client.database.renewal import PAUSE_S, Renewal, is_transient, the_loop
+from kvorum_client.errors import ConflictError, HistoryGoneError, KvorumError, LeaseNotFoundError
+from kvorum_client.recipes import jobs
+from kvorum_client.recipes.bridge import monotonic, on_loop, sleep
+from kvorum_client.results import WatchRange
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from kvorum_client.client import KvorumClient
+    from kvorum_client.recipes.stop import Stop
+    from kvorum_client.transaction import Transaction
+    from kvorum_client.watch import Watch
+
+BATCH_MAX: Final = 32
+"""Jobs that one commit claims, for a handler that is quick."""
+AHEAD_S: Final = 0.5
+"""A job that was claimed ahead goes back to the queue unless it begins within this time."""
+WINDOW_MAX: Final = 256
+"""How far behind the head of the queue a worker looks, to keep out of the way of others."""
+PATIENCE_S_MAX: Final = 0.05
+"""How long an idle worker that keeps losing the race for new jobs lets the others go first."""
+TEND_S: Final = 1.0
+"""How often a busy worker looks for dead workers and new delayed jobs. An idle one is told by its watch."""
+CLOCK_S: Final = 60.0
+"""Longest sleep towards a time of the wall clock, which may be set meanwhile."""
+LEAVE_S: Final = 2.0
+
+log: Final = logging.getLogger("kvorum")
+
+
+async def persist(client: KvorumClient, step: Callable[[Transaction], Awaitable[object]], stop: Stop) -> None:
+    """Commit a step that does no harm if it is repeated, through any outage."""
+    while True:
+        try:
+            await client.run(step)
+        except KvorumError as problem:
+            if stop.is_set or not is_transient(problem):
+                raise
+            await sleep(PAUSE_S)
+        else:
+            return
+
+
+class Taker:
+    """
+    Takes jobs for one thread or task at a time.
+
+    Claims have commits of their own: a lost race must not run a handler again. With ``ahead``, one claims several jobs.
+    """
+
+    def __init__(self, client: KvorumClient, stored: jobs.Jobs, ttl: float, stop: Stop, *, ahead: bool) -> None:
+        self._client, self._jobs, self._ttl, self._stop = client, stored, ttl, stop
+        self.process = os.getpid()
+        self.loop = the_loop()
+        self._lease: Renewal | None = None
+        self._name = ""
+        """Of the worker; each lease gets another."""
+        self._claims = 0
+        self._random = random.Random(jobs.new_id())
+        self._batch_max = BATCH_MAX if ahead else 1
+        self._batch = 1
+        self._claimed_at = -math.inf
+        self._spare: deque[tuple[bytes, jobs.Record]] = deque()
+        """Claimed, not handed out. The loop may empty it while the caller's thread runs a handler."""
+        self._spread = 1.0
+        """Among how many batches at the head it picks one; this grows with conflicts."""
+        self._patience_s = 0.0
+        self._due = 0.0
+        """By the wall clock: when to tend the queue."""
+        self._tended_at = -math.inf
+        self._looked = 0
+        """The version at which the queue was last seen empty."""
+        self._watch: Watch | None = None
+        self._watched_at = -math.inf
+        self._errands: set[asyncio.Task[None]] = set()
+
+    async def take(self, wait_s: float | None) -> jobs.Job | None:
+        """The next job; None after that time, or once it is stopped. Until then it outlasts outages."""
+        end = math.inf if wait_s is None else monotonic() + wait_s
+        warned = False
+        while not self._stop.is_set:
+            try:
+                if (job := await self._next()) is not None or monotonic() >= end:
+                    return job
+                await on_loop(self._wait(end))
+            except (jobs.JobLostError, HistoryGoneError):
+                pass
+            except LeaseNotFoundError:
+                await on_loop(self._end_lease())
+            except KvorumError as problem:
+                if not is_transient(problem) or monotonic() >= end:
+                    raise
+                if not warned:
+                    warned = True  # else a wrong URL would look like an empty queue
+                    log.warning("a worker waits until the cluster answers: %s", problem)
+                await sleep(PAUSE_S)
+        return None
+
+    async def _next(self) -> jobs.Job | None:
+        if monotonic() > self._claimed_at + AHEAD_S:  # before the timer does, if the process was paused
+            self._return_spare(self._spare)
+        while True:
+            try:
+                key, record = self._spare.popleft()
+            except IndexError:
+                if not await self._claim():
+                    return None
+                continue
+            try:
+                return await self._jobs.load(self._client.transaction(), record, (key, self))
+            except BaseException:
+                self.give_back([key])
+                raise
+
+    async def _tend(self) -> bool:
+        """Do one step of what is due, if anything may be; returns whether there may be more."""
+        if jobs.wall() >= self._due or monotonic() > self._tended_at + TEND_S:
+            self._due = await self._client.run(self._jobs.tend)
+            self._tended_at = monotonic()
+        return not self._due
+
+    async def _claim(self) -> bool:
+        """Fill `_spare`; False if no job waits."""
+        quick = monotonic() < self._claimed_at + AHEAD_S / 2
+        batch = min(self._batch * 2, self._batch_max) if quick else max(self._batch // 2, 1)
+        while True:
+            if self._lease is None or self._lease.ended:
+                await on_loop(self._begin_lease())
+            more = await self._tend()
+            tr, spread = self._client.transaction(), int(self._spread)
+            found = await tr.snapshot.get_range(
+                *self._jobs.space.range("waiting"), limit=min(batch * spread, WINDOW_MAX)
+            )
+            if found:
+                size = min(batch, math.ceil(len(found) / spread))
+                first = self._random.randrange(0, len(found), size)
+                if await self._commit_claim(tr, found[first : first + size]):
+                    return True
+            elif not more:
+                self._looked = await tr.get_read_version()
+                return False
+
+    async def _commit_claim(self, tr: Transaction, chosen: list[Any]) -> bool:
+        assert self._lease is not None
+        self._jobs.sign(tr, self._name, self._lease.id, leases.holder_name())
+        spare: deque[tuple[bytes, jobs.Record]] = deque()
+        for place, stored in chosen:
+            self._claims += 1
+            key = self._jobs.space.pack(("running", self._name, self._claims))
+            spare.append((key, self._jobs.claim(tr, place, stored, key, ahead=bool(spare))))
+        try:
+            await tr.commit()
+        except ConflictError:
+            self._spread = min(self._spread * 2, WINDOW_MAX)
+            self._patience_s = min(self._patience_s * 2 + PATIENCE_S_MAX / 16, PATIENCE_S_MAX)
+            return False
+        except BaseException as problem:
+            if not (isinstance(problem, KvorumError) and problem.outcome_known):
+                self._return_spare(spare)
+            raise
+        self._spread, self._patience_s = max(self._spread * 0.9, 1), 0
+        self._spare, self._batch, self._claimed_at = spare, len(spare), monotonic()
+        if len(spare) > 1:
+            self.loop.call_soon_threadsafe(self.loop.call_later, AHEAD_S, self._return_spare, spare)
+        return True
+
+    def _return_spare(self, spare: deque[tuple[bytes, jobs.Record]]) -> None:
+        keys = []
+        with contextlib.suppress(IndexError):
+            while True:
+                keys.append(spare.pop()[0])
+        if keys:
+            self.give_back(keys)
+
+    def give_back(self, keys: list[bytes]) -> None:
+        """Undo claims in the background; it costs their jobs no attempt."""
+        step = partial(self._jobs.give_back, worker=self._name, keys=keys)
+
+        async def errand() -> None:
+            try:
+                await persist(self._client, step, self._stop)
+            except KvorumError:
+                await self._end_lease()  # then others bring them back
+
+        def begin() -> None:
+            if self._lease is not None:
+                self._errands.add(task := asyncio.create_task(errand()))
+                task.add_done_callback(self._errands.discard)
+
+        self.loop.call_soon_threadsafe(begin)
+
+    async def _wait(self, end: float) -> None:
+        """Wait until there may be something to do."""
+        if self._watch is None or monotonic() > self._watched_at + TEND_S:  # what it missed since is not worth reading
+            self._close_watch()
+            ranges = [WatchRange(*self._jobs.space.range(part)) for part in ("waiting", "delayed", "worker")]
+            self._watch = self._client.watch(ranges=ranges, from_version=self._looked)
+            self._due = 0
+        else:
+            until_due = self._due - jobs.wall()
+            left = min(end - monotonic(), until_due if until_due == math.inf else min(until_due + 0.001, CLOCK_S))
+            try:
+                await self._stop.wait(None if left == math.inf else left, partial(self._news, self._watch))
+            except KvorumError:
+                self._close_watch()
+                raise
+            self._tended_at = monotonic()
+        self._watched_at = monotonic()
+
+    async def _news(self, watch: Watch) -> None:
+        waiting, delayed, worker = (self._jobs.space.pack(part) for part in ("waiting", "delayed", "worker"))
+        async for event in watch:
+            if event.value is not None and event.key.startswith(waiting):
+                if event.version > self._looked:
+                    if self._patience_s:
+                        await asyncio.sleep(self._patience_s * self._random.uniform(0.5, 1))
+                    return
+            elif event.key.startswith(worker if event.value is None else delayed):
+                self._due = 0
+                return
+
+    def _close_watch(self) -> None:
+        if self._watch is not None:
+            self._watch.close()
+            self._watch = None
+
+    async def _begin_lease(self) -> None:
+        self._lease, self._name = await Renewal.grant(self._client, self._ttl), jobs.new_id()
+
+    async def _end_lease(self) -> None:
+        lease, self._lease = self._lease, None
+        if lease is not None:
+            await asyncio.wait((lease.give_up(),), timeout=LEAVE_S)
+
+    async def close(self) -> None:
+        """Put back what it holds, on the loop. If the cluster does not answer soon, the end of the lease does that."""
+        self._close_watch()
+        self._spare.clear()
+        try:
+            if self._claims:
+                with contextlib.suppress(KvorumError, TimeoutError):
+                    async with asyncio.timeout(LEAVE_S):
+                        await self._client.run(partial(self._jobs.dismiss, worker=self._name, died=False))
+        finally:
+            for errand in self._errands:
+                errand.cancel()
+            await self._end_lease()
+
+    def __del__(self) -> None:
+        """Nobody has its queue or one of its jobs any more, so nobody can finish them: let the lease run out."""
+        if self._lease is not None and self.process == os.getpid() and not self.loop.is_closed():
+            self.loop.call_soon_threadsafe(self._lease._stop)  # noqa: SLF001 - no task: the loop may end next

@@ -1,0 +1,128 @@
+"""``kvorum queue``: the queues that programs keep with ``kvorum.Queue``."""
+
+from __future__ import annotations
+
+import time
+from typing import TYPE_CHECKING, Any, Final, NoReturn
+
+from kvorum.cli.encryption import using
+from kvorum.cli.notation import show_json
+from kvorum.cli.output import OutputFormat, console, fail, note, print_json, usage_error, write_bytes
+from kvorum.cli.program_keys import ProgramKeyCommand
+from kvorum.cli.text import Encoding, for_json
+from kvorum.core.exit_codes import ExitCode
+from kvorum_client.database.url import parse
+from kvorum_client.recipes.queue import AsyncQueue
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Sequence
+
+    from kvorum_client.database import AsyncDatabase
+    from kvorum_client.recipes.jobs import Job
+
+PAGE: Final = 100
+VALUE_CHARACTERS: Final = 200
+COLUMNS: Final = ("name", "waiting", "delayed", "running", "dead", "done", "workers", "oldest_s")
+
+
+class QueueCommand(ProgramKeyCommand):
+    """One command about queues."""
+
+    def __init__(self, url: str, output: OutputFormat) -> None:
+        try:
+            address = parse(url)
+        except ValueError as problem:
+            usage_error(str(problem))
+        with using(address):
+            super().__init__(url, timeout_s=address.timeout_s, output=output)
+        self._must_exist()
+
+    def list(self) -> NoReturn:
+        """Print the counts of each queue."""
+
+        async def work(db: AsyncDatabase) -> int:
+            rows = []
+            for name in await AsyncQueue.names(db):
+                *counts, oldest = await AsyncQueue(db, name).stats()
+                age = None if oldest is None else round(max(time.time() - oldest.due_at, 0), 1)
+                rows.append((name, *counts, age))
+            if self._json:
+                print_json([dict(zip(COLUMNS, row, strict=True)) for row in rows])
+            elif rows:
+                _print_table(rows)
+            else:
+                note("there is no queue at this URL; its path must be that of the programs")
+            return ExitCode.DONE
+
+        self._run(work)
+
+    def dead(self, name: str, limit: int) -> NoReturn:
+        """Print dead letters."""
+
+        async def work(db: AsyncDatabase) -> int:
+            letters = []
+            async for job in _dead_letters(await _existing(db, name)):
+                letters.append(self._letter(job))
+                if len(letters) == limit:
+                    break
+            if self._json:
+                print_json(letters)
+            else:
+                write_bytes("".join(map(_line, letters)).encode("utf-8", "backslashreplace"))
+            return self._ending
+
+        self._run(work)
+
+    def _letter(self, job: Job) -> dict[str, Any]:
+        value = self._decoded(job.id, job.value).get("value", job.value)
+        shown = for_json(Encoding.TEXT, value=value) if isinstance(value, bytes) else {"value": value}
+        return {"id": job.id, "attempts": job.attempt, "due_at": job.due_at, "error": job.error} | shown
+
+    def unbury(self, name: str, ids: Sequence[str], *, again: bool) -> NoReturn:
+        """Put these dead letters back, or delete them; without ids, all."""
+
+        async def work(db: AsyncDatabase) -> int:
+            queue, count = await _existing(db, name), 0
+            for job_id in ids or [job.id async for job in _dead_letters(queue)]:
+                if await (queue.retry if again else queue.discard)(job_id):
+                    count += 1
+                elif ids:
+                    note(f"there is no dead letter {job_id}")
+            if self._json:
+                print_json({"retried" if again else "discarded": count})
+            else:
+                print(count, "put back" if again else "deleted")
+            return ExitCode.NO_KEY if count < len(ids) else ExitCode.DONE
+
+        self._run(work)
+
+
+async def _existing(db: AsyncDatabase, name: str) -> AsyncQueue:
+    if name not in await AsyncQueue.names(db):
+        fail(f"there is no queue {name!r} at this URL", ExitCode.NO_KEY)
+    return AsyncQueue(db, name)
+
+
+async def _dead_letters(queue: AsyncQueue) -> AsyncIterator[Job]:
+    after = None
+    while page := await queue.dead(after=after, limit=PAGE):
+        for job in page:
+            yield job
+        after = page[-1].id
+
+
+def _line(letter: dict[str, Any]) -> str:
+    value = show_json(letter["value"])
+    value = value if len(value) <= VALUE_CHARACTERS else value[:VALUE_CHARACTERS] + "…"
+    error = "".join(each if each.isprintable() else " " for each in (letter["error"] or "").rpartition("\n")[2])
+    return f"{letter['id']}\t{letter['attempts']}\t{value}\t{error}\n"
+
+
+def _print_table(rows: Sequence[tuple[Any, ...]]) -> None:
+    from rich.table import Table
+    from rich.text import Text
+
+    table = Table("queue", *COLUMNS[1:-1], "oldest", box=None, pad_edge=False)
+    for name, *counts, age in rows:
+        table.add_row(Text(name), *(f"{count:,}" for count in counts), "-" if age is None else f"{age:,} s")
+    console().print(table)
