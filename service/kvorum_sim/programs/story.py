@@ -17,6 +17,7 @@ from kvorum_sim.probes import Probe
 from kvorum_sim.programs.copies import Copies
 from kvorum_sim.programs.holders import Holders
 from kvorum_sim.programs.sessions import ENDED_S, Sessions
+from kvorum_sim.programs.workers import Workers
 from kvorum_sim.restarts import is_upgraded, restart
 
 if TYPE_CHECKING:
@@ -50,6 +51,7 @@ class Story:
         self._holders = Holders(world)
         self._sessions = Sessions(world)
         self._copies = Copies(world)
+        self._workers = Workers(world)
         self._outages: list[tuple[float, float]] = []
         self._calm_since = 0.0
         self._striking = True
@@ -72,7 +74,8 @@ class Story:
             patch.object(leases, "holder_name", lambda: "a simulated program"),
             patch.object(logging.getLogger("kvorum"), "disabled", new=True),
         ):
-            await asyncio.gather(self._holders.run(), self._sessions.run(), self._copies.run(), self._direct())
+            programs = self._holders, self._sessions, self._copies, self._workers
+            await asyncio.gather(*(each.run() for each in programs), self._direct())
         await world.until(world.converged, within_s=ENDED_S, what="all nodes to agree")
         world.check_equal_states()
         world.inspector.recheck(world.alive)
@@ -80,6 +83,7 @@ class Story:
         self._holders.judge(reference, self._outages)
         self._sessions.judge(reference)
         self._copies.judge(reference)
+        self._workers.judge(reference)
         missing = [kind for kind in self._kinds if not world.faults[kind]]
         return f"not all planned faults took effect: {', '.join(missing)}" if missing else ""
 
@@ -87,7 +91,7 @@ class Story:
         world = self._world
         await asyncio.gather(self._in_turn(), *(self._meanwhile(kind) for kind in self._kinds if kind in MEANWHILE))
         self._sessions.stopping = True
-        await self._holders.finish()
+        await asyncio.gather(self._holders.finish(), self._workers.finish())
 
         def ended() -> bool:
             return not any(each.executor.lifetimes.leases or each.executor.lifetimes.deadlines for each in world.alive)

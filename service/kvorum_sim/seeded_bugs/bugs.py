@@ -15,6 +15,7 @@ from kvorum_sim.seeded_bugs import (
     past,
     paxos,
     programs,
+    queues,
     reads,
     snapshots,
     state,
@@ -42,6 +43,7 @@ BUGS: Final[tuple[Bug, ...]] = (
     *watches.BUGS,
     *leases.BUGS,
     *programs.BUGS,
+    *queues.BUGS,
     *paxos.BUGS,
 )
 assert len({bug.name for bug in BUGS}) == len(BUGS), "names are unique"

@@ -1,0 +1,142 @@
+"""
+Programs that put jobs, work on them, fail, and are taken for dead; and replicas of one schedule.
+
+The log says what became of each job: its effect must be there once.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import random
+from typing import TYPE_CHECKING, Final
+from unittest.mock import patch
+
+from kvorum_client import KvorumError
+from kvorum_client.recipes import jobs
+from kvorum_client.recipes.queue import AsyncQueue
+from kvorum_client.recipes.schedule import AsyncSchedule
+from kvorum_sim.programs.databases import CODEC, NEVER, SPACE, TIMEOUT_S, open_database
+
+if TYPE_CHECKING:
+    from kvorum_client.database.aio import AsyncTransaction
+    from kvorum_sim.model import Reference
+    from kvorum_sim.world import World
+
+WORKERS: Final = 2
+REPLICAS: Final = 2
+TTL_S: Final = 1.0
+EVERY_S: Final = 3
+EPOCH: Final = 1_800_000_000
+DRAIN_S: Final = 40.0
+
+
+class Workers:
+    """One queue and one schedule in a history."""
+
+    def __init__(self, world: World) -> None:
+        self._world = world
+        self._chance = random.Random(f"{world.seed} jobs")
+        self._ids = itertools.count()
+        self._stopping = False
+        self._stopped_at = 0.0
+        self._producer = self._open("producer")
+        self._workers = [self._open(f"worker {number}") for number in range(WORKERS)]
+        self._replicas = [self._open(f"replica {number}") for number in range(REPLICAS)]
+        self._schedules: list[AsyncSchedule] = []
+        self._ticking: list[asyncio.Task[None]] = []
+        self._accepted: set[int] = set()
+
+    def _open(self, place: str) -> AsyncQueue:
+        return AsyncQueue(open_database(self._world, place), "jobs", attempts=1000, backoff=0.01, ttl=TTL_S)
+
+    async def run(self) -> None:
+        """Run all programs until `finish`."""
+        with (
+            patch.object(jobs, "wall", lambda: EPOCH + self._world.now()),
+            patch.object(jobs, "new_id", lambda: f"{next(self._ids):08}"),
+        ):
+            cron = f"*/{EVERY_S} * * * * *"
+            self._schedules = [AsyncSchedule(each, "due", cron, catch_up=100) for each in self._replicas]
+            self._ticking = [asyncio.create_task(each.run()) for each in self._schedules]
+            await asyncio.gather(self._produce(), *self._ticking, *map(self._work, range(WORKERS)))
+        for queue in (self._producer, *self._workers, *self._replicas):
+            await queue.db.close()
+
+    async def _produce(self) -> None:
+        numbers = itertools.count()
+        while not self._stopping:
+            batch = [*itertools.islice(numbers, self._chance.choice((1, 1, 5)))]
+
+            async def order(tr: AsyncTransaction, batch: list[int] = batch) -> None:
+                for number in batch:
+                    tr.set(("order", number), True)
+                    await self._producer.put(number, delay=self._chance.choice((0, 0, 0, 0.5)), tr=tr)
+
+            with contextlib.suppress(KvorumError):
+                await self._producer.db.run(order)
+                self._accepted.update(batch)
+            await asyncio.sleep(self._chance.uniform(0.3, 2.0))
+
+    async def _work(self, number: int) -> None:
+        async def handle(tr: AsyncTransaction, job: jobs.Job) -> None:
+            tr.set(("effect", round(job.due_at) if job.value == "due" else job.value), job.attempt)
+            luck = 1.0 if self._stopping else self._chance.random()
+            if luck < 0.1:
+                raise KeyError(job.id)
+            if luck < 0.2:  # it stands still for so long that others take it for dead
+                await self._cut_off(f"worker {number}", self._chance.uniform(0.5, 3) * TTL_S)
+
+        with contextlib.suppress(KvorumError):  # once it is stopped, it does not wait for the cluster
+            await self._workers[number].work(handle)
+        if not self._stopping:
+            self._world.violated(f"worker {number} gives up")
+
+    async def _cut_off(self, place: str, seconds: float) -> None:
+        assert self._world.clients is not None
+        sockets = self._world.clients.sockets
+        for node_id in self._world.node_ids:
+            sockets.cut(place, node_id)
+        await asyncio.sleep(seconds)
+        for node_id in self._world.node_ids:
+            sockets.heal(place, node_id)
+
+    async def finish(self) -> None:
+        """Check, after the last fault, that the queue becomes empty; then stop the workers."""
+        self._stopping, self._stopped_at = True, self._world.now()
+        for schedule in self._schedules:
+            schedule.stop()
+        await asyncio.wait(self._ticking)
+        end, stats = self._world.now() + DRAIN_S, None
+        while stats is None or any(stats[:4]):
+            if self._world.now() > end:
+                self._world.violated(f"jobs are left after {DRAIN_S} s without faults: {stats}")
+                break
+            await asyncio.sleep(0.5)
+            with contextlib.suppress(KvorumError):
+                stats = await self._producer.stats()
+        for worker in self._workers:
+            worker.stop()
+
+    def judge(self, reference: Reference) -> None:
+        """Check that each order and each due time has had one effect, and nothing else has."""
+
+        def written(part: str) -> list[int]:
+            changes = reference.changes(*SPACE.range(part), 0, NEVER)
+            return sorted(int(str((SPACE / part).unpack(key))) for _, key, _ in changes)
+
+        orders, effects = written("order"), written("effect")
+        if lost := self._accepted - {*orders}:
+            self._world.violated(f"orders {lost} were acknowledged, and are not in the log")
+        key = SPACE.pack((jobs.QUEUES, "jobs", "schedule", "due"))
+        marks = [CODEC.decode(value or b"")["last"] for _, _, value in reference.changes(key, key + b"\x00", 0, NEVER)]
+        due = [time for time in range(EPOCH, int(marks[-1]) + 1, EVERY_S) if time > marks[0]]
+        if marks[-1] < EPOCH + self._stopped_at - EVERY_S - 3 * TIMEOUT_S:
+            self._world.violated(f"the schedule fell behind: its last due time is {marks[-1] - EPOCH} s")
+        for what, expected in (("job", orders), ("due time", due)):
+            for each in expected:
+                if (count := effects.count(each)) != 1:
+                    self._world.violated(f"{what} {each} took effect {count} times")
+        if strangers := {*effects} - {*orders, *due}:
+            self._world.violated(f"jobs {strangers} took effect, and were never put")

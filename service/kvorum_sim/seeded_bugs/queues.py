@@ -1,0 +1,33 @@
+"""Bugs in queues and schedules, which the histories of `kvorum_sim.programs` notice."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from kvorum_sim.seeded_bugs.mutation import Bug, Edit
+
+_JOBS: Final = "kvorum_client.recipes.jobs:Jobs"
+
+BUGS: Final = (
+    Bug(
+        "lost job is finished",
+        0,
+        "A worker that was taken for dead commits the writes of its job.",
+        (Edit(f"{_JOBS}._let_go", (("tr.require(key, otherwise=_lost(record))", "pass"),)),),
+        kinds=("downtime",),
+    ),
+    Bug(
+        "job is claimed twice",
+        0,
+        "A claim does not depend on the job that it takes.",
+        (Edit(f"{_JOBS}.claim", (("tr.add_read_conflict_key(place)", "pass"),)),),
+        kinds=("downtime",),
+    ),
+    Bug(
+        "each replica puts the due job",
+        0,
+        "A schedule's transaction does not depend on the latest due time.",
+        (Edit("kvorum_client.recipes.schedule:AsyncSchedule._put_due", (("tr.get(", "tr.snapshot.get("),)),),
+        kinds=("downtime",),
+    ),
+)
