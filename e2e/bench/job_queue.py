@@ -1,0 +1,186 @@
+"""
+`kvorum.Queue` on three nodes beside RQ's non-forking worker on Redis, in alternating runs.
+
+Redis syncs every write on its primary; RQ does not wait for the replicas. Needs `redis-server` on PATH and the package
+`rq`. Exit status: 0 if all ratios meet their targets, 1 if not.
+"""
+
+# ruff: noqa: PLC0415 - a worker imports its own queue only
+
+from __future__ import annotations
+
+import argparse
+import multiprocessing
+import statistics
+import sys
+import tempfile
+import time
+from concurrent.futures import ProcessPoolExecutor
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+from clusters import Kvorum, Redis
+
+import kvorum
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+WORKERS: Final = 8
+BATCH: Final = 1000
+SHORT: Final = 1000
+GAP_S: Final = 0.05
+SPAWN: Final = multiprocessing.get_context("spawn")
+
+Span = tuple[float, float, int]
+"""When a worker began and ended, and how many jobs it did."""
+
+
+def fill(queue: kvorum.Queue, count: int) -> None:
+    """Put so many jobs."""
+    for first in range(0, count, BATCH):
+        numbers = range(first, min(first + BATCH, count))
+        queue.db.run(lambda tr, numbers=numbers: [queue.put(number, tr=tr) for number in numbers])
+
+
+def kvorum_worker(url: str, name: str, most: int, start: Any) -> Span:
+    """Work until no job waits, or so many are done. Each job writes a key."""
+    with kvorum.connect(url) as db:
+        queue, left = kvorum.Queue(db, name), iter(range(most - 1, -1, -1))
+
+        def handle(tr: kvorum.Transaction, job: kvorum.Job) -> None:
+            tr.set(("result", job.value), True)
+            if not next(left, 0):
+                queue.stop()
+
+        db.ping()
+        start.wait()
+        began, done = time.monotonic(), queue.work(handle, idle=0)
+        return began, time.monotonic(), done
+
+
+def rq_worker(endpoint: str, start: Any) -> Span:
+    """Work until no job waits. No result is kept."""
+    import redis
+    import rq
+
+    worker = rq.SimpleWorker(["jobs"], connection=redis.Redis.from_url(f"redis://{endpoint}"))
+    start.wait()
+    began = time.monotonic()
+    worker.work(burst=True, logging_level="ERROR")
+    ended = time.monotonic()
+    worker.refresh()
+    return began, ended, worker.successful_job_count
+
+
+def rate(workers: int, jobs: int, work: Callable[..., Span], *arguments: object) -> float:
+    """Jobs a second of so many processes that begin together."""
+    with SPAWN.Manager() as manager, ProcessPoolExecutor(workers, SPAWN) as pool:
+        start = manager.Barrier(workers, timeout=300)
+        running = [pool.submit(work, *arguments, start) for _ in range(workers)]
+        began, ended, done = zip(*(each.result() for each in running), strict=True)
+    if sum(done) != jobs:
+        sys.exit(f"{work.__name__}: {sum(done)} jobs were done, not {jobs}")
+    return jobs / (max(ended) - min(began))
+
+
+def rq_rate(endpoint: str, workers: int, jobs: int) -> float:
+    """Fill RQ's queue, and empty it."""
+    import redis
+    import rq
+
+    queue = rq.Queue("jobs", connection=redis.Redis.from_url(f"redis://{endpoint}"))
+    queue.enqueue_many([rq.Queue.prepare_data("builtins.abs", (number,), result_ttl=0) for number in range(jobs)])
+    return rate(workers, jobs, rq_worker, endpoint)
+
+
+def idle_worker(url: str, count: int) -> list[float]:
+    """Seconds from the beginning of each put to that of its handler."""
+    with kvorum.connect(url) as db:
+        queue, waits = kvorum.Queue(db, "idle"), []
+
+        def handle(_: kvorum.Transaction, job: kvorum.Job) -> None:
+            waits.append(time.monotonic() - job.value)
+            if len(waits) > count:
+                queue.stop()
+
+        queue.work(handle)
+        return waits[1:]
+
+
+def latencies(db: kvorum.Database, url: str, count: int) -> tuple[float, float]:
+    """Medians of a job's way to an idle worker, and of a plain write, in turns."""
+    queue, writes = kvorum.Queue(db, "idle"), []
+    with ProcessPoolExecutor(1, SPAWN) as pool:
+        waits = pool.submit(idle_worker, url, count)
+        queue.put(time.monotonic())
+        while not queue.stats().done and not waits.done():
+            time.sleep(GAP_S)
+        for _ in range(count):
+            time.sleep(GAP_S)
+            began = time.monotonic()
+            db.set("plain", began)
+            writes.append(time.monotonic() - began)
+            time.sleep(GAP_S)
+            queue.put(time.monotonic())
+        return statistics.median(waits.result()), statistics.median(writes)
+
+
+def measure(url: str, redis_at: str, options: argparse.Namespace) -> dict[str, float]:
+    """The median of each figure."""
+    jobs, few = options.jobs, min(SHORT, options.jobs)
+    runs: dict[str, list[float]] = {}
+    with kvorum.connect(url) as db:
+
+        def ours(name: str, workers: int, count: int) -> float:
+            fill(kvorum.Queue(db, name), count)
+            return rate(workers, count, kvorum_worker, url, name, count)
+
+        fill(kvorum.Queue(db, "long"), options.waiting - few)
+        for _ in range(options.rounds):
+            figures = {
+                "kvorum, 1 worker": ours("jobs", 1, jobs),
+                "RQ, 1 worker": rq_rate(redis_at, 1, jobs),
+                "kvorum, 8 workers": ours("jobs", WORKERS, jobs),
+                "RQ, 8 workers": rq_rate(redis_at, WORKERS, jobs),
+                "kvorum, short queue": ours("jobs", 1, few),
+                "kvorum, long queue": ours("long", 1, few),
+            }
+            print("jobs/s:", "; ".join(f"{name} {figure:,.0f}" for name, figure in figures.items()), flush=True)
+            for name, figure in figures.items():
+                runs.setdefault(name, []).append(figure)
+        wait_s, write_s = latencies(db, url, options.puts)
+    print(f"a job reaches an idle worker in {wait_s * 1000:.2f} ms; a write takes {write_s * 1000:.2f} ms")
+    return {name: statistics.median(each) for name, each in runs.items()} | {"writes": wait_s / write_s}
+
+
+def main() -> int:
+    """Measure, and print the ratios."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--jobs", type=int, default=4000, help="of one run")
+    parser.add_argument("--waiting", type=int, default=500_000, help="jobs in the long queue; the short one has 1,000")
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--puts", type=int, default=100, help="for the idle worker")
+    parser.add_argument("--dir", help="for the data; by default the temporary folder")
+    options = parser.parse_args()
+    with (
+        tempfile.TemporaryDirectory(dir=options.dir) as folder,
+        Kvorum(Path(folder)) as cluster,
+        Redis(Path(folder)) as redis,
+    ):
+        found = measure(f"kvorum://{','.join(cluster.endpoints)}/bench", redis.leader, options)
+    met = []
+    for ours, other, least in (
+        ("kvorum, 1 worker", "RQ, 1 worker", 1.0),
+        ("kvorum, 8 workers", "RQ, 8 workers", 1.0),
+        ("kvorum, 8 workers", "kvorum, 1 worker", 1.0),
+        ("kvorum, long queue", "kvorum, short queue", 0.8),
+    ):
+        met.append((ratio := found[ours] / found[other]) >= least)
+        print(f"{ours} ({found[ours]:,.0f}) / {other} ({found[other]:,.0f}): {ratio:.2f}, at least {least}")
+    print(f"write latencies until an idle worker has a job: {found['writes']:.2f}, at most 3")
+    return 0 if all(met) and found["writes"] <= 3 else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,145 @@
+"""
+Jobs through a queue on three nodes, while leaders and workers are killed and paused.
+
+Each job adds 1 to a key of its own. Exit status: 0 if every key is 1 at the end and every kind of fault has happened.
+"""
+
+from __future__ import annotations
+
+import argparse
+import itertools
+import random
+import signal
+import sys
+import tempfile
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
+from typing import Final
+
+from clusters import Kvorum
+
+import kvorum
+from kvorum.testing import Process, stop_all
+
+TTL_S: Final = 2.0
+BATCH: Final = 50
+FAULTS: Final = ("worker killed", "leader killed", "worker paused", "leader paused")
+STALL_S: Final = 120.0
+
+
+def open_queue(db: kvorum.Database) -> kvorum.Queue:
+    """No job may become a dead letter by bad luck."""
+    return kvorum.Queue(db, "soak", attempts=100, backoff=0.1, ttl=TTL_S)
+
+
+def work(url: str) -> None:
+    """Be a worker until SIGTERM. One job in a hundred fails at first."""
+
+    def handle(tr: kvorum.Transaction, job: kvorum.Job) -> None:
+        tr.add(("effect", job.value))
+        if job.attempt > 1:
+            tr.add("again")
+        elif job.value % 100 == 0:
+            raise KeyError(job.value)
+
+    with kvorum.connect(url) as db:
+        queue = open_queue(db)
+        signal.signal(signal.SIGTERM, lambda *_: queue.stop())
+        queue.work(handle)
+
+
+def produce(queue: kvorum.Queue, jobs: int) -> None:
+    """Put each job once; its key makes it safe to repeat a commit whose outcome is unknown."""
+    for first in range(0, jobs, BATCH):
+
+        def put(tr: kvorum.Transaction, first: int = first) -> None:
+            for number in range(first, min(first + BATCH, jobs)):
+                queue.put(number, key=number, remember=86_400, delay=0 if number % 20 else 1, tr=tr)
+
+        for tries_left in range(10, -1, -1):
+            try:
+                queue.db.run(put)
+                break
+            except (kvorum.UnavailableError, kvorum.OutcomeUnknownError):
+                if not tries_left:
+                    raise
+
+
+def strike(fault: str, cluster: Kvorum, workers: list[Process], chance: random.Random) -> None:
+    """Cause one fault, and end it."""
+    leads = fault.startswith("leader")
+    victim = cluster.nodes[cluster.endpoints.index(cluster.leader)] if leads else chance.choice(workers)
+    if not victim.running:
+        sys.exit(f"a process ended by itself:\n{victim.tail()}")
+    if fault.endswith("killed"):
+        victim.kill()
+        victim.start()
+    else:
+        victim.pause()
+        time.sleep(TTL_S * chance.uniform(0.5, 2.5))
+        victim.resume()
+
+
+def soak(cluster: Kvorum, workers: list[Process], queue: kvorum.Queue, options: argparse.Namespace) -> Counter[str]:
+    """Cause faults until all jobs are done; returns those that happened before."""
+    chance, faults = random.Random(options.seed), Counter[str]()
+    done, moved_at = 0, time.monotonic()
+    with ThreadPoolExecutor(1) as pool:
+        producing = pool.submit(produce, queue, options.jobs)
+        for fault in itertools.cycle(FAULTS):
+            time.sleep(options.pause)
+            with suppress(kvorum.UnavailableError):
+                stats = queue.stats()
+                if producing.done() and not stats.waiting + stats.delayed + stats.running:
+                    break
+                if stats.done > done:
+                    done, moved_at = stats.done, time.monotonic()
+            if time.monotonic() > moved_at + STALL_S:
+                sys.exit(f"no job was finished for {STALL_S:.0f} s")
+            if done:
+                strike(fault, cluster, workers, chance)
+                faults[fault] += 1
+        producing.result()
+    return faults
+
+
+def main() -> int:
+    """Run it, and check every job's effect."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--jobs", type=int, default=50_000)
+    parser.add_argument("--workers", type=int, default=8)
+    parser.add_argument("--pause", type=float, default=2.0, help="seconds between faults")
+    parser.add_argument("--seed", type=int, default=0)
+    parser.add_argument("--work", metavar="URL", help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    if options.work:
+        work(options.work)
+        return 0
+    with tempfile.TemporaryDirectory() as folder, Kvorum(Path(folder)) as cluster:
+        url, began = f"kvorum://{','.join(cluster.endpoints)}/soak", time.monotonic()
+        outputs = [Path(folder) / f"worker{number}.out" for number in range(options.workers)]
+        workers = [Process([sys.executable, __file__], ["--work", url], output) for output in outputs]
+        try:
+            for worker in workers:
+                worker.start()
+            with kvorum.connect(url) as db:
+                faults = soak(cluster, workers, open_queue(db), options)
+                effects = {number: count for (_, number), count in db.items("effect")}
+                stats, again = open_queue(db).stats(), db.get("again", 0)
+            ended = sum(not worker.running for worker in workers)
+        finally:
+            stop_all(workers)
+        refused = sum(output.read_text().count("JobLostError: ") for output in outputs)
+    lost = sum(number not in effects for number in range(options.jobs))
+    twice = sum(count != 1 for count in effects.values())
+    print(f"{options.jobs:,} jobs, {options.workers} workers, {time.monotonic() - began:.0f} s; {dict(faults)}")
+    print(f"lost: {lost}; more than once: {twice}; workers that ended by themselves: {ended}")
+    print(f"done in a later attempt: {again}; finishes refused: {refused}; {stats}")
+    return 1 if lost or twice or ended or stats.done != options.jobs or len(faults) < len(FAULTS) else 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
