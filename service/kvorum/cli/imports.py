@@ -67,6 +67,8 @@ class Import:
             usage_error("--replace needs a file, which is checked before anything is deleted")
         try:
             size, families, origins = self._check() if is_file else (None, set(), set())
+            if replace and not families:
+                fail(f"{self._name} holds no keys, so --replace would only delete; check the subspace of the export")
             with opened(self._url, self._subspace, must_exist=False) as (runner, db, target):
                 if replace:
                     _must_not_be_above(target, origins)
@@ -104,7 +106,7 @@ class Import:
                 if not number % COMMIT_KEYS:
                     advanced(reader.characters - done)
                     done = reader.characters
-        return reader.characters, families or {self._family or reader.family}, reader.subspaces
+        return reader.characters, families, reader.subspaces
 
     def _commits(self, reader: Reader, prefix: bytes) -> Iterator[list[_Write]]:
         writes: list[_Write] = []

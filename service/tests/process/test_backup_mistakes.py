@@ -37,7 +37,8 @@ def test_import_that_fails_says_what_it_has_deleted(tmp_path):
         for text, code, left, told in (
             (bad, 1, {"old": 1}, False),
             ('{"key": "new", "value": 2}\n' + bad, 1, {"new": 2}, True),
-            (nothing, 0, {}, False),
+            (nothing, 1, {"new": 2}, False),  # as after a mistyped subspace
+            ('{"key": "ran out", "value": 3, "ttl": 0}', 0, {}, False),
         ):
             file.write_text(text)
             ended = command("import", str(file), "--url", url, "--replace")
