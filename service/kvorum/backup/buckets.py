@@ -108,7 +108,7 @@ class Bucket:
 
     def size(self, name: str) -> int | None:
         """See `Folder`."""
-        with self._failing(name, "read"), suppress(FileNotFoundError):
+        with self._failing(name, "looked up"), suppress(FileNotFoundError):
             return obstore.head(self._store, self._prefix + name)["size"]
         return None
 
