@@ -100,8 +100,8 @@ class Export:
                 self._write(first_line(subspace, self._family, version, begun), db.space, pages, version)
             except TransactionTooOldError:
                 fail(
-                    f"history does not reach back to version {version} any more. Export from a backup; for a large "
-                    "subspace: kvorum snapshot save - | kvorum export --backup - --subspace NAME FILE"
+                    f"history does not reach back to version {version} any more. Export from a backup: "
+                    "kvorum export FILE --backup SOURCE --subspace NAME"
                 )
         if past.gone:
             note(f"{past.gone:,} of them have been deleted since; history keeps no times to live, so they have none")
@@ -167,7 +167,8 @@ class Export:
             except ValueError:
                 key = "" if first.startswith(db.space.prefix + b"\x00") or "clear" in counts else repr(first)
             if counts:
-                print(f"--version {version - 1}\tbefore", ", ".join(f"{n} {kind}" for kind, n in counts.items()), key)
+                did = ", ".join(f"{n} {kind}" for kind, n in counts.items())
+                print(f"--version {version - 1}\tbefore a commit with {did}" + (f"; first key: {key}" if key else ""))
 
         async for event in Past(db.client, *span_of(db.space), self._family, oldest).events(newest):
             if event.version != version:
