@@ -13,6 +13,7 @@ from kvorum_client.recipes.queue_blocking import Queue, Schedule
 from kvorum_client.recipes.rate_limiter import AsyncRateLimiter, Hit, RateLimiter
 from kvorum_client.recipes.schedule import AsyncSchedule
 from kvorum_client.recipes.semaphore import AsyncSemaphore, Semaphore
+from kvorum_client.recipes.subscription import AsyncSubscription, Subscription
 
 __all__ = [
     "AsyncElection",
@@ -20,6 +21,7 @@ __all__ = [
     "AsyncRateLimiter",
     "AsyncSchedule",
     "AsyncSemaphore",
+    "AsyncSubscription",
     "Election",
     "Hit",
     "Job",
@@ -30,4 +32,5 @@ __all__ = [
     "RateLimiter",
     "Schedule",
     "Semaphore",
+    "Subscription",
 ]

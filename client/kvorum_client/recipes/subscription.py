@@ -1,0 +1,196 @@
+"""
+A watch whose position is stored by the transactions that handle its changes.
+
+A lock picks the program that runs it, and each transaction confirms that lock. After any doubt the program gives the
+lock up, so that no commit of its own can still land, and reads the position anew.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import inspect
+import logging
+from typing import TYPE_CHECKING, Any, Final
+
+from kvorum_client.database.changes import Change
+from kvorum_client.database.given import LEASE_TTL, ttl_of
+from kvorum_client.database.leases import SUBSCRIPTION, AsyncLock
+from kvorum_client.database.renewal import PAUSE_S, is_transient
+from kvorum_client.errors import FutureVersionError, HistoryGoneError, InvalidRequestError, KvorumError, LeaseLostError
+from kvorum_client.recipes.bridge import Bridge, must_be_async, on_loop
+from kvorum_client.recipes.stop import Stop
+from kvorum_client.tuples import pack, unpack
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from kvorum_client.database import AsyncChanges, AsyncDatabase, AsyncTransaction, Database, Transaction
+    from kvorum_client.database.given import Seconds
+    from kvorum_client.subspace import Key
+
+    _Handler = Callable[[AsyncTransaction, Change], Awaitable[object]]
+
+FAMILY: Final = "kvorum.subscriptions"
+"""Column family of the positions, so that no subscription hears of them."""
+
+IDLE_S: Final = 60.0
+"""How often the position moves while nothing changes: history ends by time, also where nothing is written."""
+
+_log: Final = logging.getLogger("kvorum")
+
+
+class AsyncSubscription:
+    """
+    Hands each change of some keys to a function, in order, and commits its writes once, also over restarts.
+
+    ::
+
+        async def index(tr, change):
+            ...
+
+        await kvorum.AsyncSubscription(db, "search index", "product").run(index)
+
+    It begins with the keys that are there. If it has to begin again, because its position is older than the history or
+    it was given other keys, a change with ``cleared`` and the key ``start`` comes before them.
+
+    Args:
+        db: Where the keys are.
+        name: Of its position. Of all programs that run it one works, and the others stand by.
+        start: Which keys, as for `AsyncDatabase.watch`.
+        prefix: As for `AsyncDatabase.watch`.
+        batch: How many changes may share a transaction, if they are there already.
+        ttl: Seconds after which another program takes over from a dead one.
+    """
+
+    def __init__(
+        self,
+        db: AsyncDatabase,
+        name: Key,
+        start: Key = (),
+        *,
+        prefix: Key = None,
+        batch: int = 100,
+        ttl: Seconds = 10.0,
+    ) -> None:
+        if type(batch) is not int or batch < 1:
+            msg = f"batch is {batch!r}; it must be an int of 1 or more"
+            raise InvalidRequestError(msg)
+        self._db = must_be_async(db)
+        self._name = name
+        self._key = db.space.pack((name,))
+        self._start, self._prefix = start, prefix
+        self._range = db.space.range(start, prefix=prefix)
+        self._batch = batch
+        self._ttl = ttl_of(ttl, LEASE_TTL)
+        self._stop = Stop()
+
+    async def run(self, handler: Callable[[AsyncTransaction, Change], Awaitable[object]]) -> None:
+        """
+        Call ``handler(tr, change)`` until `stop`, through any outage.
+
+        It may be called again for a change, as any function of a transaction. What it raises ends the run; the next
+        run begins with the first change of that transaction.
+        """
+        warned = False
+        while not self._stop.is_set:
+            lock = AsyncLock(self._db.client, self._db.space / self._name, self._ttl, None, SUBSCRIPTION)
+            try:
+                await on_loop(self._stop.wait(None, lock.acquire))
+                if lock.token:
+                    await self._follow(lock, handler)
+            except KvorumError as problem:
+                if not is_transient(problem) and not isinstance(problem, LeaseLostError):
+                    raise
+                _log.log(logging.INFO if warned else logging.WARNING, "subscription %r waits: %s", self._name, problem)
+                warned = True
+            finally:
+                await on_loop(_let_go(lock))
+            await on_loop(self._stop.wait(PAUSE_S))
+
+    def stop(self) -> None:
+        """Have `run` return once its transaction is over, and from then on at once. Any thread may call it."""
+        self._stop.set()
+
+    async def _follow(self, lock: AsyncLock, handler: _Handler) -> None:
+        stored = await self._db.client.run(lambda tr: tr.get(self._key, family=FAMILY))
+        position: Any = (None, None, None, 0) if stored is None else unpack(stored)
+        version, handled = position[2:] if position[:2] == self._range else (None, 0)
+        begins_again = stored is not None and version is None
+        while not self._stop.is_set:
+            changes = await on_loop(self._watch(version))
+            try:
+                for _ in range(handled):
+                    await on_loop(self._stop.wait(None, changes.__anext__))
+                if begins_again:
+                    await self._handle(lock, handler, [Change(self._start, None, cleared=True)], (None, 0))
+                while not self._stop.is_set:
+                    batch = await on_loop(self._take(changes))
+                    if not self._stop.is_set:
+                        await self._handle(lock, handler, batch, (changes.version, changes.beyond))
+            except (HistoryGoneError, FutureVersionError) as problem:
+                _log.warning("subscription %r begins again with the present values: %s", self._name, problem)
+                version, handled, begins_again = None, 0, True
+            finally:
+                await on_loop(_close(changes))
+
+    async def _watch(self, version: int | None) -> AsyncChanges:
+        return self._db.watch(self._start, prefix=self._prefix, initial=version is None, from_version=version)
+
+    async def _take(self, changes: AsyncChanges) -> list[Change]:
+        """Wait for a change, and add those that need no wait; none after `IDLE_S`."""
+        batch: list[Change] = []
+
+        async def fill() -> None:
+            batch.append(await anext(changes))
+            async with asyncio.timeout(0):
+                while len(batch) < self._batch:
+                    batch.append(await anext(changes))
+
+        await self._stop.wait(IDLE_S, fill)
+        return batch
+
+    async def _handle(
+        self, lock: AsyncLock, handler: _Handler, batch: list[Change], position: tuple[int | None, int]
+    ) -> None:
+        """Commit the handler's writes with a version and a number of changes after it; None: amid present values."""
+
+        async def handled(tr: AsyncTransaction) -> None:
+            await lock.confirm(tr)
+            for change in batch:
+                running: Any = handler(tr, change)
+                if not inspect.isawaitable(running):
+                    msg = f"{handler!r} is no async function: write async def, or use Subscription"
+                    raise TypeError(msg)
+                await running
+            tr.client.set(self._key, pack((*self._range, *position)), family=FAMILY)
+
+        await self._db.run(handled)
+
+
+async def _close(changes: AsyncChanges) -> None:
+    changes.close()
+
+
+async def _let_go(lock: AsyncLock) -> None:
+    if lock.token:
+        with contextlib.suppress(KvorumError):  # it is lost, or given up in the background
+            await lock.release()
+
+
+class Subscription:
+    """The same as `AsyncSubscription` for code without asyncio."""
+
+    def __init__(
+        self, db: Database, name: Key, start: Key = (), *, prefix: Key = None, batch: int = 100, ttl: Seconds = 10.0
+    ) -> None:
+        self._bridge = Bridge(db)
+        self._logic = AsyncSubscription(self._bridge.db, name, start, prefix=prefix, batch=batch, ttl=ttl)
+
+    def run(self, handler: Callable[[Transaction, Change], object]) -> None:
+        """Call ``handler(tr, change)`` in this thread until `stop`; see `AsyncSubscription.run`."""
+        self._bridge.drive(self._logic.run(self._bridge.handler(handler)))
+
+    def stop(self) -> None:
+        """Have `run` return once its transaction is over, and from then on at once. Any thread may call it."""
+        self._logic.stop()
