@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo quick test frameworks coverage e2e e2e-kind check fix bench programs strategies calls endurance restart sim crash teeth abuse lock docs aiorocksdb raftos clean
+.PHONY: help install demo quick test frameworks limits coverage e2e e2e-kind check fix bench programs strategies calls endurance restart sim crash teeth abuse lock docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -50,6 +50,15 @@ $(FRAMEWORKS)/django/.ready: pyproject.toml $(FRAMEWORKS_LOCK)
 	@rm -rf $(@D)
 	@$(FRAMEWORKS)/bin/python -m pip download --quiet --disable-pip-version-check --no-deps --no-binary django --dest $(@D) $$(grep '^django==' $(FRAMEWORKS_LOCK))
 	@tar -xzf $(@D)/*.tar.gz -C $(@D) --strip-components=1 --wildcards '*/tests/cache' '*/tests/sessions_tests'
+	@touch $@
+
+limits: $(FRAMEWORKS)/limits/.ready ## run the strategy tests of limits on kvorum; they depend on timing
+	@cd $(<D) && PYTHONPATH=.:$(CURDIR)/client/frameworks ../bin/pytest -c /dev/null --rootdir=. --noconftest -p limits_suite -o asyncio_mode=auto tests/test_strategy.py tests/aio/test_strategy.py $(TESTS)
+
+$(FRAMEWORKS)/limits/.ready: $(FRAMEWORKS)/django/.ready
+	@rm -rf $(@D)
+	@$(FRAMEWORKS)/bin/python -m pip download --quiet --disable-pip-version-check --no-deps --no-binary limits --dest $(@D) $$(grep '^limits==' $(FRAMEWORKS_LOCK))
+	@tar -xzf $(@D)/*.tar.gz -C $(@D) --strip-components=1 --wildcards '*/tests'
 	@touch $@
 
 coverage: $(READY) ## run all tests, more slowly, and say how much of the code they reach

@@ -1,0 +1,127 @@
+"""
+The three strategies of ``limits``, as keys. Times are those of the callers' wall clocks.
+
+A key is deleted up to two seconds after its time, which is too late for "5/second". So times to live only tidy up here.
+"""
+
+from __future__ import annotations
+
+import math
+import time
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from kvorum_client.database import AsyncDatabase, AsyncTransaction
+
+MICROSECONDS: Final = 1_000_000
+
+
+def _now() -> int:
+    return int(time.time() * MICROSECONDS)
+
+
+class Windows:
+    """The counts of all limits in one part of a database; the arguments are those of ``limits.storage``."""
+
+    def __init__(self, db: AsyncDatabase) -> None:
+        self._db = db.with_codec("json")
+
+    async def clear(self, key: str) -> None:
+        """Forget one limit, whatever its strategy."""
+        await self._db.clear(key)
+
+    async def reset(self) -> None:
+        """Forget all limits."""
+        await self._db.clear()
+
+    # --- fixed window: it begins with its first hit ---
+
+    async def incr(self, key: str, expiry: int, amount: int) -> int:
+        """Count, and return the count: one request, unless the keys of a window that is over are still there."""
+        db, space = self._db / key, self._db.space / key
+        while True:
+            now = _now()
+            async with db.client.transaction() as tr:
+                tr.min(space.pack("end"), now + expiry * MICROSECONDS)
+                tr.increment(space.pack("end"), 0)  # for its answer
+                tr.expire(space.pack("end"), expiry + 1)
+                tr.increment(space.pack("count"), amount, ttl_s=expiry)
+            end, count = tr.incremented
+            if now < end:
+                return count
+            if await self._begin_window(db, expiry, amount):
+                return amount
+
+    @staticmethod
+    async def _begin_window(db: AsyncDatabase, expiry: int, amount: int) -> bool:
+        """Replace a window that is over; False if somebody else was first."""
+
+        async def begin(tr: AsyncTransaction) -> bool:
+            # Every hit writes the end; only those who begin a window shall conflict.
+            tr.client.add_read_conflict_key(tr.space.pack("turn"))
+            if _now() < await tr.snapshot.get("end", 0):
+                return False
+            tr.delete("turn")
+            tr.set("end", _now() + expiry * MICROSECONDS, ttl=expiry + 1)
+            tr.set("count", amount, ttl=expiry)
+            return True
+
+        return await db.run(begin)
+
+    async def fixed(self, key: str) -> tuple[int, float]:
+        """The count of the present window, and its end."""
+        count, end = await (self._db / key).get_many(["count", "end"], 0)
+        return (count, end / MICROSECONDS) if _now() < end else (0, time.time())
+
+    # --- moving window: each hit is a key, with the sums of all hits before it and up to it ---
+
+    async def acquire_entry(self, key: str, limit: int, expiry: int, amount: int) -> bool:
+        """Note a hit if it fits; two keys are read, however many the window holds."""
+
+        async def acquire(tr: AsyncTransaction) -> bool:
+            now = _now()
+            _, count, last, total = await self._entries(tr, now, expiry)
+            if count + amount > limit:
+                return False
+            at = max(now, last + 1)
+            tr.set(at, [total, total + amount], ttl=expiry + (at - now) / MICROSECONDS)
+            return True
+
+        return await (self._db / (key, "hits")).run(acquire)
+
+    async def moving(self, key: str, expiry: int) -> tuple[float, int]:
+        """The time of the oldest hit in the window, and the count."""
+        first, count, _, _ = await (self._db / (key, "hits")).run(lambda tr: self._entries(tr, _now(), expiry))
+        return first / MICROSECONDS, count
+
+    @staticmethod
+    async def _entries(tr: AsyncTransaction, now: int, expiry: int) -> tuple[int, int, int, int]:
+        """The window's first time and its count; the time of the last hit, and the sum up to it."""
+        newest = await tr.items(limit=1, reverse=True)
+        last, (_, total) = newest[0] if newest else (0, (0, 0))
+        oldest = await tr.snapshot.items(begin=now - expiry * MICROSECONDS + 1, limit=1) if newest else []
+        first, (before, _) = oldest[0] if oldest else (now, (total, total))
+        return first, total - before, last, total
+
+    # --- sliding window counter: a count for each multiple of the expiry ---
+
+    async def acquire_sliding(self, key: str, limit: int, expiry: int, amount: int) -> bool:
+        """Count a hit if it fits; a refusal usually writes nothing."""
+        number, previous, current, left_s = await self._two_windows(key, expiry)
+        room = limit - math.floor(previous * left_s / expiry)
+        if current + amount > room:
+            return False
+        if await self._db.increment((key, number), amount, ttl=2 * expiry) <= room:
+            return True
+        await self._db.increment((key, number), -amount, ttl=2 * expiry)  # others were faster
+        return False
+
+    async def sliding(self, key: str, expiry: int) -> tuple[int, float, int, float]:
+        """The previous count and for how long it matters; then the same of the present one."""
+        _, previous, current, left_s = await self._two_windows(key, expiry)
+        return previous, left_s if previous else 0.0, current, left_s + expiry
+
+    async def _two_windows(self, key: str, expiry: int) -> tuple[int, int, int, float]:
+        number = int(time.time() // expiry)
+        previous, current = await self._db.get_many([(key, number - 1), (key, number)], 0)
+        return number, previous, current, max(0.0, (number + 1) * expiry - time.time())
