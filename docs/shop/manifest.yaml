@@ -1,0 +1,41 @@
+# Three replicas of the shop, for the namespace "shop", beside a release "kvorum" in the namespace "kvorum".
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: web}
+automountServiceAccountToken: false
+---
+apiVersion: v1
+kind: Service
+metadata: {name: shop}
+spec:
+  selector: {app: shop}
+  ports: [{port: 8000}]
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata: {name: shop}
+spec:
+  replicas: 3
+  selector: {matchLabels: {app: shop}}
+  template:
+    metadata: {labels: {app: shop}}
+    spec:
+      serviceAccountName: web
+      securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
+      containers:
+        - name: shop
+          image: shop:dev
+          env:
+            - name: KVORUM_URL
+              value: kvorums://kvorum.kvorum.svc.cluster.local:9090/shop?ca_file=/var/run/secrets/kvorum/ca.crt
+          readinessProbe: {httpGet: {path: /healthz, port: 8000}, periodSeconds: 2, timeoutSeconds: 5}
+          livenessProbe: {httpGet: {path: /healthz, port: 8000}, initialDelaySeconds: 30, timeoutSeconds: 5}
+          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+          volumeMounts:
+            - {name: kvorum, mountPath: /var/run/secrets/kvorum, readOnly: true}
+      volumes:
+        - name: kvorum
+          projected:
+            sources:
+              - serviceAccountToken: {audience: kvorum, path: token}
+              - configMap: {name: kvorum-kvorum-ca, items: [{key: ca.crt, path: ca.crt}]}
