@@ -9,8 +9,9 @@ import re
 import textwrap
 from typing import TYPE_CHECKING, Any, Final
 
+import kvorum
 import kvorum_client
-from kvorum_client import database, telemetry
+from kvorum_client import telemetry
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -32,9 +33,9 @@ same methods as a `Database`, to be awaited.
 
 def reference() -> str:
     """The whole page."""
-    names = [*FIRST, *sorted({*database.__all__} - {*FIRST})]
+    names = [*FIRST, *sorted({*kvorum.__all__} - {*FIRST})]
     parts = [INTRODUCTION]
-    parts += [described(f"kvorum.{name}", getattr(database, name)) for name in names]
+    parts += [described(f"kvorum.{name}", getattr(kvorum, name)) for name in names]
     parts += [described(f"{thing.__module__.partition('.')[0]}.{thing.__name__}", thing) for thing in BELOW]
     return "\n".join(parts)
 
