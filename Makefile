@@ -46,7 +46,7 @@ frameworks: $(FRAMEWORKS)/django/.ready ## test the back ends for frameworks, al
 
 # Only Django's source package has its tests.
 $(FRAMEWORKS)/django/.ready: pyproject.toml $(FRAMEWORKS_LOCK)
-	@$(MAKE) --no-print-directory install VENV=$(FRAMEWORKS) LOCK=$(FRAMEWORKS_LOCK)
+	@PIP_COMPILE=false $(MAKE) --no-print-directory install VENV=$(FRAMEWORKS) LOCK=$(FRAMEWORKS_LOCK)
 	@rm -rf $(@D)
 	@$(FRAMEWORKS)/bin/python -m pip download --quiet --disable-pip-version-check --no-deps --no-binary django --dest $(@D) $$(grep '^django==' $(FRAMEWORKS_LOCK))
 	@tar -xzf $(@D)/*.tar.gz -C $(@D) --strip-components=1 --wildcards '*/tests/cache' '*/tests/sessions_tests'
