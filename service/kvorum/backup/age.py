@@ -81,14 +81,14 @@ def encrypted(pieces: Iterator[bytes], recipients: Sequence[object]) -> Generato
 def decrypted(pieces: Iterator[bytes], identities: Sequence[object]) -> Generator[bytes, None, None]:
     """The plain stream; each piece is authenticated before it is yielded."""
     if not identities:
-        message = "it is encrypted: give the file with its secret key (--identity, or identity_file in [restore])"
+        message = "it is encrypted: give the file with its secret key (--identity, [restore] identity_file)"
         raise WrongKeyError(message)
     pyrage = _pyrage()
     try:
         yield from _through(lambda source, sink: pyrage.decrypt_io(source, sink, list(identities)), pieces)
     except (pyrage.DecryptError, OSError) as problem:
         if "No matching keys" in str(problem):
-            message = "it is encrypted to other keys than the given identity (--identity, or identity_file in [restore])"
+            message = "it is encrypted to other keys than the given identity (--identity, [restore] identity_file)"
             raise WrongKeyError(message) from problem
         message = f"it is damaged or was cut short (age: {' '.join(str(problem).split())})"
         raise SnapshotFileError(message) from problem
