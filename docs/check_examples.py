@@ -15,7 +15,14 @@ from typing import Final
 
 ROOT: Final = Path(__file__).resolve().parents[1]
 EXAMPLES: Final = ROOT / "build" / "examples"
-GUIDES: Final = ("README.md", "docs/client.md", "docs/queues.md", "docs/data-modelling.md", "docs/migrate.md")
+GUIDES: Final = (
+    "README.md",
+    "docs/client.md",
+    "docs/queues.md",
+    "docs/recipes.md",
+    "docs/data-modelling.md",
+    "docs/migrate.md",
+)
 PROGRAM: Final = re.compile(r"^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 PYRIGHT: Final = "pyright@1.1.414"
 
