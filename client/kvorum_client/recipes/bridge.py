@@ -24,7 +24,7 @@ if TYPE_CHECKING:
 
     from kvorum_client.database.loop_thread import LoopThread
 
-__all__ = ["Bridge", "monotonic", "must_be_async", "on_loop", "sleep"]
+__all__ = ["Bridge", "monotonic", "must_be", "must_be_async", "on_loop", "sleep"]
 
 T = TypeVar("T")
 
@@ -44,6 +44,13 @@ def monotonic() -> float:
     return the_loop().time()
 
 
+def must_be(given: object, kind: type, rule: str) -> None:
+    """Refuse an argument of another type."""
+    if not isinstance(given, kind):
+        msg = f"{rule}, not {type(given).__name__}"
+        raise TypeError(msg)
+
+
 def must_be_async(db: object) -> AsyncDatabase:
     """The database of an async recipe."""
     if not isinstance(db, AsyncDatabase):
@@ -56,9 +63,7 @@ class Bridge:
     """What the blocking face of a recipe has of its database. It goes on working in a forked child."""
 
     def __init__(self, db: Database) -> None:
-        if not isinstance(db, Database):
-            msg = f"this needs what connect gives, not {type(db).__name__}; with connect_async, take the Async class"
-            raise TypeError(msg)
+        must_be(db, Database, "this needs what connect gives (with connect_async, take the Async class)")
         self._blocking = db
         self.db = db.db
         """For the logic."""

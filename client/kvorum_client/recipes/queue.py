@@ -15,7 +15,7 @@ from kvorum_client.database.codecs import encode_value
 from kvorum_client.database.given import KEY_TTL, LEASE_TTL, timeout_of, ttl_of
 from kvorum_client.errors import InvalidRequestError, OutcomeUnknownError, UnavailableError
 from kvorum_client.recipes import jobs
-from kvorum_client.recipes.bridge import must_be_async, on_loop
+from kvorum_client.recipes.bridge import must_be, must_be_async, on_loop
 from kvorum_client.recipes.jobs import QUEUES, Job, JobLostError, Jobs, QueueStats
 from kvorum_client.recipes.stop import Stop
 from kvorum_client.recipes.taker import Taker, log, persist
@@ -112,9 +112,7 @@ class AsyncQueue:
         """Do a step in the caller's transaction, which does not commit if ``await`` is forgotten; or in a new one."""
         if tr is None:
             return self.db.client.run(step)
-        if not isinstance(tr, AsyncTransaction):
-            msg = f"tr must be the transaction that db.run passes to its function, not {type(tr).__name__}"
-            raise TypeError(msg)
+        must_be(tr, AsyncTransaction, "tr must be the transaction that db.run passes to its function")
         if tr.client._caller is not self.db.client._caller:  # noqa: SLF001 - of this package
             msg = "the transaction and the queue must come from the same call of connect"
             raise ValueError(msg)
@@ -181,7 +179,8 @@ class AsyncQueue:
                 await self.close()
 
     def _held(self, job: Job) -> tuple[bytes, jobs.Record]:
-        held = job._held if isinstance(job, Job) else None  # noqa: SLF001 - of this package
+        must_be(job, Job, "this needs the job that was taken")
+        held = job._held  # noqa: SLF001 - of this package
         if held is None or not held[0].startswith(self._jobs.space.pack("running")):
             msg = f"{job!r} is no job that was taken from the queue {self.name!r}"
             raise ValueError(msg)
@@ -285,7 +284,7 @@ class AsyncQueue:
         return await self.db.client.run(partial(self._jobs.unbury, name=job_id, retry=False))
 
 
-def must_be_name(name: str) -> str:
+def must_be_name(name: object) -> str:
     """The name of a queue or of a schedule."""
     if not isinstance(name, str) or not name:
         msg = f"a name is a string that is not empty, not {name!r}"

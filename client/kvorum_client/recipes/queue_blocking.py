@@ -6,7 +6,7 @@ import inspect
 from typing import TYPE_CHECKING, Any, Self
 
 from kvorum_client.database.blocking_transaction import Transaction
-from kvorum_client.recipes.bridge import Bridge
+from kvorum_client.recipes.bridge import Bridge, must_be
 from kvorum_client.recipes.queue import AsyncQueue, must_take_two
 from kvorum_client.recipes.schedule import AsyncSchedule
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 class Queue:
-    """A queue of jobs; each name means what it does in `AsyncQueue`. Any thread may use it, and a forked child."""
+    """A queue of jobs; each name means what it does in `AsyncQueue`. It may be shared as its database may."""
 
     def __init__(
         self, db: Database, name: str, *, attempts: int = 5, backoff: Seconds = 1.0, ttl: Seconds = 10.0
@@ -110,9 +110,7 @@ class Schedule:
         timezone: str | tzinfo = "UTC",
         catch_up: int = 1,
     ) -> None:
-        if not isinstance(queue, Queue):
-            msg = f"a Schedule needs a Queue, and an AsyncSchedule an AsyncQueue; not {type(queue).__name__}"
-            raise TypeError(msg)
+        must_be(queue, Queue, "a Schedule needs a Queue")
         self._bridge = queue._bridge  # noqa: SLF001 - of this module
         self._schedule = AsyncSchedule(queue._queue, name, cron, value, timezone=timezone, catch_up=catch_up)  # noqa: SLF001 - of this module
         self.name = name

@@ -13,7 +13,7 @@ from kvorum_client.database.codecs import encode_value
 from kvorum_client.database.renewal import is_transient
 from kvorum_client.errors import KvorumError
 from kvorum_client.recipes import jobs
-from kvorum_client.recipes.bridge import on_loop
+from kvorum_client.recipes.bridge import must_be, on_loop
 from kvorum_client.recipes.queue import AsyncQueue, must_be_name
 from kvorum_client.recipes.stop import Stop
 from kvorum_client.recipes.taker import CLOCK_S, log
@@ -68,9 +68,7 @@ class AsyncSchedule:
         timezone: str | tzinfo = "UTC",
         catch_up: int = 1,
     ) -> None:
-        if not isinstance(queue, AsyncQueue):
-            msg = f"an AsyncSchedule needs an AsyncQueue, and a Schedule a Queue; not {type(queue).__name__}"
-            raise TypeError(msg)
+        must_be(queue, AsyncQueue, "an AsyncSchedule needs an AsyncQueue")
         if type(catch_up) is not int or not 1 <= catch_up <= CATCH_UP_MAX:
             msg = f"catch_up must be 1 to {CATCH_UP_MAX}, not {catch_up!r}"
             raise ValueError(msg)

@@ -112,7 +112,6 @@ class Workers:
         while stats is None or any(stats[:4]):
             if self._world.now() > end:
                 self._world.violated(f"jobs are left after {DRAIN_S} s without faults: {stats}")
-                break
             await asyncio.sleep(0.5)
             with contextlib.suppress(KvorumError):
                 stats = await self._producer.stats()

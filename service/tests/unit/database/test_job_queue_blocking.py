@@ -87,7 +87,7 @@ def test_mistakes_with_queues_are_named(db):
         (lambda: queue.put(1, tr=db), "tr must be"),
         (lambda: queue.work(handler), "is async"),
         (lambda: queue.work(lambda job: None), "a transaction and a job"),
-        (lambda: queue.finish(None), "no job that was taken"),
+        (lambda: queue.finish(None), "job that was taken"),
         (lambda: kvorum.Schedule(queue, "s", "61 * * * *"), "no cron line"),
         (lambda: kvorum.Schedule(queue, "s", "@daily", timezone="Oslo"), "no time zone"),
     ]:

@@ -32,6 +32,11 @@ MAY_CREATE_TASKS: frozenset[str] = frozenset(
         "client/kvorum_client/database/renewal.py",
         # A greenlet waits for each, and takes what it returns or raises.
         "client/kvorum_client/database/beside_gevent.py",
+        # `drive` takes the result of its task; a taker keeps its errands, and ends them in `close`.
+        "client/kvorum_client/recipes/bridge.py",
+        "client/kvorum_client/recipes/taker.py",
+        # The history waits for its schedules.
+        "service/kvorum_sim/programs/workers.py",
         # The task that starts a node tells everybody who waits for the node how it went.
         "service/kvorum/app/embedded.py",
         # One short task per accepted connection; the node does not stop before they have ended.
