@@ -24,6 +24,7 @@ if TYPE_CHECKING:
 
     from kvorum_client.client import KvorumClient
     from kvorum_client.recipes.stop import Stop
+    from kvorum_client.results import WatchEvent
     from kvorum_client.transaction import Transaction
     from kvorum_client.watch import Watch
 
@@ -86,6 +87,8 @@ class Taker:
         self._tended_at = -math.inf
         self._looked = 0
         """The version at which the queue was last seen empty."""
+        self._announced: WatchEvent | None = None
+        """The job whose arrival ended the wait, unless others tend to be faster."""
         self._watch: Watch | None = None
         self._watched_at = -math.inf
         self._errands: set[asyncio.Task[None]] = set()
@@ -143,6 +146,8 @@ class Taker:
             if self._lease is None or self._lease.ended:
                 await on_loop(self._begin_lease())
             more = await self._tend()
+            if await self._claim_announced():
+                return True
             tr, spread = self._client.transaction(), int(self._spread)
             found = await tr.snapshot.get_range(
                 *self._jobs.space.range("waiting"), limit=min(batch * spread, WINDOW_MAX)
@@ -155,6 +160,15 @@ class Taker:
             elif not more:
                 self._looked = await tr.get_read_version()
                 return False
+
+    async def _claim_announced(self) -> bool:
+        """Spare an idle worker the read: the watch has shown what the key holds at that version."""
+        event, self._announced = self._announced, None
+        if event is None:
+            return False
+        tr = self._client.transaction()
+        tr._read_version = event.version  # noqa: SLF001 - of this package
+        return await self._commit_claim(tr, [(event.key, event.value)])
 
     async def _commit_claim(self, tr: Transaction, chosen: list[Any]) -> bool:
         assert self._lease is not None
@@ -230,6 +244,8 @@ class Taker:
                 if event.version > self._looked:
                     if self._patience_s:
                         await asyncio.sleep(self._patience_s * self._random.uniform(0.5, 1))
+                    else:
+                        self._announced = event
                     return
             elif event.key.startswith(worker if event.value is None else delayed):
                 self._due = 0

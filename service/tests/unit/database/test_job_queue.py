@@ -130,16 +130,17 @@ async def test_key_keeps_duplicates_out(site):
 
 @simulated
 async def test_take_waits_without_polling(site, monkeypatch):
-    """An idle worker reads nothing, and has a new job at once, or a delayed one when it is due."""
+    """An idle worker has a new job at once, without any read, and a delayed one when it is due."""
     queue, producer = queue_of(site, "a"), queue_of(site, "b")
+    await producer.stats()
     assert await queue.take(0.5) is None
     taking = asyncio.create_task(queue.take())
     await asyncio.sleep(1)
     with monkeypatch.context() as patched:
         patched.setattr(Transaction, "_ask", None)
         await asyncio.sleep(12)
-    await producer.put("now")
-    assert (await asyncio.wait_for(taking, 0.2)).value == "now"
+        await producer.put("now")
+        assert (await asyncio.wait_for(taking, 0.2)).value == "now"
 
     taking = asyncio.create_task(queue.take())
     await asyncio.sleep(0.5)
