@@ -1,7 +1,8 @@
 """
 Programs that hold locks and leases, write under them, give up waiting, and die; and an operator who revokes leases.
 
-The log says who held a lock at each version: the first in its queue. Whatever a program was told must agree with that.
+The log says who held a lock at each version: the first in its queue, or the first few if it is a semaphore. Whatever a
+program was told must agree with that.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from kvorum_client import KvorumError, LeaseLostError
+from kvorum_client.recipes import AsyncSemaphore
 from kvorum_client.subspace import Subspace
 from kvorum_sim.probes import Probe
 from kvorum_sim.programs.databases import CODEC, NEVER, SPACE, TIMEOUT_S, open_database, time_of, versions
@@ -26,8 +28,10 @@ if TYPE_CHECKING:
     from kvorum_sim.model import Reference
     from kvorum_sim.world import World
 
-WANTED: Final = ("a", "a", "a", "b", "b", "")
+WANTED: Final = ("a", "a", "a", "b", "b", "", "s", "s", "s", "s")
 """The lock that each program asks for; without a name it takes plain leases."""
+PERMITS: Final = {"s": 2}
+"""The names that are semaphores."""
 TTLS_S: Final = (1.0, 2.0, 4.0)
 TIMEOUTS_S: Final = (None, None, None, 0.0, 0.5, 2.0)
 TIMEOUT_SLACK_S: Final = 1.1
@@ -67,7 +71,7 @@ class _Queue:
     """The history of one lock, by the tokens of those who stood in line. Its keys are those of every release."""
 
     def __init__(self, reference: Reference, name: str) -> None:
-        space = Subspace(prefix=(SPACE / name).prefix + b"\x03")
+        space = Subspace(prefix=(SPACE / name).prefix + (b"\x04" if name in PERMITS else b"\x03"))
         self.got: dict[int, Index] = {}
         self.left: dict[int, Index] = {}
         line: set[int] = set()
@@ -79,8 +83,8 @@ class _Queue:
                 self.left[token] = version
             else:
                 line.add(token)
-            if line:
-                self.got.setdefault(min(line), version)
+            for holder in sorted(line)[: PERMITS.get(name, 1)]:
+                self.got.setdefault(holder, version)
 
     def holds(self, token: int, version: Index) -> bool:
         """Whether this token held the lock at a version."""
@@ -131,7 +135,11 @@ class Holders:
             claim = _Claim(("claim", len(self._claims)), lock_name, ttl, timeout, world.now())
             self._claims.append(claim)
             if lock_name:
-                lock = db.lock(lock_name, ttl=ttl, timeout=timeout)
+                lock = (
+                    AsyncSemaphore(db, lock_name, PERMITS[lock_name], ttl=ttl).permit(timeout=timeout)
+                    if lock_name in PERMITS
+                    else db.lock(lock_name, ttl=ttl, timeout=timeout)
+                )
                 beside = [self._meddle(db, lock, claim, chance)] if chance.random() < MEDDLING_SHARE else []
                 work = [self._contend(db, lock, claim, chance), *beside]
             else:

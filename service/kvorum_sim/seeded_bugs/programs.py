@@ -28,6 +28,18 @@ BUGS: Final = (
         kinds=("revoked lease",),
     ),
     Bug(
+        "one permit for two waiters",
+        0,
+        "A waiter of a semaphore that sees somebody leave takes that permit, without counting who still stands ahead.",
+        (
+            Edit(
+                f"{_LOCK}._acquire",
+                (("(*ahead, lease)", "(*ahead, lease); is_first = self._kind.permits > 1"),),
+            ),
+        ),
+        kinds=("revoked lease",),
+    ),
+    Bug(
         "confirm passes for a waiter",
         0,
         "A place in the queue is taken for the lock.",

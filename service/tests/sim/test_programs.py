@@ -19,6 +19,7 @@ MIXES = (
 )
 FINDINGS = {
     "revoked waiter enters": "but did not hold it",
+    "one permit for two waiters": "but did not hold it",
     "waiter gives up in an outage": "gives up waiting",
     "served before the downtime is counted": "ran out during an outage",
 }
