@@ -53,7 +53,7 @@ $(FRAMEWORKS)/django/.ready: pyproject.toml $(FRAMEWORKS_LOCK)
 	@touch $@
 
 limits: $(FRAMEWORKS)/limits/.ready ## run the strategy tests of limits on kvorum; they depend on timing
-	@cd $(<D) && PYTHONPATH=.:$(CURDIR)/client/frameworks ../bin/pytest -c /dev/null --rootdir=. --noconftest -p limits_suite -o asyncio_mode=auto tests/test_strategy.py tests/aio/test_strategy.py $(TESTS)
+	@cd $(<D) && PYTHONPATH=.:$(CURDIR)/client/frameworks ../bin/pytest -c /dev/null --rootdir=. --noconftest -p limits_suite -o asyncio_mode=auto -o asyncio_default_fixture_loop_scope=function tests/test_strategy.py tests/aio/test_strategy.py $(TESTS)
 
 $(FRAMEWORKS)/limits/.ready: $(FRAMEWORKS)/django/.ready
 	@rm -rf $(@D)

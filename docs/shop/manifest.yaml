@@ -28,8 +28,9 @@ spec:
           env:
             - name: KVORUM_URL
               value: kvorums://kvorum.kvorum.svc.cluster.local:9090/shop?ca_file=/var/run/secrets/kvorum/ca.crt
+          startupProbe: {httpGet: {path: /healthz, port: 8000}, periodSeconds: 2, failureThreshold: 150}
           readinessProbe: {httpGet: {path: /healthz, port: 8000}, periodSeconds: 2, timeoutSeconds: 5}
-          livenessProbe: {httpGet: {path: /healthz, port: 8000}, initialDelaySeconds: 30, timeoutSeconds: 5}
+          livenessProbe: {httpGet: {path: /healthz, port: 8000}, timeoutSeconds: 5}
           securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
           volumeMounts:
             - {name: kvorum, mountPath: /var/run/secrets/kvorum, readOnly: true}
