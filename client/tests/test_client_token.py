@@ -46,7 +46,7 @@ async def test_error_says_that_the_token_was_not_taken(nodes, shown) -> None:
     denied = {"found": False, "value": b"", "error": "no rights", "error_code": "UNAUTHENTICATED"}
     nodes[0].on("get", denied)
     async with KvorumClient([nodes[0].endpoint], token=Token("secret")) as client:
-        with pytest.raises(PermissionDeniedError, match="nobody has this token; no rights") as caught:
+        with pytest.raises(PermissionDeniedError, match="nobody has this token$") as caught:
             await client.get(b"k")
     assert "secret" not in str(caught.value) + repr(Token("secret"))
 
