@@ -111,10 +111,10 @@ async def test_refusals_say_what_keeps_the_node_from_knowing_who_asks(nodes, mon
     nodes[0].on("authenticate", {"success": False, "error": "shop/web is no user"})
     monkeypatch.setenv("KUBERNETES_SERVICE_HOST", "10.0.0.1")
     monkeypatch.setattr(tokens, "POD_FILE", tmp_path / "token")
-    for token, why in ((None, "this pod mounts no token"), (Token("secret"), "shop/web is no user")):
+    for token, why in ((None, "this pod mounts no token.*; not allowed"), (Token("secret"), "shop/web is no user$")):
         async with KvorumClient([nodes[0].endpoint], token=token) as client:
-            with pytest.raises(PermissionDeniedError, match=f"{why}.*; not allowed"):
+            with pytest.raises(PermissionDeniedError, match=why):
                 await client.get(b"k")
-            with pytest.raises(PermissionDeniedError, match=f"{why}.*; not allowed"):
+            with pytest.raises(PermissionDeniedError, match=why):
                 async with client.watch(b"k", from_version=1) as watch:
                     await anext(aiter(watch))
