@@ -8,7 +8,7 @@ A URI is a URL of `connect`; write ``kvorum+`` before ``file:`` and ``memory:``,
 from __future__ import annotations
 
 from functools import cached_property
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from limits import storage
 from limits.aio import storage as aio
@@ -31,7 +31,7 @@ class _Opened(TimestampedSlidingWindow):
         url = uri.removeprefix("async+").removeprefix("kvorum+")
         self._url = None if url.rstrip("/") == "env:" else url
         parse(self._url)
-        super().__init__(uri, wrap_exceptions=wrap_exceptions, **options)
+        cast("Any", super()).__init__(uri, wrap_exceptions=wrap_exceptions, **options)  # that of the storage
 
     @cached_property
     def _connection(self) -> Connection:
