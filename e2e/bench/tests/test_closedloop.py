@@ -273,9 +273,11 @@ class WatchedServer(FakeServer):
             writer.close()
 
     async def _pump(self, reader: asyncio.StreamReader, joined: asyncio.StreamReader) -> None:
-        while data := await reader.read(1 << 16):
-            joined.feed_data(data)
-        joined.feed_eof()
+        try:
+            while data := await reader.read(1 << 16):
+                joined.feed_data(data)
+        finally:  # a generator that ends with unread replies resets its connections
+            joined.feed_eof()
 
     def _reply(self, name: bytes, sequence: bytes, fields: dict[int, bytes]) -> bytes:
         self.puts.append((fields[1], fields[2]))
@@ -286,7 +288,7 @@ class WatchedServer(FakeServer):
         assert request[8:13] == b"watch"
         (after,) = struct.unpack(">q", request[-24:-16])
         while len(self.puts) == after:
-            if reader.at_eof():
+            if reader.at_eof() or reader.exception():
                 raise ConnectionResetError
             await asyncio.sleep(0.002)
         events = b""
