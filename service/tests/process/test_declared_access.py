@@ -80,6 +80,9 @@ async def test_open_cluster_is_declared_closed_and_loses_only_declared_users(mak
     metrics = node.metrics()
     assert (metrics["kvorum_access_closed"], metrics["kvorum_access_closed_wanted"]) == (0, 1)
 
+    # Any node may close the cluster. Only the end of a problem shows that this one has read the new file too.
+    declare(file, "")
+    await until_access(node, problems=[f"{file}: users: it is missing"])
     declare(file, f"closed = true\n{SHOP}")
     for each in cluster.nodes:
         await until_access(each, closed=True, problems=[])
