@@ -35,6 +35,7 @@ LEARNERS_S: Final = 10.0
 LINEARIZABLE: Final = "read_index"
 
 FOREIGN: Final = "from here its address leads to another cluster; behind a tunnel, run the check at the other end"
+ALONE: Final = "still a learner beside the only voter, so new writes may be on one disk; start it, or let it catch up"
 
 
 @dataclass(slots=True)
@@ -49,10 +50,10 @@ class Report:
     def line(self) -> str:
         """The result as a line of text."""
         head = f"node {self.member.node_id} at {self.member.kv_endpoint}: "
-        if not self.member.voter:
-            return head + "a learner, not checked"
         if self.problems:
             return head + "FAILED: " + "; ".join(self.problems)
+        if not self.member.voter:
+            return head + "a learner, not checked"
         by = ", ".join(map(str, self.readers)) or "nobody else"
         return head + f"ok, written in {self.write_s * 1000:.0f} ms, read back by itself and through {by}"
 
@@ -176,6 +177,9 @@ async def check_cluster(asked: Asked, timeout_s: float) -> list[Report]:
         }
         check = Check(view, clients, timeout_s)
         await check.run()
+    for report in check.reports.values():
+        if len(clients) == 1 and not report.member.voter:
+            report.problems.append(ALONE)
     return list(check.reports.values())
 
 
@@ -200,7 +204,7 @@ def check(
     async def work() -> int:
         reports = await check_cluster(asked, timeout_s)
         voters = [report for report in reports if report.member.voter]
-        bad = [report for report in voters if report.problems]
+        bad = [report for report in reports if report.problems]
         closed, flaws = await check_access(asked, timeout_s) if access else (None, [])
         if output is OutputFormat.JSON:
             nodes = [
