@@ -108,6 +108,7 @@ class AdminClient:
             try:
                 response = self._ask_as_needed(http, connection, method, path, body)
             except AdminError as problem:
+                connection.close()
                 if method != "GET" and problem.code not in _NOTHING_DONE:
                     raise
                 refusal = problem
@@ -155,7 +156,8 @@ class AdminClient:
             response = connection.getresponse()
             if response.status == _OK:
                 return response
-            text = response.read(1 << 16)
+            with response:
+                text = response.read(1 << 16)
         except TimeoutError as problem:
             message = f"{http} did not answer within {self._timeout_s:g} s; check with kvorum member list"
             raise AdminError(message, "TIMEOUT") from problem
