@@ -130,9 +130,22 @@ class Bucket:
                 other.submit(must_be_free).result()
 
         must_be_free()
+        path = self._prefix + name
+        if clash := self._clash(path):
+            raise PlaceError(clash)
         with self._failing(name, "written"):
-            path = self._prefix + name
             obstore.put(self._store, path, checked(), chunk_size=PART_BYTES, max_concurrency=_PARTS_AT_ONCE)
+
+    def _clash(self, path: str) -> str | None:
+        """Stores with real directories fail, or drop the object, if one name is both an object and a prefix."""
+        with suppress(PlaceError), self._failing("", "listed"):  # the account may have no right to look
+            if any(obstore.list(self._store, f"{path}/", chunk_size=1)):
+                return f"{self._url}{path} is a prefix; end it with / to save below it, or give another name"
+            for above in (path[: slash.start()] for slash in re.finditer("/", path)):
+                with suppress(FileNotFoundError):
+                    if obstore.head(self._store, above)["size"]:
+                        return f"{self._url}{above} is an object, so it can be no prefix; move it, or give another"
+        return None
 
     def delete(self, name: str) -> None:
         """See `Folder`."""

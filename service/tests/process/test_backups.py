@@ -135,6 +135,20 @@ def test_backup_goes_through_a_pipe(cluster, tmp_path) -> None:
     assert done("snapshot", "status", tmp_path / "plain")["sha256"] == json.loads(saved.stderr)["sha256"]
 
 
+def test_no_name_becomes_both_an_object_and_a_prefix(weed, tmp_path) -> None:
+    """As when the closing slash is forgotten once. SeaweedFS would answer InternalError, or drop the object."""
+    library.connect(f"file:{tmp_path}").close()
+    for name in ("both/prefix/deep/one", "both/object"):
+        obstore.put(weed.store, name, b"precious")
+    save = ("snapshot", "save", "--force", "--from-directory", str(tmp_path / "node_0"))
+    for place, text in (("prefix", "end it with /"), ("object/", "is an object"), ("object/a/b", "is an object")):
+        refused = kvorum(*save, f"s3://{BUCKET}/both/{place}")
+        assert (refused.returncode, text in refused.stderr) == (1, True)
+    for place in ("object", "pre"):
+        assert kvorum(*save, f"s3://{BUCKET}/both/{place}").returncode == 0
+    assert weed.names("both/") == ["object", "pre", "prefix/deep/one"]
+
+
 def test_bucket_that_refuses_gives_one_line(weed, cluster, monkeypatch) -> None:
     """A name that is taken stays as it is, and a wrong secret is not repeated."""
     obstore.put(weed.store, "taken", b"precious")
