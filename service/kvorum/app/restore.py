@@ -29,6 +29,7 @@ from kvorum.statemachine.layout import (
     CLUSTER_VERSION_KEY,
     FORMAT_3,
     FORMAT_KEY,
+    ORIGIN_KEY,
     STATE_KEY,
     pack_state,
     pack_u64,
@@ -182,7 +183,7 @@ def begin_life(
         msg = "the snapshot ends before its end: it was cut short"
         raise RemoteError(msg)
     index = _first_index(source)
-    _raise_index(engine, index)
+    _renew(engine, index, check.origin or source.cluster_id)
     _date_clock(engine, None if keep_expired else source.time_ms)
     if closed:
         _close(engine, index)
@@ -225,13 +226,14 @@ def _exhaust(incoming: Import, steps: Iterator[None], engine: StorageEngine) -> 
             return
 
 
-def _raise_index(engine: StorageEngine, index: Index) -> None:
-    """Set the store's index, and make it the oldest readable version."""
+def _renew(engine: StorageEngine, index: Index, origin: bytes) -> None:
+    """Set the store's index, make it the oldest readable version, and note where the data come from."""
     row = engine.get(STATE_KEY)
     assert row is not None, "a whole snapshot has a state row"
     state = unpack_state(row)
     batch = engine.batch()
     batch.put(STATE_KEY, pack_state(index, state.last_commit_version, index))
+    batch.put(ORIGIN_KEY, origin)
     engine.write(batch)
 
 

@@ -7,7 +7,7 @@ import sys
 from contextlib import closing
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from itertools import chain
+from itertools import chain, islice
 from typing import TYPE_CHECKING
 
 from kvorum.backup.age import parse_recipients
@@ -96,8 +96,9 @@ class Destination:
                 yield piece
 
         rest = arriving()
-        stream = chain([next(rest)], rest)
-        name = self.name or name_of(check.manifest, datetime.now(UTC), encrypted=bool(self._recipients))
+        stream = chain(list(islice(rest, 2)), rest)  # the manifest, and the rows with the origin
+        encrypted = bool(self._recipients)
+        name = self.name or name_of(check.manifest, check.stream.origin, datetime.now(UTC), encrypted=encrypted)
         if self._plain:
             shown = self._store(name, counted(stream))
         else:

@@ -11,7 +11,7 @@ from kvorum.backup.age import WrongKeyError, read_identities
 from kvorum.backup.chunks import FileCheck, NoSnapshotError, SnapshotFileError, read_chunks, verified_chunks
 from kvorum.backup.envelope import opened
 from kvorum.backup.folders import Directory, PlaceError
-from kvorum.backup.names import backups_in
+from kvorum.backup.names import backups_in, doubt, newest
 from kvorum.backup.places import PIPE, locate
 from kvorum.backup.streams import as_file, as_pieces
 
@@ -115,7 +115,7 @@ def find_backup(
 
     Raises:
         NoBackupError: There is none.
-        SnapshotFileError: The place or an identity cannot be read.
+        SnapshotFileError: The place or an identity cannot be read, or it is in doubt which backup is the newest.
     """
     keys = read_identities(identities)
     if source == PIPE:
@@ -125,9 +125,10 @@ def find_backup(
         if not (found := backups_in(folder)):
             message = f"there is no backup in {folder.show('')}"
             raise EmptyPrefixError(message)
-        # Within a cluster the index decides: a stale save or a wrong clock gives older data a later time.
-        own = (each for each in found if each.cluster_id == found[-1].cluster_id)
-        name = max(own, key=lambda each: (each.index, each.time)).name
+        if why := doubt(found):
+            message = f"{folder.show('')} {why}"
+            raise SnapshotFileError(message)
+        name = newest(found, found[-1].cluster_id).name
     if (size := folder.size(name)) is None:
         message = (
             f"{folder.show(name)} is no file; give a file that kvorum snapshot save wrote, or a directory or prefix "

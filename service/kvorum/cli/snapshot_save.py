@@ -11,7 +11,7 @@ from typing import IO, TYPE_CHECKING, Final, cast
 from kvorum.backup.chunks import SnapshotFileError, read_chunks
 from kvorum.backup.destination import Destination
 from kvorum.backup.folders import Directory, name_is_taken
-from kvorum.backup.names import backups_in
+from kvorum.backup.names import backups_in, doubt
 from kvorum.backup.retention import Retention, parse_age
 from kvorum.cli.admin_client import AdminClient, http_endpoints
 from kvorum.cli.last_backup import report_backup
@@ -104,17 +104,20 @@ class SaveCommand:
         folder = self._to.folder
         with redirect_stdout(sys.stdout if folder else sys.stderr):
             print_summary(saved.name, saved.size, saved.summary, self._output, text)
-        if folder is None or self._retention == Retention():
+        if folder is None or self._to.name:
             return
         with one_line_if_it_fails("interrupted; the backup is good"):
             try:
                 backups = backups_in(folder)
+                if backups and (why := doubt(backups)):
+                    note(f"{folder.show('')} {why}")
                 for own in (each for each in backups if folder.show(each.name) == saved.name):
                     for old in self._retention.expired(backups, own):
                         folder.delete(old.name)
                         note(f"deleted {folder.show(old.name)}")
             except SnapshotFileError as problem:
-                fail(f"the backup is good, but old ones remain: {problem}")
+                if self._retention != Retention():
+                    fail(f"the backup is good, but old ones remain: {problem}")
 
 
 def must_be_writable(path: Path, *, force: bool, or_else: str = ", or end with / to have one chosen") -> None:

@@ -13,6 +13,7 @@ key spaces, told apart by the first byte::
                   00 "outcome" 00 client id (16), slot u8     -> in format 1 only: one outcome of a ring
                   00 "sessions-max"                           -> most sessions, u32
                   00 "cluster-version"                        -> in format 3 only: cluster version u32
+                  00 00 "origin"                              -> if restored: id of the cluster that began the data
     01  current   01 family id u32, key                       -> flag u8, version u56, value if the flag is INLINE
     02  history   02 family id u32, key length u32, key,
                      version u64, kind u8                     -> value (empty for a delete)
@@ -59,6 +60,8 @@ HISTORY: Final = b"\x02"
 CHANGES: Final = b"\x03"
 CHANGES_END: Final = b"\x04"
 
+ORIGIN_KEY: Final = META + b"\x00origin"
+"""It sorts first, so that a backup can be named after its first chunk of rows."""
 FORMAT_KEY: Final = META + b"format"
 STATE_KEY: Final = META + b"state"
 FAMILY_PREFIX: Final = META + b"family"

@@ -24,6 +24,7 @@ from kvorum.statemachine.layout import (
     FORMAT_KEY,
     FORMAT_VERSION,
     FORMATS_READ,
+    ORIGIN_KEY,
     STATE_KEY,
     changes_key,
     pack_u64,
@@ -45,13 +46,10 @@ SLICE_ROWS: Final = 256
 CHUNK_ROWS_MAX: Final = 256 * SLICE_ROWS
 """Rows looked at for one chunk, which is sent even if all were left out: a receiver gives up on a silent stream."""
 
-WRITE_BYTES_MAX: Final = CHUNK_BYTES_MAX
-"""Rows of one engine batch, and so the memory of an import."""
-
 CHECKPOINTS_MAX: Final = 256
 """Chunks that may be under way when a connection breaks, 64 MiB of them: far more than sockets buffer."""
 
-_LOOKED_AT: Final = (CLUSTER_VERSION_KEY, FORMAT_KEY, STATE_KEY)
+_LOOKED_AT: Final = (ORIGIN_KEY, CLUSTER_VERSION_KEY, FORMAT_KEY, STATE_KEY)
 _END: Final = struct.Struct(">Q32s")
 _U32: Final = struct.Struct(">I")
 _pack_u32 = _U32.pack
@@ -155,7 +153,12 @@ class StreamCheck:
         self.last_key = b""
         self._digest = hashlib.sha256()
         self._meta: dict[bytes, bytes] = {}
-        """Those rows that say whether this release can go on with the store."""
+        """The rows of `_LOOKED_AT` that have passed."""
+
+    @property
+    def origin(self) -> bytes | None:
+        """Id of the first cluster in a chain of restores, once rows were taken; None if this one was not restored."""
+        return self._meta.get(ORIGIN_KEY)
 
     def take(self, chunk: bytes) -> list[tuple[bytes, bytes]]:
         """

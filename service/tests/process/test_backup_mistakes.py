@@ -62,8 +62,8 @@ def test_export_replaces_no_pipe_or_device_by_a_file(tmp_path):
 def test_newest_backup_of_a_cluster_is_the_one_with_most_writes(tmp_path):
     """Not a later save of a node that was behind, nor one of a job whose clock was ahead."""
     for day, cluster, index in (("01", "a", 99), ("02", "b", 7), ("03", "b", 5)):
-        (tmp_path / f"kvorum-203001{day}T000000Z-{cluster * 32}-{index}.snapshot.zst").touch()
-    assert find_backup(f"{tmp_path}/").name.endswith("b-7.snapshot.zst")
+        (tmp_path / f"kvorum-203001{day}T000000Z-{cluster * 32}-{index}-from-{'0' * 32}.snapshot.zst").touch()
+    assert "b-7-from-" in find_backup(f"{tmp_path}/").name
 
 
 @pytest.mark.parametrize(
