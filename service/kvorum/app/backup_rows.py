@@ -6,13 +6,13 @@ import contextlib
 import math
 from typing import TYPE_CHECKING, Final
 
-from kvorum.app.restore import _TUNING, _exhaust
 from kvorum.core.engines import DEFAULT
 from kvorum.statemachine.executor import KvStoreExecutor
-from kvorum.statemachine.expiry import LEASED_PREFIX, LEASED_PREFIX_END, _lease_of
+from kvorum.statemachine.expiry import lease_index
 from kvorum.statemachine.ranges import RangeQuery, RangeResult
 from kvorum.statemachine.transfer import Import
 from kvorum.storage.engines import open_engine
+from kvorum.storage.rocksdb import COMMAND_TUNING
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -30,8 +30,8 @@ class Unpacked:
     def __init__(self, engine: StorageEngine, manifest: Manifest) -> None:
         self.manifest = manifest
         batch = engine.batch()
-        for row, version in engine.iterate(LEASED_PREFIX, LEASED_PREFIX_END):  # stores of 0.2.0 lack these rows
-            batch.put(*_lease_of(row, version))
+        for key, row in lease_index(engine):
+            batch.put(key, row)
         engine.write(batch)
         self._store = KvStoreExecutor(engine)
 
@@ -53,10 +53,8 @@ class Unpacked:
 @contextlib.contextmanager
 def unpacked(chunks: Iterable[bytes], directory: Path) -> Iterator[Unpacked]:
     """Fill a store in an empty directory; raises what a restore does."""
-    with contextlib.closing(open_engine(DEFAULT, directory, _TUNING)) as engine:
-        incoming = Import(engine)
-        for chunk in chunks:
-            _exhaust(incoming, incoming.take(chunk), engine)
-        assert incoming.check.manifest is not None, "the chunks were verified"
+    with contextlib.closing(open_engine(DEFAULT, directory, COMMAND_TUNING)) as engine:
+        manifest = Import(engine).take_all(chunks).manifest
+        assert manifest is not None, "the chunks were verified"
         engine.flush()
-        yield Unpacked(engine, incoming.check.manifest)
+        yield Unpacked(engine, manifest)

@@ -19,7 +19,7 @@ from kvorum.core.cluster import Configuration
 from kvorum.core.cluster_version import ACCESS_CONTROL, decode_version, encode_version
 from kvorum.core.engines import DEFAULT as DEFAULT_ENGINE
 from kvorum.core.entries import Entry, EntryKind
-from kvorum.core.errors import RemoteError, StartupError, WriteStalledError
+from kvorum.core.errors import RemoteError, StartupError
 from kvorum.core.life import BIRTH_TERM, FIRST_INDEX_MAX, first_index, first_index_of, formed_by, make_cluster_id
 from kvorum.core.operations import AccessChange
 from kvorum.core.snapshot import Manifest
@@ -38,11 +38,11 @@ from kvorum.statemachine.layout import (
 from kvorum.statemachine.transfer import Import
 from kvorum.storage.data_directory import RESTORING, DataDirectory, sync_directory
 from kvorum.storage.engines import open_engine
-from kvorum.storage.rocksdb import EngineTuning
+from kvorum.storage.rocksdb import COMMAND_TUNING
 from kvorum.storage.wal.segmented_log import SegmentedLog
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator
+    from collections.abc import Iterable
     from pathlib import Path
 
     from kvorum.core.ids import Incarnation, Index, NodeId
@@ -51,8 +51,6 @@ if TYPE_CHECKING:
 
 _IDENTITY: Final = "kvorum.json"
 _OWN: Final = frozenset({"lost+found"})
-_TUNING: Final = EngineTuning(write_buffer_size_mb=32, max_write_buffer_number=2, block_cache_size_mb=8)
-"""Bounds the memory of the command."""
 
 
 def restore(
@@ -132,12 +130,10 @@ def _fill(
     closed: bool,
 ) -> Manifest:
     store = directory.new_store_path()
-    engine = open_engine(directory.engine, store, _TUNING)
+    engine = open_engine(directory.engine, store, COMMAND_TUNING)
     try:
-        incoming = Import(engine)
-        for chunk in chunks:
-            _exhaust(incoming, incoming.take(chunk), engine)
-        life = begin_life(engine, incoming.check, directory.incarnation, keep_expired=keep_expired, closed=closed)
+        check = Import(engine).take_all(chunks)
+        life = begin_life(engine, check, directory.incarnation, keep_expired=keep_expired, closed=closed)
         engine.flush()
     finally:
         engine.close()
@@ -212,18 +208,6 @@ def _first_index(source: Manifest) -> Index:
         )
         raise RemoteError(msg)
     return index
-
-
-def _exhaust(incoming: Import, steps: Iterator[None], engine: StorageEngine) -> None:
-    while True:
-        try:
-            for _ in steps:
-                pass
-        except WriteStalledError:
-            engine.flush()
-            steps = incoming.rest()
-        else:
-            return
 
 
 def _renew(engine: StorageEngine, index: Index, origin: bytes) -> None:

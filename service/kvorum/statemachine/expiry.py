@@ -183,6 +183,11 @@ def _lease_of(row: bytes, version: bytes) -> tuple[bytes, bytes]:
     return LEASE_OF_PREFIX + version + row[_LEASED_KEY_AT:], row[len(LEASED_PREFIX) : _LEASED_KEY_AT]
 
 
+def lease_index(view: View) -> Iterator[tuple[bytes, bytes]]:
+    """The rows that lead from all keys to their leases, which a store from before `RESULTS` lacks."""
+    return (_lease_of(row, version) for row, version in view.iterate(LEASED_PREFIX, LEASED_PREFIX_END))
+
+
 class Lifetimes:
     """What a store has of leases and deadlines, in memory; only a group that was written changes it."""
 

@@ -15,7 +15,7 @@ from collections import deque
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.core.cluster_version import decode_version, too_new
-from kvorum.core.errors import RemoteError
+from kvorum.core.errors import RemoteError, WriteStalledError
 from kvorum.core.snapshot import CHUNK_BYTES_MAX, ChunkKind, Manifest, NewerFormatError, decode_chunk, encode_chunk
 from kvorum.statemachine.clears import CLEAR_PREFIX
 from kvorum.statemachine.layout import (
@@ -33,7 +33,7 @@ from kvorum.statemachine.layout import (
 from kvorum.statemachine.retained import retained_rows
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
 
     from kvorum.core.ids import Index
     from kvorum.core.ports import StorageEngine, View
@@ -273,6 +273,17 @@ class Import:
         self._rows = self.check.take(chunk)
         self._written = 0
         return self.rest()
+
+    def take_all(self, chunks: Iterable[bytes]) -> StreamCheck:
+        """`take` every chunk, for a caller that may block: if the engine asks to wait, it is flushed."""
+        for chunk in chunks:
+            self.take(chunk)
+            while self._written < len(self._rows):
+                try:
+                    deque(self.rest(), 0)
+                except WriteStalledError:
+                    self._engine.flush()
+        return self.check
 
     def rest(self) -> Iterator[None]:
         """Write what is left of the last chunk; as `take`."""

@@ -94,6 +94,10 @@ class EngineTuning:
         return self.write_buffer_size_mb * MEBIBYTE // self.memtables
 
 
+COMMAND_TUNING: Final = EngineTuning(write_buffer_size_mb=32, max_write_buffer_number=2, block_cache_size_mb=8)
+"""Bounds the memory of a command that fills a store from a snapshot."""
+
+
 def opened(path: Path, database: Callable[[], Database]) -> Database:
     """
     Open a RocksDB directory, in a thread whose priority RocksDB's own threads inherit.
