@@ -183,7 +183,6 @@ class Retention:
         self._low_watermark = 0
         self.urgent = False
         """The store has reached its quota: sweep whatever can be swept."""
-        self.proposed_total = 0
         self.sweeps_total = 0
 
     def tick(self, now: float, *, busy: bool = False) -> None:
@@ -273,6 +272,5 @@ class Retention:
             return
         if moves:
             self._next_move = now + max(LOOK_S, settings.retention_s / SAMPLES_PER_WINDOW)
-        self.proposed_total += 1
         maintenance = Maintenance(watermark, idle_before_ms, settings.sessions_max)
         self._propose(EntryKind.MAINTENANCE, maintenance.encode())

@@ -14,6 +14,3 @@ Index: TypeAlias = int
 
 Ticket: TypeAlias = int
 """Number of a `Persist` effect, from 1, strictly increasing within one process life. 0 means "nothing to wait for"."""
-
-NO_INDEX: Index = 0
-NO_TERM: Term = 0

@@ -95,8 +95,6 @@ class RaftState:
         self.quorum = 1
         self.is_voter = False
         self.role = Role.FOLLOWER
-        self.configuration_version = 0
-        """Counts changes of `configuration`, so that a leader notices them."""
         self.adopt_configuration()
 
     # --- what leaves the node ---------------------------------------------------------------------
@@ -275,7 +273,6 @@ class RaftState:
         """The newest configuration in the log is in force, committed or not (dissertation 4.1)."""
         configuration = self.configurations[-1][1] if self.configurations else Configuration(())
         self.configuration = configuration
-        self.configuration_version += 1
         self.voters = frozenset(configuration.voters)
         self.quorum = configuration.quorum
         member = configuration.member(self.node_id)

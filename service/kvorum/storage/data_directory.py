@@ -526,13 +526,16 @@ def _write_identity(
         **({} if algorithm == DEFAULT else {"algorithm": algorithm}),
         "crc32": _checksum(spelt, cluster, marks, algorithm),
     }
-    draft = path / _IDENTITY_DRAFT
+    _replace(path / _IDENTITY, path / _IDENTITY_DRAFT, identity)
+
+
+def _replace(target: Path, draft: Path, document: object) -> None:
     with draft.open("w", encoding="ascii") as file:
-        file.write(json.dumps(identity, indent=2) + "\n")
+        file.write(json.dumps(document, indent=2) + "\n")
         file.flush()
         os.fsync(file.fileno())
-    draft.rename(path / _IDENTITY)
-    sync_directory(path)
+    draft.rename(target)
+    sync_directory(target.parent)
 
 
 def _read_identity(path: Path) -> tuple[Incarnation, bytes | None, frozenset[str], str]:
@@ -571,13 +574,7 @@ def _write_store(path: Path, name: str, installed: Manifest | None, engine: str)
         **({} if engine == DEFAULT_ENGINE else {"engine": engine}),
         "crc32": _store_checksum(name, spelt, engine),
     }
-    draft = path / _STORE_DRAFT
-    with draft.open("w", encoding="ascii") as file:
-        file.write(json.dumps(pointer, indent=2) + "\n")
-        file.flush()
-        os.fsync(file.fileno())
-    draft.rename(path / _STORE)
-    sync_directory(path)
+    _replace(path / _STORE, path / _STORE_DRAFT, pointer)
 
 
 def _read_store(path: Path) -> tuple[str, Manifest | None, str]:

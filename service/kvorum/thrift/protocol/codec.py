@@ -187,12 +187,6 @@ def payload(struct_name: str, fields: Mapping[str, object]) -> object:
     return made
 
 
-def key_value_encoder() -> Callable[[bytes, bytes], object]:
-    """Constructor of KeyValue, looked up once, for long lists."""
-    made: Callable[[bytes, bytes], object] = kvorum_idl.load().KeyValue
-    return made
-
-
 def raw_name(value: object) -> bytes:
     """Give a ``string`` field as raw bytes; thriftpy2 hands out str, or bytes if they are not UTF-8. Absent: empty."""
     if value is None:

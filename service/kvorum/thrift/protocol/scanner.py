@@ -126,7 +126,6 @@ class Scanner:
         "_judged",
         "_judging",
         "_left",
-        "_name_end",
         "_need",
         "_pending",
         "_position",
@@ -153,7 +152,6 @@ class Scanner:
         """Forget the message walked last."""
         self._need = 1
         self._position = 0
-        self._name_end = 0
         self._stack: list[tuple[int, int]] = []
         self._frame = _IN_STRUCT
         self._left = 0

@@ -108,8 +108,8 @@ def test_reply_templates_equal_the_general_encoder(seqid: int, value: bytes, ver
 )
 def test_range_template_equals_the_general_encoder(method: str, pairs, next_key) -> None:
     """A range reply put together from pieces is what the encoder writes."""
-    make = codec.key_value_encoder()
-    fields = {"key_values": [make(k, v) for k, v in pairs], "success": True, "has_more": next_key is not None}
+    made = [codec.payload("KeyValue", {"key": key, "value": value}) for key, value in pairs]
+    fields = {"key_values": made, "success": True, "has_more": next_key is not None}
     if next_key is not None:
         fields["next_key"] = next_key
     template = replies.RANGE_TEMPLATES[method]
