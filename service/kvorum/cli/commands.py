@@ -11,7 +11,7 @@ from typer.core import TyperGroup
 from kvorum.cli.access_commands import access, grant, revoke, role, user
 from kvorum.cli.export_commands import export, import_keys
 from kvorum.cli.lease_commands import lease
-from kvorum.cli.lock_command import lock
+from kvorum.cli.lock_command import LockCommand, lock
 from kvorum.cli.operator_commands import leader, member
 from kvorum.cli.options import LOCALHOST, Endpoints, HttpEndpoints, Output, Timeout
 from kvorum.cli.output import OutputFormat, usage_error
@@ -73,7 +73,7 @@ app.add_typer(user, name="user")
 app.add_typer(role, name="role")
 app.command()(grant)
 app.command()(revoke)
-app.command()(lock)
+app.command(cls=LockCommand)(lock)
 app.command()(export)
 app.command("import")(import_keys)
 

@@ -2,9 +2,28 @@
 
 from __future__ import annotations
 
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
+from typer.core import TyperCommand
+
+from kvorum.cli.output import usage_error
+
+FORM = "kvorum lock NAME [OPTIONS] -- COMMAND"
+
+
+class LockCommand(TyperCommand):
+    """Runs exactly what follows ``--``: no word of the command is taken for an option or for the name."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Refuse a line on which that is in doubt."""
+        command = args[args.index("--") + 1 :] if "--" in args else None
+        if command is None and set(ctx.help_option_names).isdisjoint(args):
+            usage_error(f"write -- before the command: {FORM}")
+        rest = super().parse_args(ctx, args)
+        if list(ctx.params["command"]) != command or not ctx.params["name"]:
+            usage_error(f"write one name, which is not empty, before --: {FORM}")
+        return rest
 
 
 def lock(

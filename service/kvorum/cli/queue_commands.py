@@ -38,7 +38,7 @@ def dead(
     limit: Annotated[int, typer.Option(help="At most so many; 0: all.", min=0)] = 100,
     output: Output = OutputFormat.TEXT,
 ) -> None:
-    """Show dead letters, one a line: id, attempts, value, and the last line of the error. JSON has all of that."""
+    """Show dead letters, one a line: id, attempts, value and error. JSON has the whole value, and the traceback."""
     from kvorum.cli.queues import QueueCommand
 
     QueueCommand(url, output).dead(name, limit)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
@@ -21,7 +22,11 @@ if TYPE_CHECKING:
     from kvorum_client.recipes.jobs import Job
 
 PAGE: Final = 100
-VALUE_CHARACTERS: Final = 200
+CHARACTERS: Final = 200
+"""Of a value and of an error, in a line of text."""
+FRAME: Final = re.compile(r'^  File ".*\n(?: .*\n)*', re.MULTILINE)
+GROUP_MARGIN: Final = re.compile(r"^ +(?:\| |\+-.*)", re.MULTILINE)
+WRONG_PATH: Final = "its path must be that of the programs"
 COLUMNS: Final = ("name", "waiting", "delayed", "running", "dead", "done", "workers", "oldest_s")
 
 
@@ -51,7 +56,7 @@ class QueueCommand(ProgramKeyCommand):
             elif rows:
                 _print_table(rows)
             else:
-                note("there is no queue at this URL; its path must be that of the programs")
+                note(f"there is no queue at this URL; {WRONG_PATH}")
             return ExitCode.DONE
 
         self._run(work)
@@ -62,9 +67,10 @@ class QueueCommand(ProgramKeyCommand):
         async def work(db: AsyncDatabase) -> int:
             letters = []
             async for job in _dead_letters(await _existing(db, name)):
-                letters.append(self._letter(job))
-                if len(letters) == limit:
+                if 0 < limit == len(letters):
+                    note(f"there are more dead letters than these {limit:,}: --limit 0 shows all")
                     break
+                letters.append(self._letter(job))
             if self._json:
                 print_json(letters)
             else:
@@ -98,8 +104,9 @@ class QueueCommand(ProgramKeyCommand):
 
 
 async def _existing(db: AsyncDatabase, name: str) -> AsyncQueue:
-    if name not in await AsyncQueue.names(db):
-        fail(f"there is no queue {name!r} at this URL", ExitCode.NO_KEY)
+    if name not in (names := await AsyncQueue.names(db)):
+        hint = f"it has {_cut(', '.join(map(repr, names)))}" if names else WRONG_PATH
+        fail(f"there is no queue {name!r} at this URL; {hint}", ExitCode.NO_KEY)
     return AsyncQueue(db, name)
 
 
@@ -112,10 +119,18 @@ async def _dead_letters(queue: AsyncQueue) -> AsyncIterator[Job]:
 
 
 def _line(letter: dict[str, Any]) -> str:
-    value = show_json(letter["value"])
-    value = value if len(value) <= VALUE_CHARACTERS else value[:VALUE_CHARACTERS] + "…"
-    error = "".join(each if each.isprintable() else " " for each in (letter["error"] or "").rpartition("\n")[2])
+    value, error = _cut(show_json(letter["value"])), _cut(_summary(letter["error"] or ""))
     return f"{letter['id']}\t{letter['attempts']}\t{value}\t{error}\n"
+
+
+def _summary(error: str) -> str:
+    """What follows the last frame of a traceback, in one line: an exception's last line seldom names the cause."""
+    last = FRAME.split(GROUP_MARGIN.sub("", error))[-1]
+    return " ".join("".join(each if each.isprintable() else " " for each in last).split())
+
+
+def _cut(text: str) -> str:
+    return text if len(text) <= CHARACTERS else text[:CHARACTERS] + "…"
 
 
 def _print_table(rows: Sequence[tuple[Any, ...]]) -> None:
