@@ -37,6 +37,13 @@ class KvorumError(Exception):
         self.leader_endpoint = leader_endpoint
         """The leader it named, if any."""
 
+    @property
+    def transient(self) -> bool:
+        """It comes from an outage or from other programs: a step that does no harm twice may succeed later."""
+        return (
+            self.retryable or self.retry_transaction or isinstance(self, OutcomeUnknownError | TransactionTooOldError)
+        )
+
 
 class InvalidRequestError(KvorumError):
     """The request itself is wrong: arguments, keys, operations; repeating it cannot help."""

@@ -7,12 +7,20 @@ A transaction without writes needs no commit round: everything it read is of one
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from kvorum_client.arguments import as_bytes, as_keys, as_range, binding, check_family
 from kvorum_client.batches import commit, look_up, operation
 from kvorum_client.counters import as_amount
-from kvorum_client.errors import InvalidRequestError, KvorumError, OutcomeUnknownError, TransactionClosedError
+from kvorum_client.errors import (
+    ConflictError,
+    InvalidRequestError,
+    KvorumError,
+    OutcomeUnknownError,
+    TransactionClosedError,
+    TransactionTooOldError,
+)
 from kvorum_client.overlay import (
     DEFAULT_END,
     DEFAULT_FAMILY,
@@ -31,6 +39,7 @@ if TYPE_CHECKING:
 
     from kvorum_client.arguments import Data
     from kvorum_client.calls import Caller
+    from kvorum_client.client import KvorumClient
     from kvorum_client.contention import Contender
     from kvorum_client.overlay import Read
     from kvorum_client.results import KeyValue
@@ -99,6 +108,8 @@ class Transaction:
         """Why this transaction cannot commit any more, or did not."""
         self._required: dict[tuple[bytes, str | None], KvorumError] = {}
         """Keys of `require` that were not read yet."""
+        self._seen: tuple[bytes, int] | None = None
+        """One of them, and a version at which it was stored."""
         self._unmet: KvorumError | None = None
         self._counters: dict[bytes, Callable[[bytes | None], None]] = {}
         """Keys of `add_to_counter`, with their checks."""
@@ -132,12 +143,24 @@ class Transaction:
         else:
             self.cancel()
 
+    def belongs_to(self, client: KvorumClient) -> bool:
+        """Whether that client has made it, in this process."""
+        return self._caller is client._caller  # noqa: SLF001 - of this package
+
     # --- reads --------------------------------------------------------------------------------------------------------
 
     async def get_read_version(self) -> int:
         """Return the version all reads of this transaction show; fixed by the first call or the first read."""
         self._must_be_open()
         return await self._fix_read_version()
+
+    def set_read_version(self, version: int) -> None:
+        """Read at this version, such as that of a watch's event, and conflict with what was written since."""
+        self._must_be_open()
+        if type(version) is not int or version < 0 or self._read_version is not None:
+            text = f"a read version is a whole number from 0 on, and is set once, before any read; not {version!r}"
+            raise InvalidRequestError(text)
+        self._read_version = version
 
     async def _fix_read_version(self) -> int:
         if self._read_version is None:
@@ -502,11 +525,19 @@ class Transaction:
             raise InvalidRequestError(text)
         self._conflicts.add_range(family_name(family), begin, end)
 
-    def require(self, key: Data, *, family: str | None = None, otherwise: KvorumError) -> None:
-        """Write only if this key is stored, and stays unchanged until the commit; which raises ``otherwise`` if not."""
+    def require(
+        self, key: Data, *, family: str | None = None, otherwise: KvorumError, seen_at: int | None = None
+    ) -> None:
+        """
+        Write only if this key is stored, and stays unchanged until the commit; which raises ``otherwise`` if not.
+
+        ``seen_at`` is a version at which it was stored: a transaction that reads nothing else then needs no read.
+        """
         key = as_bytes("key", key)
         self.add_read_conflict_key(key, family=family)
         self._required[key, family] = otherwise
+        if seen_at is not None and family is None:
+            self._seen = key, seen_at
 
     async def check_required(self) -> None:
         """Read the keys of `require` now. If one is missing nothing is written, also if its error is caught."""
@@ -551,6 +582,11 @@ class Transaction:
             await self._all_read
         if self._failure is not None:
             raise self._failure
+        if self._seen is not None and self._read_version is None and self._operations:
+            key, version = self._seen
+            if self._conflicts.normalised() == ([key], []):
+                with contextlib.suppress(ConflictError, TransactionTooOldError):  # the read says what became of it
+                    return await self._send(version)
         if self._required:
             await self.check_required()
         if not self._operations:
@@ -558,7 +594,9 @@ class Transaction:
         if self._unmet is not None:
             raise self._unmet
         # Without a read the conflict set, if any, counts from now.
-        version = await self._fix_read_version() if self._conflicts else 0
+        return await self._send(await self._fix_read_version() if self._conflicts else 0)
+
+    async def _send(self, version: int) -> int:
         keys, ranges = self._conflicts.normalised()
         fields: dict[str, object] = {
             "read_version": version,

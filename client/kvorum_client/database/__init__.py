@@ -16,6 +16,7 @@ from kvorum_client.database.blocking_transaction import ReadTransaction, Transac
 from kvorum_client.database.changes import AsyncChanges, Change
 from kvorum_client.database.codecs import Codec
 from kvorum_client.database.leases import AsyncLease, AsyncLock, LockHolder
+from kvorum_client.database.renewal import KeptLease
 from kvorum_client.database.transactional import transactional
 from kvorum_client.errors import (
     ClientClosedError,
@@ -66,6 +67,7 @@ __all__ = [
     "FutureVersionError",
     "HistoryGoneError",
     "InvalidRequestError",
+    "KeptLease",
     "KvorumError",
     "Lease",
     "LeaseLostError",

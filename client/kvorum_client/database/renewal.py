@@ -6,14 +6,7 @@ import asyncio
 import os
 from typing import TYPE_CHECKING, Final, Self
 
-from kvorum_client.errors import (
-    ClientClosedError,
-    KvorumError,
-    LeaseLostError,
-    LeaseNotFoundError,
-    OutcomeUnknownError,
-    TransactionTooOldError,
-)
+from kvorum_client.errors import ClientClosedError, KvorumError, LeaseLostError, LeaseNotFoundError
 from kvorum_client.inline import here, on_loop
 
 if TYPE_CHECKING:
@@ -34,11 +27,7 @@ DRIFT: Final = 0.01
 
 def is_transient(problem: KvorumError) -> bool:
     """Whether it comes from an outage or from other programs, so that a later attempt may succeed."""
-    return (
-        problem.retryable
-        or problem.retry_transaction
-        or isinstance(problem, OutcomeUnknownError | TransactionTooOldError)
-    )
+    return problem.transient
 
 
 def the_loop() -> asyncio.AbstractEventLoop:
@@ -46,34 +35,33 @@ def the_loop() -> asyncio.AbstractEventLoop:
     return asyncio.get_running_loop() if here.host is None else here.host.loop
 
 
-class Renewal:
+class KeptLease:
     """
-    Renews a lease through any outage, until it is stopped or the cluster says that the lease has ended.
+    A lease that is renewed through any outage, until it is stopped or the cluster says that it has ended.
 
-    It can be made, begun and ended `inline`; whoever makes it there calls `keep`, once an interrupt cannot lose it.
+    Unlike `AsyncLease` it has no block and cancels nothing: it is for programs whose commits check what it holds. Get
+    one from `grant`, and use it on that event loop.
     """
 
     def __init__(self, client: KvorumClient, lease: int, ttl: float, sent: float) -> None:
         self.id = lease
+        """Its name in the cluster."""
         self._client = client
         self._ttl = ttl
         self._sent = sent
         """When the latest grant or renewal was sent that the cluster has acknowledged."""
         self._loop = the_loop()
-        self._process = os.getpid()
-        self._alarm: asyncio.Timeout | None = None
-        """Cancels the block, if that runs in a task."""
-        self._begun = self._stopped = self._ran_out = False
+        self._stopped = False
         self._task: asyncio.Task[None] | None = None
         """Renews or revokes it; most leases of locks end before they need one."""
         self._timer: asyncio.TimerHandle | None = None
         """Starts that task; afterwards it stands in for the alarm of a block that has none."""
         if here.host is None:
-            self.keep()
+            self._renew_in_time()
 
     @classmethod
     async def grant(cls, client: KvorumClient, ttl: float) -> Self:
-        """Get a new lease."""
+        """Get a new lease, with a time to live in seconds."""
         sent = asyncio.get_running_loop().time()
         return cls(client, await client.grant_lease(ttl), ttl, sent)
 
@@ -81,17 +69,6 @@ class Renewal:
     def ended(self) -> bool:
         """Whether it is not renewed any more."""
         return self._stopped or (self._task is not None and self._task.done())
-
-    @property
-    def is_late(self) -> bool:
-        """Whether a renewal should have been acknowledged by now."""
-        return self._loop.time() > self._sent + self._ttl / RENEWALS
-
-    @property
-    def lost(self) -> bool:
-        """Whether it may have ended in the cluster since its block began."""
-        expired = self._alarm is not None and self._alarm.expired()
-        return self._begun and (self.ended or expired or self._loop.time() >= self._end)
 
     @property
     def _end(self) -> float:
@@ -114,15 +91,15 @@ class Renewal:
         if not self._stopped:
             self._timer = self._loop.call_at(when, work)
 
-    def keep(self) -> None:
-        """Have it renewed in time."""
+    def _renew_in_time(self) -> None:
         self._soon(lambda: self._set_timer(self._next_renewal, self._start))
 
     def _start(self) -> None:
         self._task = asyncio.create_task(self._keep())
         self._set_alarm(self._end)
 
-    def _stop(self) -> None:
+    def stop(self) -> None:
+        """Let it run out."""
         self._stopped = True
         self._soon(self._cancel)
 
@@ -153,6 +130,54 @@ class Renewal:
         self._set_alarm(self._end)
 
     def _set_alarm(self, when: float) -> None:
+        """Hear of the time until which it is certain to last."""
+
+    def give_up(self) -> asyncio.Task[None]:
+        """Revoke it in the background: left alone, it would get its whole time again after an outage."""
+        self.stop()
+        self._task = asyncio.create_task(self._revoke())
+        return self._task
+
+    async def _revoke(self) -> None:
+        while True:
+            try:
+                return await self._client.revoke_lease(self.id)
+            except KvorumError as problem:
+                if not problem.transient:
+                    return None
+            await asyncio.sleep(PAUSE_S)
+
+
+class Renewal(KeptLease):
+    """
+    The lease of a block, which ends before the lease can.
+
+    It can be made, begun and ended `inline`; whoever makes it there calls `keep`, once an interrupt cannot lose it.
+    """
+
+    def __init__(self, client: KvorumClient, lease: int, ttl: float, sent: float) -> None:
+        super().__init__(client, lease, ttl, sent)
+        self._process = os.getpid()
+        self._alarm: asyncio.Timeout | None = None
+        """Cancels the block, if that runs in a task."""
+        self._begun = self._ran_out = False
+
+    def keep(self) -> None:
+        """Have it renewed in time."""
+        self._renew_in_time()
+
+    @property
+    def is_late(self) -> bool:
+        """Whether a renewal should have been acknowledged by now."""
+        return self._loop.time() > self._sent + self._ttl / RENEWALS
+
+    @property
+    def lost(self) -> bool:
+        """Whether it may have ended in the cluster since its block began."""
+        expired = self._alarm is not None and self._alarm.expired()
+        return self._begun and (self.ended or expired or self._loop.time() >= self._end)
+
+    def _set_alarm(self, when: float) -> None:
         if self._alarm is not None:
             if not self._alarm.expired():
                 self._alarm.reschedule(when)
@@ -161,7 +186,7 @@ class Renewal:
 
     def _run_out(self) -> None:
         self._ran_out = True
-        self._stop()
+        self.stop()
 
     def begin(self) -> None:
         """Begin a block that is no task's: only `lost` and `end` tell if the lease does not last."""
@@ -190,7 +215,7 @@ class Renewal:
         """Revoke the lease; raises LeaseLostError if it has not lasted."""
         if self._process != os.getpid():
             return  # a forked child leaves the block; the lease is its parent's
-        self._stop()
+        self.stop()
         if self._ran_out:
             msg = f"the lease was not renewed within {self._ttl:g} s: the cluster could not be reached, or has ended it"
             raise _lost(msg) from problem
@@ -204,21 +229,6 @@ class Renewal:
             self._soon(self.give_up)
             if problem is None:
                 raise
-
-    def give_up(self) -> asyncio.Task[None]:
-        """Revoke it in the background: left alone, it would get its whole time again after an outage."""
-        self._stop()
-        self._task = asyncio.create_task(self._revoke())
-        return self._task
-
-    async def _revoke(self) -> None:
-        while True:
-            try:
-                return await self._client.revoke_lease(self.id)
-            except KvorumError as problem:
-                if not is_transient(problem):
-                    return None
-            await asyncio.sleep(PAUSE_S)
 
 
 class Holding:

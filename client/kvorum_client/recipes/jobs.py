@@ -179,14 +179,14 @@ class Jobs:
         self._count(tr, "waiting", -1)
         return record
 
-    def _let_go(self, tr: Transaction, key: bytes, record: Record) -> None:
-        tr.require(key, otherwise=_lost(record))
+    def _let_go(self, tr: Transaction, key: bytes, record: Record, claimed: int | None = None) -> None:
+        tr.require(key, otherwise=_lost(record), seen_at=claimed)
         tr.delete(key)
 
-    def finish(self, tr: Transaction, key: bytes, record: Record) -> None:
-        """Remove a running job; the commit fails unless it still runs under this key."""
+    def finish(self, tr: Transaction, key: bytes, record: Record, claimed: int | None = None) -> None:
+        """Remove a running job; the commit fails unless it still runs under the key that it got at that version."""
         if not tr.written(key)[0]:
-            self._let_go(tr, key, record)
+            self._let_go(tr, key, record, claimed)
             self._forget(tr, record, record.get("remember", 0))
             self._count(tr, "done", 1)
 

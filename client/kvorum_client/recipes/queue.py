@@ -2,20 +2,21 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import inspect
 import math
 import os
 import traceback
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, Self, TypeAlias, TypeVar, cast
 
 from kvorum_client.database.aio_transaction import AsyncTransaction
 from kvorum_client.database.codecs import encode_value
 from kvorum_client.database.given import KEY_TTL, LEASE_TTL, timeout_of, ttl_of
 from kvorum_client.errors import InvalidRequestError, OutcomeUnknownError, UnavailableError
 from kvorum_client.recipes import jobs
-from kvorum_client.recipes.bridge import must_be, must_be_async, on_loop
+from kvorum_client.recipes.bridge import monotonic, must_be, must_be_async, on_loop
 from kvorum_client.recipes.jobs import QUEUES, Job, JobLostError, Jobs, QueueStats
 from kvorum_client.recipes.stop import Stop
 from kvorum_client.recipes.taker import Taker, log, persist
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
     from kvorum_client.transaction import Transaction
 
 T = TypeVar("T")
+Handler: TypeAlias = "Callable[[AsyncTransaction, Job], Awaitable[object]]"
 
 KEY_BYTES_MAX: Final = 1000
 
@@ -54,7 +56,7 @@ class AsyncQueue:
         name: Which queue.
         attempts: How often a job is tried before it becomes a dead letter.
         backoff: Seconds before the second attempt; they double for each further one, up to an hour.
-        ttl: Seconds after which the jobs of a dead worker come back. A living worker keeps its jobs however long.
+        ttl: Seconds after which the jobs of a dead worker come back. A living worker keeps its jobs; see `work`.
     """
 
     def __init__(
@@ -113,7 +115,7 @@ class AsyncQueue:
         if tr is None:
             return self.db.client.run(step)
         must_be(tr, AsyncTransaction, "tr must be the transaction that db.run passes to its function")
-        if tr.client._caller is not self.db.client._caller:  # noqa: SLF001 - of this package
+        if not tr.client.belongs_to(self.db.client):
             msg = "the transaction and the queue must come from the same call of connect"
             raise ValueError(msg)
         work: Any = step(tr.client)
@@ -213,9 +215,7 @@ class AsyncQueue:
 
         return step
 
-    async def work(
-        self, handler: Callable[[AsyncTransaction, Job], Awaitable[object]], *, idle: Seconds | None = None
-    ) -> int:
+    async def work(self, handler: Handler, *, idle: Seconds | None = None, job_timeout: Seconds | None = None) -> int:
         """
         Run jobs, one at a time, until `stop`; returns how many were finished. It outlasts any outage.
 
@@ -223,13 +223,22 @@ class AsyncQueue:
             handler: Gets a transaction and the job. Its writes commit with the end of the job, exactly once; its other
                 effects may be repeated. If it raises, nothing is written, and the job is tried again later.
             idle: Return once no job came for so many seconds; 0: as soon as none waits.
+            job_timeout: A handler that runs for longer is cancelled, and has failed with `JobLostError`.
         """
         if not inspect.iscoroutinefunction(handler) and not inspect.iscoroutinefunction(type(handler).__call__):
             msg = f"{handler!r} is no async function: write async def, or use connect and Queue"
             raise TypeError(msg)
         must_take_two(handler)
+        return await self._work(handler, idle, job_timeout, cancel=True)
+
+    async def _work(self, handler: Handler, idle: Seconds | None, job_timeout: Seconds | None, *, cancel: bool) -> int:
         idle_s, finished = timeout_of(idle), 0
         taker = self._new_taker(ahead=True)
+        if job_timeout is not None:
+            if not (timeout_s := _duration("job_timeout", job_timeout)):
+                msg = "job_timeout must be above 0; None is no limit"
+                raise InvalidRequestError(msg)
+            handler = self._limited(taker, handler, timeout_s, cancel=cancel)
         try:
             while (job := await taker.take(idle_s)) is not None:
                 finished += await self._handle(taker, job, handler)
@@ -237,9 +246,26 @@ class AsyncQueue:
             await on_loop(taker.close())
         return finished
 
-    async def _handle(
-        self, taker: Taker, job: Job, handler: Callable[[AsyncTransaction, Job], Awaitable[object]]
-    ) -> bool:
+    def _limited(self, taker: Taker, handler: Handler, seconds: float, *, cancel: bool) -> Handler:
+        """A handler whose job is failed after this time, also if it never returns."""
+
+        async def limited(tr: AsyncTransaction, job: Job) -> None:
+            late = JobLostError(f"job {job.id} was given up: it ran for longer than its job_timeout of {seconds:g} s")
+            end = monotonic() + seconds
+            try:
+                with taker.unless_done(seconds, self._failing(job, late, retry=True)):
+                    async with asyncio.timeout(seconds) if cancel else contextlib.nullcontext():
+                        await handler(tr, job)
+            except Exception as problem:
+                if monotonic() < end:
+                    raise
+                raise late from problem
+            if monotonic() >= end:
+                raise late
+
+        return limited
+
+    async def _handle(self, taker: Taker, job: Job, handler: Handler) -> bool:
         key, record = self._held(job)
         begun = handled = False
 
@@ -250,7 +276,7 @@ class AsyncQueue:
                 await tr.client.check_required()
             begun, handled = True, False
             await handler(tr, job)
-            self._jobs.finish(tr.client, key, record)
+            self._jobs.finish(tr.client, key, record, taker.recent_claim)
             handled = True
 
         try:

@@ -72,13 +72,24 @@ class Queue:
         """Have a job tried again later; after its last attempt, or without ``retry``, it becomes a dead letter."""
         self._bridge.run(self._queue.fail(job, error, retry=retry))
 
-    def work(self, handler: Callable[[Transaction, Job], object], *, idle: Seconds | None = None) -> int:
-        """Run ``handler(tr, job)`` for each job, in this thread, until `stop`; returns how many were finished."""
+    def work(
+        self,
+        handler: Callable[[Transaction, Job], object],
+        *,
+        idle: Seconds | None = None,
+        job_timeout: Seconds | None = None,
+    ) -> int:
+        """
+        Run ``handler(tr, job)`` for each job, in this thread, until `stop`; returns how many were finished.
+
+        After ``job_timeout`` the job has failed, and others may take it; the handler goes on, and writes nothing.
+        """
         if inspect.iscoroutinefunction(handler) or inspect.isgeneratorfunction(handler):
             msg = f"{handler!r} is async or a generator: pass an ordinary function, or use connect_async and AsyncQueue"
             raise TypeError(msg)
         must_take_two(handler)
-        return self._bridge.drive(self._queue.work(self._bridge.handler(handler), idle=idle))
+        work = self._queue._work(self._bridge.handler(handler), idle, job_timeout, cancel=False)  # noqa: SLF001 - one class in two faces
+        return self._bridge.drive(work)
 
     def stats(self) -> QueueStats:
         """How many jobs there are, and the oldest that waits."""

@@ -13,14 +13,14 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.database import leases
-from kvorum_client.database.renewal import PAUSE_S, Renewal, is_transient, the_loop
+from kvorum_client.database.renewal import PAUSE_S, KeptLease, the_loop
 from kvorum_client.errors import ConflictError, HistoryGoneError, KvorumError, LeaseNotFoundError
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.bridge import monotonic, on_loop, sleep
 from kvorum_client.results import WatchRange
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Iterator
 
     from kvorum_client.client import KvorumClient
     from kvorum_client.recipes.stop import Stop
@@ -51,7 +51,7 @@ async def persist(client: KvorumClient, step: Callable[[Transaction], Awaitable[
         try:
             await client.run(step)
         except KvorumError as problem:
-            if stop.is_set or not is_transient(problem):
+            if stop.is_set or not problem.transient:
                 raise
             await sleep(PAUSE_S)
         else:
@@ -69,7 +69,7 @@ class Taker:
         self._client, self._jobs, self._ttl, self._stop = client, stored, ttl, stop
         self.process = os.getpid()
         self.loop = the_loop()
-        self._lease: Renewal | None = None
+        self._lease: KeptLease | None = None
         self._name = ""
         """Of the worker; each lease gets another."""
         self._claims = 0
@@ -77,6 +77,7 @@ class Taker:
         self._batch_max = BATCH_MAX if ahead else 1
         self._batch = 1
         self._claimed_at = -math.inf
+        self._claim_version = 0
         self._spare: deque[tuple[bytes, jobs.Record]] = deque()
         """Claimed, not handed out. The loop may empty it while the caller's thread runs a handler."""
         self._spread = 1.0
@@ -93,6 +94,11 @@ class Taker:
         self._watched_at = -math.inf
         self._errands: set[asyncio.Task[None]] = set()
 
+    @property
+    def recent_claim(self) -> int | None:
+        """The version of the latest claim, unless the cluster may have been replaced since, with all its versions."""
+        return self._claim_version if monotonic() < self._claimed_at + 2 * AHEAD_S else None
+
     async def take(self, wait_s: float | None) -> jobs.Job | None:
         """The next job; None after that time, or once it is stopped. Until then it outlasts outages."""
         end = math.inf if wait_s is None else monotonic() + wait_s
@@ -107,7 +113,7 @@ class Taker:
             except LeaseNotFoundError:
                 await on_loop(self._end_lease())
             except KvorumError as problem:
-                if not is_transient(problem) or monotonic() >= end:
+                if not problem.transient or monotonic() >= end:
                     raise
                 if not warned:
                     warned = True  # else a wrong URL would look like an empty queue
@@ -167,7 +173,7 @@ class Taker:
         if event is None:
             return False
         tr = self._client.transaction()
-        tr._read_version = event.version  # noqa: SLF001 - of this package
+        tr.set_read_version(event.version)
         return await self._commit_claim(tr, [(event.key, event.value)])
 
     async def _commit_claim(self, tr: Transaction, chosen: list[Any]) -> bool:
@@ -179,7 +185,7 @@ class Taker:
             key = self._jobs.space.pack(("running", self._name, self._claims))
             spare.append((key, self._jobs.claim(tr, place, stored, key, ahead=bool(spare))))
         try:
-            await tr.commit()
+            self._claim_version = await tr.commit()
         except ConflictError:
             self._spread = min(self._spread * 2, WINDOW_MAX)
             self._patience_s = min(self._patience_s * 2 + PATIENCE_S_MAX / 16, PATIENCE_S_MAX)
@@ -201,6 +207,21 @@ class Taker:
                 keys.append(spare.pop()[0])
         if keys:
             self.give_back(keys)
+
+    @contextlib.contextmanager
+    def unless_done(self, seconds: float, step: Callable[[Transaction], Awaitable[object]]) -> Iterator[None]:
+        """Commit a step in the background if the block lasts for so long."""
+
+        async def errand() -> None:
+            await asyncio.sleep(seconds)
+            with contextlib.suppress(KvorumError):  # the end of the block makes up for it
+                await persist(self._client, step, self._stop)
+
+        pending = asyncio.run_coroutine_threadsafe(errand(), self.loop)
+        try:
+            yield
+        finally:
+            pending.cancel()
 
     def give_back(self, keys: list[bytes]) -> None:
         """Undo claims in the background; it costs their jobs no attempt."""
@@ -257,7 +278,7 @@ class Taker:
             self._watch = None
 
     async def _begin_lease(self) -> None:
-        self._lease, self._name = await Renewal.grant(self._client, self._ttl), jobs.new_id()
+        self._lease, self._name = await KeptLease.grant(self._client, self._ttl), jobs.new_id()
 
     async def _end_lease(self) -> None:
         lease, self._lease = self._lease, None
@@ -281,4 +302,4 @@ class Taker:
     def __del__(self) -> None:
         """Nobody has its queue or one of its jobs any more, so nobody can finish them: let the lease run out."""
         if self._lease is not None and self.process == os.getpid() and not self.loop.is_closed():
-            self.loop.call_soon_threadsafe(self._lease._stop)  # noqa: SLF001 - no task: the loop may end next
+            self.loop.call_soon_threadsafe(self._lease.stop)  # no task: the loop may end next

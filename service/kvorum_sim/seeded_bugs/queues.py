@@ -13,7 +13,7 @@ BUGS: Final = (
         "lost job is finished",
         0,
         "A worker that was taken for dead commits the writes of its job.",
-        (Edit(f"{_JOBS}._let_go", (("tr.require(key, otherwise=_lost(record))", "pass"),)),),
+        (Edit(f"{_JOBS}._let_go", (("tr.require(key, otherwise=_lost(record), seen_at=claimed)", "pass"),)),),
         kinds=("downtime",),
     ),
     Bug(

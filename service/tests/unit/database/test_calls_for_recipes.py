@@ -1,0 +1,75 @@
+"""The parts of the byte-level client from which recipes are made."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+import kvorum
+from tests.unit.database.test_lock_faults import simulated
+
+
+async def write(client, value):
+    async with client.transaction() as tr:
+        if value is None:
+            tr.delete("k")
+        else:
+            tr.set("k", value)
+    return tr.committed_version
+
+
+@simulated
+async def test_transaction_reads_at_the_version_that_it_is_given(site):
+    """It conflicts with what was written since, and the version cannot be changed."""
+    client = site.connect("a").client
+    version = await write(client, "old")
+    await write(client, "new")
+    tr = client.transaction()
+    with pytest.raises(kvorum.InvalidRequestError, match="whole number"):
+        tr.set_read_version("1")
+    tr.set_read_version(version)
+    assert await tr.get("k") == b"old"
+    with pytest.raises(kvorum.InvalidRequestError, match="before any read"):
+        tr.set_read_version(version)
+    tr.set("other", "1")
+    with pytest.raises(kvorum.ConflictError) as caught:
+        await tr.commit()
+    assert caught.value.transient
+    assert not kvorum.InvalidRequestError("").transient
+
+
+@pytest.mark.parametrize("reads", [False, True])
+@pytest.mark.parametrize("later", [[], ["again"], [None]])
+@simulated
+async def test_version_of_a_required_key_changes_no_outcome(site, later, reads):
+    """The commit succeeds if the key is there, whatever happened to it, and whatever else was read."""
+    client = site.connect("a").client
+    version = await write(client, "first")
+    for value in later:
+        await write(client, value)
+    tr = client.transaction()
+    if reads:
+        await tr.get("other")
+    tr.require("k", otherwise=kvorum.LeaseLostError("gone"), seen_at=version)
+    tr.set("effect", "1")
+    if later == [None]:
+        with pytest.raises(kvorum.LeaseLostError):
+            await tr.commit()
+    else:
+        await tr.commit()
+    assert await client.exists("effect") == (later != [None])
+
+
+@simulated
+async def test_kept_lease_lasts_until_it_is_stopped_or_given_up(site):
+    """The first lets it run out, the second ends it at once."""
+    client = site.connect("a").client
+    stopped, given_up = [await kvorum.KeptLease.grant(client, 2) for _ in range(2)]
+    await asyncio.sleep(7)
+    assert (stopped.ended, len(await client.list_leases())) == (False, 2)
+    stopped.stop()
+    await given_up.give_up()
+    assert (stopped.ended, [lease.lease_id for lease in await client.list_leases()]) == (True, [stopped.id])
+    await asyncio.sleep(4)
+    assert await client.list_leases() == []
