@@ -27,7 +27,7 @@ BLOCK: Final = re.compile(r"::\n\n((?:    .*\n|\n)+)")
 INTRODUCTION: Final = """# API reference
 
 Everything that `import kvorum` offers. [The guide](client.md) is the better place to begin. An `AsyncDatabase` has the
-same methods as a `Database`, to be awaited.
+same methods as a `Database`, to be awaited. [Frameworks](frameworks.md) describes `kvorum_client.backends`.
 """
 
 

@@ -117,6 +117,18 @@ async def test_an_upload_that_was_cleared_is_never_published(values, clears):
     assert await values.get(KEY) == (None if clears == 3 else b"n" * 30)
 
 
+async def test_a_write_that_meets_the_quota_takes_its_chunks_back(values):
+    """They would fill the store for ten minutes; the old value stays."""
+
+    async def full(tr):
+        raise kvorum.QuotaExceededError(KEY)
+
+    await values.write({KEY: b"o" * 30})
+    with pytest.raises(kvorum.QuotaExceededError):
+        await values.write({KEY: b"n" * 50, ("other",): b"n" * 20}, choose=full)
+    assert (await values.get(KEY), await values.db.count()) == (b"o" * 30, 5)
+
+
 async def test_a_value_without_one_of_its_chunks_is_an_error(values):
     """It is not returned short."""
     await values.write({KEY: b"o" * 30})

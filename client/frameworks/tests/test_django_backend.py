@@ -12,6 +12,7 @@ from django.contrib.sessions.backends.base import UpdateError
 from django.contrib.sessions.middleware import SessionMiddleware
 from django.core.cache import cache, caches
 from django.core.exceptions import ImproperlyConfigured
+from django.core.management import call_command
 from django.http import HttpResponse
 from django.test import RequestFactory, override_settings
 
@@ -81,6 +82,17 @@ async def test_more_than_a_value_or_a_transaction_holds(db):
     assert db.count() == 0
 
 
+@pytest.mark.filterwarnings("ignore::django.core.cache.CacheKeyWarning")
+def test_any_text_is_a_key(db):
+    """Keys are often made of what a request holds; long ones that differ only at their end stay apart."""
+    keys = ["", "\0", "?", "\ud800", "\ud801", "\0" * 990, "x" * 20_000, "x" * 20_001]
+    data = {key: number for number, key in enumerate(keys)}
+    cache.set_many(data)
+    assert cache.get_many(keys) == data
+    cache.clear()
+    assert db.count() == 0
+
+
 def visit(cookie=None):
     def view(request):
         request.session["visits"] = request.session.get("visits", 0) + 1
@@ -113,12 +125,21 @@ def test_a_request_that_overlaps_a_logout_cannot_bring_the_session_back(db):
     assert not slow.exists(cookie)
 
 
-def test_an_outage_logs_nobody_out(db):
-    """Loading raises; Django's sessions in a cache would begin a new one."""
-    _, cookie = visit()
-    db.close()
-    with pytest.raises(kvorum.ClientClosedError):
-        visit(cookie)
+def test_an_outage_logs_nobody_out(cluster):
+    """Loading raises after the URL's timeout; Django's sessions in a cache would begin a new one."""
+    patient = configured(f"{cluster.url}/outage?timeout=60")
+    with patient:
+        _, cookie = visit()
+    try:
+        for node in cluster.nodes:
+            node.pause()
+        with configured(f"{cluster.url}/outage?timeout=0.2"), pytest.raises(kvorum.UnavailableError):
+            SessionStore(cookie).load()
+    finally:
+        for node in cluster.nodes:
+            node.resume()
+    with patient:
+        assert visit(cookie) == (2, cookie)
 
 
 def test_an_expired_session_stays_expired_after_downtime(url, request):
@@ -164,8 +185,23 @@ def test_workers_that_are_forked_after_the_first_use_share_the_cache(url):
     assert printed == "[0, 0] 5\n"
 
 
+def test_a_cache_that_is_not_used_opens_nothing(tmp_path, monkeypatch):
+    """Each command of manage.py makes the caches, also where there is no database, as while an image is built."""
+    monkeypatch.delenv("KVORUM_URL", raising=False)
+    for location in (f"file:{tmp_path}/data", ""):
+        with configured(location):
+            call_command("check", tags=["caches"])
+    assert [*tmp_path.iterdir()] == []
+    with configured(""), pytest.raises(ImproperlyConfigured, match="KVORUM_URL"):
+        cache.incr("n")
+
+
 def test_wrong_settings_are_named():
-    """A list of servers, as for Redis; sessions beside another cache."""
+    """A list of servers, as for Redis, its URL or its options; sessions beside another cache."""
+    with pytest.raises(ImproperlyConfigured, match="no URL of kvorum"):
+        KvorumCache("redis://a", {})
+    with pytest.raises(ImproperlyConfigured, match=r"no OPTIONS \(timeout\)"):
+        KvorumCache("kvorum://a", {"OPTIONS": {"timeout": 1, "MAX_ENTRIES": 5}})
     with pytest.raises(ImproperlyConfigured, match="one URL"):
         KvorumCache(["kvorum://a", "kvorum://b"], {})
     with pytest.raises(ImproperlyConfigured, match="must name a KvorumCache"):

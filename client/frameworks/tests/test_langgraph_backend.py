@@ -8,11 +8,13 @@ from typing import Annotated, TypedDict
 
 import pytest
 from langgraph.channels.delta import DeltaChannel
+from langgraph.checkpoint.base import empty_checkpoint
 from langgraph.checkpoint.conformance import checkpointer_test, validate
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.types import Command, interrupt
 
 import kvorum
+from kvorum.testing import LocalCluster, wait_for
 from kvorum_client.backends.connection import shared_database
 from kvorum_client.backends.langgraph import KvorumSaver
 from kvorum_client.database.leases import LOCKS
@@ -109,6 +111,60 @@ def test_pruning_keeps_what_a_delta_channel_is_rebuilt_from(url):
         graph.checkpointer.prune(["chat"])
         assert graph.get_state(THREAD).values["log"] == expected
     assert len([*graph.checkpointer.list(THREAD)]) < 9
+
+
+def test_a_task_writes_more_than_a_commit_has_operations(kvorum_db):
+    """As one with 10,000 `Send`s does. If it writes again, the first writes stay, but the last error."""
+    saver = KvorumSaver(kvorum_db)
+    config = saver.put(THREAD, empty_checkpoint(), {}, {})
+    first = [("tasks", number) for number in range(10_001)]
+    saver.put_writes(config, [*first, ("__error__", "old")], "task")
+    saver.put_writes(config, [("tasks", "again")] * 10_002, "task")
+    saver.put_writes(config, [("tasks", "fewer"), ("__error__", "new")], "task")
+    written = [write[1:] for write in saver.get_tuple(config).pending_writes]
+    assert written == [("__error__", "new"), *first, ("tasks", "again")]
+
+
+def test_pruning_takes_more_operations_than_a_commit_has(kvorum_db):
+    """Each call of a subgraph leaves a namespace; the neighbouring thread stays whole."""
+    saver, channels = KvorumSaver(kvorum_db), [f"channel{number}" for number in range(50)]
+    places = [("chat", f"subgraph:{number}") for number in range(110)] + [("chat2", "")]
+    for thread, namespace in places:
+        config = {"configurable": {"thread_id": thread, "checkpoint_ns": namespace}}
+        for version in (1, 2):
+            values = dict.fromkeys(channels, version)
+            checkpoint = empty_checkpoint() | {"channel_values": values, "channel_versions": values}
+            config = saver.put(config, checkpoint, {}, values)
+    saver.prune(["chat"])
+    assert [kept.checkpoint["channel_values"] for kept in saver.list(THREAD)] == [values] * 110
+    assert kvorum_db.count() == (110 + 2) * (1 + len(channels))
+
+
+def test_pruning_makes_room_in_a_store_at_its_quota(tmp_path):
+    """The node's files shrink, and the thread goes on from its last saved state."""
+    settings = (
+        "[quota]\nsoft_limit_bytes = 12000000\n[mvcc]\nretention_seconds = 1\n[rocksdb]\nwrite_buffer_size_mb = 1"
+    )
+
+    class Document(TypedDict):
+        text: bytes
+
+    def is_saved(size):
+        try:
+            return bool(graph.update_state(THREAD, {"text": os.urandom(size)}, as_node="node"))
+        except kvorum.QuotaExceededError:
+            return False
+
+    with LocalCluster(tmp_path, size=1, settings=settings) as nodes:
+        nodes.start()
+        node = nodes.leader()
+        with kvorum.connect(nodes.url) as db:
+            graph = graph_of(KvorumSaver(db), state=Document)
+            wait_for(lambda: not is_saved(1_500_000) or None, "the quota", [node])
+            graph.checkpointer.prune(["chat"])
+            assert len(graph.get_state(THREAD).values["text"]) == 1_500_000
+            wait_for(lambda: node.metrics()["kvorum_backend_size_bytes"] < 12_000_000 or None, "space", [node], 120)
+            wait_for(lambda: is_saved(1) or None, "a write", [node])
 
 
 def test_runs_on_one_thread_wait_for_each_other(url):

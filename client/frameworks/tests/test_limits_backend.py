@@ -5,10 +5,15 @@ import multiprocessing
 from concurrent.futures import ThreadPoolExecutor
 from types import SimpleNamespace
 
+import flask
+import flask_limiter
 import pytest
+import slowapi
+from fastapi import FastAPI, Request
+from fastapi.testclient import TestClient
 from limits import parse, strategies
 from limits.aio import strategies as aio_strategies
-from limits.errors import StorageError
+from limits.errors import ConfigurationError, StorageError
 from limits.storage import storage_from_string
 
 import kvorum_client.backends.limits  # noqa: F401 - registers the schemes
@@ -58,11 +63,23 @@ class TestLimits:
         asyncio.run(limiter.clear(TEN))
         assert blocking.hit(TEN, cost=10)
 
-    def test_a_moving_window_frees_each_hit_after_its_own_time(self, uri, clock):
-        """With its cost."""
+    @each_strategy
+    def test_any_text_is_a_key_and_any_time_a_window(self, uri, strategy):
+        """Keys come from requests, and a hundred years are more than a time to live."""
+        limiter, once = strategies.STRATEGIES[strategy](storage_from_string(uri)), parse("1 per 100 years")
+        for key in ("\ud800", "x" * 20_000, "x" * 20_001):
+            assert [limiter.hit(once, key) for _ in range(2)] == [True, False]
+        limiter.clear(once, key)
+        assert limiter.test(once, key)
+
+    @pytest.mark.parametrize("read", [1, 2, 16])
+    def test_a_moving_window_frees_each_hit_after_its_own_time(self, uri, clock, monkeypatch, read):
+        """With its cost; whether or not the first read shows all of the window."""
+        monkeypatch.setattr(windows, "NEWEST_HITS", read)
         limiter, began = strategies.MovingWindowRateLimiter(storage_from_string(uri)), clock.now
         for cost in (3, 7):
             assert limiter.hit(TEN, cost=cost)
+            assert limiter.get_window_stats(TEN).reset_time == began + 60
             clock.now += 40
         assert limiter.get_window_stats(TEN) == (began + 100, 3)
 
@@ -74,6 +91,34 @@ class TestLimits:
         child.start()
         child.join()
         assert limiter.get_window_stats(TEN).remaining == 8
+
+
+def test_replicas_of_flask_and_of_fastapi_answer_429_together(uri):
+    """Each has a limiter of its own."""
+
+    def with_flask():
+        app = flask.Flask("shop")
+        app.get("/")(flask_limiter.Limiter(lambda: "ana", app=app, storage_uri=uri).limit("3/minute")(lambda: "ok"))
+        return app.test_client()
+
+    def with_fastapi():
+        app, limiter = FastAPI(), slowapi.Limiter(lambda: "ana", storage_uri=uri)
+
+        @app.get("/")
+        @limiter.limit("3/minute")
+        async def home(request: Request):
+            return "ok"
+
+        return TestClient(app)
+
+    for replica in (with_flask, with_fastapi):
+        assert [client.get("/").status_code for client in [replica(), replica()] * 2] == [200, 200, 200, 429]
+
+
+def test_storage_options_are_refused():
+    """A timeout that is ignored would only show in an outage."""
+    with pytest.raises(ConfigurationError, match="socket_timeout"):
+        storage_from_string("kvorum+memory:", socket_timeout=1)
 
 
 def test_a_database_that_is_closed_is_unhealthy_and_its_errors_are_wrapped(url, monkeypatch):

@@ -4,7 +4,8 @@ What `langgraph.KvorumSaver` stores, and its logic for both faces.
 ==========================================================  ======================================================
 ``("checkpoint", thread, namespace, id)``                   its parent's id, itself without values, its metadata
 ``("channel", thread, namespace, channel, version)``        a value, which checkpoints share until it changes
-``("write", thread, namespace, id, task, index)``           what a task has written since that checkpoint
+``("write", thread, namespace, id, task, index)``           what a task has written since that checkpoint: all up
+                                                            to this index, or one special write if it is negative
 ==========================================================  ======================================================
 """
 
@@ -12,9 +13,11 @@ from __future__ import annotations
 
 import itertools
 import json
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from langgraph.checkpoint.base import WRITES_IDX_MAP, CheckpointTuple, get_checkpoint_id, get_checkpoint_metadata
+
+from kvorum_client.backends.values import between
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
@@ -29,6 +32,8 @@ KINDS: Final = ("channel", "write", "checkpoint")
 """A checkpoint comes after what it needs."""
 PAGE: Final = 20
 """Values that are in memory at once while a thread is copied."""
+NAMESPACES: Final = 25
+"""Pruned in one commit. Each call of a subgraph makes one, and each of its channels may take two operations."""
 
 
 class Record(NamedTuple):
@@ -42,6 +47,10 @@ class Record(NamedTuple):
         """Where its values are, if it has them."""
         versions = self.checkpoint["channel_versions"]
         return {channel: ("channel", *key[1:3], channel, str(version)) for channel, version in versions.items()}
+
+
+_Choice: TypeAlias = "Callable[[Mapping[Name, Record], Collection[Name]], set[Name]]"
+"""Which checkpoints stay, given all of some namespaces and the keys of their values."""
 
 
 def _place(config: RunnableConfig) -> tuple[str, str]:
@@ -149,16 +158,18 @@ class Checkpoints:
         channels = record.channels(key)
         found = zip(channels, await self._values.read(tr, [*channels.values()]), strict=True)
         values = {channel: self._load(stored)[1] for channel, stored in found if stored is not None}
-        writes = []
-        for (*_, task, index), stored in (await self._values.items(tr, ("write", *key[1:]))).items():
-            (channel, path), value = self._load(stored)
-            writes.append(((path, task, index), (task, channel, value)))  # the order in which the run applied them
+        writes: dict[Name, tuple[Name, tuple[str, str, Any]]] = {}
+        for (*_, task, _), stored in (await self._values.items(tr, ("write", *key[1:]))).items():
+            (path, places), *written = self._load(stored)
+            for (index, channel), value in zip(places, written, strict=True):
+                order = path, task, index  # in which the run applied them
+                writes.setdefault((task, index), (order, (task, channel, value)))
         return CheckpointTuple(
             config=_config(*key[1:]),
             checkpoint={**record.checkpoint, "channel_values": values},
             metadata=record.metadata,
             parent_config=_config(key[1], key[2], record.parent) if record.parent else None,
-            pending_writes=[write for _, write in sorted(writes, key=lambda pair: pair[0])],
+            pending_writes=[write for _, write in sorted(writes.values(), key=lambda pair: pair[0])],
         )
 
     # --- writing ------------------------------------------------------------------------------------------------------
@@ -188,14 +199,18 @@ class Checkpoints:
     async def put_writes(self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task: str, path: str) -> None:
         """Write what a task made. If it runs again, the first writes stay, but not errors, interrupts and the like."""
         start = ("write", *_place(config), config["configurable"]["checkpoint_id"], task)
-        stored: dict[Name, bytes] = {
-            (*start, WRITES_IDX_MAP.get(channel, index)): self._dump((channel, path), value)
-            for index, (channel, value) in enumerate(writes)
-        }
+        numbered = {WRITES_IDX_MAP.get(write[0], index): write for index, write in enumerate(writes)}
+        # One value for the ordinary ones: a task may make more `Send`s than a commit has operations.
+        groups = [[index] for index in numbered if index < 0] + [[index for index in numbered if index >= 0]]
+        stored: dict[Name, bytes] = {}
+        for group in filter(None, groups):
+            places = [(index, numbered[index][0]) for index in group]
+            stored[*start, group[-1]] = self._dump((path, places), *(numbered[index][1] for index in group))
 
         async def choose(tr: AsyncTransaction) -> Collection[Name]:
             await self._confirm(tr, start[1])
-            return stored.keys() - {key for key in await self._values.keys(tr, start) if key[-1] >= 0}
+            last = max((key[-1] for key in await self._values.keys(tr, start)), default=-1)
+            return [key for key in stored if not 0 <= key[-1] <= last]
 
         await self._values.write(stored, choose=choose)
 
@@ -241,19 +256,26 @@ class Checkpoints:
         for thread in await self._values.children(("checkpoint",)) if runs else ():
             await self._keep(thread, others)
 
-    async def _keep(self, thread: str, choose: Callable[[Mapping[Name, Record], Collection[Name]], set[Name]]) -> None:
-        """Delete the other checkpoints of a thread, their writes, and the values of no other, in one commit."""
+    async def _keep(self, thread: str, choose: _Choice) -> None:
+        """Delete the other checkpoints of a thread, their writes, and the values of no other."""
+        namespaces = [*dict.fromkeys(key[2] for key in await self._keys(("checkpoint", thread)))]
+        for first in range(0, len(namespaces), NAMESPACES):
+            await self._keep_in(thread, namespaces[first : first + NAMESPACES], choose)
+
+    async def _keep_in(self, thread: str, namespaces: Sequence[str], choose: _Choice) -> None:
+        """Do that for neighbouring namespaces, in one commit."""
         values = self._values
+        bounds = {kind: between((kind, thread, namespaces[0]), (kind, thread, namespaces[-1])) for kind in KINDS}
 
         async def thinned(tr: AsyncTransaction) -> None:
-            found = await values.items(tr, ("checkpoint", thread))
+            found = await values.items(tr, (), **bounds["checkpoint"])
             records = {key: Record(*self._load(stored)) for key, stored in found.items()}
-            channels = await values.keys(tr, ("channel", thread))
+            channels = await values.keys(tr, (), **bounds["channel"])
             kept = choose(records, {*channels})
             if not (dropped := records.keys() - kept):
                 return
             await self._confirm(tr, thread)
-            writes = await values.keys(tr, ("write", thread))
+            writes = await values.keys(tr, (), **bounds["write"])
             # A task's writes may arrive before their checkpoint, so those of an unknown one stay.
             dropped |= {key for key in writes if ("checkpoint", *key[1:4]) in dropped}
             dropped |= {*channels} - {place for key in kept for place in records[key].channels(key).values()}

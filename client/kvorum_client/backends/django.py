@@ -14,24 +14,30 @@ from __future__ import annotations
 import math
 import pickle
 import time
-from typing import TYPE_CHECKING, Any
-
-from asgiref.sync import sync_to_async
-from django.conf import settings
-from django.contrib.sessions.backends.base import CreateError, SessionBase, UpdateError
-from django.core.cache import caches
-from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
-from django.core.exceptions import ImproperlyConfigured
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from kvorum_client.backends.connection import Connection
-from kvorum_client.backends.values import Head, Name, Values
+from kvorum_client.backends.extras import extra
+from kvorum_client.backends.values import Head, Name, Values, fitting
+from kvorum_client.database.url import parse
+
+with extra("django"):
+    from asgiref.sync import sync_to_async
+    from django.conf import settings
+    from django.contrib.sessions.backends.base import CreateError, SessionBase, UpdateError
+    from django.core.cache import caches
+    from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
+    from django.core.exceptions import ImproperlyConfigured
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
+    from collections.abc import Coroutine, Iterable, Mapping
 
     from kvorum_client.database import AsyncTransaction
 
 __all__ = ["KvorumCache", "SessionStore"]
+
+T = TypeVar("T")
 
 
 def _pickled(value: Any) -> bytes:
@@ -50,14 +56,37 @@ class KvorumCache(BaseCache):
         if not isinstance(location, str):
             msg = f"LOCATION must be one URL, such as 'kvorum://host1,host2/app' or 'file:./app-data', not {location!r}"
             raise ImproperlyConfigured(msg)
+        if unknown := sorted(params.get("OPTIONS", {}).keys() - {"MAX_ENTRIES", "CULL_FREQUENCY"}):
+            msg = f"kvorum takes no OPTIONS ({', '.join(unknown)}): put them into LOCATION, as in ?timeout=2"
+            raise ImproperlyConfigured(msg)
         if isinstance(params.get("TIMEOUT"), float):
             self.default_timeout = params["TIMEOUT"]  # Django would make 0 of 0.5
-        self.connection = Connection(location or None)
-        self._run = self.connection.run
-        self._values = Values(self.connection.db / "django-cache")
+        self._url = location or None
+        if location:
+            self._check_url()
+
+    def _check_url(self) -> None:
+        try:
+            parse(self._url)
+        except ValueError as problem:  # from `incr`, that would mean a missing key
+            msg = f"the cache's LOCATION: {problem}"
+            raise ImproperlyConfigured(msg) from None
+
+    @cached_property
+    def _connection(self) -> Connection:
+        """Opened by the first call: every command of manage.py makes the caches, also while an image is built."""
+        self._check_url()
+        return Connection(self._url)
+
+    @cached_property
+    def _values(self) -> Values:
+        return Values(self._connection.db / "django-cache")
+
+    def _run(self, work: Coroutine[Any, Any, T]) -> T:
+        return self._connection.run(work)
 
     def _key(self, key: Any, version: int | None) -> Name:
-        return (self.make_and_validate_key(key, version=version),)
+        return (fitting(self.make_and_validate_key(key, version=version)),)
 
     def _until(self, timeout: Any) -> float:
         until = self.get_backend_timeout(timeout)
@@ -167,12 +196,12 @@ class SessionStore(SessionBase):
         if not isinstance(cache, KvorumCache):
             msg = f"SESSION_CACHE_ALIAS must name a KvorumCache, but {settings.SESSION_CACHE_ALIAS!r} is {type(cache)}"
             raise ImproperlyConfigured(msg)
-        self._run = cache.connection.run
-        self._values = Values(cache.connection.db / "django-sessions" / cache.key_prefix)
+        connection = cache._connection  # noqa: SLF001 - of this module
+        self._run = connection.run
+        self._values = Values(connection.db / "django-sessions" / cache.key_prefix)
 
     def _key(self, session_key: str) -> Name:
-        """A cookie may hold anything; what is cut here is longer than any session's key."""
-        return (session_key[:250].encode(errors="replace"),)
+        return (fitting(session_key),)
 
     def load(self) -> Any:
         """The data of the session; one that has ended gets a new key."""

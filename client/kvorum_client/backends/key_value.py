@@ -5,15 +5,17 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Any
 
-from key_value.aio.stores.base import (
-    BaseDestroyCollectionStore,
-    BaseDestroyStore,
-    BaseEnumerateCollectionsStore,
-    BaseEnumerateKeysStore,
-)
-
 from kvorum_client.backends.connection import Connection, Source
+from kvorum_client.backends.extras import extra
 from kvorum_client.backends.values import Name, Values
+
+with extra("key-value"):
+    from key_value.aio.stores.base import (
+        BaseDestroyCollectionStore,
+        BaseDestroyStore,
+        BaseEnumerateCollectionsStore,
+        BaseEnumerateKeysStore,
+    )
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -13,13 +13,16 @@ import secrets
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any
 
-from langgraph.checkpoint.base import BaseCheckpointSaver
-
-from kvorum_client.backends.checkpoints import Checkpoints
 from kvorum_client.backends.connection import Connection, Source
+from kvorum_client.backends.extras import extra
 from kvorum_client.backends.values import Values
 from kvorum_client.inline import next_of
 from kvorum_client.recipes.bridge import on_loop
+
+with extra("langgraph"):
+    from langgraph.checkpoint.base import BaseCheckpointSaver
+
+    from kvorum_client.backends.checkpoints import Checkpoints
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator, Mapping, Sequence

@@ -10,14 +10,17 @@ from __future__ import annotations
 from functools import cached_property
 from typing import Any, Final, cast
 
-from limits import storage
-from limits.aio import storage as aio
-from limits.storage.base import TimestampedSlidingWindow
-
 from kvorum_client.backends.connection import Connection
+from kvorum_client.backends.extras import extra
 from kvorum_client.backends.windows import Windows
 from kvorum_client.database.url import parse
 from kvorum_client.errors import KvorumError
+
+with extra("limits"):
+    from limits import storage
+    from limits.aio import storage as aio
+    from limits.errors import ConfigurationError
+    from limits.storage.base import TimestampedSlidingWindow
 
 SCHEMES: Final = ("kvorum", "kvorums", "kvorum+file", "kvorum+memory", "kvorum+env")
 
@@ -28,10 +31,13 @@ class _Opened(TimestampedSlidingWindow):
     base_exceptions = KvorumError
 
     def __init__(self, uri: str, wrap_exceptions: bool = False, **options: Any) -> None:  # noqa: FBT001, FBT002 - as in limits
+        if options:
+            msg = f"kvorum takes no storage options ({', '.join(options)}): put them into the URI, as in ?timeout=2"
+            raise ConfigurationError(msg)
         url = uri.removeprefix("async+").removeprefix("kvorum+")
         self._url = None if url.rstrip("/") == "env:" else url
         parse(self._url)
-        cast("Any", super()).__init__(uri, wrap_exceptions=wrap_exceptions, **options)  # that of the storage
+        cast("Any", super()).__init__(uri, wrap_exceptions=wrap_exceptions)  # that of the storage
 
     @cached_property
     def _connection(self) -> Connection:
@@ -43,9 +49,10 @@ class _Opened(TimestampedSlidingWindow):
 
     async def _answers(self) -> bool:
         try:
-            return await self._connection.db.ping()
+            await self._windows.fixed("")  # unlike a ping, this needs the right to read
         except KvorumError:
             return False
+        return True
 
 
 class KvorumStorage(_Opened, storage.Storage, storage.MovingWindowSupport, storage.SlidingWindowCounterSupport):

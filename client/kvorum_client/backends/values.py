@@ -15,6 +15,7 @@ The cluster deletes a key a little after its TTL, so readers also compare the de
 
 from __future__ import annotations
 
+import hashlib
 import itertools
 import math
 import secrets
@@ -22,7 +23,7 @@ import struct
 import time
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
-from kvorum_client.database import UnavailableError
+from kvorum_client.database import QuotaExceededError, UnavailableError
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -41,6 +42,7 @@ VALUE_BYTES_MAX: Final = 1_000_000_000
 UPLOAD_TTL_S = 600.0
 UPLOADS_MAX: Final = 3
 """How often a value is uploaded if its chunks are cleared before the commit."""
+KEY_CHARACTERS_MAX: Final = 1000
 TTL_MIN_S: Final = 0.1
 TTL_MAX_S: Final = 3650 * 86_400
 
@@ -55,6 +57,18 @@ class Head(NamedTuple):
     until: float
     """When it ends, in seconds since 1970; infinite if it stays."""
     body: bytes
+
+
+def fitting(key: str) -> str | bytes:
+    """A key that nobody lists, and that may come from a request: itself, or a hash if it is long or not Unicode."""
+    encoded = key.encode(errors="surrogatepass")
+    is_fit = len(key) <= KEY_CHARACTERS_MAX and encoded == key.encode(errors="ignore")
+    return key if is_fit else hashlib.sha256(encoded).digest()
+
+
+def between(first: Name, last: Name, part: str = "value") -> dict[str, Any]:
+    """The bounds of a range, from the key ``first`` to the last key that is ``last`` or begins with it."""
+    return {"begin": (part, *first), "end": (part, *last, True)}  # True sorts after text, bytes and numbers
 
 
 def _head(stored: bytes | None) -> Head | None:
@@ -121,7 +135,7 @@ class Values:
         return [await self.whole(tr, key, head) for key, head in zip(keys, await self.heads(tr, keys), strict=True)]
 
     async def items(self, tr: AsyncTransaction, start: Name, **options: Any) -> dict[Name, bytes]:
-        """The values whose keys begin with ``start``, in order; the options are ``limit`` and ``reverse``."""
+        """The values whose keys begin with ``start``, in order; the options are those of a range."""
         found = await tr.items(("value", *start), **options)
         values = {key[1:]: await self.whole(tr, key[1:], _head(stored)) for key, stored in found}
         return {key: value for key, value in values.items() if value is not None}
@@ -178,6 +192,7 @@ class Values:
     ) -> list[Name]:
         """Write values in one commit, or those of them that ``choose`` names in its transaction; returns their keys."""
         heads: dict[Name, Head] = {}
+        uploads: list[Name] = []
 
         async def publish(tr: AsyncTransaction) -> list[Name]:
             chosen = values if choose is None else await choose(tr)
@@ -189,22 +204,27 @@ class Values:
 
         for _ in range(UPLOADS_MAX):
             room = COMMIT_BYTES
-            for key, value in sorted(values.items(), key=lambda item: len(item[1])):
-                is_split = len(value) > min(room, CHUNK_BYTES)
-                heads[key] = Head(is_split, until, await self._upload(key, value) if is_split else value)
-                room -= 0 if is_split else len(value)
             try:
+                for key, value in sorted(values.items(), key=lambda item: len(item[1])):
+                    is_split = len(value) > min(room, CHUNK_BYTES)
+                    heads[key] = Head(is_split, until, await self._upload(key, value, uploads) if is_split else value)
+                    room -= 0 if is_split else len(value)
                 return await self.db.run(publish)
             except _ChunksGoneError:
                 continue
+            except QuotaExceededError:  # else its chunks would keep everybody from writing until they expire
+                for upload in uploads:
+                    await self.db.clear(upload)
+                raise
         msg = f"nothing was written: {UPLOADS_MAX} uploads were cleared, or took more than {UPLOAD_TTL_S:g} s"
         raise UnavailableError(msg)
 
-    async def _upload(self, key: Name, value: bytes) -> bytes:
+    async def _upload(self, key: Name, value: bytes, uploads: list[Name]) -> bytes:
         if len(value) > VALUE_BYTES_MAX:
             msg = f"key {key!r}: the value has {len(value):,} bytes; the limit is {VALUE_BYTES_MAX:,}"
             raise ValueError(msg)
         upload, starts = secrets.token_bytes(16), range(0, len(value), CHUNK_BYTES)
+        uploads.append(("chunks", *key, upload))
         for number, start in enumerate(starts):
             await self.db.set(("chunks", *key, upload, number), value[start : start + CHUNK_BYTES], ttl=UPLOAD_TTL_S)
         return _CHUNKS.pack(upload, len(starts))
@@ -273,6 +293,6 @@ class Values:
         await self.db.run(cleared)
 
     def clear_between(self, tr: AsyncTransaction, first: Name, last: Name) -> None:
-        """Delete the values from the key ``first`` to the last key that is ``last`` or begins with it."""
+        """Delete the values that are `between` two keys."""
         for part in ("value", "chunks"):
-            tr.clear(part, begin=(part, *first), end=(part, *last, True))  # True sorts after text, bytes and numbers
+            tr.clear(part, **between(first, last, part))

@@ -10,14 +10,22 @@ import math
 import time
 from typing import TYPE_CHECKING, Final
 
+from kvorum_client.backends.values import TTL_MAX_S, fitting
+
 if TYPE_CHECKING:
     from kvorum_client.database import AsyncDatabase, AsyncTransaction
 
 MICROSECONDS: Final = 1_000_000
+NEWEST_HITS: Final = 16
+"""A moving window with fewer takes one read; others take two, however many hits they hold."""
 
 
 def _now() -> int:
     return int(time.time() * MICROSECONDS)
+
+
+def _ttl(seconds: float) -> float:
+    return min(seconds, TTL_MAX_S)
 
 
 class Windows:
@@ -26,9 +34,12 @@ class Windows:
     def __init__(self, db: AsyncDatabase) -> None:
         self._db = db.with_codec("json")
 
+    def _of(self, key: str) -> AsyncDatabase:
+        return self._db / fitting(key)
+
     async def clear(self, key: str) -> None:
         """Forget one limit, whatever its strategy."""
-        await self._db.clear(key)
+        await self._of(key).clear()
 
     async def reset(self) -> None:
         """Forget all limits."""
@@ -38,14 +49,15 @@ class Windows:
 
     async def incr(self, key: str, expiry: int, amount: int) -> int:
         """Count, and return the count: one request, unless the keys of a window that is over are still there."""
-        db, space = self._db / key, self._db.space / key
+        db = self._of(key)
+        count_key, end_key = db.space.pack("count"), db.space.pack("end")
         while True:
             now = _now()
             async with db.client.transaction() as tr:
-                tr.min(space.pack("end"), now + expiry * MICROSECONDS)
-                tr.increment(space.pack("end"), 0)  # for its answer
-                tr.expire(space.pack("end"), expiry + 1)
-                tr.increment(space.pack("count"), amount, ttl_s=expiry)
+                tr.min(end_key, now + expiry * MICROSECONDS)
+                tr.increment(end_key, 0)  # for its answer
+                tr.expire(end_key, _ttl(expiry + 1))
+                tr.increment(count_key, amount, ttl_s=_ttl(expiry))
             end, count = tr.incremented
             if now < end:
                 return count
@@ -62,45 +74,49 @@ class Windows:
             if _now() < await tr.snapshot.get("end", 0):
                 return False
             tr.delete("turn")
-            tr.set("end", _now() + expiry * MICROSECONDS, ttl=expiry + 1)
-            tr.set("count", amount, ttl=expiry)
+            tr.set("end", _now() + expiry * MICROSECONDS, ttl=_ttl(expiry + 1))
+            tr.set("count", amount, ttl=_ttl(expiry))
             return True
 
         return await db.run(begin)
 
     async def fixed(self, key: str) -> tuple[int, float]:
         """The count of the present window, and its end."""
-        count, end = await (self._db / key).get_many(["count", "end"], 0)
+        count, end = await self._of(key).get_many(["count", "end"], 0)
         return (count, end / MICROSECONDS) if _now() < end else (0, time.time())
 
     # --- moving window: each hit is a key, with the sums of all hits before it and up to it ---
 
     async def acquire_entry(self, key: str, limit: int, expiry: int, amount: int) -> bool:
-        """Note a hit if it fits; two keys are read, however many the window holds."""
+        """Note a hit if it fits."""
 
         async def acquire(tr: AsyncTransaction) -> bool:
-            now = _now()
-            _, count, last, total = await self._entries(tr, now, expiry)
+            _, count, last, total = await self._entries(tr, expiry)
             if count + amount > limit:
                 return False
+            now = _now()
             at = max(now, last + 1)
-            tr.set(at, [total, total + amount], ttl=expiry + (at - now) / MICROSECONDS)
+            tr.set(at, [total, total + amount], ttl=_ttl(expiry + (at - now) / MICROSECONDS))
             return True
 
-        return await (self._db / (key, "hits")).run(acquire)
+        return await (self._of(key) / "hits").run(acquire)
 
     async def moving(self, key: str, expiry: int) -> tuple[float, int]:
         """The time of the oldest hit in the window, and the count."""
-        first, count, _, _ = await (self._db / (key, "hits")).run(lambda tr: self._entries(tr, _now(), expiry))
+        first, count, _, _ = await (self._of(key) / "hits").run(lambda tr: self._entries(tr, expiry))
         return first / MICROSECONDS, count
 
     @staticmethod
-    async def _entries(tr: AsyncTransaction, now: int, expiry: int) -> tuple[int, int, int, int]:
+    async def _entries(tr: AsyncTransaction, expiry: int) -> tuple[int, int, int, int]:
         """The window's first time and its count; the time of the last hit, and the sum up to it."""
-        newest = await tr.items(limit=1, reverse=True)
+        newest = await tr.items(limit=NEWEST_HITS, reverse=True)
+        now = _now()  # after the read, which may have waited for its turn
+        begin = now - expiry * MICROSECONDS + 1
         last, (_, total) = newest[0] if newest else (0, (0, 0))
-        oldest = await tr.snapshot.items(begin=now - expiry * MICROSECONDS + 1, limit=1) if newest else []
-        first, (before, _) = oldest[0] if oldest else (now, (total, total))
+        inside = [hit for hit in newest if hit[0] >= begin]
+        if len(inside) == NEWEST_HITS:
+            inside = await tr.snapshot.items(begin=begin, limit=1)
+        first, (before, _) = inside[-1] if inside else (now, (total, total))
         return first, total - before, last, total
 
     # --- sliding window counter: a count for each multiple of the expiry ---
@@ -111,9 +127,9 @@ class Windows:
         room = limit - math.floor(previous * left_s / expiry)
         if current + amount > room:
             return False
-        if await self._db.increment((key, number), amount, ttl=2 * expiry) <= room:
+        if await self._of(key).increment(number, amount, ttl=_ttl(2 * expiry)) <= room:
             return True
-        await self._db.increment((key, number), -amount, ttl=2 * expiry)  # others were faster
+        await self._of(key).increment(number, -amount, ttl=_ttl(2 * expiry))  # others were faster
         return False
 
     async def sliding(self, key: str, expiry: int) -> tuple[int, float, int, float]:
@@ -123,5 +139,5 @@ class Windows:
 
     async def _two_windows(self, key: str, expiry: int) -> tuple[int, int, int, float]:
         number = int(time.time() // expiry)
-        previous, current = await self._db.get_many([(key, number - 1), (key, number)], 0)
+        previous, current = await self._of(key).get_many([number - 1, number], 0)
         return number, previous, current, max(0.0, (number + 1) * expiry - time.time())

@@ -1,0 +1,98 @@
+"""What programs and stored data rely on from 0.3.0 on. The frameworks name the other methods, and test them."""
+
+import importlib
+import math
+import pickle
+import re
+import struct
+import sys
+import time
+import tomllib
+from pathlib import Path
+
+import pytest
+from django.test import override_settings
+from limits.storage import SCHEMES
+
+from kvorum_client.backends.connection import _databases
+from kvorum_client.backends.django import KvorumCache, SessionStore
+from kvorum_client.backends.key_value import KvorumStore
+from kvorum_client.backends.langgraph import KvorumSaver
+from kvorum_client.backends.limits import AsyncKvorumStorage, KvorumStorage
+from tests.releases.surface import described
+from tests.releases.test_surface import keeps
+
+SIGNATURES = {
+    "django.KvorumCache.__init__": "(location, params)",
+    "django.SessionStore.__init__": "(session_key=None)",
+    "key_value.KvorumStore.__init__": "(db=None, *, default_collection=None)",
+    "langgraph.KvorumSaver.__init__": "(db=None, *, serde=None)",
+    "langgraph.KvorumSaver.lock": "(self, thread_id, *, timeout=None, ttl=10.0)",
+    "langgraph.KvorumSaver.alock": "(self, thread_id, *, timeout=None, ttl=10.0)",
+    "limits.KvorumStorage.__init__": "(uri, wrap_exceptions=False, **options)",
+    "limits.AsyncKvorumStorage.__init__": "(uri, wrap_exceptions=False, **options)",
+}
+
+
+@pytest.mark.parametrize("name", SIGNATURES)
+def test_calls_are_kept(name):
+    """A signature may only accept more."""
+    today = described(f"kvorum_client.backends.{name}")
+    assert keeps(SIGNATURES[name], today), today
+
+
+def test_schemes_are_kept():
+    """They stand in settings."""
+    for scheme in ("kvorum", "kvorums", "kvorum+file", "kvorum+memory", "kvorum+env"):
+        assert (SCHEMES[scheme], SCHEMES[f"async+{scheme}"]) == (KvorumStorage, AsyncKvorumStorage)
+
+
+@pytest.mark.parametrize("extra", ["django", "key-value", "langgraph", "limits"])
+def test_a_back_end_without_its_framework_names_its_extra(extra, monkeypatch):
+    """And there is such an extra."""
+    module = extra.replace("-", "_")
+    for name in [name for name in sys.modules if name.partition(".")[0] == module]:
+        monkeypatch.setitem(sys.modules, name, None)
+    monkeypatch.delitem(sys.modules, f"kvorum_client.backends.{module}")
+    with pytest.raises(ImportError, match=re.escape(f"pip install '.[{extra}]'")):
+        importlib.import_module(f"kvorum_client.backends.{module}")
+    project = tomllib.loads((Path(__file__).parents[3] / "pyproject.toml").read_text())["project"]
+    assert extra in project["optional-dependencies"]
+
+
+async def test_stored_data_is_read(kvorum_db, monkeypatch):
+    """Keys and bytes as 0.3.0 writes them."""
+    monkeypatch.setitem(_databases, "memory:", kvorum_db)
+    whole, split = (struct.pack("<?d", is_split, math.inf) for is_split in (False, True))
+    upload, pickled, end = b"u" * 16, pickle.dumps("cached"), int(time.time()) + 1000
+    checkpoint = b'{"id":"c1","channel_versions":{"log":"1"}}'
+    backend = {"BACKEND": "kvorum_client.backends.django.KvorumCache", "LOCATION": "memory:"}
+    with override_settings(CACHES={"default": backend}):
+        session = SessionStore("session1")
+    stored = {
+        ("django-cache", "value", ":1:page"): split + upload + b"\2\0\0\0",
+        ("django-cache", "chunks", ":1:page", upload, 0): pickled[:5],
+        ("django-cache", "chunks", ":1:page", upload, 1): pickled[5:],
+        ("django-sessions", "", "value", "session1"): whole + session.encode({"user": "ana"}).encode(),
+        ("key-value", "value", "carts", "ana"): whole + b'{"value": {"n": 1}, "version": 1}',
+        ("langgraph", "value", "checkpoint", "chat", "", "c1"): (
+            whole + b'[null, [["json", %d], ["json", 2]]]\n%b{}' % (len(checkpoint), checkpoint)
+        ),
+        ("langgraph", "value", "channel", "chat", "", "log", "1"): whole + b'[null, [["bytes", 2]]]\nhi',
+        ("langgraph", "value", "write", "chat", "", "c1", "task", 1): (
+            whole + b'[["", [[0, "log"], [1, "next"]]], [["bytes", 1], ["bytes", 2]]]\nabc'
+        ),
+    }
+    kvorum_db.with_codec("bytes").set_many(stored)
+    counts = {"count": 3, "end": end * 10**6, ("hits", (end - 1000) * 10**6): [2, 6], int(time.time() // 10**9): 5}
+    (kvorum_db / "limits" / "ana").set_many(counts)
+
+    assert (KvorumCache("memory:", {}).get("page"), session["user"]) == ("cached", "ana")
+    assert await KvorumStore(kvorum_db).get("ana", collection="carts") == {"n": 1}
+    found = KvorumSaver(kvorum_db).get_tuple({"configurable": {"thread_id": "chat"}})
+    assert found.checkpoint["channel_values"] == {"log": b"hi"}
+    assert found.pending_writes == [("task", "log", b"a"), ("task", "next", b"bc")]
+    storage = KvorumStorage("kvorum+memory:")
+    assert (storage.get("ana"), storage.get_expiry("ana")) == (3, end)
+    assert storage.get_moving_window("ana", 10, 1000) == (end - 1000, 4)
+    assert storage.get_sliding_window("ana", 10**9)[2] == 5

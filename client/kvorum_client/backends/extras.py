@@ -1,0 +1,14 @@
+"""The error for a back end whose framework is not installed."""
+
+import contextlib
+from collections.abc import Iterator
+
+
+@contextlib.contextmanager
+def extra(name: str) -> Iterator[None]:
+    """Around the imports of a framework, whose modules may be named unlike its package."""
+    try:
+        yield
+    except ModuleNotFoundError as error:
+        msg = f"this back end needs the extra {name} ({error}): pip install '.[{name}]' in the clone"
+        raise ModuleNotFoundError(msg, name=error.name) from error
