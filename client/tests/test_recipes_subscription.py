@@ -9,9 +9,9 @@ import kvorum
 from kvorum_client.recipes import subscription as module
 
 
-def follow(db, until, start="item", fail_at=None, **options):
+def follow(db, until, start="item", fail_at=None, name="log", **options):
     """Run a subscription that logs its changes in the database; returns what this run has added to that log."""
-    subscription, before = kvorum.Subscription(db, "log", start, **options), db.get("log", [])
+    subscription, before = kvorum.Subscription(db, name, start, **options), db.get("log", [])
 
     def handle(tr, change):
         assert threading.current_thread() is threading.main_thread()
@@ -29,7 +29,7 @@ def test_a_subscription_goes_on_where_its_last_commit_ended(kvorum_db):
     """Also in the middle of a commit, and after a handler has failed; deletions come too."""
     db = kvorum_db
     db.set_many({("item", 1): "a", ("item", 2): "b"})
-    assert follow(db, "b") == ["a", "b"]
+    assert follow(db, "b") == ["cleared", "a", "b"]
 
     db.delete(("item", 1))
     db.set_many({("item", number): number for number in range(3, 9)})
@@ -37,16 +37,61 @@ def test_a_subscription_goes_on_where_its_last_commit_ended(kvorum_db):
     with pytest.raises(ZeroDivisionError):
         follow(db, 8, fail_at=7, batch=2)
     assert follow(db, 8) == [6, 7, 8]
-    assert db.get("log") == ["a", "b", None, 3, 4, 5, 6, 7, 8]
+    assert db.get("log") == ["cleared", "a", "b", None, 3, 4, 5, 6, 7, 8]
 
 
 def test_a_copy_that_is_half_made_or_of_other_keys_is_made_anew(kvorum_db):
     """The handler is told to forget it first."""
     db = kvorum_db
     db.set_many({("item", 1): "a", ("item", 2): "b", ("other", 1): "c"})
-    assert follow(db, "a", batch=1) == ["a"]
+    assert follow(db, "a", batch=1) == ["cleared", "a"]
     assert follow(db, "b") == ["cleared", "a", "b"]
     assert follow(db, "c", start="other") == ["cleared", "c"]
+
+
+def test_a_copy_that_comes_without_its_position_is_made_anew(kvorum_db):
+    """An import brings the keys alone; a name is the same in a tuple, as a key is."""
+    db = kvorum_db
+    db.set_many({("item", 1): "a", "log": ["cleared", "a"]})
+    assert follow(db, "a") == ["cleared", "a"]
+    db.set(("item", 2), "b")
+    assert follow(db, "b", name=("log",)) == ["b"]
+
+
+def test_a_beginning_without_keys_counts(kvorum_db):
+    """The next run gets each change since, not only the last value."""
+    db = kvorum_db
+    assert follow(db, None) == ["cleared"]
+    db.set(("item", 1), "a")
+    db.set(("item", 1), "b")
+    assert follow(db, "b") == ["a", "b"]
+
+
+def test_what_a_large_clear_leaves_comes_again(kvorum_db):
+    """So `cleared` has one meaning; what happened before it comes first."""
+    db = kvorum_db
+    follow(db, None)
+    db.set_many({("item", 0): "a", ("item", 2000): "b"})
+    db.set_many({("item", 1, number): 0 for number in range(1001)})
+    db.clear("item", begin=("item", 1), end=("item", 2))
+    db.set(("item", 3000), "c")
+    told = []
+
+    def handle(tr, change):
+        told.append("cleared" if change.cleared else change.value)
+        if change.value == "c":
+            subscription.stop()
+
+    subscription = kvorum.Subscription(db, "log", "item", batch=2000)
+    subscription.run(handle)
+    assert told == ["a", "b", *[0] * 1001, "cleared", "a", "b", "c"]
+
+
+def test_a_lock_that_the_handler_lacks_ends_the_run(kvorum_db):
+    """Only the loss of the subscription's own is outlasted."""
+    election = kvorum.Election(kvorum_db, "boss")
+    with pytest.raises(kvorum.LeaseLostError):
+        kvorum.Subscription(kvorum_db, "log").run(lambda tr, change: election.confirm(tr))
 
 
 async def test_a_replica_that_has_lost_its_turn_commits_nothing_more(kvorum_async_db):
@@ -56,13 +101,17 @@ async def test_a_replica_that_has_lost_its_turn_commits_nothing_more(kvorum_asyn
     runs = []
 
     async def add(tr, change):
-        tr.add("sum", change.value)
+        if not change.cleared:
+            tr.add("sum", change.value)
 
     async def take_over(tr, change):
         await add(tr, change)
-        taken_over.set()
+        if not change.cleared:
+            taken_over.set()
 
     async def stall(tr, change):
+        if change.cleared:
+            return
         await add(tr, change)
         await db.client.revoke_lease((await db.client.list_leases())[0].lease_id)
         runs.append(asyncio.create_task(other.run(take_over)))
@@ -86,8 +135,12 @@ async def test_the_position_moves_while_nothing_changes(kvorum_async_db, monkeyp
     monkeypatch.setattr(module, "IDLE_S", 0.01)
     monkeypatch.setattr("kvorum_client.watch.WAIT_S", 0.01)
     db, positions = kvorum_async_db, set()
+
+    async def handle(tr, change):
+        assert change.cleared
+
     async with db.client.watch(family=module.FAMILY) as watch:
-        run = asyncio.create_task(kvorum.AsyncSubscription(db, "idle").run(pytest.fail))
+        run = asyncio.create_task(kvorum.AsyncSubscription(db, "idle").run(handle))
         while len(positions) < 3:
             positions.add((await anext(watch)).value)
     run.cancel()

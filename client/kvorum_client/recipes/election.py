@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+import os
 import threading
 from typing import TYPE_CHECKING, Any, NamedTuple, Self, cast
 
@@ -10,7 +12,8 @@ from kvorum_client.database.blocking_leases import Lock
 from kvorum_client.database.codecs import decode_value, encode_value
 from kvorum_client.database.given import LEASE_TTL, timeout_of, ttl_of
 from kvorum_client.database.leases import ELECTION, LOCKS, AsyncLock, first_places
-from kvorum_client.errors import HistoryGoneError
+from kvorum_client.database.renewal import PAUSE_S, is_transient
+from kvorum_client.errors import KvorumError
 from kvorum_client.recipes.bridge import Bridge, must_be_async
 from kvorum_client.results import WatchRange
 
@@ -54,6 +57,8 @@ class AsyncElection:
         self._ttl = ttl_of(ttl, LEASE_TTL)
         self._standing = threading.Lock()
         """Held from the beginning of a campaign to the end of the leadership."""
+        self._process = 0
+        """That which campaigned last. A forked child would not learn that its parent has resigned."""
         self._lock = self._new_lock(None, None)
 
     def _new_lock(self, value: bytes | None, timeout: float | None) -> AsyncLock:
@@ -66,7 +71,7 @@ class AsyncElection:
         if not self._standing.acquire(blocking=False):
             msg = "this candidate campaigns or leads already: resign first, also after the leadership was lost"
             raise RuntimeError(msg)
-        idle, self._lock = self._lock, lock
+        idle, self._lock, self._process = self._lock, lock, os.getpid()
         try:
             yield lock
         finally:
@@ -95,7 +100,7 @@ class AsyncElection:
     def is_leader(self) -> bool:
         """Whether it was elected, and nobody else can have been since. This asks no node."""
         lock = self._lock
-        return bool(lock.token) and not lock.lost
+        return bool(lock.token) and not lock.lost and self._process == os.getpid()
 
     @contextlib.asynccontextmanager
     async def leading(self, value: Any, *, timeout: Seconds | None = None) -> AsyncGenerator[Self, None]:  # noqa: ASYNC109 - as of a lock
@@ -138,15 +143,19 @@ class AsyncElection:
         return None if place is None else Leader(decode_value(self._db.codec, self._name, place[1]), place[0])
 
     async def observe(self) -> AsyncGenerator[Leader | None, None]:
-        """What `leader` gives now, and then each change of it, in order. It goes on over failures of nodes."""
+        """What `leader` gives now, and then each change of it, in order. Once begun, it outlasts any outage."""
         told: object = ()
         while True:
-            with contextlib.suppress(HistoryGoneError):
+            try:
                 async with contextlib.aclosing(self._heads()) as heads:
                     async for head in heads:
                         if head != told:
                             told = head
                             yield self._decoded(head)
+            except KvorumError as problem:  # history that is gone is among the transient ones
+                if told == () or not is_transient(problem):
+                    raise
+                await asyncio.sleep(PAUSE_S)
 
     async def _heads(self) -> AsyncGenerator[tuple[int, bytes] | None, None]:
         """The first place, now and after each commit; ends if the queue has to be read again."""
@@ -166,7 +175,7 @@ class AsyncElection:
                 if event.type == "clear":
                     return
                 if event.value is None:
-                    del places[event.key]
+                    places.pop(event.key, None)
                 else:
                     places[event.key] = event.value
                 if (watch.version or 0) >= event.version:
@@ -220,7 +229,7 @@ class Election:
         return self._bridge.run(self._logic.leader())
 
     def observe(self) -> Iterator[Leader | None]:
-        """What `leader` gives now, and then each change of it, in order. It goes on over failures of nodes."""
+        """What `leader` gives now, and then each change of it, in order. Once begun, it outlasts any outage."""
         leaders, thread = self._logic.observe(), self._bridge.thread
 
         async def following() -> Leader | None:

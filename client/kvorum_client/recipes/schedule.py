@@ -5,35 +5,27 @@ from __future__ import annotations
 import json
 import math
 from collections import deque
-from datetime import UTC, datetime, tzinfo
-from itertools import islice
+from itertools import islice, takewhile
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.database.codecs import encode_value
-from kvorum_client.database.renewal import is_transient
 from kvorum_client.errors import KvorumError
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.bridge import must_be, on_loop
+from kvorum_client.recipes.cron import CronLine
 from kvorum_client.recipes.queue import AsyncQueue, must_be_name
-from kvorum_client.recipes.stop import Stop
+from kvorum_client.recipes.stop import Stop, outlasted
 from kvorum_client.recipes.taker import CLOCK_S, log
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from datetime import tzinfo
 
     from kvorum_client.transaction import Transaction
 
 CATCH_UP_MAX: Final = 1000
 RETRY_S: Final = 1.0
-NICKNAMES: Final = {
-    "@hourly": "0 * * * *",
-    "@daily": "0 0 * * *",
-    "@midnight": "0 0 * * *",
-    "@weekly": "0 0 * * 0",
-    "@monthly": "0 0 1 * *",
-    "@yearly": "0 0 1 1 *",
-    "@annually": "0 0 1 1 *",
-}
+COMMIT_BYTES: Final = 1024 * 1024
+"""Values of jobs that one commit puts; those that are caught up with may need several."""
 
 
 class AsyncSchedule:
@@ -76,38 +68,26 @@ class AsyncSchedule:
         self._client, self._jobs = queue.db.client, queue._jobs  # noqa: SLF001 - of this package
         self._key = self._jobs.space.pack(("schedule", name))
         self._stored = encode_value(queue.db.codec, name, name if value is None else value)
-        self._cron = NICKNAMES.get(str(cron).strip(), str(cron))
-        self._zone = _zone(timezone)
+        self._line = CronLine(cron, timezone)
         self._catch_up = catch_up
         self._stop = Stop()
-        self._plan(jobs.wall(), jobs.wall())
 
-    def _times(self, start: float, *, reverse: bool = False) -> Iterator[float]:
-        try:
-            from cronsim import CronSim, CronSimError  # noqa: PLC0415 - an extra
-        except ImportError as error:
-            msg = f"a schedule needs the library cronsim ({error}): pip install '.[cron]' in the clone"
-            raise ImportError(msg) from error
-        try:
-            times = CronSim(self._cron, datetime.fromtimestamp(start, self._zone), reverse=reverse)
-        except CronSimError as error:
-            msg = f"{self._cron!r} is no cron line (minute hour day-of-month month day-of-week): {error}"
-            raise ValueError(msg) from None
-        return (each.timestamp() for each in times)
-
-    def _plan(self, last: float, now: float) -> tuple[deque[float], float]:
-        """The times that get a job now, and the next one."""
+    def _plan(self, last: float, now: float) -> tuple[list[float], float]:
+        """The times that get a job in one commit, and the next one."""
         # Going back only finds where to begin: what is due is decided forwards, also when an hour is repeated.
-        start = min(islice(self._times(now, reverse=True), self._catch_up + 1), default=last)
+        missed = takewhile(lambda each: each > last, self._line.before(now))
         due: deque[float] = deque(maxlen=self._catch_up)
-        for each in self._times(max(start, last)):
-            if each > max(now, last):
-                return due, each
-            if each > last:
-                due.append(each)
-        return due, math.inf
+        following = math.inf
+        for each in self._line.after(next(islice(missed, self._catch_up, None), last)):
+            if each > now:
+                following = each
+                break
+            due.append(each)
+        times, count = [*due, following], min(len(due), COMMIT_BYTES // (len(self._stored) + 1) + 1)
+        return times[:count], times[count]
 
-    async def _put_due(self, tr: Transaction) -> float:
+    async def _put_due(self, tr: Transaction) -> tuple[float, bool]:
+        """Returns the next due time, and whether that has come already."""
         await self._jobs.check_format(tr)
         stored, now = await tr.get(self._key), jobs.wall()
         last = now if stored is None else json.loads(stored)["last"]
@@ -119,41 +99,32 @@ class AsyncSchedule:
         if due or stored is None:
             self._jobs.mark_format(tr)
             tr.set(self._key, json.dumps({"last": max(due, default=last)}).encode())
-        return following
+        return following, following <= now
 
     async def tick(self) -> float:
         """Put the jobs that are due now; returns the next due time, as `time.time` counts."""
-        return await self._client.run(self._put_due)
+        while True:
+            following, is_due = await self._client.run(self._put_due)
+            if not is_due:
+                return following
 
     async def run(self) -> None:
-        """Do `tick` at each due time, until `stop`. It outlasts any outage."""
-        following = 0.0
+        """Do `tick` at each due time, until `stop`. It outlasts any outage, and the quota."""
+        following, warned = 0.0, False
         while not self._stop.is_set:
             if (left := following - jobs.wall()) > 0:
                 await on_loop(self._stop.wait(min(left + 0.001, CLOCK_S)))
                 continue
             try:
-                following = await self.tick()
+                following, warned = await self.tick(), False
             except KvorumError as problem:
-                if not is_transient(problem):
+                if not outlasted(problem):
                     raise
-                log.warning("schedule %r waits until the cluster answers: %s", self.name, problem)
+                if not warned:
+                    warned = True
+                    log.warning("schedule %r waits: %s", self.name, problem)
                 await on_loop(self._stop.wait(RETRY_S))
 
     def stop(self) -> None:
         """Have `run` return; for good, with this object. Any thread may call it, and so may a signal handler."""
         self._stop.set()
-
-
-def _zone(given: str | tzinfo) -> tzinfo:
-    if isinstance(given, tzinfo):
-        return given
-    if given == "UTC":
-        return UTC
-    from zoneinfo import ZoneInfo  # noqa: PLC0415 - few programs need it
-
-    try:
-        return ZoneInfo(given)
-    except (KeyError, ValueError, OSError):
-        msg = f"there is no time zone {given!r}: write it as 'Europe/Oslo'"
-        raise ValueError(msg) from None

@@ -1,4 +1,4 @@
-"""A request to stop, which ends waits at once."""
+"""What ends a recipe that runs for good: a request to stop, which ends waits at once, and some errors."""
 
 from __future__ import annotations
 
@@ -6,8 +6,16 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING
 
+from kvorum_client.database.renewal import is_transient
+from kvorum_client.errors import KvorumError, QuotaExceededError
+
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
+
+
+def outlasted(problem: KvorumError) -> bool:
+    """Whether to try again later: an outage ends, and the quota lifts, without a restart of the program."""
+    return is_transient(problem) or isinstance(problem, QuotaExceededError)
 
 
 class Stop:

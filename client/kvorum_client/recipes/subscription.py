@@ -16,10 +16,16 @@ from typing import TYPE_CHECKING, Any, Final
 from kvorum_client.database.changes import Change
 from kvorum_client.database.given import LEASE_TTL, ttl_of
 from kvorum_client.database.leases import SUBSCRIPTION, AsyncLock
-from kvorum_client.database.renewal import PAUSE_S, is_transient
-from kvorum_client.errors import FutureVersionError, HistoryGoneError, InvalidRequestError, KvorumError, LeaseLostError
+from kvorum_client.errors import (
+    FutureVersionError,
+    HistoryGoneError,
+    InvalidRequestError,
+    KvorumError,
+    LeaseLostError,
+    UnavailableError,
+)
 from kvorum_client.recipes.bridge import Bridge, must_be_async, on_loop
-from kvorum_client.recipes.stop import Stop
+from kvorum_client.recipes.stop import Stop, outlasted
 from kvorum_client.tuples import pack, unpack
 
 if TYPE_CHECKING:
@@ -37,6 +43,8 @@ FAMILY: Final = "kvorum.subscriptions"
 IDLE_S: Final = 60.0
 """How often the position moves while nothing changes: history ends by time, also where nothing is written."""
 
+RETRY_S: Final = 1.0
+
 _log: Final = logging.getLogger("kvorum")
 
 
@@ -51,8 +59,9 @@ class AsyncSubscription:
 
         await kvorum.AsyncSubscription(db, "search index", "product").run(index)
 
-    It begins with the keys that are there. If it has to begin again, because its position is older than the history or
-    it was given other keys, a change with ``cleared`` and the key ``start`` comes before them.
+    It begins with a change that has ``cleared`` and the key ``start``, which means: forget all. Then come the keys that
+    are there. It begins again if its position is older than the history, if it was given other keys, or if many keys
+    were cleared at once.
 
     Args:
         db: Where the keys are.
@@ -78,7 +87,7 @@ class AsyncSubscription:
             raise InvalidRequestError(msg)
         self._db = must_be_async(db)
         self._name = name
-        self._key = db.space.pack((name,))
+        self._key = (db.space / name).pack("position")
         self._start, self._prefix = start, prefix
         self._range = db.space.range(start, prefix=prefix)
         self._batch = batch
@@ -87,7 +96,7 @@ class AsyncSubscription:
 
     async def run(self, handler: Callable[[AsyncTransaction, Change], Awaitable[object]]) -> None:
         """
-        Call ``handler(tr, change)`` until `stop`, through any outage.
+        Call ``handler(tr, change)`` until `stop`, through any outage, and while the quota is reached.
 
         It may be called again for a change, as any function of a transaction. What it raises ends the run; the next
         run begins with the first change of that transaction.
@@ -100,13 +109,13 @@ class AsyncSubscription:
                 if lock.token:
                     await self._follow(lock, handler)
             except KvorumError as problem:
-                if not is_transient(problem) and not isinstance(problem, LeaseLostError):
+                if not outlasted(problem):
                     raise
                 _log.log(logging.INFO if warned else logging.WARNING, "subscription %r waits: %s", self._name, problem)
                 warned = True
             finally:
                 await on_loop(_let_go(lock))
-            await on_loop(self._stop.wait(PAUSE_S))
+            await on_loop(self._stop.wait(RETRY_S))
 
     def stop(self) -> None:
         """Have `run` return once its transaction is over, and from then on at once. Any thread may call it."""
@@ -116,35 +125,44 @@ class AsyncSubscription:
         stored = await self._db.client.run(lambda tr: tr.get(self._key, family=FAMILY))
         position: Any = (None, None, None, 0) if stored is None else unpack(stored)
         version, handled = position[2:] if position[:2] == self._range else (None, 0)
-        begins_again = stored is not None and version is None
         while not self._stop.is_set:
             changes = await on_loop(self._watch(version))
             try:
+                if version is None:
+                    # Also the first time: what the handler keeps may have come by an import, without the position.
+                    await on_loop(changes.__aenter__())
+                    await self._handle(lock, handler, [Change(self._start, None, cleared=True)], (changes.version, 0))
                 for _ in range(handled):
                     await on_loop(self._stop.wait(None, changes.__anext__))
-                if begins_again:
-                    await self._handle(lock, handler, [Change(self._start, None, cleared=True)], (None, 0))
-                while not self._stop.is_set:
-                    batch = await on_loop(self._take(changes))
-                    if not self._stop.is_set:
-                        await self._handle(lock, handler, batch, (changes.version, changes.beyond))
+                await self._hand_out(lock, handler, changes)
             except (HistoryGoneError, FutureVersionError) as problem:
                 _log.warning("subscription %r begins again with the present values: %s", self._name, problem)
-                version, handled, begins_again = None, 0, True
             finally:
                 await on_loop(_close(changes))
+            version, handled = None, 0
 
     async def _watch(self, version: int | None) -> AsyncChanges:
         return self._db.watch(self._start, prefix=self._prefix, initial=version is None, from_version=version)
 
+    async def _hand_out(self, lock: AsyncLock, handler: _Handler, changes: AsyncChanges) -> None:
+        """Until `stop`, or a clear of many keys: no handler could find out which of them were left at that version."""
+        while True:
+            batch = await on_loop(self._take(changes))
+            if self._stop.is_set:
+                return
+            if batch and batch[-1].cleared:
+                await self._handle(lock, handler, batch[:-1], (None, 0))
+                return
+            await self._handle(lock, handler, batch, (changes.version, changes.beyond))
+
     async def _take(self, changes: AsyncChanges) -> list[Change]:
-        """Wait for a change, and add those that need no wait; none after `IDLE_S`."""
+        """Wait for a change, and add those that need no wait, up to a clear; none after `IDLE_S`."""
         batch: list[Change] = []
 
         async def fill() -> None:
             batch.append(await anext(changes))
             async with asyncio.timeout(0):
-                while len(batch) < self._batch:
+                while len(batch) < self._batch and not batch[-1].cleared:
                     batch.append(await anext(changes))
 
         await self._stop.wait(IDLE_S, fill)
@@ -153,10 +171,13 @@ class AsyncSubscription:
     async def _handle(
         self, lock: AsyncLock, handler: _Handler, batch: list[Change], position: tuple[int | None, int]
     ) -> None:
-        """Commit the handler's writes with a version and a number of changes after it; None: amid present values."""
+        """Commit the handler's writes with a version and a number of changes after it; None: it has to begin again."""
 
         async def handled(tr: AsyncTransaction) -> None:
-            await lock.confirm(tr)
+            try:
+                await lock.confirm(tr)
+            except LeaseLostError as problem:  # unlike that of a handler's own lock, this must not end the run
+                raise UnavailableError(str(problem)) from problem
             for change in batch:
                 running: Any = handler(tr, change)
                 if not inspect.isawaitable(running):

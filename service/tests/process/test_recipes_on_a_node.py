@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 import time
 
 import pytest
@@ -68,7 +70,7 @@ def test_a_subscription_starts_from_the_present_values_when_history_is_gone(url)
 
     with kvorum.connect(url) as db:
         db.set(("item", 1), "a")
-        assert follow("a") == ["a"]
+        assert follow("a") == ["cleared", "a"]
         with db.watch("item") as changes:
             version = changes.version
         db.delete(("item", 1))
@@ -76,3 +78,16 @@ def test_a_subscription_starts_from_the_present_values_when_history_is_gone(url)
         while has_history():
             time.sleep(0.1)
         assert follow("b") == ["cleared", "b"]
+
+
+def test_a_forked_child_does_not_take_itself_for_the_leader(url):
+    """It would not learn that its parent has resigned."""
+    program = """
+import os, sys, kvorum
+election = kvorum.Election(kvorum.connect(sys.argv[1]), "forks")
+with election.leading("parent"):
+    if os.fork():
+        os.wait()
+    print(election.is_leader, election.leader().value, flush=True)
+"""
+    assert subprocess.check_output([sys.executable, "-c", program, url], text=True) == "False parent\nTrue parent\n"
