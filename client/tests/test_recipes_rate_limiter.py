@@ -37,6 +37,14 @@ def test_a_refused_cost_leaves_the_rest_to_cheaper_hits(kvorum_db, clock):
     assert [limiter.hit(cost=cost)[:2] for cost in (8, 5, 2, 1)] == [(True, 2), (False, 2), (True, 0), (False, 0)]
 
 
+async def test_refused_costs_at_once_leave_the_rest_too(kvorum_async_db, clock):
+    """Each of them sees the others in the count."""
+    limiter = kvorum.AsyncRateLimiter(kvorum_async_db, "bytes", 10, per=60)
+    assert await limiter.hit(cost=3)
+    assert not any(await asyncio.gather(*(limiter.hit(cost=8) for _ in range(5))))
+    assert await limiter.hit(cost=7)
+
+
 async def test_hits_at_once_get_the_limit_with_one_request_each(clock):
     """Refused ones too."""
     calls = []

@@ -73,16 +73,16 @@ class AsyncRateLimiter:
         """
         Count ``cost`` against the limit of a key, if that much is left.
 
-        It takes one request; a second one gives back the cost of a refused hit if a cheaper one could still pass.
+        It takes one request; a second one gives back a refused cost above 1, so that cheaper hits can still pass.
         """
         _counted("cost", cost, self._limit)
         counter, left_s = self._window(key)
         count = await self._client.increment(counter, cost, family=FAMILY, ttl_s=self._per)
         if count <= self._limit:
             return Hit(True, self._limit - count, 0.0, left_s)
-        if (remaining := self._limit - (count - cost)) > 0:
+        if cost > 1:  # also if nothing seems to be left: the count may hold costs that others are about to give back
             await self._client.increment(counter, -cost, family=FAMILY, ttl_s=self._per)
-        return Hit(False, max(0, remaining), left_s, left_s)
+        return Hit(False, max(0, self._limit - (count - cost)), left_s, left_s)
 
     async def reset(self, key: Key = ()) -> None:
         """Give a key its whole limit again."""
