@@ -28,3 +28,26 @@ def test_handlers_run_in_the_thread_of_the_caller(inline, monkeypatch):
             bridge.drive(logic(bridge.handler(lambda tr: 1 / 0)))
         with pytest.raises(TypeError, match="is async"):
             bridge.drive(logic(bridge.handler(logic)))
+
+
+@pytest.mark.parametrize("inline", [True, False])
+def test_an_interrupt_returns_once_the_logic_has_cleaned_up(inline, monkeypatch):
+    """The program closes the database next; a job or a lock would stay taken."""
+    with kvorum.connect("memory:") as db:
+        bridge, cleaned = Bridge(db), []
+        if not inline:
+            monkeypatch.setattr(bridge.thread, "selector", None)
+
+        def interrupted():
+            raise KeyboardInterrupt
+
+        async def logic():
+            try:
+                await bridge.handler(interrupted)()
+            finally:
+                await sleep(0.01)
+                cleaned.append(True)
+
+        with pytest.raises(KeyboardInterrupt):
+            bridge.drive(logic())
+        assert cleaned

@@ -96,7 +96,7 @@ class Bridge:
                     outcome = None, problem
                 thread.loop.call_soon_threadsafe(_answer, answer, outcome)
         except BaseException:
-            thread.loop.call_soon_threadsafe(task.cancel)
+            thread.call(_cancel(task))
             raise
         return task.result()
 
@@ -132,6 +132,12 @@ async def _begin(work: Coroutine[Any, Any, T]) -> tuple[asyncio.Task[T], asyncio
     task = asyncio.create_task(work)
     task.add_done_callback(lambda _: errands.put_nowait(None))
     return task, errands
+
+
+async def _cancel(task: asyncio.Task[Any]) -> None:
+    """Wait until it has given up what it holds: the program may close the database next."""
+    task.cancel()
+    await asyncio.wait((task,))
 
 
 async def _send(function: Callable[[], T]) -> T:
