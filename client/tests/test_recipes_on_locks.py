@@ -160,3 +160,12 @@ async def test_a_leader_that_is_deposed_is_cancelled_and_can_stand_again(kvorum_
     assert not election.is_leader
     assert await election.campaign("c")
     await election.resign()
+
+
+def test_a_semaphore_is_locked_once_no_permit_is_left(kvorum_db):
+    """Without asyncio too."""
+    semaphore = kvorum.Semaphore(kvorum_db, "exports", 2)
+    with semaphore.permit() as first:
+        assert not first.locked()
+        with semaphore.permit():
+            assert first.locked()

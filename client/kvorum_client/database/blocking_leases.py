@@ -120,7 +120,7 @@ class Lock(_Held):
 
     def locked(self) -> bool:
         """Whether anybody holds it now."""
-        return self.holder() is not None
+        return self._thread.here().call(self.lock.locked())
 
     def confirm(self, tr: Transaction) -> None:
         """Have a transaction commit only if this program holds the lock; raises LeaseLostError if it does not."""
