@@ -121,6 +121,7 @@ class _Run:
         return True
 
     async def _run(self, token: int) -> None:
+        signal.signal(signal.SIGCHLD, signal.SIG_DFL)  # if a parent has left it ignored, every exit code reads as 0
         # Sessions, not only groups: a group in the background is stopped when it reads the terminal.
         with subprocess.Popen(  # noqa: ASYNC220 - returns at once
             ["/bin/sh", "-c", GUARD], stdin=subprocess.PIPE, stderr=subprocess.DEVNULL, start_new_session=True
@@ -131,6 +132,7 @@ class _Run:
                 child = subprocess.Popen(  # noqa: ASYNC220 - no signal and no loss of the lock may come in between
                     self._command,
                     env=os.environ | {"KVORUM_LOCK_TOKEN": str(token)},
+                    close_fds=False,  # those of `3<file` and `<(...)`; this process's own are not inherited
                     start_new_session=True,
                     preexec_fn=lambda: os.write(pipe, b"%d\n" % os.getpid()),  # noqa: PLW1509 - it never runs unguarded
                 )

@@ -116,3 +116,11 @@ def test_a_command_that_does_not_exist_frees_the_lock(start, lock):
     assert process.communicate()[1] == "kvorum: no-such-program: No such file or directory\n"
     assert process.returncode == 127
     assert not lock.locked()
+
+
+@pytest.mark.parametrize("before", ["", "trap '' CHLD;"])
+def test_the_command_runs_as_the_shell_would_run_it(url, db, before):
+    """It gets the files that the shell has opened, and its code is known though the parent ignores SIGCHLD."""
+    script = f'{before} exec "$0" -m kvorum lock shell --url "$1" -- sh -c "cat <&3; exit 5" 3<<< given'
+    done = subprocess.run(["bash", "-c", script, sys.executable, url], capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stdout) == (5, "given\n")
