@@ -57,6 +57,7 @@ class AsyncElection:
         self._ttl = ttl_of(ttl, LEASE_TTL)
         self._standing = threading.Lock()
         """Held from the beginning of a campaign to the end of the leadership."""
+        self._stays = False
         self._process = 0
         """That which campaigned last. A forked child would not learn that its parent has resigned."""
         self._lock = self._new_lock(None, None)
@@ -71,7 +72,8 @@ class AsyncElection:
         if not self._standing.acquire(blocking=False):
             msg = "this candidate campaigns or leads already: resign first, also after the leadership was lost"
             raise RuntimeError(msg)
-        idle, self._lock, self._process = self._lock, lock, os.getpid()
+        self._process, self._stays = os.getpid(), stay
+        idle, self._lock = self._lock, lock
         try:
             yield lock
         finally:
@@ -82,7 +84,7 @@ class AsyncElection:
     @contextlib.contextmanager
     def _step_down(self) -> Iterator[AsyncLock]:
         lock = self._lock
-        if lock._acquired is None:  # noqa: SLF001 - of this package
+        if not (self._stays and lock.token):
             msg = "this candidate was not elected by campaign(), or has resigned already"
             raise RuntimeError(msg)
         try:
