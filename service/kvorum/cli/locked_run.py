@@ -16,11 +16,11 @@ from kvorum.cli.output import client_errors, fail, note, say_waiting, usage_erro
 from kvorum.core.exit_codes import ExitCode
 from kvorum_client import InvalidRequestError, KvorumError, LeaseLostError
 from kvorum_client.database.aio import open_database
-from kvorum_client.database.leases import LOCK
+from kvorum_client.database.leases import LOCK, holder_name
 from kvorum_client.database.url import parse
 
 if TYPE_CHECKING:
-    from kvorum_client.database import AsyncLock
+    from kvorum_client.database import AsyncDatabase, AsyncLock
 
 PASSED_ON: Final = (
     signal.SIGHUP,
@@ -38,6 +38,9 @@ GUARD: Final = 'read group || exit; read done || kill -s KILL -- "-$group"'
 LOOK_S: Final = 0.02
 """How often it is asked whether a group has ended; nothing tells."""
 
+ASK_S: Final = 1.0
+"""How long a message may wait for its details, and a user at a terminal for a message."""
+
 CANNOT_RUN, NOT_FOUND, BY_SIGNAL = 126, 127, 128
 """Exit codes, as shells have them."""
 
@@ -50,6 +53,8 @@ def run_locked(
         address, key = parse(url), read_key(name)
     except ValueError as problem:
         usage_error(str(problem))
+    if not address.endpoints and address.directory is None:
+        usage_error("a lock on memory: keeps nobody out, since each program gets a database of its own")
     with using(address):
         address = replace(address, tls=tls(), values="bytes")
 
@@ -59,10 +64,24 @@ def run_locked(
                 lock = db.lock(key, ttl=ttl_s, timeout=wait_s)
             except (InvalidRequestError, TypeError, ValueError) as problem:
                 usage_error(str(problem))
-            return await _Run(command, kill_after_s).under(lock)
+            return await _Run(command, kill_after_s).under(db, lock)
 
     with client_errors():
         return asyncio.run(connected())
+
+
+async def _who_holds(lock: AsyncLock) -> str:
+    with contextlib.suppress(KvorumError, TimeoutError):
+        if holder := await asyncio.wait_for(lock.holder(), ASK_S):
+            return f"somebody else holds the lock: {holder.name}"
+    return "somebody else holds the lock"
+
+
+async def _tell_of_wait(lock: AsyncLock) -> None:
+    await asyncio.sleep(ASK_S)
+    with contextlib.suppress(KvorumError):
+        if (holder := await lock.holder()) and holder.name != holder_name():
+            say_waiting(f"the lock is held by {holder.name}")
 
 
 class _Run:
@@ -78,22 +97,28 @@ class _Run:
         """Which one that was."""
         self._code: int | None = None
 
-    async def under(self, lock: AsyncLock) -> int:
+    async def under(self, db: AsyncDatabase, lock: AsyncLock) -> int:
         loop = asyncio.get_running_loop()
         for number in PASSED_ON:
             if signal.getsignal(number) != signal.SIG_IGN:  # as under nohup; the command inherits that
                 loop.add_signal_handler(number, self._on_signal, number)
         # Stopped, this process would lose the lock while the command goes on.
         loop.add_signal_handler(signal.SIGTSTP, note, "a command that holds a lock cannot be suspended")
+        telling = asyncio.create_task(_tell_of_wait(lock))
         try:
             async with lock:
+                telling.cancel()
                 self._waiting = None
                 await self._run(lock.token)
         except asyncio.CancelledError:
             return BY_SIGNAL + self._signal
         except TimeoutError as problem:
-            is_busy = str(problem) == LOCK.taken
-            fail(str(problem).partition(",")[0], ExitCode.LOCK_BUSY if is_busy else ExitCode.NO_CLUSTER)
+            telling.cancel()
+            self._waiting = None
+            if str(problem) == LOCK.taken:
+                fail(await _who_holds(lock), ExitCode.LOCK_BUSY)
+            await db.client.ping(timeout_s=ASK_S)  # its error names the nodes, and what is wrong with them
+            fail(str(problem), ExitCode.NO_CLUSTER)
         except LeaseLostError as problem:
             fail(f"the lock was lost, and the command has ended: {problem}", ExitCode.LOCK_LOST)
         except KvorumError as problem:
@@ -137,7 +162,9 @@ class _Run:
                     preexec_fn=lambda: os.write(pipe, b"%d\n" % os.getpid()),  # noqa: PLW1509 - it never runs unguarded
                 )
             except OSError as problem:
-                note(f"{self._command[0]}: {problem.strerror}")
+                program = self._command[0]
+                hint = "; a line for a shell goes after -- sh -c" if " " in program or "=" in program else ""
+                note(f"{program}: {problem.strerror}{hint}")
                 self._code = NOT_FOUND if isinstance(problem, FileNotFoundError) else CANNOT_RUN
                 return
             self._group = child.pid

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import signal
+import socket
 import subprocess
 import sys
 from contextlib import ExitStack
@@ -100,7 +102,7 @@ def test_nothing_runs_without_the_lock(start, lock, url):
     """With --wait 0 it says so; a waiter that is terminated leaves the queue."""
     with lock:
         impatient, waiter = start("--wait", "0", script="echo ran"), start(script="echo ran")
-        assert impatient.communicate() == ("", "kvorum: somebody else holds the lock\n")
+        assert impatient.communicate() == ("", f"kvorum: somebody else holds the lock: {lock.holder().name}\n")
         while len(leases(url)) < 2:
             with pytest.raises(subprocess.TimeoutExpired):
                 waiter.wait(0.05)
@@ -124,3 +126,30 @@ def test_the_command_runs_as_the_shell_would_run_it(url, db, before):
     script = f'{before} exec "$0" -m kvorum lock shell --url "$1" -- sh -c "cat <&3; exit 5" 3<<< given'
     done = subprocess.run(["bash", "-c", script, sys.executable, url], capture_output=True, text=True, check=False)
     assert (done.returncode, done.stdout) == (5, "given\n")
+
+
+def test_a_line_for_a_shell_is_told_to_take_one(start):
+    """No shell is started unasked."""
+    assert "goes after -- sh -c" in start("--", "echo a && echo b").communicate()[1]
+
+
+def test_a_wait_at_a_terminal_names_the_holder(url, lock, request):
+    """Else the command seems to hang."""
+    screen, terminal = os.openpty()
+    command = [sys.executable, "-m", "kvorum", "lock", request.node.name, "--url", url, "--", "true"]
+    with os.fdopen(screen) as shown, ExitStack() as ends, lock:
+        process = ends.enter_context(subprocess.Popen(command, stderr=terminal))
+        os.close(terminal)
+        assert shown.readline() == f"kvorum: waiting: the lock is held by {lock.holder().name}\n"
+    assert process.returncode == 0
+
+
+def test_a_wait_that_ends_in_an_outage_names_the_node(start):
+    """A wrong port must not look like a slow cluster."""
+    with socket.socket() as deaf:
+        deaf.bind(("127.0.0.1", 0))
+        endpoint = f"127.0.0.1:{deaf.getsockname()[1]}"
+        process = start("--url", f"kvorum://{endpoint}", "--wait", "0.1", script="echo ran")
+        printed, told = process.communicate()
+    assert (printed, process.returncode) == ("", 4)
+    assert endpoint in told

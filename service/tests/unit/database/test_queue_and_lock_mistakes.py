@@ -78,10 +78,11 @@ def test_a_misspelt_queue_is_answered_with_those_that_exist(db, run):
         (["--", "nice", "true"], "write one name"),
         (["a", "echo", "--", "true"], "write one name"),
         (["", "--", "true"], "write one name"),
+        (["a", "--url", "memory:", "--", "true"], "keeps nobody out"),
     ],
 )
-def test_lock_runs_only_what_follows_the_dashes(run, line, advice):
-    """No word of the command becomes an option or the name, and an unset variable is no name."""
+def test_lock_refuses_a_line_that_would_not_do_what_it_seems_to(run, line, advice):
+    """No word of the command becomes an option or the name, an unset variable is no name, and memory is not shared."""
     result = run("lock", *line)
     assert result.exit_code == 2
     assert advice in result.stderr
