@@ -132,7 +132,7 @@ def main() -> int:
             ended = sum(not worker.running for worker in workers)
         finally:
             stop_all(workers)
-        refused = sum(output.read_text().count("JobLostError: ") for output in outputs)
+        refused = sum(output.read_text().count("a commit was refused: ") for output in outputs)
     lost = sum(number not in effects for number in range(options.jobs))
     twice = sum(count != 1 for count in effects.values())
     print(f"{options.jobs:,} jobs, {options.workers} workers, {time.monotonic() - began:.0f} s; {dict(faults)}")

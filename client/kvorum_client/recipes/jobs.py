@@ -11,11 +11,14 @@ import json
 import math
 import secrets
 import time
+import traceback
+from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, cast
 
 from kvorum_client.database.codecs import decode_value
 from kvorum_client.errors import KvorumError
+from kvorum_client.recipes.bridge import must_be
 
 if TYPE_CHECKING:
     from kvorum_client.database.codecs import Codec
@@ -52,10 +55,24 @@ class JobLostError(KvorumError):
     """The worker does not hold this job any more: it was finished, or went back to the queue. Nothing was written."""
 
 
+@dataclass
+class Claim:
+    """A worker's hold on a job."""
+
+    key: bytes
+    """Under which the job runs."""
+    record: Record
+    keeper: object
+    """Keeps the worker's lease alive."""
+    transaction: Transaction | None = None
+    """The latest one that `work` has given to its handler."""
+    failed: bool = False
+
+
 class Job:
     """One job of a queue."""
 
-    def __init__(self, record: Record, stored: bytes, codec: Codec, held: tuple[bytes, object] | None = None) -> None:
+    def __init__(self, record: Record, stored: bytes, codec: Codec, claim: Claim | None = None) -> None:
         self.id: str = record["id"]
         """What `Queue.put` returned."""
         self.attempt: int = record["attempts"]
@@ -64,9 +81,7 @@ class Job:
         """When it was put, plus its delay; or the due time of its schedule. As `time.time` counts."""
         self.error: str | None = record.get("error")
         """Why the latest attempt failed."""
-        self._record, self._stored, self._codec = record, stored, codec
-        self._held = held
-        """Its key while it runs, and what keeps the worker's lease alive."""
+        self._stored, self._codec, self._claim = stored, codec, claim
 
     @cached_property
     def value(self) -> Any:
@@ -126,14 +141,14 @@ class Jobs:
             tr.set(self.space.pack(("delayed", math.ceil(not_before * 1000), record["id"])), _encode(record))
         self._count(tr, "waiting" if not_before is None else "delayed", 1)
 
-    async def load(self, tr: Transaction, record: Record, held: tuple[bytes, object] | None = None) -> Job:
+    async def load(self, tr: Transaction, record: Record, claim: Claim | None = None) -> Job:
         """A job with its value."""
         if "value" in record:
-            return Job(record, base64.b64decode(record["value"]), self.codec, held)
+            return Job(record, base64.b64decode(record["value"]), self.codec, claim)
         stored = await tr.stored(self.space.pack(("value", record["id"])))
         if stored is None:
             raise _lost(record)
-        return Job(record, stored, self.codec, held)
+        return Job(record, stored, self.codec, claim)
 
     # --- producers ---
 
@@ -179,12 +194,22 @@ class Jobs:
         self._count(tr, "waiting", -1)
         return record
 
+    def claim_of(self, job: Job) -> Claim:
+        """Refuse what was not taken from this queue."""
+        must_be(job, Job, "this needs the job that was taken")
+        claim = job._claim  # noqa: SLF001 - of this module
+        if claim is None or not claim.key.startswith(self.space.pack("running")):
+            msg = f"{job!r} is no job that was taken from this queue"
+            raise ValueError(msg)
+        return claim
+
     def _let_go(self, tr: Transaction, key: bytes, record: Record, claimed: int | None = None) -> None:
         tr.require(key, otherwise=_lost(record), seen_at=claimed)
         tr.delete(key)
 
-    def finish(self, tr: Transaction, key: bytes, record: Record, claimed: int | None = None) -> None:
+    def finish(self, tr: Transaction, claim: Claim, claimed: int | None = None) -> None:
         """Remove a running job; the commit fails unless it still runs under the key that it got at that version."""
+        key, record = claim.key, claim.record
         if not tr.written(key)[0]:
             self._let_go(tr, key, record, claimed)
             self._forget(tr, record, record.get("remember", 0))
@@ -198,13 +223,19 @@ class Jobs:
         elif "key" in record:
             tr.delete(self._key_of(record))
 
-    def fail(self, tr: Transaction, key: bytes, record: Record, error: str, *, retry: bool = True) -> None:
+    def backoff_s(self, record: Record) -> float | None:
+        """The time until the next attempt of a job that fails; None after its last one."""
+        if record["attempts"] >= self._attempts:
+            return None
+        pause_s: float = self._backoff_s * 2 ** min(record["attempts"] - 1, 40)
+        return min(pause_s, max(BACKOFF_S_MAX, self._backoff_s))
+
+    async def fail(self, tr: Transaction, claim: Claim, error: object, *, retry: bool = True) -> None:
         """Have a running job tried again later, or make it a dead letter."""
-        self._let_go(tr, key, record)
-        record = _at_rest(record) | {"error": error[-ERROR_CHARACTERS:]}
-        if retry and record["attempts"] < self._attempts:
-            pause_s = self._backoff_s * 2 ** min(record["attempts"] - 1, 40)
-            self._line_up(tr, record, wall() + min(pause_s, max(BACKOFF_S_MAX, self._backoff_s)))
+        self._let_go(tr, claim.key, claim.record)
+        record = _at_rest(claim.record) | {"error": _describe(error)}
+        if retry and (pause_s := self.backoff_s(record)) is not None:
+            self._line_up(tr, record, wall() + pause_s)
         else:
             self._bury(tr, record)
 
@@ -246,9 +277,17 @@ class Jobs:
         keys = [cast("tuple[str, ...]", self.space.unpack(key)) for key, _ in found]
         return {key[1]: len(key) > 2 for key in keys}
 
-    async def tend(self, tr: Transaction) -> float:
-        """Bring back the jobs of a dead worker, or line up those that are due; returns when there is more to do."""
+    async def tend(self, tr: Transaction, idle: str | None) -> float:
+        """
+        Bring back the jobs of a dead worker, or line up those that are due; returns when there is more to do.
+
+        ``idle`` is a worker that holds no job. A restored backup may say otherwise, and has its lease too.
+        """
         await self.check_format(tr)
+        if idle and (strays := await tr.get_range(*self.space.range(("running", idle)), limit=MOVES_MAX)):
+            for key, stored in strays:
+                self._put_back(tr, key, json.loads(stored), tried=False)
+            return 0
         for worker, alive in (await self._workers(tr)).items():
             if not alive:
                 await self.dismiss(tr, worker, died=True)
@@ -287,6 +326,7 @@ class Jobs:
 
     async def unbury(self, tr: Transaction, name: str, *, retry: bool) -> bool:
         """Line a dead letter up as a new job, or delete it; returns whether there was one."""
+        must_be(name, str, "this needs job.id, which is a string")
         await self.check_format(tr)
         key = self.space.pack(("dead", name))
         if (stored := await tr.get(key)) is None:
@@ -298,6 +338,15 @@ class Jobs:
         else:
             self._forget(tr, json.loads(stored), 0)
         return True
+
+
+def _describe(error: object) -> str:
+    """The end of a traceback; a long message is cut first, so that its type and the last frames stay."""
+    if not isinstance(error, BaseException):
+        return str(error)[:ERROR_CHARACTERS]
+    most = ERROR_CHARACTERS // 2
+    parts = [part if len(part) <= most else part[:most] + "...\n" for part in traceback.format_exception(error)]
+    return "".join(parts).strip()[-ERROR_CHARACTERS:]
 
 
 def _at_rest(record: Record) -> Record:

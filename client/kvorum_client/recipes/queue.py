@@ -2,28 +2,27 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 import inspect
 import math
 import os
-import traceback
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Self, TypeAlias, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, Self, TypeVar, cast
 
 from kvorum_client.database.aio_transaction import AsyncTransaction
 from kvorum_client.database.codecs import encode_value
 from kvorum_client.database.given import KEY_TTL, LEASE_TTL, timeout_of, ttl_of
-from kvorum_client.errors import InvalidRequestError, OutcomeUnknownError, UnavailableError
+from kvorum_client.errors import InvalidRequestError
 from kvorum_client.recipes import jobs
-from kvorum_client.recipes.bridge import monotonic, must_be, must_be_async, on_loop
-from kvorum_client.recipes.jobs import QUEUES, Job, JobLostError, Jobs, QueueStats
+from kvorum_client.recipes.bridge import must_be, must_be_async, on_loop
+from kvorum_client.recipes.jobs import QUEUES, Job, Jobs, QueueStats
 from kvorum_client.recipes.stop import Stop
-from kvorum_client.recipes.taker import Taker, log, persist
+from kvorum_client.recipes.taker import Taker
+from kvorum_client.recipes.worker import Handler, Worker
 from kvorum_client.subspace import Subspace
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Coroutine
+    from collections.abc import Callable, Coroutine
     from types import TracebackType
 
     from kvorum_client.database.aio import AsyncDatabase
@@ -32,7 +31,6 @@ if TYPE_CHECKING:
     from kvorum_client.transaction import Transaction
 
 T = TypeVar("T")
-Handler: TypeAlias = "Callable[[AsyncTransaction, Job], Awaitable[object]]"
 
 KEY_BYTES_MAX: Final = 1000
 
@@ -142,6 +140,9 @@ class AsyncQueue:
             remember: Nor for so many seconds after this one was finished.
             tr: Add it if and when this transaction commits.
         """
+        if value is None:
+            msg = "a job needs a value other than None"
+            raise TypeError(msg)
         stored = encode_value(self.db.codec, (QUEUES, self.name), value)
         delay_s, remember_s = _duration("delay", delay), _duration("remember", remember)
         packed = b"" if key is None else Subspace().pack(key)
@@ -180,14 +181,6 @@ class AsyncQueue:
             if self._closed:
                 await self.close()
 
-    def _held(self, job: Job) -> tuple[bytes, jobs.Record]:
-        must_be(job, Job, "this needs the job that was taken")
-        held = job._held  # noqa: SLF001 - of this package
-        if held is None or not held[0].startswith(self._jobs.space.pack("running")):
-            msg = f"{job!r} is no job that was taken from the queue {self.name!r}"
-            raise ValueError(msg)
-        return held[0], job._record  # noqa: SLF001 - of this package
-
     def finish(self, job: Job, *, tr: AsyncTransaction | None = None) -> Coroutine[Any, Any, None]:
         """
         End a job; with ``tr``, together with the writes of that transaction.
@@ -195,25 +188,25 @@ class AsyncQueue:
         Raises:
             JobLostError: From the commit, which wrote nothing: the job was finished, or went back to the queue.
         """
-        held = self._held(job)
+        claim = self._jobs.claim_of(job)
+        if claim.transaction is not None and claim.transaction is not getattr(tr, "client", None):
+            msg = "work finishes a job itself, together with the handler's writes: just return from the handler"
+            raise ValueError(msg)
 
         async def step(transaction: Transaction) -> None:
-            self._jobs.finish(transaction, *held)
+            self._jobs.finish(transaction, claim)
 
         return self._within(tr, "finish", step)
 
     async def fail(self, job: Job, error: BaseException | str, *, retry: bool = True) -> None:
-        """Have a job tried again later; after its last attempt, or without ``retry``, it becomes a dead letter."""
-        await self.db.client.run(self._failing(job, error, retry=retry))
+        """
+        Have a job tried again later; after its last attempt, or without ``retry``, it becomes a dead letter.
 
-    def _failing(self, job: Job, error: object, *, retry: bool) -> Callable[[Transaction], Awaitable[None]]:
-        held = self._held(job)
-        text = "".join(traceback.format_exception(error)).strip() if isinstance(error, BaseException) else str(error)
-
-        async def step(transaction: Transaction) -> None:
-            self._jobs.fail(transaction, *held, text, retry=retry)
-
-        return step
+        A handler of `work` may call it too, and then writes nothing.
+        """
+        claim = self._jobs.claim_of(job)
+        await self.db.client.run(partial(self._jobs.fail, claim=claim, error=error, retry=retry))
+        claim.failed = True
 
     async def work(self, handler: Handler, *, idle: Seconds | None = None, job_timeout: Seconds | None = None) -> int:
         """
@@ -232,64 +225,13 @@ class AsyncQueue:
         return await self._work(handler, idle, job_timeout, cancel=True)
 
     async def _work(self, handler: Handler, idle: Seconds | None, job_timeout: Seconds | None, *, cancel: bool) -> int:
-        idle_s, finished = timeout_of(idle), 0
-        taker = self._new_taker(ahead=True)
+        worker = Worker(self.db, self.name, self._jobs, self._new_taker(ahead=True))
         if job_timeout is not None:
             if not (timeout_s := _duration("job_timeout", job_timeout)):
                 msg = "job_timeout must be above 0; None is no limit"
                 raise InvalidRequestError(msg)
-            handler = self._limited(taker, handler, timeout_s, cancel=cancel)
-        try:
-            while (job := await taker.take(idle_s)) is not None:
-                finished += await self._handle(taker, job, handler)
-        finally:
-            await on_loop(taker.close())
-        return finished
-
-    def _limited(self, taker: Taker, handler: Handler, seconds: float, *, cancel: bool) -> Handler:
-        """A handler whose job is failed after this time, also if it never returns."""
-
-        async def limited(tr: AsyncTransaction, job: Job) -> None:
-            late = JobLostError(f"job {job.id} was given up: it ran for longer than its job_timeout of {seconds:g} s")
-            end = monotonic() + seconds
-            try:
-                with taker.unless_done(seconds, self._failing(job, late, retry=True)):
-                    async with asyncio.timeout(seconds) if cancel else contextlib.nullcontext():
-                        await handler(tr, job)
-            except Exception as problem:
-                if monotonic() < end:
-                    raise
-                raise late from problem
-            if monotonic() >= end:
-                raise late
-
-        return limited
-
-    async def _handle(self, taker: Taker, job: Job, handler: Handler) -> bool:
-        key, record = self._held(job)
-        begun = handled = False
-
-        async def body(tr: AsyncTransaction) -> None:
-            nonlocal begun, handled
-            if begun:  # perhaps because the job was lost
-                self._jobs.finish(tr.client, key, record)
-                await tr.client.check_required()
-            begun, handled = True, False
-            await handler(tr, job)
-            self._jobs.finish(tr.client, key, record, taker.recent_claim)
-            handled = True
-
-        try:
-            await self.db.run(body)
-        except Exception as problem:  # noqa: BLE001 - whatever a handler raises fails its job
-            log.warning("queue %r: attempt %d of job %s failed", self.name, job.attempt, job.id, exc_info=problem)
-            if handled and isinstance(problem, UnavailableError | OutcomeUnknownError):
-                taker.give_back([key])
-            else:
-                with contextlib.suppress(JobLostError):
-                    await persist(self.db.client, self._failing(job, problem, retry=True), self._stop)
-            return False
-        return True
+            handler = worker.limited(handler, timeout_s, cancel=cancel)
+        return await worker.run(handler, timeout_of(idle))
 
     # --- operators ----------------------------------------------------------------------------------------------------
 

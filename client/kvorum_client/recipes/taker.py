@@ -17,10 +17,11 @@ from kvorum_client.database.renewal import PAUSE_S, KeptLease, the_loop
 from kvorum_client.errors import ConflictError, HistoryGoneError, KvorumError, LeaseNotFoundError
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.bridge import monotonic, on_loop, sleep
+from kvorum_client.recipes.stop import outlasted
 from kvorum_client.results import WatchRange
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterator
+    from collections.abc import Awaitable, Callable
 
     from kvorum_client.client import KvorumClient
     from kvorum_client.recipes.stop import Stop
@@ -45,19 +46,6 @@ LEAVE_S: Final = 2.0
 log: Final = logging.getLogger("kvorum")
 
 
-async def persist(client: KvorumClient, step: Callable[[Transaction], Awaitable[object]], stop: Stop) -> None:
-    """Commit a step that does no harm if it is repeated, through any outage."""
-    while True:
-        try:
-            await client.run(step)
-        except KvorumError as problem:
-            if stop.is_set or not problem.transient:
-                raise
-            await sleep(PAUSE_S)
-        else:
-            return
-
-
 class Taker:
     """
     Takes jobs for one thread or task at a time.
@@ -72,6 +60,8 @@ class Taker:
         self._lease: KeptLease | None = None
         self._name = ""
         """Of the worker; each lease gets another."""
+        self._signed = ""
+        """The name under which it is stored as alive."""
         self._claims = 0
         self._random = random.Random(jobs.new_id())
         self._batch_max = BATCH_MAX if ahead else 1
@@ -107,17 +97,20 @@ class Taker:
             try:
                 if (job := await self._next()) is not None or monotonic() >= end:
                     return job
+                if self._signed != self._name:
+                    await self._client.run(self._show_up)
+                    self._signed = self._name
                 await on_loop(self._wait(end))
             except (jobs.JobLostError, HistoryGoneError):
                 pass
             except LeaseNotFoundError:
                 await on_loop(self._end_lease())
             except KvorumError as problem:
-                if not problem.transient or monotonic() >= end:
+                if not outlasted(problem) or monotonic() >= end:
                     raise
                 if not warned:
                     warned = True  # else a wrong URL would look like an empty queue
-                    log.warning("a worker waits until the cluster answers: %s", problem)
+                    log.warning("a worker waits for the cluster: %s", problem)
                 await sleep(PAUSE_S)
         return None
 
@@ -125,14 +118,14 @@ class Taker:
         if monotonic() > self._claimed_at + AHEAD_S:  # before the timer does, if the process was paused
             self._return_spare(self._spare)
         while True:
+            if not self._spare and not await self._claim():
+                return None
             try:
                 key, record = self._spare.popleft()
-            except IndexError:
-                if not await self._claim():
-                    return None
+            except IndexError:  # the timer was faster
                 continue
             try:
-                return await self._jobs.load(self._client.transaction(), record, (key, self))
+                return await self._jobs.load(self._client.transaction(), record, jobs.Claim(key, record, self))
             except BaseException:
                 self.give_back([key])
                 raise
@@ -140,7 +133,8 @@ class Taker:
     async def _tend(self) -> bool:
         """Do one step of what is due, if anything may be; returns whether there may be more."""
         if jobs.wall() >= self._due or monotonic() > self._tended_at + TEND_S:
-            self._due = await self._client.run(self._jobs.tend)
+            idle = self._name if self._claims and self._batch_max > 1 else None  # a caller of `take` may hold jobs
+            self._due = await self._client.run(partial(self._jobs.tend, idle=idle))
             self._tended_at = monotonic()
         return not self._due
 
@@ -176,9 +170,19 @@ class Taker:
         tr.set_read_version(event.version)
         return await self._commit_claim(tr, [(event.key, event.value)])
 
-    async def _commit_claim(self, tr: Transaction, chosen: list[Any]) -> bool:
-        assert self._lease is not None
+    def _sign(self, tr: Transaction) -> None:
+        if self._lease is None:
+            msg = "the worker has given its lease up"
+            raise LeaseNotFoundError(msg)
         self._jobs.sign(tr, self._name, self._lease.id, leases.holder_name())
+
+    async def _show_up(self, tr: Transaction) -> None:
+        """Count among the workers before its first job."""
+        self._jobs.mark_format(tr)
+        self._sign(tr)
+
+    async def _commit_claim(self, tr: Transaction, chosen: list[Any]) -> bool:
+        self._sign(tr)
         spare: deque[tuple[bytes, jobs.Record]] = deque()
         for place, stored in chosen:
             self._claims += 1
@@ -195,6 +199,7 @@ class Taker:
                 self._return_spare(spare)
             raise
         self._spread, self._patience_s = max(self._spread * 0.9, 1), 0
+        self._signed = self._name
         self._spare, self._batch, self._claimed_at = spare, len(spare), monotonic()
         if len(spare) > 1:
             self.loop.call_soon_threadsafe(self.loop.call_later, AHEAD_S, self._return_spare, spare)
@@ -208,20 +213,17 @@ class Taker:
         if keys:
             self.give_back(keys)
 
-    @contextlib.contextmanager
-    def unless_done(self, seconds: float, step: Callable[[Transaction], Awaitable[object]]) -> Iterator[None]:
-        """Commit a step in the background if the block lasts for so long."""
-
-        async def errand() -> None:
-            await asyncio.sleep(seconds)
-            with contextlib.suppress(KvorumError):  # the end of the block makes up for it
-                await persist(self._client, step, self._stop)
-
-        pending = asyncio.run_coroutine_threadsafe(errand(), self.loop)
-        try:
-            yield
-        finally:
-            pending.cancel()
+    async def persist(self, step: Callable[[Transaction], Awaitable[object]]) -> None:
+        """Commit a step that does no harm if it is repeated, through any outage."""
+        while True:
+            try:
+                await self._client.run(step)
+            except KvorumError as problem:
+                if self._stop.is_set or not outlasted(problem):
+                    raise
+                await sleep(PAUSE_S)
+            else:
+                return
 
     def give_back(self, keys: list[bytes]) -> None:
         """Undo claims in the background; it costs their jobs no attempt."""
@@ -229,7 +231,7 @@ class Taker:
 
         async def errand() -> None:
             try:
-                await persist(self._client, step, self._stop)
+                await self.persist(step)
             except KvorumError:
                 await self._end_lease()  # then others bring them back
 
@@ -269,6 +271,8 @@ class Taker:
                         self._announced = event
                     return
             elif event.key.startswith(worker if event.value is None else delayed):
+                if event.key == self._jobs.space.pack(("worker", self._name, "alive")):
+                    self._signed = ""
                 self._due = 0
                 return
 
@@ -285,15 +289,15 @@ class Taker:
         if lease is not None:
             await asyncio.wait((lease.give_up(),), timeout=LEAVE_S)
 
-    async def close(self) -> None:
+    async def close(self, *, died: bool = False) -> None:
         """Put back what it holds, on the loop. If the cluster does not answer soon, the end of the lease does that."""
         self._close_watch()
         self._spare.clear()
         try:
-            if self._claims:
+            if self._claims or self._signed:
                 with contextlib.suppress(KvorumError, TimeoutError):
                     async with asyncio.timeout(LEAVE_S):
-                        await self._client.run(partial(self._jobs.dismiss, worker=self._name, died=False))
+                        await self._client.run(partial(self._jobs.dismiss, worker=self._name, died=died))
         finally:
             for errand in self._errands:
                 errand.cancel()

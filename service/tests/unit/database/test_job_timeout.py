@@ -57,7 +57,7 @@ def test_job_of_a_stuck_thread_goes_to_another_worker(caplog):
         attempt, error = db.get("by")
         assert (attempt, queue.stats()[:5]) == (2, (0, 0, 0, 0, 1))
         assert "JobLostError" in error
-        assert caplog.records[-1].exc_info[0] is kvorum.JobLostError
+        assert [record.exc_info[0] for record in caplog.records] == [kvorum.JobLostError]
         for wrong in (0, -1, "5"):
             with pytest.raises(kvorum.InvalidRequestError, match="job_timeout must be"):
                 queue.work(stuck, job_timeout=wrong)
