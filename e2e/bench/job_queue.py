@@ -1,8 +1,8 @@
 """
 `kvorum.Queue` on three nodes beside RQ's non-forking worker on Redis, in alternating runs.
 
-Redis syncs every write on its primary; RQ does not wait for the replicas. Needs `redis-server` on PATH and the package
-`rq`. Exit status: 0 if all ratios meet their targets, 1 if not.
+Redis syncs every write, and has no replicas. The long queue has a cluster of its own, so that the short one is not in a
+large store. Needs `redis-server` on PATH and the package `rq`. Exit status: 0 if all ratios meet their targets, else 1.
 """
 
 # ruff: noqa: PLC0415 - a worker imports its own queue only
@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import argparse
 import multiprocessing
+import os
 import statistics
 import sys
 import tempfile
@@ -22,6 +23,7 @@ from typing import TYPE_CHECKING, Any, Final
 from clusters import Kvorum, Redis
 
 import kvorum
+from kvorum.testing import stop_all
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -30,6 +32,13 @@ WORKERS: Final = 8
 BATCH: Final = 1000
 SHORT: Final = 1000
 GAP_S: Final = 0.05
+REST_S_MAX: Final = 60.0
+TARGETS: Final = (
+    ("kvorum, 1 worker", "RQ, 1 worker", 1.0),
+    ("kvorum, 8 workers", "RQ, 8 workers", 1.0),
+    ("kvorum, 8 workers", "kvorum, 1 worker", 1.0),
+    ("kvorum, long queue", "kvorum, short queue", 0.8),
+)
 SPAWN: Final = multiprocessing.get_context("spawn")
 
 Span = tuple[float, float, int]
@@ -108,10 +117,10 @@ def idle_worker(url: str, count: int) -> list[float]:
         return waits[1:]
 
 
-def latencies(db: kvorum.Database, url: str, count: int) -> tuple[float, float]:
+def latencies(url: str, count: int) -> tuple[float, float]:
     """Medians of a job's way to an idle worker, and of a plain write, in turns."""
-    queue, writes = kvorum.Queue(db, "idle"), []
-    with ProcessPoolExecutor(1, SPAWN) as pool:
+    with kvorum.connect(url) as db, ProcessPoolExecutor(1, SPAWN) as pool:
+        queue, writes = kvorum.Queue(db, "idle"), []
         waits = pool.submit(idle_worker, url, count)
         queue.put(time.monotonic())
         while not queue.stats().done and not waits.done():
@@ -126,60 +135,79 @@ def latencies(db: kvorum.Database, url: str, count: int) -> tuple[float, float]:
         return statistics.median(waits.result()), statistics.median(writes)
 
 
-def measure(url: str, redis_at: str, options: argparse.Namespace) -> dict[str, float]:
-    """The median of each figure."""
+def url_of(cluster: Kvorum) -> str:
+    """Where its queues are."""
+    return f"kvorum://{','.join(cluster.endpoints)}/bench"
+
+
+def kvorum_rate(cluster: Kvorum, workers: int, jobs: int) -> float:
+    """Put so many jobs behind those that wait, and do as many."""
+    with kvorum.connect(url_of(cluster)) as db:
+        fill(kvorum.Queue(db, "jobs"), jobs)
+    return rate(workers, jobs, kvorum_worker, url_of(cluster), "jobs", jobs)
+
+
+def load(cluster: Kvorum, jobs: int) -> None:
+    """Make the queue long, and wait until the nodes have finished their flushes and compactions."""
+    with kvorum.connect(url_of(cluster)) as db:
+        fill(kvorum.Queue(db, "jobs"), jobs)
+    end = time.monotonic() + REST_S_MAX
+    while time.monotonic() < end:
+        before = sum(cluster.cpu_seconds())
+        time.sleep(2)
+        if sum(cluster.cpu_seconds()) - before < 0.3:
+            return
+    print("the nodes have not come to rest; measuring anyway", flush=True)
+
+
+def measure(cluster: Kvorum, long: Kvorum, redis_at: str, options: argparse.Namespace) -> list[dict[str, float]]:
+    """The rates of each round. Those that are compared follow each other."""
     jobs, few = options.jobs, min(SHORT, options.jobs)
-    runs: dict[str, list[float]] = {}
-    with kvorum.connect(url) as db:
-
-        def ours(name: str, workers: int, count: int) -> float:
-            fill(kvorum.Queue(db, name), count)
-            return rate(workers, count, kvorum_worker, url, name, count)
-
-        fill(kvorum.Queue(db, "long"), options.waiting - few)
-        for _ in range(options.rounds):
-            figures = {
-                "kvorum, 1 worker": ours("jobs", 1, jobs),
-                "RQ, 1 worker": rq_rate(redis_at, 1, jobs),
-                "kvorum, 8 workers": ours("jobs", WORKERS, jobs),
-                "RQ, 8 workers": rq_rate(redis_at, WORKERS, jobs),
-                "kvorum, short queue": ours("jobs", 1, few),
-                "kvorum, long queue": ours("long", 1, few),
-            }
-            print("jobs/s:", "; ".join(f"{name} {figure:,.0f}" for name, figure in figures.items()), flush=True)
-            for name, figure in figures.items():
-                runs.setdefault(name, []).append(figure)
-        wait_s, write_s = latencies(db, url, options.puts)
-    print(f"a job reaches an idle worker in {wait_s * 1000:.2f} ms; a write takes {write_s * 1000:.2f} ms")
-    return {name: statistics.median(each) for name, each in runs.items()} | {"writes": wait_s / write_s}
+    load(long, options.waiting - few)
+    rounds = []
+    for _ in range(options.rounds):
+        rates = {
+            "RQ, 1 worker": rq_rate(redis_at, 1, jobs),
+            "kvorum, 1 worker": kvorum_rate(cluster, 1, jobs),
+            "kvorum, 8 workers": kvorum_rate(cluster, WORKERS, jobs),
+            "RQ, 8 workers": rq_rate(redis_at, WORKERS, jobs),
+            "kvorum, short queue": kvorum_rate(cluster, 1, few),
+            "kvorum, long queue": kvorum_rate(long, 1, few),
+        }
+        said = "; ".join(f"{name} {each:,.0f}" for name, each in rates.items())
+        print(f"jobs/s: {said}; load average {os.getloadavg()[0]:.1f}", flush=True)
+        rounds.append(rates)
+    return rounds
 
 
 def main() -> int:
     """Measure, and print the ratios."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--jobs", type=int, default=4000, help="of one run")
+    parser.add_argument("--jobs", type=int, default=2000, help="of one run")
     parser.add_argument("--waiting", type=int, default=500_000, help="jobs in the long queue; the short one has 1,000")
-    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--rounds", type=int, default=5)
     parser.add_argument("--puts", type=int, default=100, help="for the idle worker")
     parser.add_argument("--dir", help="for the data; by default the temporary folder")
     options = parser.parse_args()
     with (
         tempfile.TemporaryDirectory(dir=options.dir) as folder,
         Kvorum(Path(folder)) as cluster,
+        Kvorum(Path(folder) / "long") as long,
         Redis(Path(folder)) as redis,
     ):
-        found = measure(f"kvorum://{','.join(cluster.endpoints)}/bench", redis.leader, options)
-    met = []
-    for ours, other, least in (
-        ("kvorum, 1 worker", "RQ, 1 worker", 1.0),
-        ("kvorum, 8 workers", "RQ, 8 workers", 1.0),
-        ("kvorum, 8 workers", "kvorum, 1 worker", 1.0),
-        ("kvorum, long queue", "kvorum, short queue", 0.8),
-    ):
-        met.append((ratio := found[ours] / found[other]) >= least)
-        print(f"{ours} ({found[ours]:,.0f}) / {other} ({found[other]:,.0f}): {ratio:.2f}, at least {least}")
-    print(f"write latencies until an idle worker has a job: {found['writes']:.2f}, at most 3")
-    return 0 if all(met) and found["writes"] <= 3 else 1
+        redis_at = redis.leader
+        stop_all(redis.nodes[1:])  # RQ would not wait for them, and they would take its CPU and its disk
+        rounds = measure(cluster, long, redis_at, options)
+        wait_s, write_s = latencies(url_of(cluster), options.puts)
+    met = wait_s <= 3 * write_s
+    for ours, other, least in TARGETS:
+        ratios = sorted(rates[ours] / rates[other] for rates in rounds)
+        met &= (ratio := statistics.median(ratios)) >= least
+        pair = " / ".join(f"{name} ({statistics.median(r[name] for r in rounds):,.0f})" for name in (ours, other))
+        print(f"{pair}: {ratio:.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f}), at least {least}")
+    pair = f"a job's way to an idle worker ({wait_s * 1000:.2f} ms) / a write ({write_s * 1000:.2f} ms)"
+    print(f"{pair}: {wait_s / write_s:.2f}, at most 3")
+    return 0 if met else 1
 
 
 if __name__ == "__main__":
