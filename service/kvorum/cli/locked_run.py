@@ -7,6 +7,7 @@ import contextlib
 import os
 import signal
 import subprocess
+import sys
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
@@ -16,7 +17,7 @@ from kvorum.cli.output import client_errors, fail, note, say_waiting, usage_erro
 from kvorum.core.exit_codes import ExitCode
 from kvorum_client import InvalidRequestError, KvorumError, LeaseLostError
 from kvorum_client.database.aio import open_database
-from kvorum_client.database.leases import LOCK, holder_name
+from kvorum_client.database.leases import LOCK
 from kvorum_client.database.url import parse
 
 if TYPE_CHECKING:
@@ -39,7 +40,7 @@ LOOK_S: Final = 0.02
 """How often it is asked whether a group has ended; nothing tells."""
 
 ASK_S: Final = 1.0
-"""How long a message may wait for its details, and a user at a terminal for a message."""
+"""How long a message may wait for its details."""
 
 CANNOT_RUN, NOT_FOUND, BY_SIGNAL = 126, 127, 128
 """Exit codes, as shells have them."""
@@ -64,24 +65,17 @@ def run_locked(
                 lock = db.lock(key, ttl=ttl_s, timeout=wait_s)
             except (InvalidRequestError, TypeError, ValueError) as problem:
                 usage_error(str(problem))
-            return await _Run(command, kill_after_s).under(db, lock)
+            return await _Run(command, kill_after_s).under(db, lock, tell=wait_s != 0 and sys.stderr.isatty())
 
     with client_errors():
         return asyncio.run(connected())
 
 
-async def _who_holds(lock: AsyncLock) -> str:
+async def _holder(lock: AsyncLock) -> str | None:
     with contextlib.suppress(KvorumError, TimeoutError):
         if holder := await asyncio.wait_for(lock.holder(), ASK_S):
-            return f"somebody else holds the lock: {holder.name}"
-    return "somebody else holds the lock"
-
-
-async def _tell_of_wait(lock: AsyncLock) -> None:
-    await asyncio.sleep(ASK_S)
-    with contextlib.suppress(KvorumError):
-        if (holder := await lock.holder()) and holder.name != holder_name():
-            say_waiting(f"the lock is held by {holder.name}")
+            return holder.name
+    return None
 
 
 class _Run:
@@ -97,26 +91,26 @@ class _Run:
         """Which one that was."""
         self._code: int | None = None
 
-    async def under(self, db: AsyncDatabase, lock: AsyncLock) -> int:
+    async def under(self, db: AsyncDatabase, lock: AsyncLock, *, tell: bool) -> int:
         loop = asyncio.get_running_loop()
         for number in PASSED_ON:
             if signal.getsignal(number) != signal.SIG_IGN:  # as under nohup; the command inherits that
                 loop.add_signal_handler(number, self._on_signal, number)
         # Stopped, this process would lose the lock while the command goes on.
         loop.add_signal_handler(signal.SIGTSTP, note, "a command that holds a lock cannot be suspended")
-        telling = asyncio.create_task(_tell_of_wait(lock))
         try:
+            if tell and (holder := await _holder(lock)):
+                say_waiting(f"the lock is held by {holder}")
             async with lock:
-                telling.cancel()
                 self._waiting = None
                 await self._run(lock.token)
         except asyncio.CancelledError:
             return BY_SIGNAL + self._signal
         except TimeoutError as problem:
-            telling.cancel()
             self._waiting = None
             if str(problem) == LOCK.taken:
-                fail(await _who_holds(lock), ExitCode.LOCK_BUSY)
+                holder = await _holder(lock)
+                fail("somebody else holds the lock" + (f": {holder}" if holder else ""), ExitCode.LOCK_BUSY)
             await db.client.ping(timeout_s=ASK_S)  # its error names the nodes, and what is wrong with them
             fail(str(problem), ExitCode.NO_CLUSTER)
         except LeaseLostError as problem:

@@ -65,7 +65,7 @@ class QueueCommand(ProgramKeyCommand):
         """Print dead letters."""
 
         async def work(db: AsyncDatabase) -> int:
-            letters = []
+            letters: list[dict[str, Any]] = []
             async for job in _dead_letters(await _existing(db, name)):
                 if 0 < limit == len(letters):
                     note(f"there are more dead letters than these {limit:,}: --limit 0 shows all")
