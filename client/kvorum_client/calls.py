@@ -79,6 +79,7 @@ _METHODS: Final = {
     "renewLease": ("RenewLease", CallKind.RENEWAL),
     "revokeLease": ("RevokeLease", CallKind.WRITE),
     "listLeases": ("ListLeases", _READ),
+    "authenticate": ("Authenticate", CallKind.LOCAL),  # only to check a token: a connection shows its own by itself
     "getClusterHealth": ("GetClusterHealth", CallKind.LOCAL),
     "getStatus": ("GetStatus", CallKind.LOCAL),
     "watch": ("Watch", CallKind.LOCAL),  # only for what has happened; whoever waits for changes takes a `watch.Watch`

@@ -603,9 +603,13 @@ struct GetNodeInfoResponse {
 
 struct GetStatusRequest {
   1: optional string auth_token,
+  43: optional bool with_overview,
 }
 
-/** `cluster_id` is hexadecimal, and empty while the node belongs to no cluster. A restored cluster has a new one. */
+/**
+ * `cluster_id` is hexadecimal, and empty while the node belongs to no cluster. A restored cluster has a new one.
+ * `overview`, if asked for, is JSON for the console: checks, sizes and recent traffic.
+ */
 struct GetStatusResponse {
   1: required bool success,
   2: optional string error,
@@ -623,6 +627,7 @@ struct GetStatusResponse {
   14: optional i64 uptime_seconds,
   33: optional string cluster_id,
   38: optional i32 cluster_version,
+  44: optional string overview,
 }
 
 // --- the service ---------------------------------------------------------------------------------------------------

@@ -6,19 +6,13 @@ What needs no quotes has none, and everything that is shown can be given back as
 
 from __future__ import annotations
 
-import ast
 import json
 import re
-from typing import TYPE_CHECKING, Any, Final, NoReturn
-from uuid import UUID
+from typing import Any, Final, NoReturn
 
-from kvorum_client.tuples import SingleFloat, Versionstamp
+from kvorum_client.notation import read_key, show_key
 
-if TYPE_CHECKING:
-    from kvorum_client.subspace import Key
-
-_TYPES: Final = {"UUID": UUID, "SingleFloat": SingleFloat, "Versionstamp": Versionstamp}
-"""What a tuple may hold beside Python's literals."""
+__all__ = ["read_json", "read_key", "show_json", "show_key"]
 
 _LIKE_JSON: Final = re.compile(
     r"""
@@ -29,39 +23,6 @@ _LIKE_JSON: Final = re.compile(
     re.VERBOSE | re.DOTALL,
 )
 """The beginning of what is meant as JSON."""
-
-
-def read_key(text: str) -> Key:
-    """
-    Take a text in parentheses for a tuple, as Python writes it, and any other for a string.
-
-    Raises:
-        ValueError: It begins with a parenthesis and is no such tuple.
-    """
-    if not text.startswith("("):
-        return text
-    try:
-        key: Key = _element(ast.parse(text, mode="eval").body)
-    except (ValueError, TypeError, SyntaxError, RecursionError, MemoryError):
-        msg = f"{text[:40]!r} is no tuple as Python writes it, such as ('user', 42)"
-        raise ValueError(msg) from None
-    return key
-
-
-def _element(node: ast.expr) -> Any:
-    if isinstance(node, ast.Tuple):
-        return tuple(map(_element, node.elts))
-    if isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id in _TYPES:
-        named = {str(keyword.arg): _element(keyword.value) for keyword in node.keywords}
-        return _TYPES[node.func.id](*map(_element, node.args), **named)
-    return ast.literal_eval(node)
-
-
-def show_key(key: Key) -> str:
-    """Inverse of `read_key`, on one line."""
-    if isinstance(key, str) and key.isprintable() and not key.startswith("("):
-        return key
-    return repr(key if type(key) is tuple else (key,))
 
 
 def read_json(text: str) -> Any:

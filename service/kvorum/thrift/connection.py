@@ -183,12 +183,13 @@ class Connection(asyncio.Protocol):
         "used_s",
     )
 
-    def __init__(self, host: Host, secured: Secured | None = None) -> None:
+    def __init__(self, host: Host, secured: Secured | None = None, relayed_for: str = "") -> None:
+        """``relayed_for``: the address of whoever asks through another port, which has seen to the encryption."""
         self._host = host
         self.secured = secured
         """The client's certificate, and the socket below the encryption; None on a plain connection."""
         self.edge = host.edge
-        self._routes = host.routes if secured is not None else host.plain_routes
+        self._routes = host.routes if secured is not None or relayed_for else host.plain_routes
         self._loop = host.loop
         self._transport: asyncio.Transport | None = None
         self._calls: deque[Call] = deque()
@@ -229,7 +230,7 @@ class Connection(asyncio.Protocol):
         self.closed = False
         self.received = 0.0
         """When bytes last came, on the edge's clock."""
-        self.address = ""
+        self.address = relayed_for
         shown = None if secured is None else secured.certificate
         self.proofs = () if shown is None else proofs_of_certificate(shown)
         self.proven_until = math.inf
@@ -249,7 +250,7 @@ class Connection(asyncio.Protocol):
         self._source.set_write_buffer_limits(high=UNREAD_BYTES_MAX)
         self.received = self.edge.clock()
         peer = transport.get_extra_info("peername")
-        self.address = str(peer[0]) if peer else ""
+        self.address = str(peer[0]) if peer else self.address
         self.refresh_rights()
         if not self._host.opened(self):
             self._draining = self.marked = True

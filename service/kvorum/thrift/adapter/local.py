@@ -161,8 +161,10 @@ class StatusCall(ForEverybody, LocalCall):
 
     __slots__ = ()
 
-    def answer(self, fields: Mapping[str, object]) -> Mapping[str, object]:  # noqa: ARG002 - the token is ignored
+    def answer(self, fields: Mapping[str, object]) -> Mapping[str, object]:
         """Ask routing."""
         edge = self.connection.edge
         status = diagnostics.status(edge.routing.report())
+        if fields["with_overview"] is True and edge.overview is not None:
+            status = {**status, "overview": edge.overview()}
         return {"success": True, "server_version": __version__, "cluster_version": edge.state.cluster_version, **status}

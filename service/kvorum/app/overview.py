@@ -1,0 +1,109 @@
+"""
+What a node tells a console about itself: checks, sizes, and its traffic of the last five minutes.
+
+Anybody who reaches the client port may ask, also without a quorum. So it names no key, user or file.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+from bisect import bisect_left
+from collections import deque
+from itertools import accumulate
+from typing import TYPE_CHECKING, Any, Final
+
+from kvorum.core.errors import ErrorCode
+from kvorum.core.operations import REQUEST_CLASS, RequestClass
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+    from kvorum.consensus.consensus import Consensus
+    from kvorum.thrift.adapter.edge import Edge
+
+STEP_S: Final = 2.0
+SAMPLES: Final = 150
+KEPT_S: Final = 0.25
+"""How long the same answer is given, so that asking often costs little."""
+
+_FAILURES: Final = (ErrorCode.UNAVAILABLE, ErrorCode.OVERLOADED, ErrorCode.TIMEOUT, ErrorCode.INTERNAL)
+"""The cluster's own; a conflict or a bad argument is none."""
+_FROM_STATUS: Final = ("checks", "advice", "waits_for", "algorithm", "engine")
+
+
+class Overview:
+    """See the module text."""
+
+    def __init__(
+        self,
+        consensus: Consensus,
+        edge: Edge,
+        status: Callable[[], Mapping[str, Any]],
+        sizes: Callable[[], Mapping[str, int]],
+    ) -> None:
+        self._consensus, self._edge, self._status, self._sizes = consensus, edge, status, sizes
+        # A watch mostly waits, and status calls are no traffic.
+        kinds = {name: kind for name, kind in REQUEST_CLASS.items() if kind != RequestClass.LOCAL and name != "watch"}
+        self._counted = [edge.methods[name] for name in kinds]
+        self._writes = [edge.methods[name] for name, kind in kinds.items() if kind == RequestClass.WRITE]
+        self._samples: deque[tuple[float | None, ...]] = deque(maxlen=SAMPLES)
+        """Commits, requests and failures a second; median and 99th percentile in milliseconds. The newest last."""
+        self._totals, self._sampled_at = self._count(), consensus.clock()
+        self._text, self._written_at = "", -math.inf
+
+    def _count(self) -> list[int]:
+        """Commits, requests, failures, and then the buckets of latency."""
+        return [
+            sum(method.ok for method in self._writes),
+            sum(method.ok + method.failures for method in self._counted),
+            sum(method.failed.get(code, 0) for method in self._counted if method.failed for code in _FAILURES),
+            *map(sum, zip(*(method.latency.counts for method in self._counted), strict=True)),
+        ]
+
+    def look(self) -> None:
+        """Take a sample if one is due; after a pause of the process, the same for each step that it missed."""
+        now = self._consensus.clock()
+        steps = int((now - self._sampled_at) / STEP_S)
+        if not steps:
+            return
+        before, self._totals = self._totals, self._count()
+        self._sampled_at += steps * STEP_S
+        new = [total - earlier for total, earlier in zip(self._totals, before, strict=True)]
+        rates = (round(count / steps / STEP_S, 1) for count in new[:3])
+        bounds = self._counted[0].latency.bounds
+        sample = (*rates, _percentile_ms(bounds, new[3:], 0.5), _percentile_ms(bounds, new[3:], 0.99))
+        self._samples.extend([sample] * min(steps, SAMPLES))
+
+    def text(self) -> str:
+        """All of it as JSON."""
+        now = self._consensus.clock()
+        if now - self._written_at >= KEPT_S:
+            self._text, self._written_at = json.dumps(self._fields(), separators=(",", ":")), now
+        return self._text
+
+    def _fields(self) -> dict[str, Any]:
+        status = self._status()
+        access, backup = status.get("access", {}), status["last_backup"]
+        return {
+            **{name: status[name] for name in _FROM_STATUS if name in status},
+            **self._sizes(),
+            "closed": access.get("closed", self._edge.state.access.closed),
+            "closed_wanted": access.get("closed_wanted", False),
+            "access_problems": len(access.get("problems", ())),
+            "last_backup": backup and {"time_ms": backup["time_ms"], "bytes": backup["bytes"]},
+            "applied": {node: report.applied_index for node, report in self._consensus.contacts.reports.items()},
+            "step_s": STEP_S,
+            "traffic": list(self._samples),
+        }
+
+
+def _percentile_ms(bounds: Sequence[float], counts: Sequence[int], share: float) -> float | None:
+    """Interpolated within its bucket, as Prometheus does; None without any call."""
+    running = list(accumulate(counts))
+    if not running[-1]:
+        return None
+    rank = share * running[-1]
+    place = bisect_left(running, rank)
+    low, high = bounds[place - 1] if place else 0.0, bounds[min(place, len(bounds) - 1)]
+    return round(1000 * (high - (high - low) * (running[place] - rank) / counts[place]), 3)
