@@ -19,6 +19,7 @@ RUN pip --disable-pip-version-check --python /opt/kvorum/bin/python install --no
 COPY pyproject.toml README.md LICENSE ./
 COPY client client
 COPY service service
+COPY docs/operations/runbooks.md docs/operations/
 RUN pip --disable-pip-version-check --python /opt/kvorum/bin/python install --no-cache-dir --no-deps .
 
 # Delete what isn't needed at run time: tests, sources of compiled modules, and the asyncio version of the Kubernetes

@@ -43,7 +43,7 @@ nav = [
   { "Start" = ["index.md", { "First steps" = "start.md" }] },
   { "Use" = ["client.md", "queues.md", "recipes.md", "frameworks.md", "data-modelling.md", "migrate.md",
     "reference.md", "contract.md"] },
-  { "Operate" = [OPERATIONS, "security.md"] },
+  { "Operate" = ["console.md", OPERATIONS, "security.md"] },
   { "Evaluate" = ["guarantees.md", "performance.md", "benchmark.md", "testing.md", "changes.md"] },
   { "Develop" = ["contributing.md", "architecture.md", "design.md", "glossary.md", { "Formats" = [FORMATS] }] },
 ]
@@ -65,7 +65,7 @@ scheme = "slate"
 def site_pages() -> dict[Path, Path]:
     """Every page and picture, and the style sheet: its file in the repository, and its path on the site."""
     docs = ROOT / "docs"
-    files = sorted([*docs.rglob("*.md"), *docs.rglob("*.svg"), docs / "site.css"])
+    files = sorted([*docs.rglob("*.md"), *docs.rglob("*.svg"), *docs.rglob("*.png"), docs / "site.css"])
     return {path: path.relative_to(docs) for path in files} | {
         ROOT / name: Path(place) for name, place in ELSEWHERE.items()
     }

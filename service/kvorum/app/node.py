@@ -32,6 +32,7 @@ from kvorum.app.metrics import (
     store_metrics,
     volume_metrics,
 )
+from kvorum.app.overview import Overview
 from kvorum.app.quota import StoreQuota
 from kvorum.app.rooms import connect_rooms
 from kvorum.cluster.birth import Listed
@@ -76,7 +77,7 @@ if TYPE_CHECKING:
     from kvorum.core.ids import Index, NodeId
     from kvorum.core.ports import EngineStatistics, StorageEngine
     from kvorum.kubernetes.credentials import Follower
-    from kvorum.observe.http import ObserveServer
+    from kvorum.observe.http import ObserveServer, Pages
 
 STOP_GRACE_S = 5.0
 """How long a stopping node answers what is under way: well inside Kubernetes' default grace of 30 s."""
@@ -152,6 +153,8 @@ class Node:
         self._connect_parts()
         self.encryption = Encryption.of(settings, self.server, self.links)
         self.pauses = CollectorPauses()
+        self._overview = Overview(self.consensus, self.server.edge, self.status, self._sizes)
+        self.server.edge.overview = self._overview.text
         self._warning = ALGORITHMS[settings.consensus.algorithm].warning
         self.started = False
         """Whether the ports are open. The log may still be replayed: readiness tells."""
@@ -234,6 +237,10 @@ class Node:
         figures = self.engine.statistics()
         return replace(figures, keys=self.executor.estimate_live_keys(figures.keys))
 
+    def _sizes(self) -> dict[str, int]:
+        figures = self._store_statistics()
+        return {"keys": figures.keys, "bytes": figures.bytes_on_disk, "quota_bytes": self.quota.limit_bytes}
+
     def _listed(self) -> Listed:
         if self.scaler is not None:
             listed = self.scaler.listed
@@ -264,12 +271,13 @@ class Node:
             staging=self.stores,
         )
 
-    async def start(self, *, listen: bool = True) -> None:
+    async def start(self, *, listen: bool = True, pages: Pages | None = None) -> None:
         """
         Join the cluster and open the ports.
 
         Args:
             listen: False for a node inside somebody's program: clients are given to `server` by hand.
+            pages: What else the HTTP port serves.
 
         Raises:
             StartupError: A port is taken, or the directory does not fit the cluster.
@@ -300,6 +308,7 @@ class Node:
                 callers=http_callers(self.settings, access),
                 connections_max=http_max(self.descriptors),
                 entrance=(lambda accept: accept) if self.encryption is None else self.encryption.http_entrance,
+                pages=pages,
             )
             await self.http.start()
         elif self.settings.access.file is not None or self.settings.cluster.form_closed:
@@ -503,6 +512,7 @@ class Node:
         self.consensus.manager.space_changed(Silence.RESERVE_USED, enough)
         if self.quota.on:
             self._watch_quota()
+        self._overview.look()
         now = self._loop.time()
         if self.consensus.applier.has_space or not self.space.ample:
             self._store_stuck_since = None

@@ -26,9 +26,11 @@ from kvorum.core.exit_codes import ExitCode
 from kvorum.observe.logging import configure_logging, stop_logging
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
+    from kvorum.app.node import Node
     from kvorum.config.settings import Settings
+    from kvorum.observe.http import Pages
 
 SWITCH_INTERVAL_S: Final = 0.0005
 """With CPython's default of 5 ms, a busy event loop would delay the report of a finished fsync by that long."""
@@ -67,7 +69,7 @@ def _unhandled(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
     die(context.get("exception") or RuntimeError(str(context.get("message"))))
 
 
-async def _live(settings: Settings, warnings: Sequence[str]) -> None:
+async def _live(settings: Settings, warnings: Sequence[str], pages: Callable[[Node], Pages] | None) -> None:
     loop = asyncio.get_running_loop()
     loop.set_exception_handler(_unhandled)
     for warning in warnings:
@@ -88,7 +90,7 @@ async def _live(settings: Settings, warnings: Sequence[str]) -> None:
     if node is None:
         log.info("stopped", node_id=settings.node_id)
         return
-    await node.start()
+    await node.start(pages=None if pages is None else pages(node))
     gc.collect()
     gc.freeze()
     gc.set_threshold(*GC_THRESHOLD)
@@ -99,9 +101,9 @@ async def _live(settings: Settings, warnings: Sequence[str]) -> None:
     log.info("stopped", node_id=settings.node_id)
 
 
-def run(settings: Settings, warnings: Sequence[str] = ()) -> int:
+def run(settings: Settings, warnings: Sequence[str] = (), pages: Callable[[Node], Pages] | None = None) -> int:
     """
-    Run a node until SIGTERM or SIGINT.
+    Run a node until SIGTERM or SIGINT; ``pages`` gives what else its HTTP port serves.
 
     Returns:
         The exit code: 0 after a clean stop, 1 if it could not start (the reason is on stderr).
@@ -114,7 +116,7 @@ def run(settings: Settings, warnings: Sequence[str] = ()) -> int:
         sys.setswitchinterval(SWITCH_INTERVAL_S)
         with contextlib.suppress(AttributeError):  # only glibc has it
             ctypes.CDLL(None).mallopt(_M_MMAP_THRESHOLD, MMAP_BYTES)
-        uvloop.run(_live(settings, warnings))
+        uvloop.run(_live(settings, warnings, pages))
     except KvorumError as error:
         print(f"kvorum: {error}", file=sys.stderr)
         return ExitCode.FAILED

@@ -9,6 +9,7 @@ import typer
 from typer.core import TyperGroup
 
 from kvorum.cli.access_commands import access, grant, revoke, role, user
+from kvorum.cli.console_command import console
 from kvorum.cli.export_commands import export, import_keys
 from kvorum.cli.lease_commands import lease
 from kvorum.cli.lock_command import LockCommand, lock
@@ -74,6 +75,7 @@ app.add_typer(role, name="role")
 app.command()(grant)
 app.command()(revoke)
 app.command(cls=LockCommand)(lock)
+app.command()(console)
 app.command()(export)
 app.command("import")(import_keys)
 

@@ -81,6 +81,7 @@ def run_demo(*, writes: int, writers: int, algorithm: str, engine: str, keep: bo
         if name not in known:
             fail(f"there is no {kind} {name}: this release has {', '.join(known)}")
     settings = f'engine = "{engine}"\n[consensus]\nalgorithm = "{algorithm}"\n'
+    settings += '[console]\nkeys = "anyone"\nlocal_only = true\n'
     title = f"kvorum demo with {algorithm} and {engine}"
     demo = _from_start_to_end(console(), title, settings, writes=writes, writers=writers, keep=keep)
     raise SystemExit(asyncio.run(demo))
@@ -297,6 +298,7 @@ def _print_way_round(terminal: Console, cluster: LocalCluster) -> None:
     first = cluster.nodes[0]
     lines = [
         "The nodes keep running. Look around:",
+        f"  in a browser: http://{first.http_endpoint}/console/",
         f"  kvorum status --endpoints {endpoints}",
         f"  kvorum range --endpoints {endpoints} demo/ demo0 --limit 5",
         f"  kvorum set --endpoints {endpoints} hello world",

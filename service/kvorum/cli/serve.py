@@ -26,6 +26,7 @@ def serve(
     """Run a node until it is told to stop."""
     from kvorum.app.run import run
     from kvorum.config.load import Flags, load_settings
+    from kvorum.console import on_node
     from kvorum.core.errors import StartupError
 
     flags = Flags(
@@ -41,7 +42,7 @@ def serve(
         settings, warnings = load_settings(config_file=config, environment=os.environ, flags=flags)
     except StartupError as problem:
         fail(str(problem))
-    raise SystemExit(run(settings, warnings))
+    raise SystemExit(run(settings, warnings, on_node))
 
 
 def check_config(config: Path | None, node_id: int | None) -> NoReturn:

@@ -169,6 +169,19 @@ class Http(Section):
     """Who may change members, move the leader, cut the log and take snapshots. Anybody may read status and metrics."""
 
 
+class Console(Section):
+    """Who sees data in the console on the HTTP port. The state of the cluster is shown to anybody."""
+
+    keys: Annotated[Literal["users", "anyone", "nobody"], BeforeValidator(_lower)] = "users"
+    """`users`: those who log in to a closed cluster. `anyone`: also others, with the rights that everybody has."""
+    local_only: bool = False
+    """Only requests from this machine, such as through a port-forward, get data."""
+    hosts: Annotated[
+        tuple[Annotated[str, Field(pattern=r"^[A-Za-z0-9._-]+$")], ...], Field(description="a list of host names")
+    ] = ()
+    """Further names by which a browser may call this node without a login."""
+
+
 File = Annotated[str, Field(pattern=r"^[^\x00]+$")]
 
 
@@ -347,6 +360,7 @@ class Settings(BaseModel):
     routing: Routing = Routing()
     faults: Faults = Faults()
     http: Http = Http()
+    console: Console = Console()
     tls: Tls = Tls()
     discovery: Discovery = Discovery()
     access: Access = Access()

@@ -95,7 +95,7 @@ class Callers:
         return None if _is_on_socket(request) else await self._refusal_by_address(request, stale=stale)
 
     async def _refusal_by_address(self, request: web.Request, *, stale: bool) -> Refusal | None:
-        why = self._not_local(request) if self._allowed == LOCAL else None
+        why = self.not_local(request) if self._allowed == LOCAL else None
         if why is None and not self._closed() and (unsure := await self._catch_up(stale=stale)) is not None:
             return unsure
         if self._closed():
@@ -123,7 +123,7 @@ class Callers:
         token = _token(request) or ""
         return self._administrator(token) or (self._saver(token) if request.path in _BACKUP_PATHS else None)
 
-    def _not_local(self, request: web.Request) -> str | None:
+    def not_local(self, request: web.Request) -> str | None:
         """Why a request does not count as coming from this machine; None if it does."""
         transport = request.transport
         if transport is None:
@@ -135,9 +135,9 @@ class Callers:
         if passed_on is not None:
             return f"was passed on by a proxy (header {passed_on})"
         host = request.headers.get("Host", "localhost")
-        return None if self._is_own(host) else f"asks for {host[:100]!r}, which is no name of this machine"
+        return None if self.is_own(host) else f"asks for {host[:100]!r}, which is no name of this machine"
 
-    def _is_own(self, host: str) -> bool:
+    def is_own(self, host: str) -> bool:
         """Whether the Host header is a name of this machine, or any address: DNS rebinding works only with names."""
         try:
             name = urlsplit(f"//{host}").hostname or ""

@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from kvorum.observe.admin import AdminOperations
 
     Accept = Callable[[], asyncio.Protocol]
+    Pages = Callable[[web.Application], None]
 
 _STOP_SECONDS = 1.0
 
@@ -81,6 +82,7 @@ class ObserveServer:
         callers: Callers | None = None,
         connections_max: int = 256,
         entrance: Callable[[Accept], Accept] = lambda accept: accept,
+        pages: Pages | None = None,
     ) -> None:
         """
         Store the functions that give the answers.
@@ -99,6 +101,7 @@ class ObserveServer:
             callers: Who may do more than list the members; None: only the machine itself.
             connections_max: With more, a new connection replaces another one (`crowding`).
             entrance: Stands before what makes the protocols of new connections: for TLS.
+            pages: Adds further routes.
         """
         self.port = port
         self._host = host or None
@@ -112,6 +115,7 @@ class ObserveServer:
         self._connections_max = connections_max
         self._busy: set[web.RequestHandler] = set()
         self._entrance = entrance
+        self._pages = pages
         self._runner: web.AppRunner | None = None
         self._listeners: list[asyncio.Server] = []
 
@@ -138,6 +142,8 @@ class ObserveServer:
             application.router.add_get("/state-hash", self._answer_state_hash)
         if self._admin is not None:
             self._admin.add_to(application)
+        if self._pages is not None:
+            self._pages(application)
         runner = web.AppRunner(application, handle_signals=False, shutdown_timeout=_STOP_SECONDS)
         await runner.setup()
         self._runner = runner
@@ -264,8 +270,8 @@ body {{ font: 15px/1.5 system-ui, sans-serif; max-width: 60rem; margin: 2rem aut
 table {{ border-collapse: collapse; margin: 0 0 1.5rem }}
 td, th {{ text-align: left; padding: .2rem 1rem .2rem 0; border-bottom: 1px solid #dde2ea; vertical-align: top }}
 </style></head><body><h1>{title}</h1>
-<p><b>{verdict}</b> &middot; <a href="/readyz?verbose">checks</a> &middot; <a href="/metrics">metrics</a>
-&middot; <a href="/status">status as JSON</a></p>
+<p><b>{verdict}</b> &middot; <a href="console/">console</a> &middot; <a href="/readyz?verbose">checks</a>
+&middot; <a href="/metrics">metrics</a> &middot; <a href="/status">status as JSON</a></p>
 {tables}</body></html>
 """
 

@@ -116,6 +116,12 @@ class Rights:
             return None
         return self._refusal(right, family)
 
+    def readable(self, family: bytes) -> list[tuple[bytes, bytes | None]]:
+        """The ranges of a family that may be read, in order."""
+        parts = (self._spans[Right.READ].get(family, NOTHING), self._everywhere[Right.READ])
+        joined = Spans(span for part in parts for span in zip(part.begins, part.ends, strict=True))
+        return list(zip(joined.begins, joined.ends, strict=True))
+
     def some(self, *rights: str) -> Refusal | None:
         """Why something is refused that needs one of these rights, anywhere."""
         if any(spans.begins for right in rights for spans in self._spans[right].values()):

@@ -1,0 +1,105 @@
+"""Passes each request of the page to the function that answers it, and turns errors into words."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Any, Final
+
+import structlog
+
+from kvorum.console import coordination, edits, history, keys
+from kvorum.console.cluster import ClusterView
+from kvorum.console.question import Question
+from kvorum.console.source import RefusedError
+from kvorum_client.errors import (
+    KvorumError,
+    NotOfferedError,
+    OutcomeUnknownError,
+    PermissionDeniedError,
+    UnavailableError,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from kvorum.console.source import Source, Visitor
+
+    Answer = Callable[[Question], Awaitable[dict[str, Any]]]
+
+RUNNING_MAX: Final = 6
+"""Requests for data that are worked on together; each can hold a reply of 8 MiB."""
+
+log = structlog.get_logger("kvorum.audit")
+
+
+async def _session(question: Question) -> dict[str, Any]:
+    return {"user": question.session.user}
+
+
+_READS: Final[dict[str, Answer]] = {
+    "session": _session,
+    "keys": keys.page,
+    "search": keys.search,
+    "key": keys.key,
+    "count": keys.count,
+    "changes": history.changes,
+    "history": history.earlier_values,
+    "earlier": history.earlier_value,
+    "locks": coordination.locks,
+    "leases": coordination.leases,
+    "find-queues": coordination.find_queues,
+    "queue": coordination.queue,
+    "dead-letters": coordination.dead_letters,
+}
+_WRITES: Final[dict[str, Answer]] = {
+    "create": edits.create,
+    "save": edits.save,
+    "put-back": edits.put_back,
+    "delete": edits.delete,
+    "clear": edits.clear,
+    "retry": coordination.retry,
+    "discard": coordination.discard,
+}
+
+
+class Api:
+    """See the module text."""
+
+    def __init__(self, source: Source) -> None:
+        self._source = source
+        self._cluster = ClusterView(source)
+        self._running = asyncio.Semaphore(RUNNING_MAX)
+
+    async def answer(self, name: str, arguments: dict[str, Any], visitor: Visitor) -> dict[str, Any]:
+        """Answer a request that the source has admitted; raises RefusedError."""
+        if name == "cluster":
+            return await self._cluster.current()
+        function = _READS.get(name) or _WRITES.get(name)
+        if function is None:
+            raise RefusedError("invalid", "The console has no such request; reload the page.")
+        try:
+            session = await self._source.session(visitor)
+            async with self._running:
+                answer = await function(Question(self._source, session, arguments))
+        except KvorumError as problem:
+            raise _refusal(problem) from None
+        if name in _WRITES:
+            log.info("console", action=name, user=session.user or "nobody", peer=visitor.address)
+        return answer
+
+    async def close(self) -> None:
+        """Close all clients."""
+        await self._cluster.close()
+        await self._source.close()
+
+
+def _refusal(problem: KvorumError) -> RefusedError:
+    if isinstance(problem, PermissionDeniedError):
+        return RefusedError("denied", f"Not allowed: {problem}")
+    if isinstance(problem, OutcomeUnknownError):
+        return RefusedError("unknown", "The cluster did not say whether this was done. Look before you try again.")
+    if isinstance(problem, UnavailableError):
+        return RefusedError("unavailable", "The cluster does not answer this now; it may have no quorum.")
+    if isinstance(problem, NotOfferedError):
+        return RefusedError("invalid", "This needs nodes of release 0.3.0 or later.")
+    return RefusedError("invalid", str(problem))

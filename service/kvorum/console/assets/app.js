@@ -1,0 +1,133 @@
+// The frame of the page: navigation, the login, and the view that the address names.
+
+import { clusterView, verdict } from "./cluster.js";
+import { deadLettersView, leasesView, locksView, queuesView } from "./coordination.js";
+import { h, patch } from "./dom.js";
+import { keyView } from "./key.js";
+import { keysView } from "./keys.js";
+import { badge, banner, button, field, icon, link } from "./parts.js";
+import { runbooksView } from "./runbooks.js";
+import { ask, poll, setToken, state } from "./state.js";
+
+// Name, title, the entry of the navigation to which it belongs, and what makes it.
+const VIEWS = [
+  ["cluster", "Cluster", "cluster", clusterView],
+  ["keys", "Keys", "keys", keysView],
+  ["key", "Key", "keys", keyView],
+  ["locks", "Locks", "locks", locksView],
+  ["leases", "Leases", "leases", leasesView],
+  ["queues", "Queues", "queues", queuesView],
+  ["dead-letters", "Dead letters", "queues", deadLettersView],
+  ["runbooks", "Runbooks", "runbooks", runbooksView],
+  ["login", "Log in", "", () => ({ draw: () => loginForm("Use the token of a kvorum user.") })],
+];
+const THEME = "kvorum theme";
+
+let shown = null;
+let leaving = new AbortController();
+let loginError = "";
+
+function open() {
+  const [name, query] = location.hash.slice(2).split("?");
+  const [, title, section, make] = VIEWS.find((view) => view[0] === name) ?? VIEWS[0];
+  leaving.abort();
+  leaving = new AbortController();
+  shown = { section, ...make(Object.fromEntries(new URLSearchParams(query)), leaving.signal) };
+  document.title = `${title} · kvorum`;
+  state.dialog = null;
+  state.draw();
+}
+
+/** Everything that was loaded is of the former login. */
+function enter(token) {
+  setToken(token);
+  state.editing = false;
+  state.cluster.error && state.cluster.load();
+  if (shown.section) open();
+  else location.hash = link("keys");
+  askUser();
+}
+
+function askUser() {
+  if (state.token) ask("session").then(({ user }) => ((state.user = user), state.draw()), () => {});
+}
+
+async function logIn(event) {
+  event.preventDefault();
+  const token = event.target.token.value.replace(/^[\s\u200b"'“]+|[\s\u200b"'”]+$/g, "");
+  try {
+    if (!/^[!-~]{1,8000}$/.test(token)) throw { text: "A token is one line of ASCII characters, without spaces." };
+    await ask("session", {}, token);
+    loginError = "";
+    enter(token);
+  } catch (error) {
+    loginError = error.text;
+    state.draw();
+  }
+}
+
+function loginForm(why) {
+  const unsafe = "Others could read a token on its way: open this page with HTTPS, or through a port-forward as localhost.";
+  return h("form.card.login.stack", { onsubmit: logIn },
+    h("h1", { tabindex: -1 }, "Log in"),
+    h("p.muted", why),
+    isSecureContext
+      ? [
+          field("Token", h("input", { name: "token", type: "password", autocomplete: "off", required: true }),
+            "kvorum user token NAME makes one. It stays in this tab, and is gone when you close it."),
+          h("div", { role: "alert" }, loginError && banner("critical", loginError)),
+          h("button.primary", "Log in"),
+        ]
+      : banner("warning", unsafe));
+}
+
+function switchTheme() {
+  const root = document.documentElement;
+  const isDark = root.dataset.theme ? root.dataset.theme === "dark" : matchMedia("(prefers-color-scheme: dark)").matches;
+  localStorage.setItem(THEME, (root.dataset.theme = isDark ? "light" : "dark"));
+}
+
+function switchEditing() {
+  state.editing = !state.editing;
+  state.draw();
+}
+
+function header() {
+  const [tone, text] = verdict();
+  const hasEdits = ["keys", "queues"].includes(shown.section) && shown.main?.data;
+  return h("header",
+    h("a.verdict", { href: link("cluster"), "aria-live": "polite" }, badge(tone + " dot", text)),
+    h("div.tools",
+      hasEdits && button("Allow edits", switchEditing, { class: "switch", role: "switch", "aria-checked": state.editing }),
+      state.user && h("span.user", h("bdi", state.user)),
+      state.token ? button("Log out", () => enter("")) : state.cluster.data?.login && h("a.button", { href: link("login") }, "Log in"),
+      button(icon("theme"), switchTheme, { class: "square", "aria-label": "Switch between light and dark" })));
+}
+
+const navigation = () =>
+  h("nav", { "aria-label": "Views" },
+    h("a.brand", { href: link("cluster") }, h("img", { src: "icon.svg", alt: "" }), "kvorum"),
+    h("ul", VIEWS.filter(([name, , section]) => name === section).map(([name, title]) =>
+      h("li", h("a", { href: link(name), "aria-current": shown.section === name ? "page" : null }, icon(name), title)))));
+
+state.draw = () => {
+  if (!shown) return;
+  const refusal = [shown.main?.error, state.cluster.error].find((error) => error?.code === "login");
+  patch(document.body, [
+    navigation(),
+    header(),
+    h("main", h("div.stack", { key: refusal ? "login" : shown }, refusal ? loginForm(refusal.text) : shown.draw())),
+    h("div.notice", { role: "status" }, state.notice && h("span", state.notice)),
+    state.dialog?.(),
+  ]);
+};
+
+addEventListener("hashchange", () => {
+  open();
+  scrollTo(0, 0);
+  document.querySelector("h1")?.focus({ preventScroll: true });
+});
+if (localStorage.getItem(THEME)) document.documentElement.dataset.theme = localStorage.getItem(THEME);
+state.cluster = poll(new AbortController().signal, 2, () => ask("cluster"), { forGood: true });
+open();
+askUser();

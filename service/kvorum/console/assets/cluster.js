@@ -1,0 +1,126 @@
+// The cluster: what is wrong, its figures, its traffic and its members.
+
+import { h } from "./dom.js";
+import { badge, banner, bytes, card, count, counted, duration, heading, link, loaded, rounded, table } from "./parts.js";
+import { state } from "./state.js";
+
+const TONES = { healthy: "good", "in contact": "good", "not ready": "warning", down: "critical" };
+const [WIDTH, HEIGHT] = [300, 80];
+const [COMMITS, REQUESTS, FAILURES, MEDIAN, TAIL] = [0, 1, 2, 3, 4];
+
+/** The tone and the word for the top of every page. */
+export function verdict() {
+  const { data, error } = state.cluster;
+  if (error) return state.cluster.isPassing() ? ["critical", "No contact"] : ["neutral", "Unknown"];
+  if (!data) return ["neutral", "Connecting"];
+  const worst = data.problems[0];
+  if (!worst) return ["good", "Healthy"];
+  const word = { KvorumInsufficientMembers: "No quorum", KvorumNoLeader: "No leader" }[worst.runbook];
+  return [worst.level, data.silent ? "No contact" : (word ?? counted(data.problems.length, "problem"))];
+}
+
+export function clusterView() {
+  const pointer = { place: null };
+  const draw = (view) => [
+    h("div.stack.close", view.problems.map((problem) =>
+      banner(problem.level, problem.text, " ", h("a", { href: link("runbooks", { alert: problem.runbook }) }, "Runbook")))),
+    view.members.length > 0 && h("div.stack", { class: view.silent && "stale" },
+      view.silent && banner("warning", `What you see is stale: ${duration(view.age_s)} old.`),
+      tiles(view), charts(view, pointer), members(view)),
+  ];
+  return { draw: () => [heading(state.cluster.data?.embedded ? "Database" : "Cluster", about(state.cluster.data)), loaded(state.cluster, draw)] };
+}
+
+function about(view) {
+  if (!view?.cluster_id) return "";
+  const parts = [view.embedded ? "Without a server" : view.cluster_id, view.algorithm, view.engine];
+  return [...parts, `cluster version ${view.cluster_version}`].filter(Boolean).join(" · ");
+}
+
+function tiles(view) {
+  const { leader, quota_bytes: quota, last_backup: backup } = view;
+  const stale = leader === null && badge("neutral", "stale");
+  const tile = (label, value, note, ...more) => h("div.card.tile", h("dt", label, more), h("dd.value", value), h("dd.muted", note));
+  const voters = view.members.filter((member) => member.voter);
+  const up = voters.filter((member) => member.health !== "down").length;
+  return h("dl.tiles",
+    !view.embedded && tile("Leader", leader === null ? "None" : `Node ${leader}`, `term ${count(view.term)}`),
+    !view.embedded && tile("Voters", `${up} of ${voters.length}`, `a quorum is ${Math.floor(voters.length / 2) + 1}`),
+    tile("Size on disk", bytes(view.bytes), quota
+      ? [h("meter", { value: view.bytes, max: quota, high: 0.8 * quota, optimum: 0, "aria-label": "Share of the quota" }), `of ${bytes(quota)}`]
+      : view.bytes != null && "no quota", stale),
+    tile("Keys", count(view.keys), "estimated", stale),
+    !view.embedded && tile("Access", { true: "Closed", false: "Open" }[view.closed] ?? "–",
+      { true: "rights are enforced", false: "no rights are asked" }[view.closed], stale),
+    !view.embedded && tile("Last backup", backup ? `${duration((view.now_ms - backup.time_ms) / 1000).replace(/(?<=[a-z]) .*/, "")} ago` : "None",
+      backup ? bytes(backup.bytes) : "none was reported", stale));
+}
+
+function charts(view, pointer) {
+  const missing = view.members.filter((member) => member.stale).map((member) => member.id);
+  return h("div.stack.close",
+    h("div.charts",
+      chart(view, pointer, "Commits", "/s", [[COMMITS, "first", ""]]),
+      chart(view, pointer, "Requests", "/s", [[REQUESTS, "first", "all"], [FAILURES, "bad", "failed"]]),
+      chart(view, pointer, "Latency", "ms", [[MEDIAN, "first", "median"], [TAIL, "second", "p99"]])),
+    missing.length > 0 && h("p.muted", `The charts lack the present requests of node ${missing.join(" and ")}.`));
+}
+
+/** Series are a column of the samples, a colour and a name. Under the pointer, all charts show that moment. */
+function chart(view, pointer, title, unit, series) {
+  const samples = view.traffic;
+  const last = samples.length - 1;
+  const place = pointer.place ?? last;
+  const highest = Math.max(...samples.flatMap((sample) => series.map(([column]) => sample?.[column] ?? 0))) || 1;
+  const top = [1, 2, 5, 10].map((step) => step * 10 ** Math.floor(Math.log10(highest))).find((each) => each >= highest);
+  const x = (at) => ((WIDTH * at) / last).toFixed(1);
+  const value = (column) => (samples[place]?.[column] == null ? "–" : rounded(samples[place][column]));
+  const lines = series.map(([column, colour], order) => {
+    const runs = [[]];
+    samples.forEach((sample, at) =>
+      sample?.[column] == null ? runs.push([]) : runs.at(-1).push([x(at), (HEIGHT * (1 - sample[column] / top)).toFixed(1)]));
+    const drawn = runs.filter((run) => run.length && (colour !== "bad" || run.some(([, y]) => y < HEIGHT)));
+    return [
+      !order && h("path.area", { class: colour, d: drawn.map((run) => `M${run[0][0]},${HEIGHT}L${run.join("L")}V${HEIGHT}z`).join("") }),
+      h("path.line", { class: colour, d: drawn.map((run) => `M${run.join("L")}h0`).join("") }),
+    ];
+  });
+  function point(event) {
+    const box = event.currentTarget.getBoundingClientRect();
+    const at = Math.round((last * (event.clientX - box.left)) / box.width);
+    pointer.place = event.type === "pointerleave" ? null : Math.max(0, Math.min(last, at));
+    state.draw();
+  }
+  const ago = (at) => (at === last ? "now" : `${duration((last - at) * view.step_s)} ago`);
+  return h("section.card.chart",
+    h("h2", title),
+    h("div.readings", series.map(([column, colour, name], order) =>
+      h("span", { class: order ? "muted" : "value" }, value(column), h("small", ` ${unit} `, name && h("span.legend", { class: colour }, name))))),
+    h("div.axis", h("span", `${rounded(top)} ${unit}`)),
+    h("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", role: "img", onpointermove: point, onpointerleave: point,
+      "aria-label": `${title} of the last five minutes, at most ${rounded(top)} ${unit}` },
+      h("path.grid", { d: `M0,0H${WIDTH}M0,${HEIGHT / 2}H${WIDTH}M0,${HEIGHT}H${WIDTH}` }),
+      lines,
+      pointer.place !== null && h("path.cursor", { d: `M${x(place)},0V${HEIGHT}` })),
+    h("div.axis", h("span", "5 min ago"), h("span", ago(place))));
+}
+
+function members(view) {
+  const row = (member) => ({
+    key: member.id,
+    class: member.health === "down" && "stale",
+    cells: [
+      [h("strong", `Node ${member.id}`), h("div.mono.muted", view.embedded ? "" : member.endpoint)],
+      member.id === view.leader ? badge("info", "leader") : member.health === "down" ? "–" : member.voter ? "follower" : "learner",
+      [
+        badge(TONES[member.health] + " dot", member.health),
+        member.health === "down" && h("div.muted", member.silent_s === null ? "figures are stale" : `stale: heard ${duration(member.silent_s)} ago`),
+        member.health === "in contact" && h("div.muted", "as its peers say"),
+        member.failed.length > 0 && h("div.muted", "fails: " + member.failed.join(", ")),
+      ],
+      count(member.lag), bytes(member.bytes), member.release ?? "–", member.stale ? "–" : duration(member.uptime_s),
+    ],
+  });
+  return card("Members", null,
+    table(["Member.title", "Role", "Health", "Entries behind.num", "Size.num", "Release.num", "Up for.num"], view.members.map(row)));
+}

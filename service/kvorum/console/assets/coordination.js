@@ -1,0 +1,110 @@
+// Locks, leases and queues.
+
+import { h } from "./dom.js";
+import { action, badge, card, confirm, count, duration, empty, heading, link, loaded, names, pager, preview, table } from "./parts.js";
+import { ask, notify, poll, repeat, resource, state } from "./state.js";
+
+const WAITERS_SHOWN = 8;
+
+export function locksView(fields, signal) {
+  const locks = poll(signal, 2, () => ask("locks", fields));
+  const who = (place) => h("li", h("bdi", place.who));
+  const line = (places) => h("ol.line", places.slice(0, WAITERS_SHOWN).map(who), places.length > WAITERS_SHOWN && h("li.muted", "and more"));
+  // The number of a semaphore's permits is known to its programs alone.
+  const row = ({ path, kind, line: [first, ...rest] }) => ({
+    cells: [
+      names(path),
+      badge("neutral", kind),
+      kind === "semaphore"
+        ? [line([first, ...rest]), h("div.muted", "As many as it has permits hold one; the others wait.")]
+        : [h("bdi", first.who), h("div.muted", `token ${first.token} · TTL ${duration(first.ttl_s)}`)],
+      kind !== "semaphore" && rest.length ? line(rest) : h("span.muted", kind === "semaphore" ? "–" : "nobody"),
+    ],
+  });
+  const draw = ({ rows, next }) => card(null, null,
+    rows.length ? table(["Name.title", "Kind", "Held by", "Waiting"], rows.map(row)) : empty("Nobody holds a lock", "A program takes one with db.lock(name)."),
+    pager("locks", fields, next));
+  return { main: locks, draw: () => [heading("Locks", "Locks, semaphores and elections: who holds them, and who waits."), loaded(locks, draw)] };
+}
+
+export function leasesView(fields, signal) {
+  const leases = poll(signal, 3, () => ask("leases", { from: Number(fields.from ?? 0) }));
+  const row = (lease) => ({ key: lease.lease_id, cells: [h("span.mono", lease.lease_id), duration(lease.ttl_s), count(lease.keys)] });
+  const draw = ({ rows, next }) => card(null, null,
+    rows.length ? table(["Lease.title", "Time to live.num", "Keys.num"], rows.map(row)) : empty("No leases", "Locks, workers and db.lease() make them."),
+    pager("leases", fields, next));
+  return { main: leases, draw: () => [heading("Leases", "A lease that is not renewed in time ends, and its keys with it."), loaded(leases, draw)] };
+}
+
+export function queuesView({ folder }, signal) {
+  const stats = new Map();
+  const found = poll(signal, 30, async () => {
+    const answer = await ask("find-queues", { folder });
+    await Promise.all(answer.queues.filter(({ queue }) => !stats.has(queue)).slice(0, 10).map(({ queue }) => look(queue)));
+    return answer;
+  });
+  function look(queue) {
+    if (!stats.has(queue)) stats.set(queue, resource(() => ask("queue", { queue })));
+    return stats.get(queue).load();
+  }
+  // One queue after the other: the cost does not grow with their number.
+  repeat(signal, 0.7, async () => {
+    const asked = (each) => stats.get(each.queue)?.askedAt ?? 0;
+    const next = found.data?.queues.toSorted((one, other) => asked(one) - asked(other))[0];
+    if (next && Date.now() - asked(next) > 2000) await look(next.queue);
+  });
+  const draw = ({ queues, complete }) => card(null, null,
+    queues.length
+      ? table(["Queue.title", "Waiting.num", "Oldest job.num", "Delayed.num", "Running.num", "Workers.num", "Done.num", "Dead letters.num"], queues.map((each) => queueRow(each, stats.get(each.queue))))
+      : empty("No queues", "A program makes one with kvorum.Queue(db, name)."),
+    !complete && h("p.muted.foot", "Only the upper subspaces were searched. To see the queues of another one, open it under Keys."));
+  return { main: found, draw: () => [heading("Queues", "Jobs that wait, run, or have failed for good."), loaded(found, draw)] };
+}
+
+function queueRow({ queue, name, path }, stats) {
+  const { oldest, ...counts } = stats?.data ?? {};
+  const letters = link("dead-letters", { queue });
+  return {
+    key: queue,
+    class: stats?.error && "stale",
+    cells: [
+      [h("strong", h("bdi", name)), h("div.muted", names(path)), stats?.error && h("div.muted", "stale: " + stats.error.text)],
+      count(counts.waiting),
+      oldest ? [duration(oldest.age_s + stats.age()), h("div.short", preview(oldest))] : "–",
+      count(counts.delayed), count(counts.running),
+      counts.workers === 0 && counts.waiting > 0 ? badge("warning", "none") : count(counts.workers),
+      count(counts.done),
+      counts.dead ? h("a.badge.critical", { href: letters }, count(counts.dead), " dead") : count(counts.dead),
+    ],
+  };
+}
+
+export function deadLettersView(fields, signal) {
+  const letters = poll(signal, 5, () => ask("dead-letters", fields));
+  async function take(name, job, done) {
+    const { found } = await ask(name, { queue: fields.queue, id: job.id });
+    await letters.load();
+    return found ? done : "Somebody else has taken this dead letter away.";
+  }
+  const retry = (job) => take("retry", job, "The job is back in its queue.").then(notify, (error) => notify(error.text));
+  const discard = (job) => confirm("Discard this job?", "Discard", [h("p", "It is deleted, and never runs."), h("p.value-box", preview(job))],
+    () => take("discard", job, "The job was discarded."));
+  const row = (job) => ({
+    key: job.id,
+    cells: [
+      [preview(job), h("div.mono.muted", job.id)],
+      h("details", h("summary", h("bdi", job.error?.split("\n").at(-1) || "no reason was given")), h("pre.trace", job.error)),
+      count(job.attempts),
+      `${duration(Date.now() / 1000 - job.due_at)} ago`,
+      h("div.tools.end", action("Retry", () => retry(job)), action("Discard", () => discard(job), { class: "danger" })),
+    ],
+  });
+  const draw = ({ rows, next, path }) => [
+    h("ol.breadcrumbs", { "aria-label": "Place" }, h("li", h("a", { href: link("queues") }, "Queues")), h("li", names(path))),
+    card(null, null,
+      rows.length ? table(["Job.title.job", "Error.grow", "Attempts.num", "Due.num", "Actions.num.bare"], rows.map(row)) : empty("No dead letters", "No job of this queue has failed for good."),
+      pager("dead-letters", fields, next)),
+  ];
+  const hint = () => `Jobs whose last attempt has failed.${state.editing ? "" : " Allow edits to retry them."}`;
+  return { main: letters, draw: () => [heading("Dead letters", hint()), loaded(letters, draw)] };
+}

@@ -1,0 +1,56 @@
+// Views describe elements with `h`; `patch` changes the page to match, so focus, selection and typed text stay.
+// Strings only ever become text nodes and attribute values: nothing here parses markup.
+
+const SVG = "http://www.w3.org/2000/svg";
+
+/** An element such as "td.num.muted". A property `key` says that it is the same one wherever it stands. */
+export function h(selector, ...children) {
+  const [tag, ...classes] = selector.split(".");
+  const first = children[0];
+  const props = first?.constructor === Object && !first.tag ? { ...children.shift() } : {};
+  props.class = [...classes, props.class].filter(Boolean).join(" ") || null;
+  return { tag, props, children: flat(children) };
+}
+
+/** What is left out keeps its place as an empty text, so that its neighbours keep theirs. */
+const flat = (children) => children.flat(Infinity).map((each) => (each?.tag ? each : each || each === 0 ? String(each) : ""));
+
+export function patch(parent, children) {
+  const wanted = flat(children);
+  const keys = new Set(wanted.map((each) => each.props?.key));
+  const keyed = new Map();
+  for (const node of [...parent.childNodes]) {
+    const key = node.drawn?.props.key;
+    if (key !== undefined) keys.has(key) ? keyed.set(key, node) : node.remove();
+  }
+  wanted.forEach((each, place) => {
+    const there = parent.childNodes[place];
+    const isFree = there && there.drawn?.props.key === undefined;
+    let node = each.props?.key === undefined ? isFree && there : keyed.get(each.props.key);
+    keyed.delete(each.props?.key);
+    if (!node || (each.tag ? node.drawn?.tag !== each.tag : node.nodeType !== Node.TEXT_NODE)) node = create(parent, each);
+    if (node !== there) isFree ? there.replaceWith(node) : parent.insertBefore(node, there ?? null);
+    if (each.tag) update(node, each);
+    else if (node.data !== each) node.data = each;
+  });
+  while (parent.childNodes.length > wanted.length) parent.lastChild.remove();
+}
+
+function create(parent, { tag }) {
+  if (!tag) return document.createTextNode("");
+  return tag === "svg" || parent.namespaceURI === SVG ? document.createElementNS(SVG, tag) : document.createElement(tag);
+}
+
+function update(node, drawn) {
+  const before = node.drawn?.props;
+  for (const name of Object.keys({ ...before, ...drawn.props })) {
+    const value = drawn.props[name];
+    if (name === "key" || name === "mounted" || value === before?.[name]) continue;
+    if (name.startsWith("on")) node[name] = value ?? null;
+    else if (value == null || (value === false && !name.startsWith("aria-"))) node.removeAttribute(name);
+    else node.setAttribute(name, value);
+  }
+  node.drawn = drawn;
+  patch(node, drawn.children);
+  if (!before && drawn.props.mounted) queueMicrotask(() => drawn.props.mounted(node));
+}

@@ -1,0 +1,124 @@
+// A subspace: its keys and the subspaces below it, a search, and its changes as they happen.
+
+import { h } from "./dom.js";
+import { action, badge, bytes, card, confirm, count, counted, empty, field, heading, icon, lifetime, link, loaded, names, pager, preview, table } from "./parts.js";
+import { ask, follow, notify, resource } from "./state.js";
+
+const CHANGES_SHOWN = 30;
+const FRESH_MS = 2000;
+export const EVENT_TONES = { set: "good", delete: "critical", clear: "critical", expired: "warning", before: "neutral" };
+
+const linkTo = (step, family) => (step.key ? link("key", { key: step.key, family }) : link("keys", { folder: step.folder, family }));
+const clock = (time) => new Date(time).toLocaleTimeString("en", { hour12: false });
+
+export function breadcrumbs({ home, path }, family) {
+  const steps = [{ name: home || (family ? `Family ${family}` : "All keys"), type: "home" }, ...path];
+  return h("ol.breadcrumbs", { "aria-label": "Place" }, steps.map((step, place) =>
+    h("li", h("a", { href: linkTo(step, family), "aria-current": place === path.length ? "location" : null }, names([step])))));
+}
+
+export function keysView(fields, signal) {
+  const { folder, family, text, from } = fields;
+  const page = resource(async () => {
+    const listed = await ask("keys", { folder, family, from: text ? null : from });
+    return text ? { ...listed, ...(await ask("search", fields)) } : listed;
+  });
+  let changes = [];
+  if (text) page.load();
+  else follow(signal, page, { folder, family }, (news) => {
+    const heard = [...news.events, ...(news.missed ? [{ type: "missed" }] : [])];
+    changes = [...heard.map((event) => ({ ...event, at: Date.now() })).reverse(), ...changes].slice(0, CHANGES_SHOWN);
+  });
+  const draw = (data) => [
+    h("div.toolbar", breadcrumbs(data, family), searchForm(fields, !folder)),
+    h("div.split", { class: text && "single" },
+      card(null, null, rows(page, fields, changes), pager("keys", fields, data.next, text && "Search on")),
+      !text && feed(changes, family)),
+  ];
+  const tools = () => page.data && [
+    folder?.[0] === "t" && h("a.button", { href: link("queues", { folder }) }, "Queues in here"),
+    action("New key", () => create(fields, page.data), { class: "primary" }),
+    page.data.path.length > 0 && action("Delete subspace", () => clear(fields, page.data.path), { class: "danger" }),
+  ];
+  return { main: page, draw: () => [heading("Keys", "", tools()), loaded(page, draw)] };
+}
+
+function searchForm({ folder, family, text }, isTop) {
+  function submit(event) {
+    event.preventDefault();
+    location.hash = link("keys", { folder, family, ...Object.fromEntries(new FormData(event.target)) });
+  }
+  return h("form.tools.search", { role: "search", onsubmit: submit },
+    isTop && h("input.family", { name: "family", value: family, placeholder: "Column family", "aria-label": "Column family", maxlength: 64 }),
+    h("input", { name: "text", type: "search", value: text, placeholder: "Search in names", "aria-label": "Search in names", maxlength: 200 }),
+    h("button", "Search"));
+}
+
+function rows(page, { family, text }, changes) {
+  const { rows: found, searched, next } = page.data;
+  const fresh = new Set(changes.filter((event) => Date.now() - event.at < FRESH_MS).map(({ path }) => path?.[0]?.key ?? path?.[0]?.folder));
+  const scope = text && `Searched ${counted(searched, "key")}${next ? "; there are more." : ", to the end."}`;
+  if (!found.length) return text ? empty("Nothing found", scope) : empty("No keys here", "They appear as soon as a program writes some.");
+  const row = (each) => {
+    const step = each.path.at(-1);
+    const id = step.key ?? step.folder;
+    return {
+      key: id,
+      class: fresh.has(id) && "fresh",
+      cells: [
+        h("a.entry", { href: linkTo(step, family) }, icon(step.key ? "keys" : "folder"), names(each.path), !step.key && h("span.unseen", " (subspace)")),
+        preview(each), lifetime(each, page), each.size !== undefined && bytes(each.size),
+      ],
+    };
+  };
+  return [table(["Name.title.name", "Value.wide", "Expires", "Size.num"], found.map(row)), text && h("p.muted.foot", scope)];
+}
+
+function feed(changes, family) {
+  const item = (event) =>
+    event.type === "missed"
+      ? h("li.muted", "More changes than are shown")
+      : h("li",
+          event.path.length ? h("a", { href: linkTo(event.path.at(-1), family) }, names(event.path)) : h("span", "a range of keys"),
+          h("time.muted", clock(event.at)),
+          preview(event) || h("span"),
+          badge(EVENT_TONES[event.type], event.type));
+  return card("Changes", badge("good dot", "live"),
+    changes.length ? h("ol.feed", changes.map(item)) : empty("Nothing yet", "Writes to these keys appear here as they happen."));
+}
+
+function create({ folder, family }, { home, path }) {
+  const isRaw = path.at(-1)?.type === "raw";
+  const content = [
+    field("Name", h("input.mono", { name: "name", required: true, maxlength: 1000, autocomplete: "off" }),
+      !isRaw && "A string; or a tuple for numbers and deeper keys: ('user', 42)"),
+    !path.length && !home && h("label.check", h("input", { name: "raw", type: "checkbox" }), "Plain bytes, for clients in other languages"),
+    field("Value", h("textarea.mono", { name: "text", rows: 5, spellcheck: "false" })),
+    h("div.pair",
+      field("Stored as", h("select", { name: "form" }, [["json", "JSON"], ["text", "Text"], ["hex", "Hex"]].map(([value, name]) =>
+        h("option", { value, selected: isRaw && value === "text" }, name)))),
+      field("Time to live in seconds", h("input", { name: "ttl_s", type: "number", min: 1, max: 315360000, placeholder: "for ever" }))),
+  ];
+  confirm("New key", "Create", content, async (typed) => {
+    const { key } = await ask("create", { ...typed, raw: "raw" in typed, ttl_s: Number(typed.ttl_s), folder, family });
+    location.hash = link("key", { key, family });
+    return "The key was created.";
+  });
+}
+
+async function clear({ folder, family }, path) {
+  notify("Counting the keys…");
+  const found = await ask("count", { folder, family }).catch((error) => notify(error.text));
+  if (!found) return;
+  notify("");
+  const many = found.more ? `more than ${count(found.count)} keys` : counted(found.count, "key");
+  const content = [
+    h("p", names(path), " has ", h("strong", many), ". All are deleted, also those that are written until you confirm."),
+    field("Type delete to confirm", h("input", { required: true, pattern: "\\s*[Dd]elete\\s*", autocomplete: "off" })),
+  ];
+  confirm("Delete this subspace?", `Delete ${many}`, content, async () => {
+    await ask("clear", { folder, family });
+    location.hash = link("keys", { folder: path.at(-2)?.folder, family });
+    return "The subspace was deleted.";
+  });
+}

@@ -1,0 +1,131 @@
+// Formats, and the pieces that several views are made of.
+
+import { h } from "./dom.js";
+import { notify, state } from "./state.js";
+
+export const count = (number) => (number == null ? "–" : number.toLocaleString("en"));
+export const rounded = (number) => number.toLocaleString("en", { maximumFractionDigits: number < 1 ? 2 : number < 100 ? 1 : 0 });
+export const counted = (number, noun) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
+
+export function bytes(size) {
+  if (size == null) return "–";
+  const power = Math.min(4, Math.floor(Math.log2(size || 1) / 10));
+  return `${rounded(size / 1024 ** power)} ${["B", "KiB", "MiB", "GiB", "TiB"][power]}`;
+}
+
+export function duration(seconds) {
+  if (seconds == null) return "–";
+  const whole = Math.max(0, Math.round(seconds));
+  for (const [unit, size, lower, part] of [["d", 86400, "h", 3600], ["h", 3600, "min", 60], ["min", 60, "s", 1]]) {
+    const rest = Math.floor((whole % size) / part);
+    if (whole >= size) return `${count(Math.floor(whole / size))} ${unit}` + (rest ? ` ${rest} ${lower}` : "");
+  }
+  return `${whole} s`;
+}
+
+const ICONS = {
+  cluster: "M12 3a2.5 2.5 0 1 0 .01 0M5 16a2.5 2.5 0 1 0 .01 0M19 16a2.5 2.5 0 1 0 .01 0M10.8 7.8l-4.6 8.4M13.2 7.8l4.6 8.4M7.5 18.5h9",
+  keys: "M8 11a4.5 4.5 0 1 0 .01 0M11.2 12.3 20 3.5M16.5 7l3 3",
+  folder: "M3 7a2 2 0 0 1 2-2h4l2 2.5h8a2 2 0 0 1 2 2V17a2 2 0 0 1-2 2H5a2 2 0 0 1-2-2z",
+  locks: "M6 11h12v9H6zM8.5 11V7.5a3.5 3.5 0 0 1 7 0V11",
+  leases: "M12 5a8 8 0 1 0 .01 0M12 9v4l2.5 2M10 2h4",
+  queues: "M4 6h16M4 12h16M4 18h9M17 15.5l3 2.5-3 2.5",
+  runbooks: "M5 19V5a2 2 0 0 1 2-2h12v14H7a2 2 0 0 0 0 4h12M9 8h6",
+  alert: "M12 3.5 2.5 20h19zM12 10v4.5M12 17.2v.1",
+  theme: "M20 14.5A8.5 8.5 0 1 1 9.5 4 7 7 0 0 0 20 14.5z",
+};
+
+export const icon = (name) => h("svg.icon", { viewBox: "0 0 24 24", "aria-hidden": true }, h("path", { d: ICONS[name] }));
+export const badge = (tone, text) => h("span.badge", { class: tone }, text);
+export const empty = (title, ...text) => h("div.empty", h("strong", title), h("p", text));
+export const button = (text, onclick, more) => h("button", { type: "button", onclick, ...more }, text);
+export const banner = (tone, ...content) => h("div.banner", { class: tone }, icon("alert"), h("div", content));
+
+/** A button that changes data; it is there only while edits are allowed. */
+export const action = (text, onclick, more) => state.editing && button(text, onclick, more);
+
+/** The address of a view. What follows the # stays in the browser, and so out of every log. */
+export function link(view, fields = {}) {
+  const query = new URLSearchParams(Object.entries(fields).filter(([, value]) => value)).toString();
+  return `#/${view}${query && "?"}${query}`;
+}
+
+export const heading = (title, text, ...tools) =>
+  h("div.heading", h("div", h("h1", { tabindex: -1 }, title), text && h("p.muted", text)), h("div.tools", tools));
+
+export const card = (title, tools, ...content) =>
+  h("section.card", title && h("div.card-head", h("h2", title), h("div.tools", tools)), content);
+
+/** Columns are "Title" or "Title.class". On a narrow screen, each row becomes a block with the titles as labels. */
+export function table(columns, rows) {
+  const split = columns.map((column) => column.split("."));
+  const cell = (content, place) =>
+    h("td", { class: split[place].slice(1).join(" "), "data-label": split[place][0] }, content);
+  return h("table",
+    h("thead", h("tr", split.map(([title, ...classes]) => h("th", { scope: "col", class: classes.join(" ") }, h("span", title))))),
+    h("tbody", rows.map(({ cells, ...props }) => h("tr", props, cells.map(cell)))));
+}
+
+/** The names on the way to a key. Their colour tells a number from a string of digits. */
+export const names = (path) =>
+  h("span.names", path.map((step, place) => [
+    place > 0 && path[place - 1].type !== "raw" && h("span.separator", "/"),
+    h("bdi", { class: "type-" + step.type, title: step.type === "raw" ? "bytes" : step.type }, step.name),
+  ]));
+
+export const preview = (row) => row.size !== undefined && h("bdi.preview", { class: row.binary && "binary" }, row.preview);
+
+/** When a key ends, as of a resource. */
+export function lifetime(row, found) {
+  if (row.lease) return h("span.badge.info", { title: `lease ${row.lease}` }, "lease");
+  return row.ttl_s != null && badge("warning", duration(row.ttl_s - found.age()));
+}
+
+/** A resource's content; or why there is none; or both, if it is stale. */
+export function loaded(found, draw) {
+  const { data, error } = found;
+  const tone = error?.code === "hidden" || error?.code === "denied" ? "info" : "warning";
+  return h("div.stack",
+    error && banner(tone, error.text, data && ` What you see is stale: ${duration(found.age())} old.`),
+    data ? h("div.stack", { class: error && "stale" }, draw(data)) : !error && h("p.muted.loading", "Loading…"));
+}
+
+/** Links to the first page and the next; the browser's history has the ones between. */
+export const pager = (view, fields, next, text = "Next page") =>
+  (fields.from || next) && h("div.pager",
+    fields.from && h("a.button", { href: link(view, { ...fields, from: null }) }, "First page"),
+    fields.from && button("Back", () => history.back()),
+    next && h("a.button", { href: link(view, { ...fields, from: next }) }, text));
+
+export const field = (label, control, hint) => h("label.field", h("span", label), control, hint && h("small.muted", hint));
+
+/** Ask before a change; without a verb, only show. `act` gets the fields of the form, and gives the notice; what it throws is shown. */
+export function confirm(title, verb, content, act) {
+  const dialog = { error: null, isBusy: false };
+  const close = () => document.querySelector("dialog")?.close();
+  async function submit(event) {
+    event.preventDefault();
+    if (dialog.isBusy) return;
+    dialog.isBusy = true;
+    try {
+      const notice = await act(Object.fromEntries(new FormData(event.target)));
+      close();
+      notify(notice);
+    } catch (error) {
+      Object.assign(dialog, { error, isBusy: false });
+      state.draw();
+    }
+  }
+  const onclose = () => {
+    state.dialog = null;
+    state.draw();
+  };
+  state.dialog = () =>
+    h("dialog", { key: dialog, "aria-labelledby": "question", mounted: (node) => node.showModal(), onclose },
+      h("form.stack", { onsubmit: submit },
+        h("h2", { id: "question" }, title),
+        h("div.stack", content),
+        h("div", { role: "alert" }, dialog.error && banner("critical", dialog.error.text)),
+        h("div.tools.end", button(verb ? "Cancel" : "Close", close), verb && h("button", { class: /^(Delete|Discard)/.test(verb) ? "danger" : "primary" }, verb))));
+  state.draw();
+}

@@ -1,0 +1,166 @@
+"""
+The state of the cluster, put together from what each member says of itself. None of it needs a quorum or a right.
+
+The last answer of a member that falls silent is kept, with its age.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
+
+from kvorum.console.problems import problems
+from kvorum_client import KvorumError
+from kvorum_client.inspection import Inspector
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from kvorum.console.source import Source
+    from kvorum_client import KvorumClient, NodeStatus
+    from kvorum_client.results import Member
+
+KEPT_S: Final = 1.0
+"""All who look within this time get the same answer."""
+SILENT_MS: Final = 3000
+SAMPLES: Final = 150
+
+_OF_THE_CLUSTER: Final = ("keys", "bytes", "quota_bytes", "closed", "closed_wanted", "access_problems", "last_backup")
+
+
+class Answer(NamedTuple):
+    """What a node has said, and when."""
+
+    status: NodeStatus
+    overview: dict[str, Any]
+    at: float
+
+
+class ClusterView:
+    """See the module text."""
+
+    def __init__(self, source: Source) -> None:
+        self._source = source
+        self._clients: dict[str, KvorumClient] = {}
+        self._answers: dict[int, Answer] = {}
+        self._best: Answer | None = None
+        """Of the node that knew most when one answered last."""
+        self._others: set[str] = set()
+        """Members that are asked beside the source's endpoints."""
+        self._flaw = ""
+        self._asking = asyncio.Lock()
+        self._view: dict[str, Any] = {}
+        self._viewed_at = -math.inf
+
+    async def current(self) -> dict[str, Any]:
+        """For the page."""
+        async with self._asking:
+            if time.monotonic() - self._viewed_at >= KEPT_S:
+                self._view = self._describe(await self._survey())
+                self._viewed_at = time.monotonic()
+        return self._view
+
+    async def _ask(self, endpoints: Iterable[str]) -> list[Answer]:
+        async def ask(endpoint: str) -> Answer | None:
+            try:
+                client = self._clients.get(endpoint) or self._source.status_client(endpoint)
+                self._clients[endpoint] = client
+                return Answer(*await Inspector(client).overview(), time.monotonic())
+            except (KvorumError, ValueError) as problem:
+                self._flaw = str(problem)
+                return None
+
+        return [answer for answer in await asyncio.gather(*map(ask, endpoints)) if answer is not None]
+
+    async def _survey(self) -> set[int]:
+        """Ask all nodes; gives those that have answered."""
+        given = self._source.endpoints()
+        answers = await self._ask([*given, *self._others])
+        first = [answer for answer in answers if answer.status.endpoint in given]
+        if first or self._best is not None:
+            leading = max(first, key=_knowledge) if first else self._best
+            assert leading is not None
+            there = {answer.status.node_id for answer in first}
+            others = {each.kv_endpoint for each in leading.status.members if each.node_id not in there} - set(given)
+            answers += await self._ask(others - self._others)
+            for endpoint in self._clients.keys() - others - set(given):
+                await self._clients.pop(endpoint).close()
+            self._others = others
+            # Behind a tunnel, the address of a member may lead to another cluster.
+            answers = [each for each in answers if each.status.cluster_id in {leading.status.cluster_id, "", None}]
+        self._answers |= {answer.status.node_id: answer for answer in answers}
+        self._best = max(answers, key=_knowledge, default=self._best)
+        return {answer.status.node_id for answer in answers}
+
+    def _describe(self, fresh: set[int]) -> dict[str, Any]:
+        view: dict[str, Any] = {"embedded": self._source.is_embedded, "members": [], "traffic": [], "age_s": 0}
+        if self._best is not None:
+            status, overview, at = self._best
+            listed = {member.node_id for member in status.members} | {status.node_id}
+            self._answers = {node: answer for node, answer in self._answers.items() if node in listed}
+            view |= {name: overview.get(name) for name in (*_OF_THE_CLUSTER, "algorithm", "engine", "step_s")}
+            view |= {
+                "age_s": 0 if fresh else time.monotonic() - at,
+                "cluster_id": status.cluster_id,
+                "cluster_version": status.cluster_version,
+                "leader": status.leader_id,
+                "term": status.term,
+                "commit_index": status.commit_index,
+                "members": [self._member(member, self._best, fresh) for member in status.members],
+                "advice": overview.get("advice") or overview.get("waits_for"),
+                "traffic": self._traffic(),
+                "now_ms": time.time() * 1000,
+            }
+        login = bool(view.get("closed")) and self._source.has_login
+        return view | {"login": login, "silent": not fresh, "problems": problems(view, None if fresh else self._flaw)}
+
+    def _member(self, member: Member, best: Answer, fresh: set[int]) -> dict[str, Any]:
+        """One row. A member that only the console cannot reach, as through a port-forward, is still in contact."""
+        answer, is_fresh = self._answers.get(member.node_id), member.node_id in fresh
+        is_heard = bool(fresh) and member.last_contact_ms is not None and member.last_contact_ms < SILENT_MS
+        failed = [name for name, holds in answer.overview.get("checks", {}).items() if not holds] if answer else []
+        applied = (
+            answer.status.applied_index
+            if answer and is_fresh
+            else best.overview.get("applied", {}).get(str(member.node_id))
+        )
+        row = {
+            "id": member.node_id,
+            "endpoint": member.kv_endpoint,
+            "voter": member.voter,
+            "health": ("not ready" if failed else "healthy") if is_fresh else "in contact" if is_heard else "down",
+            "failed": failed if is_fresh else [],
+            "lag": None if applied is None else max(0, best.status.commit_index - applied),
+            "silent_s": None if is_fresh or member.last_contact_ms is None else member.last_contact_ms / 1000,
+            "stale": not is_fresh,
+        }
+        if answer is not None:
+            status, overview, _ = answer
+            row |= {"role": status.role, "release": status.server_version, "uptime_s": status.uptime_seconds}
+            row |= {"bytes": overview.get("bytes"), "advice": overview.get("advice") or overview.get("waits_for")}
+        return row
+
+    def _traffic(self) -> list[list[float | None] | None]:
+        """The sums of the nodes' rates, and the worst of their latencies; the newest last. No clocks are compared."""
+        steps: list[list[list[float | None]]] = [[] for _ in range(SAMPLES)]
+        for _, overview, at in self._answers.values():
+            missed = int((time.monotonic() - at) / overview.get("step_s", math.inf))
+            for step, sample in zip(steps[missed:], reversed(overview.get("traffic", [])), strict=False):
+                step.append(sample)
+        merged: list[list[float | None] | None] = []
+        for samples in reversed(steps):
+            columns = [[each for each in column if each is not None] for column in zip(*samples, strict=True)]
+            merged.append([*map(sum, columns[:3]), *(max(each, default=None) for each in columns[3:])] or None)
+        return merged
+
+    async def close(self) -> None:
+        """Close the clients."""
+        for client in list(self._clients.values()):
+            await client.close()
+
+
+def _knowledge(answer: Answer) -> tuple[bool, int, bool, bool, int]:
+    status = answer.status
+    return bool(status.members), status.term, status.role == "leader", status.leader_id is not None, status.commit_index

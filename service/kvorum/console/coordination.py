@@ -1,0 +1,162 @@
+"""The requests about locks, leases and queues."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import time
+from typing import TYPE_CHECKING, Any, Final
+
+from kvorum.console import keys, tree, values
+from kvorum.console.question import invalid
+from kvorum_client.database import AsyncDatabase
+from kvorum_client.database.codecs import CODECS
+from kvorum_client.database.leases import ELECTION, LOCK, LOCKS, SEMAPHORE, SUBSCRIPTION
+from kvorum_client.inspection import Inspector
+from kvorum_client.recipes.jobs import QUEUES
+from kvorum_client.recipes.queue import AsyncQueue
+from kvorum_client.subspace import Subspace
+from kvorum_client.tuples import unpack
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from kvorum.console.question import Question
+
+PLACES_MAX: Final = 200
+"""Holders and waiters of one page."""
+LEASES_MAX: Final = 50
+QUEUES_MAX: Final = 50
+LETTERS_MAX: Final = 20
+SEARCHED_FOLDERS: Final = 60
+"""Subspaces in which queues are looked for, the upper ones first."""
+
+_KINDS: Final = {
+    LOCK.end_of_name: "lock",
+    SEMAPHORE.end_of_name: "semaphore",
+    ELECTION.end_of_name: "election",
+    SUBSCRIPTION.end_of_name: "subscription",
+}
+
+
+def _place(key: bytes) -> tuple[bytes, str, int] | None:
+    """The name, kind and token in the key of a place; None if no lock has written it."""
+    for size in range(9, 1, -1):
+        name, kind, number = key[: -size - 1], key[-size - 1 : -size], key[-size:]
+        if kind in _KINDS and number[0] == 0x13 + size:
+            with contextlib.suppress(ValueError):
+                unpack(name)
+                return name, _KINDS[kind], int.from_bytes(number[1:])
+    return None
+
+
+def _holder(value: bytes) -> str:
+    line = str(values.preview(value)["preview"])
+    with contextlib.suppress(ValueError):
+        return name if isinstance(name := json.loads(line), str) else line
+    return line
+
+
+async def locks(question: Question) -> dict[str, Any]:
+    """Locks, semaphores and elections, each with its line. The next page begins with another name."""
+    inspector, version = Inspector(question.client, LOCKS), await question.version()
+    found: list[bytes] = []
+    has_more = False
+    for begin, end in tree.within(await question.spans(question.home.span, LOCKS), question.hex("from")):
+        if not has_more:
+            part, has_more = await inspector.keys(begin, end, version, max(1, PLACES_MAX - len(found)))
+            found += part
+    lines: dict[tuple[bytes, str], list[dict[str, Any]]] = {}
+    following = found[-1] + b"\0" if has_more else None
+    for key, details in zip(found, await inspector.describe(found), strict=False):
+        if (place := _place(key)) is not None and details.found:
+            name, kind, token = place
+            lines.setdefault((name, kind), []).append(
+                {"who": _holder(details.value), "token": token, **keys.lifetime(details)}
+            )
+            following = following and key[: len(name) + 1] + b"\xff"
+    rows = [
+        {"path": tree.path(name, question.home), "kind": kind, "line": line} for (name, kind), line in lines.items()
+    ]
+    return {"rows": rows, "next": following and following.hex()}
+
+
+async def leases(question: Question) -> dict[str, Any]:
+    """A page of all leases; a closed cluster lists them for administrators."""
+    found, has_more = await question.inspector.leases(question.get("from", int), LEASES_MAX)
+    return {"rows": [lease._asdict() for lease in found], "next": found[-1].lease_id if has_more else None}
+
+
+async def find_queues(question: Question) -> dict[str, Any]:
+    """The queues in a folder and in the named ones below it. Any subspace can hold some, so the search is bounded."""
+    waiting, version = [question.folder()], await question.version()
+    spans = await question.spans(waiting[0].span, None)
+    found: list[dict[str, Any]] = []
+    is_complete = True
+
+    async def below(folder: tree.Folder, limit: int) -> list[tree.Step]:
+        nonlocal is_complete
+        named = folder.prefix + b"\x02", folder.prefix + b"\x03"
+        steps = await tree.children(question.inspector, folder, tree.within(spans, *named), version, limit + 1)
+        is_complete &= len(steps) <= limit
+        return [step for step in steps[:limit] if step.is_folder and step.type == "str"]
+
+    for folder in waiting:
+        home = tree.Folder(Subspace(prefix=folder.prefix).pack(QUEUES))
+        where = tree.path_of_folder(folder, question.home)
+        named = await below(home, QUEUES_MAX - len(found))
+        found += [{"queue": step.place.id, "name": step.shown()["name"], "path": where} for step in named]
+        room = min(SEARCHED_FOLDERS - len(waiting), SEARCHED_FOLDERS // 3)
+        waiting += [step.place for step in await below(folder, room) if step.place != home]
+    return {"queues": found, "complete": is_complete}
+
+
+def _queue(question: Question, name: object) -> AsyncQueue:
+    """The queue that is stored in the folder of this id."""
+    elements = unpack(question.folder(name).prefix) if isinstance(name, str) and name.startswith("t") else ()
+    if elements[-2:-1] != (QUEUES,) or not isinstance(elements[-1], str) or not elements[-1]:
+        invalid("There is no such queue.")
+    return AsyncQueue(AsyncDatabase(question.client, Subspace(elements[:-2]), CODECS["bytes"]), elements[-1])
+
+
+@contextlib.contextmanager
+def _readable() -> Iterator[None]:
+    """Anybody who may write can put other keys where a queue is."""
+    try:
+        yield
+    except (ValueError, LookupError, TypeError):
+        invalid("This queue holds a key that no queue has written.")
+
+
+async def queue(question: Question) -> dict[str, Any]:
+    """The counts of one queue, and its oldest job."""
+    with _readable():
+        counts = (await _queue(question, question.text("queue")).stats())._asdict()
+        job = counts.pop("oldest")
+        return counts | {"oldest": job and {"age_s": max(0, time.time() - job.due_at), **values.preview(job.value)}}
+
+
+async def dead_letters(question: Question) -> dict[str, Any]:
+    """A page of the dead letters of a queue."""
+    with _readable():
+        jobs = await _queue(question, question.text("queue")).dead(
+            after=question.text("from") or None, limit=LETTERS_MAX
+        )
+    rows = [
+        {"id": job.id, "attempts": job.attempt, "due_at": job.due_at, "error": job.error, **values.preview(job.value)}
+        for job in jobs
+    ]
+    path = tree.path_of_folder(question.folder(question.text("queue")), question.home)
+    return {"path": path[:-2] + path[-1:], "rows": rows, "next": jobs[-1].id if len(jobs) == LETTERS_MAX else None}
+
+
+async def retry(question: Question) -> dict[str, Any]:
+    """Put a dead letter back."""
+    with _readable():
+        return {"found": await _queue(question, question.text("queue")).retry(question.text("id"))}
+
+
+async def discard(question: Question) -> dict[str, Any]:
+    """Delete a dead letter."""
+    with _readable():
+        return {"found": await _queue(question, question.text("queue")).discard(question.text("id"))}

@@ -1,0 +1,106 @@
+"""The requests that read the change records: what has just happened in a folder, and the earlier values of a key."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+from collections import deque
+from typing import TYPE_CHECKING, Any, Final
+
+from kvorum.console import tree, values
+from kvorum.console.question import invalid
+from kvorum.core.limits import WATCH_RANGES_MAX
+from kvorum_client import ReadTimeoutError, TransactionTooOldError
+
+if TYPE_CHECKING:
+    from kvorum.console.question import Question
+
+CHANGES_MAX: Final = 20
+"""Of one answer. A page asks once a second, and is told if it has missed some."""
+VALUES_MAX: Final = 20
+HISTORY_S: Final = 3.0
+FIRST_VERSIONS: Final = 1024
+NEAR_VERSIONS: Final = 65_536
+"""How far back it reads when a key is opened; further only on request."""
+
+
+def _event(event: Any) -> dict[str, Any]:
+    kind = "expired" if event.expired else event.type
+    return {"version": event.version, "type": kind, **(values.preview(event.value) if kind == "set" else {})}
+
+
+async def changes(question: Question) -> dict[str, Any]:
+    """What has happened in a folder, or to one key, after a version."""
+    folder, key = question.folder(), question.hex("key") and question.key()
+    spans = [(key, key + b"\0")] if key else (await question.spans(folder.span, question.family))[:WATCH_RANGES_MAX]
+    try:
+        reply = await question.inspector.changes(spans, question.get("after", int), CHANGES_MAX)
+    except TransactionTooOldError:
+        return {"events": [], "missed": True, "version": await question.version()}
+    low, high = folder.span
+    events = [
+        _event(event)
+        | {"path": tree.path(event.key, folder) if event.type != "clear" and low <= event.key < high else []}
+        for event in reply.events[-CHANGES_MAX:]
+    ]
+    version = await question.version() if reply.has_more else reply.resume_version
+    return {"events": events, "missed": reply.has_more or len(reply.events) > CHANGES_MAX, "version": version}
+
+
+async def stored_at(question: Question) -> bytes:
+    """What a key held at a version."""
+    try:
+        value = await question.inspector.value(question.key(), question.get("version", int))
+    except TransactionTooOldError:
+        invalid("History does not reach back to this value any more.")
+    if value is None:
+        invalid("The key had no value then.")
+    return value
+
+
+async def earlier_value(question: Question) -> dict[str, Any]:
+    """The same for the page."""
+    return values.shown(await stored_at(question))
+
+
+async def earlier_values(question: Question) -> dict[str, Any]:
+    """
+    The latest writes of a key, the newest first, and what it held before them.
+
+    Change records are in the order of all commits. So it reads ever more of the newest, until it has enough, history
+    ends, or its time is up.
+    """
+    key, now = question.key(), await question.version()
+    oldest = (await question.client.status()).low_watermark
+    found: list[dict[str, Any]] = []
+    start, reach, is_complete = now, FIRST_VERSIONS, False
+    farthest = math.inf if question.get("far", bool) else NEAR_VERSIONS
+    with contextlib.suppress(TimeoutError, ReadTimeoutError):
+        async with asyncio.timeout(HISTORY_S):
+            while not is_complete and len(found) <= VALUES_MAX and reach <= farthest:
+                start = max(oldest, now - reach)
+                try:
+                    found = await _since(question, key, start, now)
+                except TransactionTooOldError:  # history has moved on meanwhile
+                    oldest = max(oldest + 1, (await question.client.status()).low_watermark)
+                    continue
+                is_complete, reach = start == oldest, reach * 8
+    return {"values": found[::-1][:VALUES_MAX], "complete": is_complete, "full": len(found) > VALUES_MAX}
+
+
+async def _since(question: Question, key: bytes, start: int, until: int) -> list[dict[str, Any]]:
+    """The value at a version and the writes after it; only the last of them, if there are many."""
+    found: deque[dict[str, Any]] = deque(maxlen=VALUES_MAX + 1)
+    before = await question.inspector.value(key, start)
+    if before is not None:
+        found.append({"version": start, "type": "before", **values.preview(before)})
+    while start < until:
+        reply = await question.inspector.changes([(key, key + b"\0")], start, 1000)
+        for event in reply.events:
+            if event.type == "set" or (found and "size" in found[-1]):  # a clear may have found nothing
+                found.append(_event(event))
+        if reply.resume_version == start:
+            await asyncio.sleep(0.05)  # this node is behind the one that named the version
+        start = reply.resume_version
+    return list(found)

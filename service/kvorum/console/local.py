@@ -1,0 +1,107 @@
+"""``kvorum console``: the console on this machine's loopback address, with the rights of a URL."""
+
+from __future__ import annotations
+
+import asyncio
+import hmac
+import os
+import secrets
+import signal
+import socket
+import sys
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from aiohttp import web
+
+from kvorum.console.source import END, RefusedError, Session, Span, Visitor
+from kvorum.console.web import add_console
+from kvorum.observe.callers import Callers
+from kvorum_client.database.aio import open_database
+from kvorum_client.subspace import BEHIND_ALL, Subspace
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from kvorum_client import KvorumClient
+    from kvorum_client.database.url import Address
+
+HOST: Final = "127.0.0.1"
+SOCKETS: Final = Path("/proc/net/tcp")
+"""Linux lists there who owns each connection."""
+TIMEOUT_S: Final = 4.0
+
+
+class LocalSource:
+    """See `Source`. Every user of a machine reaches its loopback address, but only this one may use the URL."""
+
+    has_login = False
+
+    def __init__(self, address: Address) -> None:
+        self._address = replace(address, values="bytes", timeout_s=min(address.timeout_s, TIMEOUT_S), max_age_s=None)
+        self._client = open_database(self._address).client
+        self.home = Subspace(address.path).prefix
+        self.is_embedded = not address.endpoints
+        self.code = None if SOCKETS.exists() else secrets.token_urlsafe(16)
+        """What a browser has to show where the system does not say whose it is."""
+        self._callers = Callers()
+
+    def admit(self, request: web.Request, visitor: Visitor, *, for_data: bool) -> None:  # noqa: ARG002 - all is data
+        """See `Source`."""
+        if not self._callers.is_own(request.headers.get("Host", "localhost")):
+            raise RefusedError("hidden", "Open this console as localhost.")
+        if self.code is None and not _is_own_user(request):
+            raise RefusedError("hidden", "This console serves only the user who has started it.")
+        if self.code is not None and not hmac.compare_digest(ascii(visitor.token), ascii(self.code)):
+            raise RefusedError("login", "Log in with the token that kvorum console has printed.")
+
+    def endpoints(self) -> tuple[str, ...]:
+        """Those of the URL."""
+        return self._client.endpoints
+
+    def status_client(self, endpoint: str) -> KvorumClient:
+        """See `Source`."""
+        if self.is_embedded:
+            return self._client
+        return open_database(replace(self._address, endpoints=(endpoint,))).client
+
+    async def session(self, visitor: Visitor) -> Session:  # noqa: ARG002 - there is only one
+        """See `Source`."""
+        return Session(self._client, None)
+
+    async def readable(self, session: Session, family: str | None) -> list[Span]:  # noqa: ARG002 - as above
+        """The subspace of the URL."""
+        return [(self.home, self.home + BEHIND_ALL if self.home else END)]
+
+    async def close(self) -> None:
+        """See `Source`."""
+        await self._client.close()
+
+
+def _is_own_user(request: web.Request) -> bool:
+    """Whether the other end of the connection belongs to this user, or to root, who could take the data anyway."""
+    peer, own = (request.get_extra_info(end) for end in ("peername", "sockname"))
+    if peer is None or own is None:
+        return False
+    ends = [f"{int.from_bytes(socket.inet_aton(host), sys.byteorder):08X}:{port:04X}" for host, port in (peer, own)]
+    rows = (line.split() for line in SOCKETS.read_text().splitlines() if ends[0] in line)
+    # A socket that was closed has no inode, and is listed as root's.
+    return any(row[1:3] == ends and row[9] != "0" and int(row[7]) in {0, os.getuid()} for row in rows)
+
+
+async def serve(source: LocalSource, listener: socket.socket, started: Callable[[], None]) -> None:
+    """Serve until SIGINT or SIGTERM."""
+    application = web.Application()
+    add_console(application, source)
+    runner = web.AppRunner(application, access_log=None, shutdown_timeout=1.0)
+    await runner.setup()
+    stop = asyncio.Event()
+    for number in (signal.SIGINT, signal.SIGTERM):
+        asyncio.get_running_loop().add_signal_handler(number, stop.set)
+    try:
+        await web.SockSite(runner, listener).start()
+        started()
+        await stop.wait()
+    finally:
+        await runner.cleanup()

@@ -1,0 +1,139 @@
+"""The console on the HTTP port of a node: who may see data there, and clients that reach the node from inside."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from kvorum.config.endpoints import split_endpoint
+from kvorum.console.source import END, RefusedError, Session, Span, Visitor
+from kvorum.observe.callers import NOBODY, Callers
+from kvorum.thrift.connection import Connection
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from aiohttp import web
+
+    from kvorum.app.node import Node
+    from kvorum_client import KvorumClient
+
+OWN: Final = "this-node.invalid"
+"""What its clients call the node."""
+TIMEOUT_S: Final = 4.0
+SESSIONS_MAX: Final = 32
+"""Clients that are kept. Another one replaces the least recently used, which is made anew when it is needed."""
+
+_ELSEWHERE: Final = "You can always run kvorum console URL on your own machine."
+
+
+class NodeSource:
+    """See `Source`."""
+
+    home = b""
+    has_login = True
+    is_embedded = False
+
+    def __init__(self, node: Node) -> None:
+        self._server, self._settings = node.server, node.settings
+        own = (split_endpoint(node.settings.advertise_endpoint)[0], socket.gethostname())
+        self._callers = Callers(names=[*own, *node.settings.console.hosts])
+        self._sessions: dict[Visitor, KvorumClient] = {}
+
+    def admit(self, request: web.Request, visitor: Visitor, *, for_data: bool) -> None:
+        """A network policy may let more callers reach this port than the client port, so data needs a reason."""
+        console, closed = self._settings.console, self._server.edge.access.closed
+        if not for_data:
+            return
+        if NOBODY in {console.keys, self._settings.http.admin}:
+            setting = "[console] keys" if console.keys == NOBODY else "[http] admin"
+            why = f'This node shows no data, because {setting} is "nobody".'
+        elif console.local_only and (where := self._callers.not_local(request)) is not None:
+            why = f"This node shows data to its own machine only ([console] local_only), and this request {where}."
+        elif closed and visitor.token:
+            return
+        elif closed and console.keys == "users":
+            raise RefusedError("login", "This cluster is closed. Log in with the token of a user.")
+        elif console.keys == "users":
+            why = 'This cluster is open, so its nodes show data only with [console] keys = "anyone".'
+        elif self._callers.is_own(request.headers.get("Host", "localhost")):
+            return
+        elif closed:
+            raise RefusedError("login", "Log in, or add this page's host name to [console] hosts.")
+        else:  # else any site could point a name of its own at this node
+            why = "This node does not know this page's host name; add it to [console] hosts."
+        raise RefusedError("hidden", f"{why} {_ELSEWHERE}")
+
+    def endpoints(self) -> tuple[str, ...]:
+        """This node."""
+        return (f"{OWN}:1",)
+
+    def status_client(self, endpoint: str) -> KvorumClient:
+        """See `Source`."""
+        return self._client(Visitor("console", ""), endpoint)
+
+    def _client(self, visitor: Visitor, endpoint: str = f"{OWN}:1") -> KvorumClient:
+        from kvorum_client import KvorumClient, Token  # noqa: PLC0415 - only when somebody looks
+
+        connector = partial(self._connect, visitor.address)
+        return KvorumClient([endpoint], timeout_s=TIMEOUT_S, token=Token(visitor.token), connector=connector)
+
+    async def _connect(
+        self, address: str, protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int
+    ) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
+        from kvorum_client.pool import connect_tcp  # noqa: PLC0415
+        from kvorum_client.tls import Tls, connect_tls  # noqa: PLC0415
+
+        if host != OWN:  # Safety: without this node's certificate, which may be that of a user
+            tls = self._settings.tls
+            connect = connect_tcp if tls.cert_file is None else connect_tls(Tls(tls.ca_file))
+            return await connect(protocol_factory, host, port)
+        ours, theirs = socket.socketpair()
+        loop, accept = self._server.loop, partial(Connection, self._server, relayed_for=address)
+        asyncio.run_coroutine_threadsafe(loop.connect_accepted_socket(accept, theirs), loop)
+        return await asyncio.get_running_loop().create_connection(protocol_factory, sock=ours)
+
+    async def session(self, visitor: Visitor) -> Session:
+        """The token is checked every time: one that has ended must not go on with the rights of everybody."""
+        from kvorum_client import PermissionDeniedError  # noqa: PLC0415
+        from kvorum_client.inspection import Inspector  # noqa: PLC0415
+
+        user, kept = None, self._sessions.get(visitor)
+        if visitor.token:
+            client = kept or self._client(visitor._replace(token=""))
+            try:
+                user = await Inspector(client).user_of(visitor.token)
+            except PermissionDeniedError:
+                await self._end(visitor)
+                msg = "This token belongs to nobody here, or not any more."
+                raise RefusedError("login", msg) from None
+            finally:
+                if kept is None:
+                    await client.close()
+        client = self._sessions.pop(visitor) if visitor in self._sessions else self._client(visitor)
+        self._sessions[visitor] = client
+        if len(self._sessions) > SESSIONS_MAX:
+            await self._end(next(iter(self._sessions)))
+        return Session(client, user)
+
+    async def _end(self, visitor: Visitor) -> None:
+        if (client := self._sessions.pop(visitor, None)) is not None:
+            await client.close()
+
+    async def readable(self, session: Session, family: str | None) -> list[Span]:
+        """Those of the user's grants. Without any, all keys: then the node says why it refuses them."""
+
+        async def granted() -> list[Span]:
+            access = self._server.edge.access
+            rights = access.rights_of(session.user or access.user_of())
+            spans = () if rights is None else rights.readable((family or "").encode())
+            return [(begin, end or END) for begin, end in spans] or [(b"", END)]
+
+        return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(granted(), self._server.loop))
+
+    async def close(self) -> None:
+        """See `Source`."""
+        for visitor in list(self._sessions):
+            await self._end(visitor)

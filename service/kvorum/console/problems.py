@@ -1,0 +1,91 @@
+"""What is wrong with a cluster, in words, and the section of docs/operations/runbooks.md that says what to do."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+Problem: TypeAlias = tuple[str, str, str]
+"""Its level, the name of its alert, and its text."""
+
+CRITICAL, WARNING = "critical", "warning"
+LAG_MAX: Final = 5000
+QUOTA_SHARE: Final = 0.8
+FAILED_SHARE: Final = 0.05
+"""These are the thresholds of the alerts."""
+RECENT_SAMPLES: Final = 15
+
+
+def problems(view: dict[str, Any], silence: str | None) -> list[dict[str, str]]:
+    """The worst first; ``silence`` is why no node has answered, if so."""
+    if silence is not None:
+        found = [(CRITICAL, "KvorumInsufficientMembers", f"No node answers: {silence}")]
+    else:
+        found = [*_of_quorum(view), *_of_members(view), *_of_store(view)]
+    return [
+        {"level": level, "runbook": name, "text": text} for level, name, text in sorted(found, key=lambda each: each[0])
+    ]
+
+
+def _of_quorum(view: dict[str, Any]) -> Iterator[Problem]:
+    voters = [member for member in view["members"] if member["voter"]]
+    up, needed = sum(member["health"] != "down" for member in voters), len(voters) // 2 + 1
+    if not voters:
+        yield (
+            CRITICAL,
+            "KvorumNodeNotReady",
+            f"This node is in no cluster yet: {view['advice'] or 'it waits for peers'}",
+        )
+    elif up < needed:
+        text = (
+            f"No quorum: {up} of {len(voters)} voters can be reached, and {needed} are needed. Reads and writes fail."
+        )
+        yield CRITICAL, "KvorumInsufficientMembers", text
+    elif view["leader"] is None:
+        yield CRITICAL, "KvorumNoLeader", "No leader. Reads and writes wait until one is elected."
+    elif up == needed > 1:
+        yield WARNING, "KvorumNoFaultTolerance", "One more failure would cost the quorum."
+
+
+def _of_members(view: dict[str, Any]) -> Iterator[Problem]:
+    for member in view["members"]:
+        node, failed = f"Node {member['id']}", set(member["failed"])
+        if member["health"] == "down":
+            yield WARNING, "KvorumMembersDown", f"{node} does not answer at {member['endpoint']}."
+        elif "disk_space" in failed:
+            yield CRITICAL, "KvorumAlarm", f"{node} has a full disk, and takes no part until there is space."
+        elif not member["voter"]:
+            yield WARNING, "KvorumLearnerStuck", f"{node} is a learner, and does not vote yet."
+        elif (member["lag"] or 0) > LAG_MAX:
+            yield WARNING, "KvorumApplyLag", f"{node} is {member['lag']:,} entries behind."
+        elif failed and view["leader"] is not None:
+            yield (
+                WARNING,
+                "KvorumNodeNotReady",
+                f"{node} is not ready: {member['advice'] or ', '.join(sorted(failed))}.",
+            )
+    releases = sorted({member["release"] for member in view["members"] if not member["stale"]})
+    if len(releases) > 1:
+        yield WARNING, "KvorumVersionSkew", f"The nodes run different releases: {', '.join(releases)}."
+
+
+def _of_store(view: dict[str, Any]) -> Iterator[Problem]:
+    share = view["bytes"] / view["quota_bytes"] if view["quota_bytes"] else 0
+    if share >= 1:
+        yield CRITICAL, "KvorumQuotaLow", "The store has reached its quota: only deletes are taken."
+    elif share > QUOTA_SHARE:
+        yield WARNING, "KvorumQuotaLow", f"The store uses {share:.0%} of its quota."
+    if view["closed"] is False and view["closed_wanted"]:
+        yield CRITICAL, "KvorumOpenToEverybody", "The cluster is open, although its settings ask for a closed one."
+    if view["access_problems"]:
+        yield WARNING, "KvorumAccessNotApplied", "Some declared users cannot be applied; kvorum status names them."
+    recent = [sample for sample in view["traffic"][-RECENT_SAMPLES:] if sample]
+    requests, failed = (sum(sample[column] for sample in recent) for column in (1, 2))
+    if view["leader"] is not None and failed > FAILED_SHARE * requests + 1:
+        yield (
+            WARNING,
+            "KvorumRpcErrors",
+            f"{failed / requests:.0%} of the requests of the last half minute have failed.",
+        )

@@ -1,0 +1,81 @@
+"""One request for data: its checked arguments, and the client that has the rights of whoever asks."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
+
+from kvorum.console.source import RefusedError
+from kvorum.console.tree import Folder, within
+from kvorum_client.inspection import Inspector
+
+if TYPE_CHECKING:
+    from kvorum.console.source import Session, Source, Span
+
+T = TypeVar("T")
+
+
+def invalid(text: str) -> NoReturn:
+    """Refuse what was asked."""
+    raise RefusedError("invalid", text)
+
+
+class Question:
+    """See the module text. Keys travel as hex, so that no byte is lost."""
+
+    def __init__(self, source: Source, session: Session, arguments: dict[str, Any]) -> None:
+        self._source, self.session, self._arguments = source, session, arguments
+        self.client = session.client
+        self.home = Folder(source.home)
+        self.family = self.text("family") or None
+        self.inspector = Inspector(self.client, self.family)
+
+    def get(self, name: str, kind: type[T]) -> T:
+        """An argument; one that is missing is empty, zero or false."""
+        found = self._arguments.get(name)
+        if found is None:
+            return kind()
+        if type(found) is not kind or (isinstance(found, int) and not 0 <= found < 1 << 63):
+            invalid(f"The argument {name} is not valid.")
+        return found
+
+    def text(self, name: str) -> str:
+        """A string that can be written as UTF-8."""
+        found = self.get(name, str)
+        if found.encode(errors="replace").decode() != found:
+            invalid(f"The {name} has half a character (a lone surrogate).")
+        return found
+
+    def hex(self, name: str) -> bytes:
+        """Bytes."""
+        try:
+            return bytes.fromhex(self.get(name, str))
+        except ValueError:
+            invalid(f"The argument {name} is not hexadecimal.")
+
+    def key(self) -> bytes:
+        """The key that is meant."""
+        return self.at_home(self.hex("key"))
+
+    def folder(self, name: str | None = None) -> Folder:
+        """The folder of this id; by default that of the arguments, or the topmost."""
+        name = self.get("folder", str) if name is None else name
+        try:
+            found = Folder.of(name) if name else self.home
+        except ValueError:
+            invalid("There is no such subspace.")
+        self.at_home(found.prefix)
+        return found
+
+    def at_home(self, key: bytes) -> bytes:
+        """The same key, if the console is not confined to others."""
+        if key != self.home.prefix and not self.home.span[0] <= key < self.home.span[1]:
+            invalid("This lies outside the subspace of the console's URL.")
+        return key
+
+    async def spans(self, span: Span, family: str | None) -> list[Span]:
+        """The parts of a range that the user may read; if there is none, all of it, which the node then refuses."""
+        return within(await self._source.readable(self.session, family), *span) or [span]
+
+    async def version(self) -> int:
+        """One that shows all acknowledged writes."""
+        return await self.client.get_read_version(consistency="read_index")

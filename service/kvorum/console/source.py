@@ -1,0 +1,72 @@
+"""What the console needs of the place where it runs, and how it says no."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, TypeAlias
+
+from kvorum.core.limits import KEY_BYTES_MAX
+
+if TYPE_CHECKING:
+    from aiohttp import web
+
+    from kvorum_client import KvorumClient
+
+Span: TypeAlias = tuple[bytes, bytes]
+"""The first key of a range, and the key after it."""
+
+END: Final = b"\xff" * (KEY_BYTES_MAX + 1)
+
+
+class RefusedError(Exception):
+    """A request that is not carried out. The page shows the text, and decides by the code what else to offer."""
+
+    def __init__(self, code: str, text: str, **details: object) -> None:
+        super().__init__(text)
+        self.fields = {"code": code, "text": text, **details}
+
+
+class Visitor(NamedTuple):
+    """Who asks."""
+
+    address: str
+    token: str
+    """Empty without a login."""
+
+    def __repr__(self) -> str:
+        return f"Visitor({self.address})"
+
+
+class Session(NamedTuple):
+    """A visitor who may ask for data."""
+
+    client: KvorumClient
+    user: str | None
+
+
+class Source(Protocol):
+    """`admit` runs on the loop of the HTTP server; all else on the console's own."""
+
+    home: bytes
+    """The subspace to which the console is confined; empty for all keys."""
+    has_login: bool
+    """Whether a visitor's rights are those of a token."""
+    is_embedded: bool
+    """Whether it is a ``file:`` or ``memory:``, and no cluster."""
+
+    def admit(self, request: web.Request, visitor: Visitor, *, for_data: bool) -> None:
+        """Raise RefusedError unless this request may be asked."""
+
+    def endpoints(self) -> tuple[str, ...]:
+        """Where to ask first about the cluster."""
+
+    def status_client(self, endpoint: str) -> KvorumClient:
+        """A new client of one node."""
+
+    async def session(self, visitor: Visitor) -> Session:
+        """The client that has the visitor's rights."""
+
+    async def readable(self, session: Session, family: str | None) -> list[Span]:
+        """Where to look for keys, in order: a range that is not wholly allowed is refused as a whole."""
+
+    async def close(self) -> None:
+        """End the sessions."""

@@ -1,0 +1,89 @@
+"""Values as JSON, text and hex. What is not edited keeps its bytes: numbers are never read and written again."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+from typing import Any, Final, NoReturn
+
+from kvorum.console.question import invalid
+from kvorum_client.database.counters import as_counter, is_counter
+
+SHOWN_BYTES_MAX: Final = 128 * 1024
+PREVIEW_BYTES: Final = 120
+
+_CONTROL: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]")
+_STRING_OR_SPACE: Final = re.compile(r'("(?:[^"\\]|\\.)*+")|[ \t\r\n]+')
+_INTEGER: Final = re.compile(r"-?[0-9]{1,19}")
+
+
+def tag_of(value: bytes | None) -> str:
+    """What the page keeps of the value that it has shown, so that an edit notices another one."""
+    return "" if value is None else hashlib.sha256(value).hexdigest()
+
+
+def _text(value: bytes, limit: int) -> str | None:
+    """Its beginning, if that is text."""
+    try:
+        text = value[:limit].decode()
+    except UnicodeDecodeError as problem:
+        if len(value) <= limit or problem.end < limit:
+            return None
+        text = value[: problem.start].decode()
+    return None if _CONTROL.search(text) else text
+
+
+def _number(value: bytes) -> str | None:
+    return str(int.from_bytes(value, "little", signed=True)) if is_counter(value) else None
+
+
+def _no_constant(name: str) -> NoReturn:
+    msg = f"{name} is no number"
+    raise ValueError(msg)
+
+
+def _flaw(text: str) -> str | None:
+    """Why a text is no JSON."""
+    try:
+        json.loads(text, parse_constant=_no_constant, parse_int=str)
+    except ValueError as problem:
+        return str(problem)
+    except RecursionError:
+        return "it is nested too deeply"
+    return None
+
+
+def preview(value: bytes) -> dict[str, Any]:
+    """Its size, and one line of it."""
+    text = _text(value, PREVIEW_BYTES)
+    line = text if text is not None else _number(value) or value[: PREVIEW_BYTES // 4].hex(" ")
+    return {"size": len(value), "preview": line, "binary": text is None and not is_counter(value)}
+
+
+def shown(value: bytes) -> dict[str, Any]:
+    """The forms that a value has, and the one in which to show it first."""
+    text, is_cut = _text(value, SHOWN_BYTES_MAX), len(value) > SHOWN_BYTES_MAX
+    as_json = _number(value) or (text if text is not None and not is_cut and _flaw(text) is None else None)
+    # Saved as JSON, an integer becomes a counter: digits that were stored as text must stay text.
+    is_json = as_json is not None and (text is None or (as_json == text and not _INTEGER.fullmatch(text.strip())))
+    forms = {"json": as_json, "text": text, "hex": value[:SHOWN_BYTES_MAX].hex()}
+    first = "json" if is_json else "hex" if text is None else "text"
+    return {"size": len(value), "cut": is_cut, "forms": forms, "form": first, "tag": tag_of(value)}
+
+
+def stored(form: str, text: str) -> bytes:
+    """The bytes of what somebody typed; JSON as `kvorum.connect` stores it."""
+    if form == "text":
+        return text.encode()
+    if form == "hex":
+        try:
+            return bytes.fromhex(text)
+        except ValueError:
+            invalid("Hex needs two digits from 0-9 and a-f for each byte.")
+    if (flaw := _flaw(text)) is not None:
+        invalid(f"This is no JSON: {flaw}. A string needs straight double quotes; or choose Text.")
+    compact = _STRING_OR_SPACE.sub(r"\1", text)
+    if compact == "null":
+        invalid("null cannot be stored, because programs read a missing key as that. Delete the key instead.")
+    return (as_counter(int(compact)) if _INTEGER.fullmatch(compact) else None) or compact.encode()
