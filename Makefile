@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo quick test frameworks limits coverage e2e e2e-kind check fix bench programs strategies calls endurance restart sim crash teeth abuse lock docs aiorocksdb raftos clean
+.PHONY: help install demo quick test frameworks limits coverage e2e e2e-kind check fix bench programs queue queue-soak strategies calls endurance restart sim crash teeth abuse lock docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -85,6 +85,12 @@ bench: $(READY) ## measure the speed of three nodes, and of etcd if it is instal
 
 programs: $(READY) ## measure the calls of Python programs beside etcd, Redis and diskcache; PROGRAMS=--help
 	@$(BIN)/python e2e/bench/programs.py $(PROGRAMS)
+
+queue: $(READY) ## measure the job queue beside RQ on Redis; QUEUE=--help
+	@$(BIN)/python e2e/bench/job_queue.py $(QUEUE)
+
+queue-soak: $(READY) ## run 50,000 jobs while leaders and workers are killed and paused; QUEUE=--help
+	@$(BIN)/python e2e/bench/job_queue_soak.py $(QUEUE)
 
 strategies: $(READY) ## read with every strategy and consistency level, on 1, 3 and 5 nodes
 	@$(BIN)/python e2e/bench/strategies.py $(STRATEGIES)

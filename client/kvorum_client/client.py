@@ -431,6 +431,10 @@ class KvorumClient(Reads, Inquiries):
         """Begin a transaction; nothing is sent before its first read or its commit."""
         return Transaction(self._caller, timeout_s=timeout_s)
 
+    def owns(self, transaction: Transaction) -> bool:
+        """Whether this client has begun that transaction, in this process."""
+        return transaction._caller is self._caller  # noqa: SLF001 - of this package
+
     async def run(
         self,
         body: Callable[[Transaction], Awaitable[T]],

@@ -39,7 +39,6 @@ if TYPE_CHECKING:
 
     from kvorum_client.arguments import Data
     from kvorum_client.calls import Caller
-    from kvorum_client.client import KvorumClient
     from kvorum_client.contention import Contender
     from kvorum_client.overlay import Read
     from kvorum_client.results import KeyValue
@@ -142,10 +141,6 @@ class Transaction:
             await self.commit()
         else:
             self.cancel()
-
-    def belongs_to(self, client: KvorumClient) -> bool:
-        """Whether that client has made it, in this process."""
-        return self._caller is client._caller  # noqa: SLF001 - of this package
 
     # --- reads --------------------------------------------------------------------------------------------------------
 

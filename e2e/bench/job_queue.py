@@ -69,17 +69,22 @@ def kvorum_worker(url: str, name: str, most: int, start: Any) -> Span:
 
 
 def rq_worker(endpoint: str, start: Any) -> Span:
-    """Work until no job waits. No result is kept."""
+    """Work until no job waits. No result is kept. The worker's end is not timed: it may wait a second."""
     import redis
     import rq
 
-    worker = rq.SimpleWorker(["jobs"], connection=redis.Redis.from_url(f"redis://{endpoint}"))
+    ends: list[float] = []
+
+    class Worker(rq.SimpleWorker):
+        def execute_job(self, job: Any, queue: Any) -> None:
+            super().execute_job(job, queue)
+            ends.append(time.monotonic())
+
+    worker = Worker(["jobs"], connection=redis.Redis.from_url(f"redis://{endpoint}"))
     start.wait()
     began = time.monotonic()
     worker.work(burst=True, logging_level="ERROR")
-    ended = time.monotonic()
-    worker.refresh()
-    return began, ended, worker.successful_job_count
+    return began, max(ends, default=began), len(ends)
 
 
 def rate(workers: int, jobs: int, work: Callable[..., Span], *arguments: object) -> float:
@@ -100,7 +105,10 @@ def rq_rate(endpoint: str, workers: int, jobs: int) -> float:
 
     queue = rq.Queue("jobs", connection=redis.Redis.from_url(f"redis://{endpoint}"))
     queue.enqueue_many([rq.Queue.prepare_data("builtins.abs", (number,), result_ttl=0) for number in range(jobs)])
-    return rate(workers, jobs, rq_worker, endpoint)
+    found = rate(workers, jobs, rq_worker, endpoint)
+    if failed := queue.failed_job_registry.count:
+        sys.exit(f"{failed} jobs of RQ have failed")
+    return found
 
 
 def idle_worker(url: str, count: int) -> list[float]:

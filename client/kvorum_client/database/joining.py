@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 from weakref import WeakSet
 
 from kvorum_client.arguments import milliseconds
-from kvorum_client.database.renewal import PAUSE_S, Renewal, is_transient, the_loop
+from kvorum_client.database.renewal import PAUSE_S, Renewal, the_loop
 from kvorum_client.errors import KvorumError
 from kvorum_client.inline import here
 from kvorum_client.retry import Deadline
@@ -91,7 +91,7 @@ class Joining:
                     lease, _ = await self.send()
                     break
                 except KvorumError as problem:
-                    if not is_transient(problem):
+                    if not problem.transient:
                         return
                 await asyncio.sleep(PAUSE_S)
         finally:

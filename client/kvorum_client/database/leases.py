@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Self, cast
 from kvorum_client.database.given import timeout_of
 from kvorum_client.database.joining import Joining
 from kvorum_client.database.pending import MayBeAwaited
-from kvorum_client.database.renewal import PAUSE_S, Holding, Renewal, is_transient, the_loop
+from kvorum_client.database.renewal import PAUSE_S, Holding, Renewal, the_loop
 from kvorum_client.errors import KvorumError, LeaseLostError, LeaseNotFoundError, UnavailableError
 from kvorum_client.results import WatchRange
 from kvorum_client.subspace import Subspace
@@ -213,7 +213,7 @@ class AsyncLock:
         try:
             lease, is_first = await self._join_at_once(ASK_S)
         except KvorumError as problem:
-            if not is_transient(problem):
+            if not problem.transient:
                 raise
         else:
             lease.keep()
@@ -329,7 +329,7 @@ class AsyncLock:
         must_be_transaction(tr.client, Transaction)
         # A program that only waits has the token 0, which is no place in any queue.
         text = "the lock was lost: its lease has ended" if self.token else "this program does not hold the lock"
-        if self.token and tr.client._caller is not self._client._caller:  # noqa: SLF001 - of this package
+        if self.token and not self._client.owns(tr.client):
             # It may be the same cluster, through another `connect`.
             text = "the transaction's database does not have this lock: it is another database, or the lock was lost"
         tr.client.require(self._queue.pack(self.token), family=LOCKS, otherwise=LeaseLostError(text))
@@ -354,7 +354,7 @@ class AsyncLock:
                     self._lease.give_up()
                     self._lease = None
             except KvorumError as problem:
-                if self._timeout == 0 or not is_transient(problem):
+                if self._timeout == 0 or not problem.transient:
                     raise
                 if not warned and isinstance(problem, UnavailableError):
                     warned = True  # else a wrong URL would look like a lock that is never free

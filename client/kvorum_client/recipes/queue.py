@@ -113,7 +113,7 @@ class AsyncQueue:
         if tr is None:
             return self.db.client.run(step)
         must_be(tr, AsyncTransaction, "tr must be the transaction that db.run passes to its function")
-        if not tr.client.belongs_to(self.db.client):
+        if not self.db.client.owns(tr.client):
             msg = "the transaction and the queue must come from the same call of connect"
             raise ValueError(msg)
         work: Any = step(tr.client)

@@ -57,7 +57,7 @@ BUGS: Final = (
         "waiter gives up in an outage",
         0,
         "A waiter without a timeout raises the error of a single call.",
-        (Edit(f"{_LOCK}._acquire", (("self._timeout == 0 or not is_transient(problem)", "True"),)),),
+        (Edit(f"{_LOCK}._acquire", (("self._timeout == 0 or not problem.transient", "True"),)),),
         kinds=("downtime",),
     ),
     Bug(
