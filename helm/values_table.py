@@ -21,6 +21,7 @@ ADDED = (
     "access",
     "backup",
     "closed",
+    "console",
     "jobs",
     "metrics.prometheusRule.runbookUrl",
     "restore",

@@ -33,6 +33,10 @@ backup:
     size: 16Gi
     storageClassName: ''
 closed: true
+console:
+  hosts: []
+  keys: users
+  localOnly: true
 jobs:
   podAnnotations: {}
   podLabels: {}

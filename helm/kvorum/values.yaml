@@ -69,6 +69,14 @@ http:
   # -- Who may change members, move the leader and take snapshots over the HTTP port without a token: local (the pod itself, so kubectl exec), anyone who reaches the port, or nobody.
   admin: local
 
+console:
+  # -- Who sees and changes data in the console (docs/console.md): users (who log in to a closed cluster), anyone (also visitors without a login, which on an open cluster may do everything), or nobody.
+  keys: users
+  # -- Data only through a port-forward, so that the HTTP port gives nobody what a network policy withholds on the client port. false: for whoever reaches that port, such as an Ingress.
+  localOnly: true
+  # -- Host names by which browsers call the console without a login, such as that of an Ingress; for console.keys=anyone.
+  hosts: []
+
 # -- A new or restored cluster refuses everything that no grant allows. An open one stays open, and fails helm test, until access.closeExisting.
 closed: true
 # -- Ask the API server about the ServiceAccount tokens that programs have shown: a deleted pod then loses its rights within a minute, and not when its token expires. This needs a ClusterRole.
@@ -295,7 +303,7 @@ networkPolicy:
   enabled: true
   # -- Who may reach the client port (list of NetworkPolicy peers); empty: everybody.
   clientFrom: []
-  # -- Who may reach the HTTP port besides the pods themselves, for metrics and status.
+  # -- Who may reach the HTTP port besides the pods themselves, for metrics, status and the console.
   httpFrom:
     - namespaceSelector:
         matchLabels:

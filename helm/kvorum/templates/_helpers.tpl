@@ -168,6 +168,7 @@ template:
 {{- $sections := dict
   "cluster" (dict "form_closed" .Values.closed)
   "access" (include "kvorum.access.settings" . | fromYaml)
+  "console" (include "kvorum.console.settings" . | fromYaml)
   "discovery" $discovery
   "database" (dict "base_path" "/var/lib/kvorum")
   "reads" (dict

@@ -1,0 +1,108 @@
+"""The console's values, as a node reads them, and what the notes say of them. Needs the `helm` command."""
+
+from __future__ import annotations
+
+import shutil
+import sys
+
+import pytest
+import yaml
+
+from cluster.commands import CommandError, run
+from cluster.earlier import COMMITS, unpack
+from cluster.release import CHART
+from kvorum.config.load import Flags, load_settings
+
+pytestmark = pytest.mark.skipif(not shutil.which("helm"), reason="there is no helm on the PATH")
+
+POD = {"POD_NAME": "kvorum-0", "POD_NAMESPACE": "data", "POD_IP": "10.0.0.7"}
+GUARDED = "networkPolicy.clientFrom[0].podSelector.matchLabels.app=web"
+REMOTE = "console.localOnly=false"
+ALL = f"console.keys=anyone,{REMOTE},console.hosts={{a.example,b.example}}"
+
+
+def configuration(values, folder):
+    flags = ["--show-only", "templates/statefulset.yaml", "--set", values]
+    pod = yaml.safe_load(run(["helm", "template", "kvorum", str(CHART), *flags]))["spec"]["template"]
+    file = folder / "kvorum.toml"
+    file.write_text(pod["metadata"]["annotations"]["kvorum.io/config"])
+    return file
+
+
+def notes(values):
+    printed = run(["helm", "install", "kvorum", str(CHART), "--dry-run=client", "--set", values])
+    return " ".join(printed.partition("\nNOTES:")[2].split())
+
+
+@pytest.mark.parametrize(
+    ("values", "read"),
+    [
+        (GUARDED, ("users", True, ())),
+        ("networkPolicy.enabled=false,console.keys=anyone", ("anyone", True, ())),
+        (f"{GUARDED},console.localOnly=null", ("users", True, ())),
+        (ALL, ("anyone", False, ("a.example", "b.example"))),
+        ("config.console.local_only=false,config.console.keys=nobody", ("nobody", False, ())),
+    ],
+)
+def test_node_gives_data_only_to_a_port_forward_until_a_value_says_otherwise(values, read, tmp_path):
+    """Whichever policy guards the client port: the chart's, or one that it can't see."""
+    settings, warnings = load_settings(config_file=configuration(values, tmp_path), environment=POD, flags=Flags())
+
+    assert (settings.console.keys, settings.console.local_only, settings.console.hosts) == read
+    assert warnings == []
+
+
+@pytest.mark.parametrize("version", COMMITS)
+def test_earlier_release_ignores_the_section(version, tmp_path):
+    """Its own check-config, which is the init container of a pod with its image, passes."""
+    tree = unpack(version, tmp_path, "service", "client")
+    file = configuration(f"{ALL},tls.mode=none,http.admin=true", tmp_path)  # as in the values of 0.1.0
+    variables = ["PYTHONPATH=service:client", *map("=".join, POD.items())]
+
+    said = run(
+        ["env", *variables, sys.executable, "-m", "kvorum", "check-config", "--config", str(file)], directory=tree
+    )
+
+    assert "unknown section [console] is ignored" in said
+
+
+@pytest.mark.parametrize("value", ["keys=all", "localOnly=no", "hosts={https://a.example}", "hosts=a.example"])
+def test_bad_console_value_is_refused_by_name(value, tmp_path):
+    """By the schema, before a pod is replaced."""
+    with pytest.raises(CommandError, match=f"(?s)schema.*console.{value.partition('=')[0]}"):
+        configuration(f"console.{value}", tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("values", "said"),
+    [
+        (f"{GUARDED},console.keys=anyone,closed=false", None),
+        (REMOTE, None),
+        (f"{REMOTE},{GUARDED},{GUARDED.replace('clientFrom', 'httpFrom')}", None),
+        (f"{REMOTE},{GUARDED},console.keys=nobody", None),
+        (f"{REMOTE},{GUARDED}", "a user's token. That includes callers that networkPolicy.clientFrom does not list"),
+        (f"config.console.local_only=false,{GUARDED}", "networkPolicy.clientFrom does not list"),
+        (f"{REMOTE},networkPolicy.enabled=false", "A policy of your own must guard port 8090"),
+        (ALL, "(networkPolicy.httpFrom) may read and change data without a login"),
+    ],
+)
+def test_notes_warn_where_the_console_opens_data(values, said):
+    """And only there."""
+    warning = notes(values).partition("WARNING: console.")[2]
+
+    assert said in warning if said else not warning
+
+
+@pytest.mark.parametrize(
+    ("values", "said"),
+    [
+        ("firstOrdinal=1", "exec kvorum-1 -c kvorum -- kvorum user add me"),
+        ("tls.required=true", "https://localhost:8090/console/"),
+        ("closed=false", "Set console.keys=anyone"),
+        ("closed=false,console.keys=anyone", "all keys without a login"),
+        ("http.admin=false", "It shows no keys"),
+    ],
+)
+def test_notes_say_how_to_see_keys(values, said):
+    """For a closed cluster, an open one, and one that shows none."""
+    assert said in notes(values)
