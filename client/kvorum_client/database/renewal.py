@@ -25,11 +25,6 @@ DRIFT: Final = 0.01
 """By how much a lease ends earlier here than in the cluster, as a share of its time: clocks run unequally."""
 
 
-def is_transient(problem: KvorumError) -> bool:
-    """Whether it comes from an outage or from other programs, so that a later attempt may succeed."""
-    return problem.transient
-
-
 def the_loop() -> asyncio.AbstractEventLoop:
     """The running one, or that which serves a coroutine that runs `inline`."""
     return asyncio.get_running_loop() if here.host is None else here.host.loop

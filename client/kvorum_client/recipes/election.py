@@ -12,7 +12,7 @@ from kvorum_client.database.blocking_leases import Lock
 from kvorum_client.database.codecs import decode_value, encode_value
 from kvorum_client.database.given import LEASE_TTL, timeout_of, ttl_of
 from kvorum_client.database.leases import ELECTION, LOCKS, AsyncLock, first_places
-from kvorum_client.database.renewal import PAUSE_S, is_transient
+from kvorum_client.database.renewal import PAUSE_S
 from kvorum_client.errors import KvorumError
 from kvorum_client.recipes.bridge import Bridge, must_be_async
 from kvorum_client.results import WatchRange
@@ -155,7 +155,7 @@ class AsyncElection:
                             told = head
                             yield self._decoded(head)
             except KvorumError as problem:  # history that is gone is among the transient ones
-                if told == () or not is_transient(problem):
+                if told == () or not problem.transient:
                     raise
                 await asyncio.sleep(PAUSE_S)
 

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING
 
-from kvorum_client.database.renewal import is_transient
 from kvorum_client.errors import KvorumError, QuotaExceededError
 
 if TYPE_CHECKING:
@@ -15,7 +14,7 @@ if TYPE_CHECKING:
 
 def outlasted(problem: KvorumError) -> bool:
     """Whether to try again later: an outage ends, and the quota lifts, without a restart of the program."""
-    return is_transient(problem) or isinstance(problem, QuotaExceededError)
+    return problem.transient or isinstance(problem, QuotaExceededError)
 
 
 class Stop:
