@@ -213,7 +213,7 @@ class Release:
         """Exactly the wanted pods are there, all of them ready, and they agree on who belongs to the cluster."""
         pods = self.pods()
         wanted = [f"{NAME}-{ordinal}" for ordinal in range(replicas)]
-        unready = [name for name, pod in pods.items() if not _pod_is_ready(pod)]
+        unready = [name for name, pod in pods.items() if not pod_is_ready(pod)]
         if sorted(pods) != wanted or unready:
             not_yet(f"pods {sorted(pods)}, not ready {sorted(unready)}")
         views = [self.view(pod) for pod in wanted]
@@ -283,7 +283,8 @@ print(urllib.request.urlopen("http://localhost:8090" + sys.argv[1], timeout=5).r
 """
 
 
-def _pod_is_ready(pod: dict[str, Any]) -> bool:
+def pod_is_ready(pod: dict[str, Any]) -> bool:
+    """Whether it is ready, and not on its way out."""
     conditions = pod["status"].get("conditions", [])
     return "deletionTimestamp" not in pod["metadata"] and any(
         condition["type"] == "Ready" and condition["status"] == "True" for condition in conditions

@@ -85,17 +85,30 @@ def profile() -> str:
 
 
 @pytest.fixture
-def namespace(request: pytest.FixtureRequest, artifacts: Path, profile: str) -> Iterator[str]:
-    """A namespace of its own, deleted with everything in it; after a failure its story is kept first."""
-    name = f"kvorum-e2e-{uuid.uuid4().hex[:8]}"
-    labels = {"app.kubernetes.io/part-of": "kvorum-e2e", **PROFILES[profile]}
-    Kubectl().apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": labels}})
-    say(f"namespace {name}")
-    yield name
+def new_namespace(request: pytest.FixtureRequest, artifacts: Path, profile: str) -> Iterator[Callable[[], str]]:
+    """Make namespaces, which are deleted with everything in them; after a failure their story is kept first."""
+    names: list[str] = []
+
+    def make() -> str:
+        name = f"kvorum-e2e-{uuid.uuid4().hex[:8]}"
+        labels = {"app.kubernetes.io/part-of": "kvorum-e2e", **PROFILES[profile]}
+        Kubectl().apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": labels}})
+        say(f"namespace {name}")
+        names.append(name)
+        return name
+
+    yield make
     if request.node.stash.get(FAILED, False):
         kept = os.environ.get("KVORUM_E2E_ARTIFACTS")
-        collect(Kubectl(name), (ROOT / kept / request.node.name) if kept else artifacts / "cluster")
-    Kubectl()("delete", "namespace", name, "--wait=true", "--timeout=170s", timeout_s=180)
+        for name in names:
+            collect(Kubectl(name), (ROOT / kept / request.node.name if kept else artifacts) / name)
+    Kubectl()("delete", "namespace", *names, "--wait=true", "--timeout=170s", timeout_s=180)
+
+
+@pytest.fixture
+def namespace(new_namespace: Callable[[], str]) -> str:
+    """The namespace of the chart."""
+    return new_namespace()
 
 
 @pytest.fixture
