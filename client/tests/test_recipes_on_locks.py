@@ -10,8 +10,8 @@ import pytest
 import kvorum
 
 
-async def until_leases(db, count):
-    while len(await db.client.list_leases()) != count:
+async def until_places(db, count):
+    while await db.client.count(family="kvorum.locks") != count:
         await asyncio.sleep(0.002)
 
 
@@ -26,7 +26,7 @@ async def test_permits_go_to_waiters_in_their_order_whichever_holder_leaves(kvor
     permits, waits = [semaphore.permit() for _ in range(6)], []
     for permit in permits:
         waits.append(asyncio.create_task(permit.acquire()))
-        await until_leases(db, len(waits))
+        await until_places(db, len(waits))
     await asyncio.gather(*waits[:3])
     assert await permits[0].locked()
     assert not await semaphore.permit().acquire(blocking=False)
