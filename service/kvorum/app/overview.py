@@ -83,8 +83,10 @@ class Overview:
         return self._text
 
     def _fields(self) -> dict[str, Any]:
-        status = self._status()
+        status = dict(self._status())
         access, backup = status.get("access", {}), status["last_backup"]
+        if "restore" in status and "waits_for" in status:  # the rest names a file or a bucket
+            status["waits_for"] = status["waits_for"].partition(": ")[0]
         return {
             **{name: status[name] for name in _FROM_STATUS if name in status},
             **self._sizes(),

@@ -24,7 +24,7 @@ def console(
     from dataclasses import replace
     from pathlib import Path
 
-    from kvorum.cli.encryption import tls, using
+    from kvorum.cli.encryption import tls, token, using
     from kvorum.console.local import HOST, LocalSource, serve
     from kvorum_client import KvorumError
     from kvorum_client.database.url import parse
@@ -49,7 +49,11 @@ def console(
 
     with listener, using(address):
         try:
-            source = LocalSource(replace(address, tls=tls()))
-        except KvorumError as problem:
+            if address.endpoints and (who := token()) is not None:
+                who.check()
+            if (files := tls()) is not None:
+                files.context()
+            source = LocalSource(replace(address, tls=files))
+        except (KvorumError, OSError) as problem:
             fail(str(problem))
         asyncio.run(serve(source, listener, started))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 import structlog
@@ -10,8 +11,9 @@ import structlog
 from kvorum.console import coordination, edits, history, keys
 from kvorum.console.cluster import ClusterView
 from kvorum.console.question import Question
-from kvorum.console.source import RefusedError
+from kvorum.console.source import BUSY, RefusedError
 from kvorum_client.errors import (
+    ClientClosedError,
     KvorumError,
     NotOfferedError,
     OutcomeUnknownError,
@@ -28,6 +30,8 @@ if TYPE_CHECKING:
 
 RUNNING_MAX: Final = 6
 """Requests for data that are worked on together; each can hold a reply of 8 MiB."""
+TURN_S: Final = 5.0
+"""How long others wait for them: a change must not be made after its page has given up."""
 
 log = structlog.get_logger("kvorum.audit")
 
@@ -36,7 +40,7 @@ async def _session(question: Question) -> dict[str, Any]:
     return {"user": question.session.user}
 
 
-_READS: Final[dict[str, Answer]] = {
+READS: Final[dict[str, Answer]] = {
     "session": _session,
     "keys": keys.page,
     "search": keys.search,
@@ -51,7 +55,7 @@ _READS: Final[dict[str, Answer]] = {
     "queue": coordination.queue,
     "dead-letters": coordination.dead_letters,
 }
-_WRITES: Final[dict[str, Answer]] = {
+WRITES: Final[dict[str, Answer]] = {
     "create": edits.create,
     "save": edits.save,
     "put-back": edits.put_back,
@@ -74,18 +78,28 @@ class Api:
         """Answer a request that the source has admitted; raises RefusedError."""
         if name == "cluster":
             return await self._cluster.current()
-        function = _READS.get(name) or _WRITES.get(name)
+        function = READS.get(name) or WRITES.get(name)
         if function is None:
             raise RefusedError("invalid", "The console has no such request; reload the page.")
         try:
             session = await self._source.session(visitor)
-            async with self._running:
-                answer = await function(Question(self._source, session, arguments))
+            await self._turn()
+            try:
+                question = Question(self._source, session, arguments)
+                if name in WRITES and self._source.has_login:
+                    return await _audited(name, function, question, visitor)
+                return await function(question)
+            finally:
+                self._running.release()
         except KvorumError as problem:
             raise _refusal(problem) from None
-        if name in _WRITES:
-            log.info("console", action=name, user=session.user or "nobody", peer=visitor.address)
-        return answer
+
+    async def _turn(self) -> None:
+        try:
+            async with asyncio.timeout(TURN_S):
+                await self._running.acquire()
+        except TimeoutError:
+            raise RefusedError("busy", BUSY) from None
 
     async def close(self) -> None:
         """Close all clients."""
@@ -93,13 +107,28 @@ class Api:
         await self._source.close()
 
 
+async def _audited(name: str, function: Answer, question: Question, visitor: Visitor) -> dict[str, Any]:
+    """Log a change that was made, or may have been. Whoever reads logs need not have the right to read keys."""
+    note = partial(log.info, "console", action=name, user=question.session.user or "nobody", peer=visitor.address)
+    try:
+        answer = await function(question)
+    except OutcomeUnknownError:
+        note(outcome="unknown")
+        raise
+    note(outcome="done")
+    return answer
+
+
 def _refusal(problem: KvorumError) -> RefusedError:
+    text = str(problem).removeprefix(f"{problem.code} from {problem.endpoint}: ")
     if isinstance(problem, PermissionDeniedError):
-        return RefusedError("denied", f"Not allowed: {problem}")
+        return RefusedError("denied", f"Not allowed: {text}")
     if isinstance(problem, OutcomeUnknownError):
         return RefusedError("unknown", "The cluster did not say whether this was done. Look before you try again.")
-    if isinstance(problem, UnavailableError):
+    if problem.code == "NOT_LEADER":
+        return RefusedError("unavailable", "This node passes no changes on. Make them in the console of the leader.")
+    if isinstance(problem, UnavailableError | ClientClosedError):
         return RefusedError("unavailable", "The cluster does not answer this now; it may have no quorum.")
     if isinstance(problem, NotOfferedError):
         return RefusedError("invalid", "This needs nodes of release 0.3.0 or later.")
-    return RefusedError("invalid", str(problem))
+    return RefusedError("invalid", text)

@@ -37,6 +37,12 @@ class Answer(NamedTuple):
     overview: dict[str, Any]
     at: float
 
+    @property
+    def advice(self) -> str | None:
+        """Why it takes no part, if it knows."""
+        awaited = self.overview.get("waits_for")
+        return self.overview.get("advice") or (awaited and f"it waits for {awaited}")
+
 
 class ClusterView:
     """See the module text."""
@@ -79,7 +85,7 @@ class ClusterView:
         given = self._source.endpoints()
         answers = await self._ask([*given, *self._others])
         first = [answer for answer in answers if answer.status.endpoint in given]
-        if first or self._best is not None:
+        if (first or self._best is not None) and not self._source.is_embedded:
             leading = max(first, key=_knowledge) if first else self._best
             assert leading is not None
             there = {answer.status.node_id for answer in first}
@@ -88,8 +94,9 @@ class ClusterView:
             for endpoint in self._clients.keys() - others - set(given):
                 await self._clients.pop(endpoint).close()
             self._others = others
-            # Behind a tunnel, the address of a member may lead to another cluster.
-            answers = [each for each in answers if each.status.cluster_id in {leading.status.cluster_id, "", None}]
+            # Behind a tunnel, the address of a member may lead to another cluster. Old and empty nodes name none.
+            if ours := leading.status.cluster_id:
+                answers = [each for each in answers if each.status.cluster_id in {ours, "", None}]
         self._answers |= {answer.status.node_id: answer for answer in answers}
         self._best = max(answers, key=_knowledge, default=self._best)
         return {answer.status.node_id for answer in answers}
@@ -98,8 +105,8 @@ class ClusterView:
         view: dict[str, Any] = {"embedded": self._source.is_embedded, "members": [], "traffic": [], "age_s": 0}
         if self._best is not None:
             status, overview, at = self._best
-            listed = {member.node_id for member in status.members} | {status.node_id}
-            self._answers = {node: answer for node, answer in self._answers.items() if node in listed}
+            listed = {member.node_id for member in status.members}
+            self._answers = {node: answer for node, answer in self._answers.items() if node in listed | fresh}
             view |= {name: overview.get(name) for name in (*_OF_THE_CLUSTER, "algorithm", "engine", "step_s")}
             view |= {
                 "age_s": 0 if fresh else time.monotonic() - at,
@@ -109,7 +116,9 @@ class ClusterView:
                 "term": status.term,
                 "commit_index": status.commit_index,
                 "members": [self._member(member, self._best, fresh) for member in status.members],
-                "advice": overview.get("advice") or overview.get("waits_for"),
+                "formed": overview.get("checks", {}).get("complete", True),
+                "advice": self._best.advice,
+                "outsiders": [{"id": node, "advice": self._answers[node].advice} for node in sorted(fresh - listed)],
                 "traffic": self._traffic(),
                 "now_ms": time.time() * 1000,
             }
@@ -139,7 +148,7 @@ class ClusterView:
         if answer is not None:
             status, overview, _ = answer
             row |= {"role": status.role, "release": status.server_version, "uptime_s": status.uptime_seconds}
-            row |= {"bytes": overview.get("bytes"), "advice": overview.get("advice") or overview.get("waits_for")}
+            row |= {"bytes": overview.get("bytes"), "advice": answer.advice}
         return row
 
     def _traffic(self) -> list[list[float | None] | None]:

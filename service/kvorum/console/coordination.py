@@ -63,20 +63,25 @@ async def locks(question: Question) -> dict[str, Any]:
     found: list[bytes] = []
     has_more = False
     for begin, end in tree.within(await question.spans(question.home.span, LOCKS), question.hex("from")):
-        if not has_more:
-            part, has_more = await inspector.keys(begin, end, version, max(1, PLACES_MAX - len(found)))
-            found += part
+        part, has_more = await inspector.keys(begin, end, version, PLACES_MAX + 1 - len(found))
+        found += part
+        if has_more := has_more or len(found) > PLACES_MAX:
+            break
+    following = None
+    if has_more:  # the last line may go on: leave it to the next page, or its rest out if it fills this one
+        last = _place(found[-1])
+        line = found[-1] if last is None else found[-1][: len(last[0]) + 1]
+        before = [key for key in found if key < line]
+        found, following = (before, line) if before else (found, line + (b"\0" if last is None else b"\xff"))
     lines: dict[tuple[bytes, str], list[dict[str, Any]]] = {}
-    following = found[-1] + b"\0" if has_more else None
     for key, details in zip(found, await inspector.describe(found), strict=False):
         if (place := _place(key)) is not None and details.found:
             name, kind, token = place
             lines.setdefault((name, kind), []).append(
                 {"who": _holder(details.value), "token": token, **keys.lifetime(details)}
             )
-            following = following and key[: len(name) + 1] + b"\xff"
     rows = [
-        {"path": tree.path(name, question.home), "kind": kind, "line": line} for (name, kind), line in lines.items()
+        {"path": tree.path(name, question.home), "kind": kind, "line": each} for (name, kind), each in lines.items()
     ]
     return {"rows": rows, "next": following and following.hex()}
 
@@ -124,7 +129,7 @@ def _readable() -> Iterator[None]:
     """Anybody who may write can put other keys where a queue is."""
     try:
         yield
-    except (ValueError, LookupError, TypeError):
+    except (ValueError, LookupError, TypeError, AttributeError, RecursionError):
         invalid("This queue holds a key that no queue has written.")
 
 

@@ -58,7 +58,7 @@ async def create(question: Question) -> dict[str, Any]:
     try:
         is_raw = folder.is_raw or (question.get("raw", bool) and not folder.prefix)
         key = folder.prefix + (name.encode() if is_raw else Subspace().pack(read_key(name)))
-    except (ValueError, TypeError, AttributeError, OverflowError) as problem:
+    except Exception as problem:  # noqa: BLE001 - the types in a tuple are given whatever was typed
         invalid(f"This is no key: {problem}")
     value = values.stored(question.text("form"), question.text("text"))
     ttl_s = question.get("ttl_s", int) or None

@@ -20,7 +20,8 @@ CHANGES_MAX: Final = 20
 """Of one answer. A page asks once a second, and is told if it has missed some."""
 VALUES_MAX: Final = 20
 HISTORY_S: Final = 3.0
-FIRST_VERSIONS: Final = 1024
+FIRST_VERSIONS: Final = 16
+"""Few, because each of them can be a write of this key, with 4 MiB."""
 NEAR_VERSIONS: Final = 65_536
 """How far back it reads when a key is opened; further only on request."""
 
@@ -94,11 +95,14 @@ async def _since(question: Question, key: bytes, start: int, until: int) -> list
     found: deque[dict[str, Any]] = deque(maxlen=VALUES_MAX + 1)
     before = await question.inspector.value(key, start)
     if before is not None:
-        found.append({"version": start, "type": "before", **values.preview(before)})
+        # It is named by the last version that has it, which stays in history for longest.
+        found.append({"version": until, "type": "before", **values.preview(before)})
     while start < until:
         reply = await question.inspector.changes([(key, key + b"\0")], start, 1000)
         for event in reply.events:
             if event.type == "set" or (found and "size" in found[-1]):  # a clear may have found nothing
+                if found and found[-1]["type"] == "before":
+                    found[-1]["version"] = event.version - 1
                 found.append(_event(event))
         if reply.resume_version == start:
             await asyncio.sleep(0.05)  # this node is behind the one that named the version

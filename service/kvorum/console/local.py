@@ -43,7 +43,7 @@ class LocalSource:
         self._client = open_database(self._address).client
         self.home = Subspace(address.path).prefix
         self.is_embedded = not address.endpoints
-        self.code = None if SOCKETS.exists() else secrets.token_urlsafe(16)
+        self.code = None if _lists_sockets() else secrets.token_urlsafe(16)
         """What a browser has to show where the system does not say whose it is."""
         self._callers = Callers()
 
@@ -79,6 +79,12 @@ class LocalSource:
         await self._client.close()
 
 
+def _lists_sockets() -> bool:
+    """Other systems have no such list, and some sandboxes an empty one."""
+    with socket.create_server((HOST, 0)) as probe:
+        return SOCKETS.exists() and f":{probe.getsockname()[1]:04X} " in SOCKETS.read_text()
+
+
 def _is_own_user(request: web.Request) -> bool:
     """Whether the other end of the connection belongs to this user, or to root, who could take the data anyway."""
     peer, own = (request.get_extra_info(end) for end in ("peername", "sockname"))
@@ -90,11 +96,16 @@ def _is_own_user(request: web.Request) -> bool:
     return any(row[1:3] == ends and row[9] != "0" and int(row[7]) in {0, os.getuid()} for row in rows)
 
 
+def application(source: LocalSource) -> web.Application:
+    """The console at the top."""
+    made = web.Application()
+    add_console(made, source)
+    return made
+
+
 async def serve(source: LocalSource, listener: socket.socket, started: Callable[[], None]) -> None:
     """Serve until SIGINT or SIGTERM."""
-    application = web.Application()
-    add_console(application, source)
-    runner = web.AppRunner(application, access_log=None, shutdown_timeout=1.0)
+    runner = web.AppRunner(application(source), access_log=None, shutdown_timeout=1.0, auto_decompress=False)
     await runner.setup()
     stop = asyncio.Event()
     for number in (signal.SIGINT, signal.SIGTERM):

@@ -37,7 +37,7 @@ class NodeSource:
     is_embedded = False
 
     def __init__(self, node: Node) -> None:
-        self._server, self._settings = node.server, node.settings
+        self._server, self._settings, self._status = node.server, node.settings, node.consensus.status
         own = (split_endpoint(node.settings.advertise_endpoint)[0], socket.gethostname())
         self._callers = Callers(names=[*own, *node.settings.console.hosts])
         self._sessions: dict[Visitor, KvorumClient] = {}
@@ -56,6 +56,8 @@ class NodeSource:
             return
         elif closed and console.keys == "users":
             raise RefusedError("login", "This cluster is closed. Log in with the token of a user.")
+        elif console.keys == "users" and not dict(self._status.readiness())["caught_up"]:
+            raise RefusedError("unavailable", "This node has not caught up with a leader; there may be no quorum.")
         elif console.keys == "users":
             why = 'This cluster is open, so its nodes show data only with [console] keys = "anyone".'
         elif self._callers.is_own(request.headers.get("Host", "localhost")):
@@ -77,30 +79,38 @@ class NodeSource:
     def _client(self, visitor: Visitor, endpoint: str = f"{OWN}:1") -> KvorumClient:
         from kvorum_client import KvorumClient, Token  # noqa: PLC0415 - only when somebody looks
 
-        connector = partial(self._connect, visitor.address)
+        connector = partial(self._connect, visitor)
         return KvorumClient([endpoint], timeout_s=TIMEOUT_S, token=Token(visitor.token), connector=connector)
 
     async def _connect(
-        self, address: str, protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int
+        self, visitor: Visitor, protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int
     ) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
         from kvorum_client.pool import connect_tcp  # noqa: PLC0415
         from kvorum_client.tls import Tls, connect_tls  # noqa: PLC0415
+        from kvorum_client.tokens import is_private  # noqa: PLC0415
 
         if host != OWN:  # Safety: without this node's certificate, which may be that of a user
             tls = self._settings.tls
             connect = connect_tcp if tls.cert_file is None else connect_tls(Tls(tls.ca_file))
-            return await connect(protocol_factory, host, port)
+            transport, protocol = await connect(protocol_factory, host, port)
+            if visitor.token and not is_private(transport):  # else the client would stay there, without its rights
+                transport.close()
+                msg = "a token goes to another node only over TLS"
+                raise ConnectionError(msg)
+            return transport, protocol
         ours, theirs = socket.socketpair()
-        loop, accept = self._server.loop, partial(Connection, self._server, relayed_for=address)
+        loop, accept = self._server.loop, partial(Connection, self._server, relayed_for=visitor.address)
         asyncio.run_coroutine_threadsafe(loop.connect_accepted_socket(accept, theirs), loop)
         return await asyncio.get_running_loop().create_connection(protocol_factory, sock=ours)
 
     async def session(self, visitor: Visitor) -> Session:
         """The token is checked every time: one that has ended must not go on with the rights of everybody."""
-        from kvorum_client import PermissionDeniedError  # noqa: PLC0415
+        from kvorum_client import PermissionDeniedError, Token  # noqa: PLC0415
         from kvorum_client.inspection import Inspector  # noqa: PLC0415
 
         user, kept = None, self._sessions.get(visitor)
+        if Token(visitor.token).current() != visitor.token:
+            raise RefusedError("login", "This is no token. Paste it alone, without quotes.")
         if visitor.token:
             client = kept or self._client(visitor._replace(token=""))
             try:

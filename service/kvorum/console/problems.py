@@ -16,12 +16,16 @@ QUOTA_SHARE: Final = 0.8
 FAILED_SHARE: Final = 0.05
 """These are the thresholds of the alerts."""
 RECENT_SAMPLES: Final = 15
+_VOTING: Final = frozenset({"member", "disk_space"})
+"""A node that fails one of these checks answers, but is of no use to a quorum."""
 
 
 def problems(view: dict[str, Any], silence: str | None) -> list[dict[str, str]]:
     """The worst first; ``silence`` is why no node has answered, if so."""
     if silence is not None:
         found = [(CRITICAL, "KvorumInsufficientMembers", f"No node answers: {silence}")]
+    elif not view["formed"]:
+        found = [(CRITICAL, "KvorumNodeNotReady", f"No cluster has been formed yet: {view['advice'] or 'it starts'}.")]
     else:
         found = [*_of_quorum(view), *_of_members(view), *_of_store(view)]
     return [
@@ -31,17 +35,10 @@ def problems(view: dict[str, Any], silence: str | None) -> list[dict[str, str]]:
 
 def _of_quorum(view: dict[str, Any]) -> Iterator[Problem]:
     voters = [member for member in view["members"] if member["voter"]]
-    up, needed = sum(member["health"] != "down" for member in voters), len(voters) // 2 + 1
-    if not voters:
-        yield (
-            CRITICAL,
-            "KvorumNodeNotReady",
-            f"This node is in no cluster yet: {view['advice'] or 'it waits for peers'}",
-        )
-    elif up < needed:
-        text = (
-            f"No quorum: {up} of {len(voters)} voters can be reached, and {needed} are needed. Reads and writes fail."
-        )
+    up = sum(member["health"] != "down" and _VOTING.isdisjoint(member["failed"]) for member in voters)
+    needed = len(voters) // 2 + 1
+    if up < needed:
+        text = f"No quorum: {up} of {len(voters)} voters take part, and {needed} are needed. Reads and writes fail."
         yield CRITICAL, "KvorumInsufficientMembers", text
     elif view["leader"] is None:
         yield CRITICAL, "KvorumNoLeader", "No leader. Reads and writes wait until one is elected."
@@ -60,12 +57,18 @@ def _of_members(view: dict[str, Any]) -> Iterator[Problem]:
             yield WARNING, "KvorumLearnerStuck", f"{node} is a learner, and does not vote yet."
         elif (member["lag"] or 0) > LAG_MAX:
             yield WARNING, "KvorumApplyLag", f"{node} is {member['lag']:,} entries behind."
-        elif failed and view["leader"] is not None:
+        elif failed and (view["leader"] is not None or member["advice"]):
             yield (
                 WARNING,
                 "KvorumNodeNotReady",
                 f"{node} is not ready: {member['advice'] or ', '.join(sorted(failed))}.",
             )
+    for outsider in view["outsiders"]:
+        yield (
+            WARNING,
+            "KvorumNodeNotReady",
+            f"Node {outsider['id']} is no member: {outsider['advice'] or 'see its log'}.",
+        )
     releases = sorted({member["release"] for member in view["members"] if not member["stale"]})
     if len(releases) > 1:
         yield WARNING, "KvorumVersionSkew", f"The nodes run different releases: {', '.join(releases)}."

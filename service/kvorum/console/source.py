@@ -16,6 +16,8 @@ Span: TypeAlias = tuple[bytes, bytes]
 
 END: Final = b"\xff" * (KEY_BYTES_MAX + 1)
 
+BUSY: Final = "This console has too many requests at the moment."
+
 
 class RefusedError(Exception):
     """A request that is not carried out. The page shows the text, and decides by the code what else to offer."""

@@ -76,13 +76,12 @@ class Step(NamedTuple):
 
 
 def _elements(key: bytes, at: int) -> tuple[Element, ...]:
-    """What follows in a key, if `pack` has made it. Text that begins with a digit can happen to be a tuple too."""
+    """What follows in a key, if `pack` has made it."""
     try:
         found = unpack(key, at)
     except ValueError:
         return ()
-    is_text = not at and key.isascii() and key.decode().isprintable()
-    return () if is_text or pack(found) != key[at:] else found
+    return found if pack(found) == key[at:] else ()
 
 
 def text_of(data: bytes) -> str:
@@ -101,8 +100,14 @@ def _name(element: Element) -> str:
 
 def steps(key: bytes, start: Folder, limit: int = STEPS_MAX) -> list[Step]:
     """The first names on the way from a folder to one of its keys."""
-    at, found = len(start.prefix), []
-    elements = () if start.is_raw else _elements(key, at)
+    # Text that begins with a digit can happen to be a tuple too.
+    is_text = not start.prefix and key.isascii() and key.decode().isprintable()
+    return _steps(key, len(start.prefix), limit, is_raw=start.is_raw or is_text)
+
+
+def _steps(key: bytes, at: int, limit: int, *, is_raw: bool) -> list[Step]:
+    found = []
+    elements = () if is_raw else _elements(key, at)
     for element in elements[:limit]:
         at += len(pack((element,)))
         found.append(Step(Folder(key[:at]), _name(element), type(element).__name__, at < len(key)))
@@ -122,7 +127,9 @@ def path(key: bytes, start: Folder) -> list[dict[str, Any]]:
 
 def path_of_folder(folder: Folder, start: Folder) -> list[dict[str, Any]]:
     """The way to a folder."""
-    found = steps(folder.prefix, start._replace(is_raw=folder.is_raw))
+    found = _steps(folder.prefix, len(start.prefix), STEPS_MAX, is_raw=folder.is_raw)
+    if found and found[-1].place != folder:
+        found.append(Step(folder, "…", found[-1].type, is_folder=True))
     return [step._replace(is_folder=True).shown() for step in found]
 
 

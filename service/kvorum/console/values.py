@@ -46,7 +46,7 @@ def _no_constant(name: str) -> NoReturn:
 def _flaw(text: str) -> str | None:
     """Why a text is no JSON."""
     try:
-        json.loads(text, parse_constant=_no_constant, parse_int=str)
+        json.loads(text, parse_constant=_no_constant)
     except ValueError as problem:
         return str(problem)
     except RecursionError:
@@ -81,8 +81,11 @@ def stored(form: str, text: str) -> bytes:
             return bytes.fromhex(text)
         except ValueError:
             invalid("Hex needs two digits from 0-9 and a-f for each byte.")
+    if form != "json":
+        invalid("A value is JSON, text or hex.")
+    text = text.removeprefix("\ufeff")
     if (flaw := _flaw(text)) is not None:
-        invalid(f"This is no JSON: {flaw}. A string needs straight double quotes; or choose Text.")
+        invalid(f"This is no JSON: {flaw}. A string needs straight double quotes.")
     compact = _STRING_OR_SPACE.sub(r"\1", text)
     if compact == "null":
         invalid("null cannot be stored, because programs read a missing key as that. Delete the key instead.")

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from aiohttp import web
 
-from kvorum.console.source import RefusedError, Visitor
+from kvorum.console.source import BUSY, RefusedError, Visitor
 
 if TYPE_CHECKING:
     from kvorum.console.api import Api
@@ -85,19 +85,23 @@ class _Routes:
             return web.Response(status=403, text="only the console's own page may ask this\n", headers=_HEADERS)
         visitor = Visitor(request.remote or "local", request.headers[HEADER].removeprefix("token=").strip())
         name = request.match_info["name"]
-        self._waiting += 1
         try:
-            if self._waiting > WAITING_MAX:
-                raise RefusedError("busy", "This console has too many requests at the moment.")
+            arguments = await _arguments(request)  # first: a slow sender takes no place, and is judged as of now
             self._source.admit(request, visitor, for_data=name != "cluster")
-            arguments = await _arguments(request)
-            work = asyncio.run_coroutine_threadsafe(self._answer(name, arguments, visitor), self._own_loop())
-            body = await asyncio.wrap_future(work)
+            body = await self._pass_on(name, arguments, visitor)
         except RefusedError as refusal:
             body = json.dumps({"error": refusal.fields})
+        return web.Response(text=body, content_type="application/json", headers=_HEADERS)
+
+    async def _pass_on(self, name: str, arguments: dict[str, Any], visitor: Visitor) -> str:
+        if self._waiting >= WAITING_MAX:
+            raise RefusedError("busy", BUSY)
+        self._waiting += 1
+        try:
+            work = asyncio.run_coroutine_threadsafe(self._answer(name, arguments, visitor), self._own_loop())
+            return await asyncio.wrap_future(work)
         finally:
             self._waiting -= 1
-        return web.Response(text=body, content_type="application/json", headers=_HEADERS)
 
     def _own_loop(self) -> asyncio.AbstractEventLoop:
         if self._loop is None:
@@ -111,7 +115,9 @@ class _Routes:
         return json.dumps(await self._api.answer(name, arguments, visitor))
 
     async def stop(self, _application: web.Application) -> None:
-        if self._loop is not None:
+        if self._loop is None:
+            await self._source.close()
+        else:
             closing = asyncio.run_coroutine_threadsafe((self._api or self._source).close(), self._loop)
             await asyncio.wait([asyncio.wrap_future(closing)], timeout=STOP_S)
             self._loop.call_soon_threadsafe(self._loop.stop)

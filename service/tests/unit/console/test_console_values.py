@@ -1,0 +1,121 @@
+"""Values, edits and history."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+
+from kvorum.console import history
+from kvorum_client.tuples import pack
+from tests.process.console_page import folder, key, names
+
+KEY = key("k")
+VALUES = [0, -1, 2**53 + 1, 2**63 - 1, 2**63, -(2**70), 0.1, 1e300, 1.0, 123456.5, True, "", "12", "123456"]
+VALUES += ["a  b\r\n\ufeff\\", "\x7f", {"a b": [1, 2**64, None], '"': "é"}, int.from_bytes(b"12345678", "little")]
+
+
+async def shown(page):
+    return (await page.ask("key", key=KEY))["value"]
+
+
+async def save(page, text, form="json"):
+    return await page.answer("save", key=KEY, form=form, text=text, tag=(await shown(page) or {}).get("tag"))
+
+
+async def earlier(page):
+    return [(each["type"], each.get("preview")) for each in (await page.ask("history", key=KEY))["values"]]
+
+
+async def test_what_is_shown_and_saved_keeps_its_bytes(page, db) -> None:
+    """In the form that is shown first, and as hex; whoever has written it."""
+    stored = [db.codec.encode(value) for value in VALUES] + [db.with_codec("cbor").codec.encode({1: b"\0"})]
+    stored += [b"", b"42", b"a\r\nb\r", b'\xef\xbb\xbf{"a":1}', b"8 letter", b"NaN", b"[" * 20_000, b"7" * 5000]
+    for value in stored:
+        await db.client.set(pack(("k",)), value)
+        seen = await shown(page)
+        for form in {seen["form"], "hex"}:
+            assert await save(page, seen["forms"][form], form) == {}
+            assert await db.client.get(pack(("k",))) == value, form
+
+
+async def test_typed_json_is_stored_as_a_program_would(page, db) -> None:
+    """What a program could not read is refused."""
+    for value in VALUES:
+        assert await save(page, json.dumps(value, indent=2, ensure_ascii=False).replace("\n", "\r\n") + "\n") == {}
+        assert await db.client.get(pack(("k",))) == db.codec.encode(value)
+    assert await save(page, "\ufeff 41") == {}
+    for text in ("", "null", "NaN", "{'a': 1}", "“a”", "1 2", "7" * 5000, "[" * 20_000, "\ud800"):
+        assert (await save(page, text))["error"]["code"] == "invalid", text
+    assert await db.increment("k") == 42
+
+
+async def test_edit_keeps_ttl_and_lease(page, db) -> None:
+    """A new key gets the time that was asked for."""
+    assert await page.ask("create", name="k", form="json", text="1", ttl_s=500) == {"key": KEY}
+    assert await page.code("create", name="k", form="json", text="9") == "invalid"
+    await save(page, "2")
+    assert (await db.get("k"), 400 < await db.ttl("k") <= 506) == (2, True)
+    async with db.lease(ttl=60) as lease:
+        await db.set("k", 3, lease=lease)
+        await save(page, "4")
+        assert (await page.ask("key", key=KEY))["lease"] == lease.id
+        assert (await page.ask("leases"))["rows"] == [{"lease_id": lease.id, "ttl_s": 60, "keys": 1}]
+    assert await db.get("k") is None
+
+
+async def test_edit_notices_another_one(page, db) -> None:
+    """Of several that began with the same value, one is written."""
+    await db.set("k", 0)
+    seen = await page.ask("key", key=KEY)
+    edit = {"key": KEY, "tag": seen["value"]["tag"], "form": "json", "version": seen["version"]}
+    codes = await asyncio.gather(*(page.code("save", **edit, text=str(number + 1)) for number in range(4)))
+    assert sorted(codes, key=str) == [None, "conflict", "conflict", "conflict"]
+    for name in ("save", "delete", "put-back"):
+        refusal = (await page.answer(name, **edit, text="9"))["error"]
+        assert (refusal["code"], refusal["value"]["forms"]["json"]) == ("conflict", str(codes.index(None) + 1))
+    assert await db.get("k") == codes.index(None) + 1
+
+
+async def test_history_has_every_kind_of_change(page, db) -> None:
+    """A clear or delete that found nothing is none. The changes of a subspace tell the same."""
+    start = (await page.ask("keys"))["version"]
+    await db.set("k", 1)
+    await db.add("k", 1)
+    await db.set_many({f"k{number}": 1 for number in range(1001)})  # a smaller clear is told as deletes
+    await db.clear(prefix="k")
+    await db.delete("k")
+    await db.set("k", "brief", ttl=0.1)
+    await page.until("key", lambda found: found["value"] is None, key=KEY)
+    await db.set(("k", "below"), 1)
+    await page.until("history", lambda found: len(found["values"]) == 5, key=KEY)
+    assert await earlier(page) == [("expired", None), ("set", '"brief"'), ("clear", None), ("set", "2"), ("set", "1")]
+    second = (await page.ask("history", key=KEY))["values"][3]["version"]
+    assert (await page.ask("earlier", key=KEY, version=second))["forms"]["json"] == "2"
+    assert await page.code("put-back", key=KEY, version=start) == "invalid"
+    await page.ask("put-back", key=KEY, version=second)
+    assert await db.get("k") == 2
+    news = await page.ask("changes", folder=folder("k"), after=start)
+    assert (names({"rows": news["events"]}), news["missed"]) == (["", "below"], False)
+    assert (await page.ask("changes", after=news["version"]))["events"] == []
+
+
+async def test_hot_key_shows_its_latest_values(page, db) -> None:
+    """Its changes say that some were left out."""
+    start = (await page.ask("keys"))["version"]
+    await asyncio.gather(*(db.add("k", 1) for _ in range(300)))
+    assert await earlier(page) == [("set", str(300 - age)) for age in range(history.VALUES_MAX)]
+    news = await page.ask("changes", key=KEY, after=start)
+    assert (len(news["events"]), news["missed"]) == (history.CHANGES_MAX, True)
+
+
+async def test_value_before_the_changes_is_named_by_its_last_version(page, db, monkeypatch) -> None:
+    """An older version would leave history long before the value does."""
+    monkeypatch.setattr(history, "FIRST_VERSIONS", 8)
+    monkeypatch.setattr(history, "NEAR_VERSIONS", 8)
+    await db.set("k", 1)
+    await asyncio.gather(*(db.add("other", 1) for _ in range(20)))
+    await db.set("k", 2)
+    found = await page.ask("history", key=KEY)
+    latest, before = found["values"]
+    assert (before["type"], before["version"], found["complete"]) == ("before", latest["version"] - 1, False)
+    assert (await page.ask("history", key=KEY, far=True))["complete"]
