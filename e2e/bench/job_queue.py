@@ -193,7 +193,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--jobs", type=int, default=2000, help="of one run")
     parser.add_argument("--waiting", type=int, default=500_000, help="jobs in the long queue; the short one has 1,000")
-    parser.add_argument("--rounds", type=int, default=5)
+    parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--puts", type=int, default=100, help="for the idle worker")
     parser.add_argument("--dir", help="for the data; by default the temporary folder")
     options = parser.parse_args()
