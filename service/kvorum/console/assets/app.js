@@ -7,7 +7,7 @@ import { keyView } from "./key.js";
 import { keysView } from "./keys.js";
 import { badge, banner, button, field, icon, link } from "./parts.js";
 import { runbooksView } from "./runbooks.js";
-import { ask, poll, setToken, state } from "./state.js";
+import { ask, insist, poll, resource, setToken, state } from "./state.js";
 
 // Name, title, the entry of the navigation to which it belongs, and what makes it.
 const VIEWS = [
@@ -26,15 +26,17 @@ const THEME = "kvorum theme";
 let shown = null;
 let leaving = new AbortController();
 let loginError = "";
+let scrolledTo = 0;
 
 function open() {
   const [name, query] = location.hash.slice(2).split("?");
   const [, title, section, make] = VIEWS.find((view) => view[0] === name) ?? VIEWS[0];
   leaving.abort();
   leaving = new AbortController();
-  shown = { section, ...make(Object.fromEntries(new URLSearchParams(query)), leaving.signal) };
-  document.title = `${title} · kvorum`;
+  shown = { section, title, ...make(Object.fromEntries(new URLSearchParams(query)), leaving.signal) };
   state.dialog = null;
+  loginError = "";
+  if (state.token && !state.user?.data) state.user = insist(leaving.signal, resource(() => ask("session")));
   state.draw();
 }
 
@@ -42,14 +44,10 @@ function open() {
 function enter(token) {
   setToken(token);
   state.editing = false;
+  state.editors.clear();
   state.cluster.error && state.cluster.load();
   if (shown.section) open();
   else location.hash = link("keys");
-  askUser();
-}
-
-function askUser() {
-  if (state.token) ask("session").then(({ user }) => ((state.user = user), state.draw()), () => {});
 }
 
 async function logIn(event) {
@@ -58,7 +56,6 @@ async function logIn(event) {
   try {
     if (!/^[!-~]{1,8000}$/.test(token)) throw { text: "A token is one line of ASCII characters, without spaces." };
     await ask("session", {}, token);
-    loginError = "";
     enter(token);
   } catch (error) {
     loginError = error.text;
@@ -74,7 +71,7 @@ function loginForm(why) {
     isSecureContext
       ? [
           field("Token", h("input", { name: "token", type: "password", autocomplete: "off", required: true }),
-            "kvorum user token NAME makes one. It stays in this tab, and is gone when you close it."),
+            [h("code", "kvorum user token NAME"), " makes one. It stays in this tab, and is gone when you close it."]),
           h("div", { role: "alert" }, loginError && banner("critical", loginError)),
           h("button.primary", "Log in"),
         ]
@@ -92,20 +89,25 @@ function switchEditing() {
   state.draw();
 }
 
+const databaseName = () => state.cluster.data?.name ?? state.cluster.data?.cluster_id;
+const focusTitle = () => document.querySelector("h1")?.focus({ preventScroll: true });
+
 function header() {
   const [tone, text] = verdict();
   const hasEdits = ["keys", "queues"].includes(shown.section) && shown.main?.data;
   return h("header",
     h("a.verdict", { href: link("cluster"), "aria-live": "polite" }, badge(tone + " dot", text)),
+    h("bdi.database.mono.muted", { title: databaseName() }, databaseName()),
     h("div.tools",
       hasEdits && button("Allow edits", switchEditing, { class: "switch", role: "switch", "aria-checked": state.editing }),
-      state.user && h("span.user", h("bdi", state.user)),
+      state.user?.data?.user && h("span.user", h("bdi", state.user.data.user)),
       state.token ? button("Log out", () => enter("")) : state.cluster.data?.login && h("a.button", { href: link("login") }, "Log in"),
       button(icon("theme"), switchTheme, { class: "square", "aria-label": "Switch between light and dark" })));
 }
 
 const navigation = () =>
   h("nav", { "aria-label": "Views" },
+    button("Skip to the content", focusTitle, { class: "skip" }),
     h("a.brand", { href: link("cluster") }, h("img", { src: "icon.svg", alt: "" }), "kvorum"),
     h("ul", VIEWS.filter(([name, , section]) => name === section).map(([name, title]) =>
       h("li", h("a", { href: link(name), "aria-current": shown.section === name ? "page" : null }, icon(name), title)))));
@@ -113,6 +115,8 @@ const navigation = () =>
 state.draw = () => {
   if (!shown) return;
   const refusal = [shown.main?.error, state.cluster.error].find((error) => error?.code === "login");
+  const focused = document.activeElement;
+  document.title = [shown.title, databaseName(), "kvorum"].filter(Boolean).join(" · ");
   patch(document.body, [
     navigation(),
     header(),
@@ -120,14 +124,21 @@ state.draw = () => {
     h("div.notice", { role: "status" }, state.notice && h("span", state.notice)),
     state.dialog?.(),
   ]);
+  if (focused && !focused.isConnected) focusTitle();
+  if (scrolledTo && shown.main?.data) scrollTo(0, scrolledTo), (scrolledTo = 0);
 };
 
+// Back returns to the same row, once the list is there again.
+addEventListener("click", (event) => event.target.closest("a") && history.replaceState(scrollY, ""));
+addEventListener("beforeunload", (event) => {
+  if ([...state.editors.values()].some((editor) => editor.text !== editor.draft)) event.preventDefault();
+});
 addEventListener("hashchange", () => {
+  scrolledTo = history.state;
   open();
   scrollTo(0, 0);
-  document.querySelector("h1")?.focus({ preventScroll: true });
+  focusTitle();
 });
 if (localStorage.getItem(THEME)) document.documentElement.dataset.theme = localStorage.getItem(THEME);
 state.cluster = poll(new AbortController().signal, 2, () => ask("cluster"), { forGood: true });
 open();
-askUser();

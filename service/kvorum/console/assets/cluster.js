@@ -22,18 +22,19 @@ export function verdict() {
 export function clusterView() {
   const pointer = { place: null };
   const draw = (view) => [
-    h("div.stack.close", view.problems.map((problem) =>
+    !state.cluster.error && h("div.stack.close", view.problems.map((problem) =>
       banner(problem.level, problem.text, " ", h("a", { href: link("runbooks", { alert: problem.runbook }) }, "Runbook")))),
     view.members.length > 0 && h("div.stack", { class: view.silent && "stale" },
-      view.silent && banner("warning", `What you see is stale: ${duration(view.age_s)} old.`),
+      view.silent && !state.cluster.error && banner("warning", `What you see is stale: ${duration(view.age_s)} old.`),
       tiles(view), charts(view, pointer), members(view)),
   ];
-  return { draw: () => [heading(state.cluster.data?.embedded ? "Database" : "Cluster", about(state.cluster.data)), loaded(state.cluster, draw)] };
+  const title = () => (state.cluster.data?.embedded ? "Database" : "Cluster");
+  return { draw: () => [heading(title(), about(state.cluster.data)), loaded(state.cluster, draw)] };
 }
 
 function about(view) {
   if (!view?.cluster_id) return "";
-  const parts = [view.embedded ? "Without a server" : view.cluster_id, view.algorithm, view.engine];
+  const parts = [view.embedded ? "Without a server" : view.name && view.cluster_id, view.algorithm, view.engine];
   return [...parts, `cluster version ${view.cluster_version}`].filter(Boolean).join(" · ");
 }
 
@@ -43,27 +44,26 @@ function tiles(view) {
   const tile = (label, value, note, ...more) => h("div.card.tile", h("dt", label, more), h("dd.value", value), h("dd.muted", note));
   const voters = view.members.filter((member) => member.voter);
   const up = voters.filter((member) => member.health !== "down").length;
+  const share = h("meter", { value: view.bytes, max: quota, high: 0.8 * quota, optimum: 0, "aria-label": "Share of the quota" });
+  const age = backup && duration((view.now_ms - backup.time_ms) / 1000).replace(/(?<=[a-z]) .*/, "");
   return h("dl.tiles",
     !view.embedded && tile("Leader", leader === null ? "None" : `Node ${leader}`, `term ${count(view.term)}`),
     !view.embedded && tile("Voters", `${up} of ${voters.length}`, `a quorum is ${Math.floor(voters.length / 2) + 1}`),
-    tile("Size on disk", bytes(view.bytes), quota
-      ? [h("meter", { value: view.bytes, max: quota, high: 0.8 * quota, optimum: 0, "aria-label": "Share of the quota" }), `of ${bytes(quota)}`]
-      : view.bytes != null && "no quota", stale),
+    tile("Store", bytes(view.bytes), quota ? [share, `of ${bytes(quota)}`] : view.bytes != null && "without the log; no quota", stale),
     tile("Keys", count(view.keys), "estimated", stale),
     !view.embedded && tile("Access", { true: "Closed", false: "Open" }[view.closed] ?? "–",
-      { true: "rights are enforced", false: "no rights are asked" }[view.closed], stale),
-    !view.embedded && tile("Last backup", backup ? `${duration((view.now_ms - backup.time_ms) / 1000).replace(/(?<=[a-z]) .*/, "")} ago` : "None",
-      backup ? bytes(backup.bytes) : "none was reported", stale));
+      { true: "rights are enforced", false: "no login needed" }[view.closed], stale),
+    !view.embedded && tile("Last backup", backup ? `${age} ago` : "None", backup ? bytes(backup.bytes) : "that the nodes know of", stale));
 }
 
 function charts(view, pointer) {
-  const missing = view.members.filter((member) => member.stale).map((member) => member.id);
+  const missing = view.members.filter((member) => member.stale).map((member) => `node ${member.id}`);
   return h("div.stack.close",
     h("div.charts",
       chart(view, pointer, "Commits", "/s", [[COMMITS, "first", ""]]),
       chart(view, pointer, "Requests", "/s", [[REQUESTS, "first", "all"], [FAILURES, "bad", "failed"]]),
       chart(view, pointer, "Latency", "ms", [[MEDIAN, "first", "median"], [TAIL, "second", "p99"]])),
-    missing.length > 0 && h("p.muted", `The charts lack the present requests of node ${missing.join(" and ")}.`));
+    missing.length > 0 && h("p.muted", `The charts lack the present requests of ${new Intl.ListFormat("en").format(missing)}.`));
 }
 
 /** Series are a column of the samples, a colour and a name. Under the pointer, all charts show that moment. */
@@ -95,7 +95,8 @@ function chart(view, pointer, title, unit, series) {
   return h("section.card.chart",
     h("h2", title),
     h("div.readings", series.map(([column, colour, name], order) =>
-      h("span", { class: order ? "muted" : "value" }, value(column), h("small", ` ${unit} `, name && h("span.legend", { class: colour }, name))))),
+      h("span", { class: order ? "muted" : "value" }, value(column),
+        h("small", ` ${unit} `, name && h("span.legend", { class: colour }, name))))),
     h("div.axis", h("span", `${rounded(top)} ${unit}`)),
     h("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", role: "img", onpointermove: point, onpointerleave: point,
       "aria-label": `${title} of the last five minutes, at most ${rounded(top)} ${unit}` },
@@ -114,7 +115,8 @@ function members(view) {
       member.id === view.leader ? badge("info", "leader") : member.health === "down" ? "–" : member.voter ? "follower" : "learner",
       [
         badge(TONES[member.health] + " dot", member.health),
-        member.health === "down" && h("div.muted", member.silent_s === null ? "figures are stale" : `stale: heard ${duration(member.silent_s)} ago`),
+        member.health === "down" &&
+          h("div.muted", member.silent_s === null ? "figures are stale" : `stale: heard ${duration(member.silent_s)} ago`),
         member.health === "in contact" && h("div.muted", "as its peers say"),
         member.failed.length > 0 && h("div.muted", "fails: " + member.failed.join(", ")),
       ],

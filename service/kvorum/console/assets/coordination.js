@@ -1,39 +1,49 @@
 // Locks, leases and queues.
 
 import { h } from "./dom.js";
-import { action, badge, card, confirm, count, duration, empty, heading, link, loaded, names, pager, preview, table } from "./parts.js";
-import { ask, notify, poll, repeat, resource, state } from "./state.js";
+import {
+  action, badge, card, confirm, count, counted, duration, empty, heading, link, loaded, names, pager, preview, table,
+} from "./parts.js";
+import { ask, insist, notify, poll, repeat, resource, state } from "./state.js";
 
 const WAITERS_SHOWN = 8;
 
 export function locksView(fields, signal) {
   const locks = poll(signal, 2, () => ask("locks", fields));
-  const who = (place) => h("li", h("bdi", place.who));
-  const line = (places) => h("ol.line", places.slice(0, WAITERS_SHOWN).map(who), places.length > WAITERS_SHOWN && h("li.muted", "and more"));
+  const who = (place) => h("li", h("bdi", place.who), h("div.muted", `lease ${place.lease}`));
+  const line = (places) =>
+    h("ol.line", places.slice(0, WAITERS_SHOWN).map(who), places.length > WAITERS_SHOWN && h("li.muted", "and more"));
   // The number of a semaphore's permits is known to its programs alone.
   const row = ({ path, kind, line: [first, ...rest] }) => ({
     cells: [
-      names(path),
+      [names(path), kind !== "semaphore" && h("div.muted", `fencing token ${first.token}`)],
       badge("neutral", kind),
       kind === "semaphore"
-        ? [line([first, ...rest]), h("div.muted", "As many as it has permits hold one; the others wait.")]
-        : [h("bdi", first.who), h("div.muted", `token ${first.token} · TTL ${duration(first.ttl_s)}`)],
+        ? [line([first, ...rest]), h("div.muted", "In order of request; the first ones hold the permits.")]
+        : [h("bdi", first.who), h("div.muted", `lease ${first.lease} · TTL ${duration(first.ttl_s)}`)],
       kind !== "semaphore" && rest.length ? line(rest) : h("span.muted", kind === "semaphore" ? "–" : "nobody"),
     ],
   });
   const draw = ({ rows, next }) => card(null, null,
-    rows.length ? table(["Name.title", "Kind", "Held by", "Waiting"], rows.map(row)) : empty("Nobody holds a lock", "A program takes one with db.lock(name)."),
+    rows.length
+      ? table(["Name.title", "Kind", "Held by", "Waiting"], rows.map(row))
+      : empty("Nobody holds a lock", "In the subspaces that you may read, that is. A program takes one with db.lock(name)."),
+    rows.length > 0 && h("p.muted.foot", "To take a lock from a program that is stuck: ", h("code", "kvorum lease revoke LEASE")),
     pager("locks", fields, next));
-  return { main: locks, draw: () => [heading("Locks", "Locks, semaphores and elections: who holds them, and who waits."), loaded(locks, draw)] };
+  const about = "Locks, semaphores and elections: who holds them, and who waits.";
+  return { main: locks, draw: () => [heading("Locks", about), loaded(locks, draw)] };
 }
 
 export function leasesView(fields, signal) {
   const leases = poll(signal, 3, () => ask("leases", { from: Number(fields.from ?? 0) }));
   const row = (lease) => ({ key: lease.lease_id, cells: [h("span.mono", lease.lease_id), duration(lease.ttl_s), count(lease.keys)] });
   const draw = ({ rows, next }) => card(null, null,
-    rows.length ? table(["Lease.title", "Time to live.num", "Keys.num"], rows.map(row)) : empty("No leases", "Locks, workers and db.lease() make them."),
+    rows.length
+      ? table(["Lease.title", "Time to live.num", "Keys.num"], rows.map(row))
+      : empty("No leases", "Locks, workers and db.lease() make them."),
     pager("leases", fields, next));
-  return { main: leases, draw: () => [heading("Leases", "A lease that is not renewed in time ends, and its keys with it."), loaded(leases, draw)] };
+  const about = "A lease that is not renewed in time ends, and its keys with it.";
+  return { main: leases, draw: () => [heading("Leases", about), loaded(leases, draw)] };
 }
 
 export function queuesView({ folder }, signal) {
@@ -43,6 +53,7 @@ export function queuesView({ folder }, signal) {
     await Promise.all(answer.queues.filter(({ queue }) => !stats.has(queue)).slice(0, 10).map(({ queue }) => look(queue)));
     return answer;
   });
+  insist(signal, found);
   function look(queue) {
     if (!stats.has(queue)) stats.set(queue, resource(() => ask("queue", { queue })));
     return stats.get(queue).load();
@@ -55,7 +66,8 @@ export function queuesView({ folder }, signal) {
   });
   const draw = ({ queues, complete }) => card(null, null,
     queues.length
-      ? table(["Queue.title", "Waiting.num", "Oldest job.num", "Delayed.num", "Running.num", "Workers.num", "Done.num", "Dead letters.num"], queues.map((each) => queueRow(each, stats.get(each.queue))))
+      ? table(["Queue.title", "Waiting.num", "Oldest job.num", "Delayed.num", "Running.num", "Workers.num", "Done.num", "Dead letters.num"],
+          queues.map((each) => queueRow(each, stats.get(each.queue))))
       : empty("No queues", "A program makes one with kvorum.Queue(db, name)."),
     !complete && h("p.muted.foot", "Only the upper subspaces were searched. To see the queues of another one, open it under Keys."));
   return { main: found, draw: () => [heading("Queues", "Jobs that wait, run, or have failed for good."), loaded(found, draw)] };
@@ -68,7 +80,11 @@ function queueRow({ queue, name, path }, stats) {
     key: queue,
     class: stats?.error && "stale",
     cells: [
-      [h("strong", h("bdi", name)), h("div.muted", names(path)), stats?.error && h("div.muted", "stale: " + stats.error.text)],
+      [
+        h("a.entry", { href: letters }, h("strong", h("bdi", name))),
+        h("div.muted", names(path)),
+        stats?.error && h("div.muted", "stale: " + stats.error.text),
+      ],
       count(counts.waiting),
       oldest ? [duration(oldest.age_s + stats.age()), h("div.short", preview(oldest))] : "–",
       count(counts.delayed), count(counts.running),
@@ -87,7 +103,13 @@ export function deadLettersView(fields, signal) {
     return found ? done : "Somebody else has taken this dead letter away.";
   }
   const retry = (job) => take("retry", job, "The job is back in its queue.").then(notify, (error) => notify(error.text));
-  const discard = (job) => confirm("Discard this job?", "Discard", [h("p", "It is deleted, and never runs."), h("p.value-box", preview(job))],
+  const retryAll = (jobs) => confirm(`Retry ${counted(jobs.length, "job")}?`, "Retry", h("p", "Those of this page run again."), async () => {
+    for (const job of jobs) await ask("retry", { queue: fields.queue, id: job.id });
+    await letters.load();
+    return "The jobs are back in their queue.";
+  });
+  const discard = (job) => confirm("Discard this job?", "Discard",
+    [h("p", "It is deleted, and never runs."), h("p.value-box", preview(job))],
     () => take("discard", job, "The job was discarded."));
   const row = (job) => ({
     key: job.id,
@@ -102,9 +124,12 @@ export function deadLettersView(fields, signal) {
   const draw = ({ rows, next, path }) => [
     h("ol.breadcrumbs", { "aria-label": "Place" }, h("li", h("a", { href: link("queues") }, "Queues")), h("li", names(path))),
     card(null, null,
-      rows.length ? table(["Job.title.job", "Error.grow", "Attempts.num", "Due.num", "Actions.num.bare"], rows.map(row)) : empty("No dead letters", "No job of this queue has failed for good."),
+      rows.length
+        ? table(["Job.title.job", "Error.grow", "Attempts.num", "Due.num", "Actions.num.bare"], rows.map(row))
+        : empty("No dead letters", "No job of this queue has failed for good."),
       pager("dead-letters", fields, next)),
   ];
   const hint = () => `Jobs whose last attempt has failed.${state.editing ? "" : " Allow edits to retry them."}`;
-  return { main: letters, draw: () => [heading("Dead letters", hint()), loaded(letters, draw)] };
+  const tools = () => letters.data?.rows.length > 1 && action("Retry this page", () => retryAll(letters.data.rows));
+  return { main: letters, draw: () => [heading("Dead letters", hint(), tools()), loaded(letters, draw)] };
 }

@@ -3,43 +3,43 @@
 import { h } from "./dom.js";
 import { EVENT_TONES, breadcrumbs } from "./keys.js";
 import { action, badge, banner, button, bytes, card, confirm, duration, empty, heading, loaded, names, preview, table } from "./parts.js";
-import { ask, follow, notify, resource, state } from "./state.js";
+import { ask, follow, insist, notify, resource, state } from "./state.js";
 import { FORMS, draftOf, obstacle, valueBox } from "./value.js";
 
 const VALUES_SHOWN = 20;
 
 export function keyView({ key, family }, signal) {
   const which = { key, family };
-  const page = { which, chosen: null, editor: null, isFar: false, later: [] };
+  const page = { which, id: `${key} ${family ?? ""}`, chosen: null, isFar: false, later: [] };
   page.key = resource(() => ask("key", which));
   page.history = resource(() => ask("history", { ...which, far: page.isFar }));
   page.reload = () => Promise.all([page.key.load(), page.history.load()]);
   follow(signal, page.key, which, (news) => {
     page.later = [...news.events.reverse(), ...page.later].slice(0, VALUES_SHOWN);
     page.hasGaps ||= news.missed;
-    if (page.history.error && page.history.isPassing()) page.history.load();
   });
-  page.history.load();
+  insist(signal, page.history);
   const draw = (data) => [breadcrumbs(data, family), h("div.split.even", valueCard(page, data), historyCard(page, data))];
   const tools = () => page.key.data?.value && action("Delete key", () => remove(page), { class: "danger" });
   return { main: page.key, draw: () => [heading("Key", "", tools()), loaded(page.key, draw)] };
 }
 
 function valueCard(page, { value, ttl_s: ttl, lease }) {
-  if (!state.editing) page.editor = null;
-  if (page.editor) return editorCard(page, value);
+  if (state.editing && state.editors.has(page.id)) return editorCard(page, value);
   if (!value) return card("Value", null, empty("There is no such key", "It was deleted, has run out, or was never written."));
   const form = value.forms[page.chosen] == null ? value.form : page.chosen;
   const choose = (name) => () => ((page.chosen = name), state.draw());
   function edit() {
     if (obstacle(value, form)) return notify(obstacle(value, form));
-    page.editor = { form, tag: value.tag, draft: draftOf(value, form), error: null };
+    const draft = draftOf(value, form);
+    state.editors.set(page.id, { form, tag: value.tag, draft, text: draft, error: null });
     state.draw();
   }
+  const copy = () => navigator.clipboard.writeText(value.forms[form]).then(() => notify("Copied."), (error) => notify(error.message));
   const fact = (name, text) => h("div", h("dt.muted", name), h("dd", text));
   const tabs = h("div.tabs", { role: "group", "aria-label": "Show as" }, Object.entries(FORMS).map(([name, title]) =>
     button(title, choose(name), { "aria-pressed": name === form, disabled: value.forms[name] === null })));
-  return card("Value", [tabs, action("Edit", edit, { class: "primary", id: "edit" })],
+  return card("Value", [tabs, isSecureContext && !value.cut && button("Copy", copy), action("Edit", edit, { class: "primary", id: "edit" })],
     valueBox(value, form),
     h("dl.facts",
       fact("Size", bytes(value.size) + (value.cut ? "; only the first 128 KiB are shown" : "")),
@@ -47,17 +47,20 @@ function valueCard(page, { value, ttl_s: ttl, lease }) {
       fact("Lease", lease ? `${lease}, ${duration(ttl)}` : "none")));
 }
 
-/** It keeps the tag of the value with which it began, so a save does not replace one that its user has not seen. */
+/**
+ * It keeps the tag of the value with which it began, so a save does not replace one that its user has not seen.
+ * What was typed outlasts a visit to another view.
+ */
 function editorCard(page, present) {
-  const { editor } = page;
+  const editor = state.editors.get(page.id);
   function leave() {
-    page.editor = null;
+    state.editors.delete(page.id);
     state.draw();
     document.getElementById("edit")?.focus();
   }
   async function save(event) {
     event.preventDefault();
-    const text = event.target.text.value;
+    const { text } = editor;
     try {
       if (text !== editor.draft || editor.isReplacing) await ask("save", { ...page.which, tag: editor.tag, form: editor.form, text });
       await page.reload();
@@ -69,10 +72,13 @@ function editorCard(page, present) {
       state.draw();
     }
   }
+  const oninput = (event) => (editor.text = event.target.value);
+  const onkeydown = (event) => void (event.key === "Enter" && (event.ctrlKey || event.metaKey) && event.target.form.requestSubmit());
+  const mounted = (node) => ((node.value = editor.text), node.focus());
   const theirs = editor.error?.value;
   return card(`Edit as ${FORMS[editor.form]}`, null,
     h("form.stack.padded", { key: editor, onsubmit: save },
-      h("textarea.mono", { name: "text", rows: 14, spellcheck: "false", "aria-label": "Value", mounted: (node) => node.focus() }, editor.draft),
+      h("textarea.mono", { rows: 14, spellcheck: "false", "aria-label": "Value", oninput, onkeydown, mounted }),
       h("div.stack.close", { role: "alert" },
         editor.error
           ? banner("critical", editor.error.text, theirs && " It is now:")
@@ -87,16 +93,22 @@ function historyCard(page, { value }) {
     const row = (event, place) => ({
       key: event.version,
       cells: [
-        h("span.mono", { title: `version ${event.version}` }, event.type === "before" ? "earlier" : "…" + String(event.version).slice(-6)),
-        event.size === undefined ? badge(EVENT_TONES[event.type], event.type) : button(preview(event), () => look(page, event), { class: "plain", title: "Show all of it" }),
+        h("span.mono", { title: `version ${event.version}` },
+          event.type === "before" ? "earlier" : "…" + String(event.version).slice(-6)),
+        event.size === undefined
+          ? badge(EVENT_TONES[event.type], event.type)
+          : button(preview(event), () => look(page, event), { class: "plain", title: "Show all of it" }),
         event.size !== undefined && (!place && value ? badge("info", "current") : action("Put this back", () => look(page, event))),
       ],
     });
     const further = () => ((page.isFar = true), page.history.load());
     return [
-      all.length ? table(["Version.tight", "Value.wide", "Actions.num.bare"], all.map(row)) : empty("No earlier values", "History has none of this key."),
+      all.length
+        ? table(["Version.tight", "Value.wide", "Actions.num.bare"], all.map(row))
+        : empty("No earlier values", "History has none of this key."),
       h("p.muted.foot",
-        full ? `The latest ${VALUES_SHOWN}.` : complete ? "History goes no further back (mvcc.retention_seconds)." : "Older ones were not searched. ",
+        full ? `The latest ${VALUES_SHOWN}.`
+          : complete ? "That is all that history has (mvcc.retention_seconds)." : "Older ones were not searched. ",
         !full && !complete && !page.isFar && button("Look further back", further),
         page.hasGaps && " It changes so fast that some are left out."),
     ];
@@ -118,7 +130,11 @@ async function look(page, { version }) {
   const putBack = change(page, "put-back", { version }, "The value was put back.");
   const value = await ask("earlier", { ...page.which, version }).catch((error) => notify(error.text));
   if (!value) return;
-  const content = [h("p", names(page.key.data.path), ` held ${bytes(value.size)} at version ${version}:`), valueBox(value, value.form, "Earlier value")];
+  const content = [
+    h("p", names(page.key.data.path), ` held ${bytes(value.size)} at version ${version}:`),
+    valueBox(value, value.form, "Earlier value"),
+    state.editing && !page.key.data.value && banner("warning", "The key comes back without a time to live or a lease."),
+  ];
   confirm(state.editing ? "Put this value back?" : "An earlier value", state.editing && "Put back", content, putBack);
 }
 

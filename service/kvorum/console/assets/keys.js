@@ -1,8 +1,10 @@
 // A subspace: its keys and the subspaces below it, a search, and its changes as they happen.
 
 import { h } from "./dom.js";
-import { action, badge, bytes, card, confirm, count, counted, empty, field, heading, icon, lifetime, link, loaded, names, pager, preview, table } from "./parts.js";
-import { ask, follow, notify, resource } from "./state.js";
+import {
+  action, badge, bytes, card, confirm, count, counted, empty, field, heading, icon, lifetime, link, loaded, names, pager, preview, table,
+} from "./parts.js";
+import { ask, follow, insist, notify, resource } from "./state.js";
 
 const CHANGES_SHOWN = 30;
 const FRESH_MS = 2000;
@@ -24,7 +26,7 @@ export function keysView(fields, signal) {
     return text ? { ...listed, ...(await ask("search", fields)) } : listed;
   });
   let changes = [];
-  if (text) page.load();
+  if (text) insist(signal, page);
   else follow(signal, page, { folder, family }, (news) => {
     const heard = [...news.events, ...(news.missed ? [{ type: "missed" }] : [])];
     changes = [...heard.map((event) => ({ ...event, at: Date.now() })).reverse(), ...changes].slice(0, CHANGES_SHOWN);
@@ -33,12 +35,12 @@ export function keysView(fields, signal) {
     h("div.toolbar", breadcrumbs(data, family), searchForm(fields, !folder)),
     h("div.split", { class: text && "single" },
       card(null, null, rows(page, fields, changes), pager("keys", fields, data.next, text && "Search on")),
-      !text && feed(changes, family)),
+      !text && feed(changes, family, page.error)),
   ];
   const tools = () => page.data && [
     folder?.[0] === "t" && h("a.button", { href: link("queues", { folder }) }, "Queues in here"),
     action("New key", () => create(fields, page.data), { class: "primary" }),
-    page.data.path.length > 0 && action("Delete subspace", () => clear(fields, page.data.path), { class: "danger" }),
+    !text && page.data.path.length > 0 && action("Delete subspace", () => clear(fields, page.data.path), { class: "danger" }),
   ];
   return { main: page, draw: () => [heading("Keys", "", tools()), loaded(page, draw)] };
 }
@@ -48,9 +50,10 @@ function searchForm({ folder, family, text }, isTop) {
     event.preventDefault();
     location.hash = link("keys", { folder, family, ...Object.fromEntries(new FormData(event.target)) });
   }
+  const labelled = (label) => ({ placeholder: label, "aria-label": label });
   return h("form.tools.search", { role: "search", onsubmit: submit },
-    isTop && h("input.family", { name: "family", value: family, placeholder: "Column family", "aria-label": "Column family", maxlength: 64 }),
-    h("input", { name: "text", type: "search", value: text, placeholder: "Search in names", "aria-label": "Search in names", maxlength: 200 }),
+    isTop && h("input.family", { name: "family", value: family, maxlength: 64, ...labelled("Column family") }),
+    h("input", { name: "text", type: "search", value: text, maxlength: 200, ...labelled("Search in names") }),
     h("button", "Search"));
 }
 
@@ -58,7 +61,8 @@ function rows(page, { family, text }, changes) {
   const { rows: found, searched, next } = page.data;
   const fresh = new Set(changes.filter((event) => Date.now() - event.at < FRESH_MS).map(({ path }) => path?.[0]?.key ?? path?.[0]?.folder));
   const scope = text && `Searched ${counted(searched, "key")}${next ? "; there are more." : ", to the end."}`;
-  if (!found.length) return text ? empty("Nothing found", scope) : empty("No keys here", "They appear as soon as a program writes some.");
+  if (!found.length && text) return empty("Nothing found", scope, " It looks at names, not at values, and * is an ordinary character.");
+  if (!found.length) return empty("No keys here", "They appear as soon as a program writes some.");
   const row = (each) => {
     const step = each.path.at(-1);
     const id = step.key ?? step.folder;
@@ -66,7 +70,8 @@ function rows(page, { family, text }, changes) {
       key: id,
       class: fresh.has(id) && "fresh",
       cells: [
-        h("a.entry", { href: linkTo(step, family) }, icon(step.key ? "keys" : "folder"), names(each.path), !step.key && h("span.unseen", " (subspace)")),
+        h("a.entry", { href: linkTo(step, family) }, icon(step.key ? "keys" : "folder"), names(each.path),
+          !step.key && h("span.unseen", " (subspace)")),
         preview(each), lifetime(each, page), each.size !== undefined && bytes(each.size),
       ],
     };
@@ -74,7 +79,7 @@ function rows(page, { family, text }, changes) {
   return [table(["Name.title.name", "Value.wide", "Expires", "Size.num"], found.map(row)), text && h("p.muted.foot", scope)];
 }
 
-function feed(changes, family) {
+function feed(changes, family, error) {
   const item = (event) =>
     event.type === "missed"
       ? h("li.muted", "More changes than are shown")
@@ -83,21 +88,23 @@ function feed(changes, family) {
           h("time.muted", clock(event.at)),
           preview(event) || h("span"),
           badge(EVENT_TONES[event.type], event.type));
-  return card("Changes", badge("good dot", "live"),
+  return card("Changes", error ? badge("neutral", "paused") : badge("good dot", "live"),
     changes.length ? h("ol.feed", changes.map(item)) : empty("Nothing yet", "Writes to these keys appear here as they happen."));
 }
 
 function create({ folder, family }, { home, path }) {
   const isRaw = path.at(-1)?.type === "raw";
   const content = [
+    path.length > 0 && h("p.muted", "Below ", names(path)),
     field("Name", h("input.mono", { name: "name", required: true, maxlength: 1000, autocomplete: "off" }),
-      !isRaw && "A string; or a tuple for numbers and deeper keys: ('user', 42)"),
+      !isRaw && "42 is a string, (42,) a number, and ('cart', 42) a key in the subspace cart."),
     !path.length && !home && h("label.check", h("input", { name: "raw", type: "checkbox" }), "Plain bytes, for clients in other languages"),
     field("Value", h("textarea.mono", { name: "text", rows: 5, spellcheck: "false" })),
     h("div.pair",
       field("Stored as", h("select", { name: "form" }, [["json", "JSON"], ["text", "Text"], ["hex", "Hex"]].map(([value, name]) =>
         h("option", { value, selected: isRaw && value === "text" }, name)))),
       field("Time to live in seconds", h("input", { name: "ttl_s", type: "number", min: 1, max: 315360000, placeholder: "for ever" }))),
+    !isRaw && h("small.muted", 'kvorum.connect reads JSON, in which a string has "quotes". For Text and Hex, its URL needs values=bytes.'),
   ];
   confirm("New key", "Create", content, async (typed) => {
     const { key } = await ask("create", { ...typed, raw: "raw" in typed, ttl_s: Number(typed.ttl_s), folder, family });

@@ -66,11 +66,12 @@ export function table(columns, rows) {
     h("tbody", rows.map(({ cells, ...props }) => h("tr", props, cells.map(cell)))));
 }
 
-/** The names on the way to a key. Their colour tells a number from a string of digits. */
+/** The names on the way to a key. A string has quotes if it is empty or could be taken for a number. */
 export const names = (path) =>
   h("span.names", path.map((step, place) => [
     place > 0 && path[place - 1].type !== "raw" && h("span.separator", "/"),
-    h("bdi", { class: "type-" + step.type, title: step.type === "raw" ? "bytes" : step.type }, step.name),
+    h("bdi", { class: "type-" + step.type, title: step.type === "raw" ? "bytes" : step.type },
+      step.type === "str" && /^(-?\d+(\.\d+)?)?$/.test(step.name) ? `"${step.name}"` : step.name),
   ]));
 
 export const preview = (row) => row.size !== undefined && h("bdi.preview", { class: row.binary && "binary" }, row.preview);
@@ -84,10 +85,13 @@ export function lifetime(row, found) {
 /** A resource's content; or why there is none; or both, if it is stale. */
 export function loaded(found, draw) {
   const { data, error } = found;
-  const tone = error?.code === "hidden" || error?.code === "denied" ? "info" : "warning";
+  const refusal = { hidden: "No data is shown here", denied: "You lack the right to see this" }[error?.code];
+  if (refusal) return card(null, null, empty(refusal, error.text));
+  const outage = found !== state.cluster && found.isPassing() && state.cluster.data?.problems.find(({ level }) => level === "critical");
+  const why = outage && [" ", h("a", { href: link("cluster") }, "See what is wrong")];
   return h("div.stack",
-    error && banner(tone, error.text, data && ` What you see is stale: ${duration(found.age())} old.`),
-    data ? h("div.stack", { class: error && "stale" }, draw(data)) : !error && h("p.muted.loading", "Loading…"));
+    error && banner("warning", error.text, data && ` What you see is stale: ${duration(found.age())} old.`, why),
+    data ? h("div.stack", { class: error && "stale" }, draw(data)) : !error && h("p.muted.loading", "Loading… ", outage?.text, why));
 }
 
 /** Links to the first page and the next; the browser's history has the ones between. */
@@ -99,7 +103,7 @@ export const pager = (view, fields, next, text = "Next page") =>
 
 export const field = (label, control, hint) => h("label.field", h("span", label), control, hint && h("small.muted", hint));
 
-/** Ask before a change; without a verb, only show. `act` gets the fields of the form, and gives the notice; what it throws is shown. */
+/** Ask before a change; without a verb, only show. `act` gets the form's fields, and gives the notice; what it throws is shown. */
 export function confirm(title, verb, content, act) {
   const dialog = { error: null, isBusy: false };
   const close = () => document.querySelector("dialog")?.close();
@@ -126,6 +130,7 @@ export function confirm(title, verb, content, act) {
         h("h2", { id: "question" }, title),
         h("div.stack", content),
         h("div", { role: "alert" }, dialog.error && banner("critical", dialog.error.text)),
-        h("div.tools.end", button(verb ? "Cancel" : "Close", close), verb && h("button", { class: /^(Delete|Discard)/.test(verb) ? "danger" : "primary" }, verb))));
+        h("div.tools.end", button(verb ? "Cancel" : "Close", close),
+          verb && h("button", { class: /^(Delete|Discard)/.test(verb) ? "danger" : "primary" }, verb))));
   state.draw();
 }

@@ -2,7 +2,7 @@
 
 import { h } from "./dom.js";
 import { card, heading, link, loaded } from "./parts.js";
-import { resource } from "./state.js";
+import { NO_SERVER, insist, resource } from "./state.js";
 
 const INLINE = /(`[^`]+`|\*\*.+?\*\*|\[[^\]]+\]\([^)]+\))/;
 
@@ -22,13 +22,13 @@ function block(text) {
   return h("p", inline(text));
 }
 
-export function runbooksView({ alert = "" }) {
+export function runbooksView({ alert = "" }, signal) {
   const book = resource(async () => {
     const response = await fetch("runbooks.txt").catch(() => null);
-    if (!response?.ok) throw { code: "unavailable", text: "The console's server does not answer." };
+    if (!response?.ok) throw NO_SERVER;
     return (await response.text()).split(/^#+ /m).slice(1).map((section) => section.trimEnd().split("\n\n"));
   });
-  book.load();
+  insist(signal, book);
   const prose = (title, blocks) => card(title, null, h("div.prose.stack.close", blocks.map(block)));
   const draw = ([[, ...first], ...sections]) => {
     const chosen = sections.find(([name]) => name.toLowerCase() === alert.toLowerCase());

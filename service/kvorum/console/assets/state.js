@@ -7,11 +7,14 @@ export const state = {
   token: sessionStorage.getItem(TOKEN) ?? "",
   user: null,
   editing: false,
+  editors: new Map(),
   cluster: null,
   dialog: null,
   notice: "",
   draw() {},
 };
+
+export const NO_SERVER = { code: "unavailable", text: `${location.host}, which serves this page, does not answer.` };
 
 export function setToken(token) {
   state.token = token;
@@ -29,7 +32,7 @@ export async function ask(name, fields = {}, token = state.token) {
     const response = await fetch("api/" + name, { method: "POST", headers, body, signal: AbortSignal.timeout(PATIENCE_MS) });
     answer = await response.json();
   } catch {
-    throw { code: "unavailable", text: "The console's server does not answer." };
+    throw NO_SERVER;
   }
   if (answer.error) throw answer.error;
   return answer;
@@ -37,7 +40,7 @@ export async function ask(name, fields = {}, token = state.token) {
 
 /** Something that is asked for again and again: its latest `data` outlasts an `error`, and is stale then. */
 export function resource(load) {
-  let turn = 0;
+  let [turn, answered] = [0, 0];
   const self = {
     data: null,
     error: null,
@@ -46,7 +49,8 @@ export function resource(load) {
       const mine = ++turn;
       self.askedAt = Date.now();
       const outcome = await load().then((data) => ({ data, error: null, at: Date.now() }), (error) => ({ error }));
-      if (mine !== turn) return;
+      if (mine < answered) return;
+      answered = mine;
       Object.assign(self, outcome);
       if (self.error && !self.isPassing()) self.data = null;
       state.draw();
@@ -68,6 +72,12 @@ export async function repeat(signal, pauseS, step) {
 export function poll(signal, pauseS, load, { forGood = false } = {}) {
   const found = resource(load);
   repeat(signal, pauseS, () => found.load().then(() => forGood || found.isPassing()));
+  return found;
+}
+
+/** Load a resource that has not been asked for, and again whenever an outage has made it fail. */
+export function insist(signal, found) {
+  repeat(signal, 2, () => (!found.askedAt || (found.error && found.isPassing()) ? found.load() : null));
   return found;
 }
 

@@ -40,7 +40,8 @@ function content(value, form) {
   if (form === "text") return value.forms.text;
   if (form === "json") {
     const parts = laidOut(value.forms.json);
-    return parts.length > COLOURED_MAX ? draftOf(value, form) : parts.map(([text, kind]) => (kind ? h("span", { class: kind }, text) : text));
+    if (parts.length > COLOURED_MAX) return draftOf(value, form);
+    return parts.map(([text, kind]) => (kind ? h("span", { class: kind }, text) : text));
   }
   const letter = (pair) => (pair >= "20" && pair < "7f" ? String.fromCharCode(parseInt(pair, 16)) : "·");
   return hexLines(value.forms.hex)
