@@ -1,0 +1,110 @@
+"""
+Chromium, axe-core, and a closed cluster of three nodes.
+
+Playwright occupies the event loop of the main thread, so it ends with each file, before a test of asyncio can run.
+"""
+
+import fcntl
+import shutil
+import subprocess
+from pathlib import Path
+from urllib.parse import urljoin
+
+import pytest
+from playwright.sync_api import sync_playwright
+
+import kvorum
+from kvorum.testing import LocalCluster, wait_for
+from tests.process.browser.tab import TOKENS, Tab
+
+AXE_VERSION = "4.14.1"
+ACCESS = """
+closed = true
+[users]
+ops = {token_files = ["ops"], grants = [{rights = ["admin"]}]}
+shop = {token_files = ["shop"], grants = [{rights = ["read", "write"], subspace = "shop"}]}
+reader = {token_files = ["reader"], grants = [{rights = ["read"], subspace = "shop"}]}
+"""
+
+
+@pytest.fixture(scope="module")
+def browser():
+    if not (shutil.which("chromium") and shutil.which("npm")):
+        pytest.skip("this needs Chromium and npm (Debian: apt install chromium npm)")
+    with sync_playwright() as playwright:
+        yield playwright.chromium.launch(executable_path=shutil.which("chromium"))
+
+
+@pytest.fixture(scope="module")
+def axe(browser, pytestconfig):
+    """The source of axe-core, which is installed into build/ once."""
+    folder = pytestconfig.rootpath / "build" / f"axe-core-{AXE_VERSION}"
+    folder.mkdir(parents=True, exist_ok=True)
+    with (folder / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        if not (folder / "package-lock.json").exists():
+            options = ["--no-audit", "--no-fund", "--ignore-scripts", "--prefix", folder]
+            subprocess.run(["npm", "install", *options, f"axe-core@{AXE_VERSION}"], check=True)
+    return (folder / "node_modules/axe-core/axe.min.js").read_text() + ";null"
+
+
+@pytest.fixture(scope="module")
+def nodes(browser, tmp_path_factory):
+    folder = tmp_path_factory.mktemp("console")
+    for name, content in (TOKENS | {"access.toml": ACCESS}).items():
+        (folder / name).write_text(content)
+
+    def is_closed(node):
+        with kvorum.connect(f"kvorum://{node.endpoint}?timeout=60") as stranger:
+            try:
+                stranger.get("key")
+            except kvorum.PermissionDeniedError:
+                return True
+
+    settings = f'[access]\nfile = "{folder}/access.toml"\n[quota]\nsoft_limit_bytes = {2**33}\n'
+    with LocalCluster(folder, settings=settings) as nodes:
+        nodes.start()
+        wait_for(lambda: all(node.ready() and is_closed(node) for node in nodes.nodes), "closed cluster", nodes.nodes)
+        yield nodes
+
+
+@pytest.fixture(scope="module")
+def root(nodes):
+    with kvorum.connect(f"{nodes.url}?timeout=60&token_file={nodes.directory}/ops") as root:
+        yield root
+
+
+@pytest.fixture
+def open_tab(browser, axe):
+    """After the test, no tab has had an error, or has asked another origin, or has put a token into a URL."""
+    tabs = []
+    yield lambda address: tabs.append(Tab(browser, axe, address)) or tabs[-1]
+    for tab in tabs:
+        tab.page.close()
+    for tab in tabs:
+        assert tab.errors == []
+        assert [url for url in tab.requests if not url.startswith(urljoin(tab.address, "/"))] == []
+        assert [url for url in [*tab.requests, tab.page.url] for token in TOKENS.values() if token in url] == []
+
+
+@pytest.fixture
+def logs(nodes):
+    """Reads all that the nodes have logged and printed. After the test, no token is in it."""
+
+    def read():
+        return "".join(path.read_text() for path in Path(nodes.directory, "logs").rglob("*") if path.is_file())
+
+    yield read
+    text = read()
+    assert [user for user, token in TOKENS.items() if token in text] == []
+
+
+@pytest.fixture
+def visitor(open_tab, nodes, logs):
+    return open_tab(f"http://{nodes.nodes[0].http_endpoint}/console/")
+
+
+@pytest.fixture
+def ops(visitor):
+    visitor.log_in("ops")
+    return visitor
