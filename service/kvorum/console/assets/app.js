@@ -89,7 +89,11 @@ function switchEditing() {
   state.draw();
 }
 
-const databaseName = () => state.cluster.data?.name ?? state.cluster.data?.cluster_id;
+function databaseName() {
+  const { name, cluster_id: id } = state.cluster.data ?? {};
+  return name ?? (id && `cluster …${id.slice(-8)}`);
+}
+
 const focusTitle = () => document.querySelector("h1")?.focus({ preventScroll: true });
 
 function header() {

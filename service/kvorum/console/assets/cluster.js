@@ -34,7 +34,7 @@ export function clusterView() {
 
 function about(view) {
   if (!view?.cluster_id) return "";
-  const parts = [view.embedded ? "Without a server" : view.name && view.cluster_id, view.algorithm, view.engine];
+  const parts = [view.embedded ? "Without a server" : view.cluster_id, view.algorithm, view.engine];
   return [...parts, `cluster version ${view.cluster_version}`].filter(Boolean).join(" · ");
 }
 
@@ -49,7 +49,7 @@ function tiles(view) {
   return h("dl.tiles",
     !view.embedded && tile("Leader", leader === null ? "None" : `Node ${leader}`, `term ${count(view.term)}`),
     !view.embedded && tile("Voters", `${up} of ${voters.length}`, `a quorum is ${Math.floor(voters.length / 2) + 1}`),
-    tile("Store", bytes(view.bytes), quota ? [share, `of ${bytes(quota)}`] : view.bytes != null && "without the log; no quota", stale),
+    tile("Store", bytes(view.bytes), quota ? [share, `of ${bytes(quota)}`] : view.bytes != null && "without the log", stale),
     tile("Keys", count(view.keys), "estimated", stale),
     !view.embedded && tile("Access", { true: "Closed", false: "Open" }[view.closed] ?? "–",
       { true: "rights are enforced", false: "no login needed" }[view.closed], stale),
