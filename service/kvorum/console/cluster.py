@@ -103,6 +103,7 @@ class ClusterView:
 
     def _describe(self, fresh: set[int]) -> dict[str, Any]:
         view: dict[str, Any] = {"embedded": self._source.is_embedded, "members": [], "traffic": [], "age_s": 0}
+        view["name"] = self._source.name
         if self._best is not None:
             status, overview, at = self._best
             listed = {member.node_id for member in status.members}

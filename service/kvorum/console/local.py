@@ -42,6 +42,7 @@ class LocalSource:
         self._address = replace(address, values="bytes", timeout_s=min(address.timeout_s, TIMEOUT_S), max_age_s=None)
         self._client = open_database(self._address).client
         self.home = Subspace(address.path).prefix
+        self.name = address.directory or "/".join((*address.endpoints[:1], *address.path)) or "memory:"
         self.is_embedded = not address.endpoints
         self.code = None if _lists_sockets() else secrets.token_urlsafe(16)
         """What a browser has to show where the system does not say whose it is."""

@@ -26,13 +26,12 @@ TIMEOUT_S: Final = 4.0
 SESSIONS_MAX: Final = 32
 """Clients that are kept. Another one replaces the least recently used, which is made anew when it is needed."""
 
-_ELSEWHERE: Final = "You can always run kvorum console URL on your own machine."
-
 
 class NodeSource:
     """See `Source`."""
 
     home = b""
+    name: str | None = None
     has_login = True
     is_embedded = False
 
@@ -66,7 +65,8 @@ class NodeSource:
             raise RefusedError("login", "Log in, or add this page's host name to [console] hosts.")
         else:  # else any site could point a name of its own at this node
             why = "This node does not know this page's host name; add it to [console] hosts."
-        raise RefusedError("hidden", f"{why} {_ELSEWHERE}")
+        url = f"kvorum{'s' if self._settings.tls.required else ''}://{self._settings.advertise_endpoint}"
+        raise RefusedError("hidden", f"{why} Where you reach the client port, you can run: kvorum console {url}")
 
     def endpoints(self) -> tuple[str, ...]:
         """This node."""

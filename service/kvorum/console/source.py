@@ -50,6 +50,8 @@ class Source(Protocol):
 
     home: bytes
     """The subspace to which the console is confined; empty for all keys."""
+    name: str | None
+    """Of the database, where the page's address does not tell."""
     has_login: bool
     """Whether a visitor's rights are those of a token."""
     is_embedded: bool

@@ -8,6 +8,7 @@ import re
 from typing import Any, Final, NoReturn
 
 from kvorum.console.question import invalid
+from kvorum.console.tree import text_of
 from kvorum_client.database.counters import as_counter, is_counter
 
 SHOWN_BYTES_MAX: Final = 128 * 1024
@@ -15,6 +16,7 @@ PREVIEW_BYTES: Final = 120
 
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]")
 _STRING_OR_SPACE: Final = re.compile(r'("(?:[^"\\]|\\.)*+")|[ \t\r\n]+')
+_LEGIBLE: Final = re.compile(rb"[ -~]")
 _INTEGER: Final = re.compile(r"-?[0-9]{1,19}")
 
 
@@ -54,10 +56,16 @@ def _flaw(text: str) -> str | None:
     return None
 
 
+def _escaped_or_hex(start: bytes) -> str:
+    """A pickle, for one, is mostly letters."""
+    is_legible = 3 * len(_LEGIBLE.findall(start)) >= 2 * len(start)
+    return text_of(start) if is_legible else start[: PREVIEW_BYTES // 4].hex(" ")
+
+
 def preview(value: bytes) -> dict[str, Any]:
     """Its size, and one line of it."""
     text = _text(value, PREVIEW_BYTES)
-    line = text if text is not None else _number(value) or value[: PREVIEW_BYTES // 4].hex(" ")
+    line = text if text is not None else _number(value) or _escaped_or_hex(value[:PREVIEW_BYTES])
     return {"size": len(value), "preview": line, "binary": text is None and not is_counter(value)}
 
 

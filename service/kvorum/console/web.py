@@ -62,6 +62,7 @@ def add_console(application: web.Application, source: Source, path: str = "") ->
         application.router.add_get(path, redirect)
     application.router.add_get(f"{path}/{{name:[^/]*}}", routes.file)
     application.router.add_post(f"{path}/api/{{name}}", routes.ask)
+    application.on_shutdown.append(routes.close)  # so that no request waits for a node that has stopped
     application.on_cleanup.append(routes.stop)
 
 
@@ -114,12 +115,15 @@ class _Routes:
             self._api = import_module("kvorum.console.api").Api(self._source)
         return json.dumps(await self._api.answer(name, arguments, visitor))
 
-    async def stop(self, _application: web.Application) -> None:
+    async def close(self, _application: web.Application) -> None:
         if self._loop is None:
             await self._source.close()
         else:
             closing = asyncio.run_coroutine_threadsafe((self._api or self._source).close(), self._loop)
             await asyncio.wait([asyncio.wrap_future(closing)], timeout=STOP_S)
+
+    async def stop(self, _application: web.Application) -> None:
+        if self._loop is not None:
             self._loop.call_soon_threadsafe(self._loop.stop)
 
 

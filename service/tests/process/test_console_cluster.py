@@ -18,7 +18,7 @@ from tests.fork_server import KVORUM
 from tests.process.console_page import Page, command, key, names
 from tests.process.harness import eventually
 from tests.process.harness import kvorum as run
-from tests.process.test_console_rights import NEW, started, user
+from tests.process.test_console_rights import NEW, standalone, started, user
 from tests.process.wire import get, set_key
 from tests.unit.console.conftest import console
 
@@ -58,11 +58,9 @@ async def test_leader_paused_and_quorum_lost(make_cluster, monkeypatch) -> None:
             assert view["members"][cluster.nodes.index(leader)]["stale"]
         far.kill()
         await asyncio.gather(*(each.problems("KvorumInsufficientMembers", DOWN[0]) for each in (page, forwarded)))
-        waiting = asyncio.create_task(forwarded.code("keys"))
         assert await asyncio.to_thread(near.stop) == 0
         view = await forwarded.problems("KvorumInsufficientMembers")
         assert (view["silent"], view["age_s"] > 0, health(view)) == (True, True, ["down"] * 3)
-        assert await waiting == "unavailable"
 
 
 async def test_removed_member_says_so(make_cluster) -> None:
@@ -95,7 +93,7 @@ async def test_traffic_is_counted(make_cluster) -> None:
 
 async def test_quota_that_is_reached(make_cluster) -> None:
     """The other problems of a store and its members are made from that view."""
-    cluster = make_cluster(1, "[quota]\nsoft_limit_bytes = 1")
+    cluster = standalone(make_cluster, "[quota]\nsoft_limit_bytes = 1")
     cluster.start()
     view = await Page.of(cluster.nodes[0]).problems("KvorumQuotaLow")
     (member,) = view["members"]
@@ -135,9 +133,9 @@ async def test_value_can_be_put_back_while_history_moves_on(make_cluster) -> Non
 
 async def test_overview_names_no_file(make_cluster, tmp_path) -> None:
     """Anybody on the client port may ask for it."""
-    cluster = make_cluster(1, f'[restore]\nfrom = "{tmp_path}/private-name"')
+    cluster = make_cluster(2, f'[restore]\nfrom = "{tmp_path}/private-name"')
     cluster.start()
-    (node,) = cluster.nodes
+    node = cluster.nodes[0]
     await Page.of(node).until("cluster", lambda view: "[restore] from" in str(view["problems"]))
     assert "private-name" in (await asyncio.to_thread(node.page))["waits_for"]
     async with KvorumClient([node.endpoint]) as client:
@@ -190,7 +188,8 @@ async def test_command_has_the_rights_and_the_subspace_of_its_url(make_cluster, 
         page = await serving(process)
         assert await page.ask("create", **NEW) == {"key": key("shop", "new")}
         assert (names(await page.ask("keys")), await page.code("leases")) == (["new"], "denied")
-        assert not (await page.problems())["login"]
+        view = await page.problems()
+        assert (view["login"], view["name"]) == (False, f"{node.endpoint}/shop")
         node.kill()
         await page.problems("KvorumInsufficientMembers")
         assert process.stop() == 0

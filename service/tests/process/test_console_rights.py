@@ -21,8 +21,18 @@ PROXIED, FOREIGN = {"X-Forwarded-For": "192.0.2.1"}, {"Host": "other.example"}
 NEW = {"name": "new", "form": "json", "text": "1"}
 
 
+def standalone(make_cluster, settings):
+    """A node without a list of peers serves at once."""
+    cluster = make_cluster(1)
+    (node,) = cluster.nodes
+    cluster.config.write_text(settings)
+    node.arguments = ["--config", str(cluster.config), "--db-path", "data", "--port", str(node.port)]
+    node.environment["KVORUM_HTTP__ENABLED"] = "true"
+    return cluster
+
+
 async def started(make_cluster, settings="", nodes=1):
-    cluster = make_cluster(nodes, settings)
+    cluster = make_cluster(nodes, settings) if nodes > 1 else standalone(make_cluster, settings)
     cluster.start()
     return cluster, await cluster.ready()
 
@@ -39,9 +49,9 @@ async def user(node, name, *grants):
     [
         # The codes for a request from this machine, through a proxy, and by an unknown host name.
         ("", "hidden hidden hidden", "login login login", "- - -"),
-        ('[console]\nkeys = "anyone"', "- - hidden", "denied denied login", "- - -"),
-        ('[console]\nkeys = "anyone"\nhosts = ["Other.Example"]', "- - -", "denied denied denied", "- - -"),
-        ('[console]\nkeys = "anyone"\nlocal_only = true', "- hidden hidden", "denied hidden hidden", "- hidden hidden"),
+        ('[console]\nkeys = "anyone"', "- - hidden", "login login login", "- - -"),
+        ('[console]\nkeys = "anyone"\nhosts = ["Other.Example"]', "- - -", "login login login", "- - -"),
+        ('[console]\nkeys = "anyone"\nlocal_only = true', "- hidden hidden", "login hidden hidden", "- hidden hidden"),
         ('[console]\nkeys = "nobody"', *["hidden hidden hidden"] * 3),
     ],
 )
@@ -93,6 +103,7 @@ async def test_user_has_the_rights_of_the_grants_and_no_more(make_cluster) -> No
     page, stranger = Page.of(node, token), Page.of(node)
     top = await page.until("keys", lambda found: "rows" in found)
     assert (names(top), names(await stranger.ask("keys"))) == (["notes", "public", "shop", "config/"], ["public"])
+    assert await Page.of(node, **FOREIGN).code("keys") == "login"
     assert names(await page.ask("keys", family="side")) == ["x"]
     assert "other/k" not in names(await page.ask("search", text="k"))
     (queue,) = (await page.ask("find-queues"))["queues"]
@@ -102,7 +113,7 @@ async def test_user_has_the_rights_of_the_grants_and_no_more(make_cluster) -> No
     theirs = {"key": key("other", "k"), "folder": folder("other"), "queue": folder("other", QUEUES, "mail"), **NEW}
     theirs |= {"version": top["version"], "after": top["version"], "id": "x"}
     for name in {*api.READS, *api.WRITES} - {"session", "locks"}:
-        assert (await page.code(name, **theirs), await stranger.code(name, **theirs)) == ("denied", "denied"), name
+        assert (await page.code(name, **theirs), await stranger.code(name, **theirs)) == ("denied", "login"), name
     tag = (await page.ask("key", key=key("notes", "k")))["value"]["tag"]
     assert await page.code("delete", key=key("notes", "k"), tag=tag) == "denied"
     assert (await page.answer("clear", folder=folder("shop")))["error"]["text"].startswith("Not allowed: this needs")
@@ -116,8 +127,8 @@ async def test_user_has_the_rights_of_the_grants_and_no_more(make_cluster) -> No
     wrong = [page, Page.of(node, "é"), Page.of(node, "# " + token), Page.of(node, "x" * 8000)]
     refusals = await asyncio.gather(*(each.answer("keys", folder=folder("public")) for each in wrong))
     assert [each["error"]["code"] for each in refusals] == ["login"] * 4
-    await says(node, "create")
-    assert node.text.count("create") == 1
+    await says(node, '"action": "create"')
+    assert node.text.count('"event": "console"') == 1
     assert token not in node.text + json.dumps(refusals)
 
 
@@ -154,7 +165,7 @@ async def test_follower_with_tls_redirects_and_a_service_account(make_cluster, t
     grants = '[{rights = ["read", "write"], subspace = "shop"}]'
     declared.write_text(f'closed = true\n[users.shop]\nservice_accounts = ["shop/web"]\ngrants = {grants}')
     settings = f'[access]\nfile = "{declared}"\nissuers = ["{pod_tokens.ISSUER}"]\nkey_sources = ["{keys}"]\n'
-    settings += '[routing]\nfollower_writes = "redirect"\n[reads]\nmax_staleness_ms = 1000\n'
+    settings += '[routing]\nfollower_writes = "redirect"\n'
     settings += '[consensus]\nalgorithm = "paxos"\n'
     cluster = make_cluster(3, settings + authority.settings("127.0.0.1", required=True))
     cluster.start()

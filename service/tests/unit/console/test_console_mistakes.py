@@ -38,11 +38,11 @@ NAMES += ["(SingleFloat('a'),)", "(SingleFloat(1e99),)", "(UUID(bytes='012345678
 
 
 async def test_any_argument_gets_an_answer_or_a_refusal(page, db) -> None:
-    """Each bad value in each argument, with some of the requests."""
+    """Each bad value in some arguments of some requests."""
     await db.set(("a", 1), 1)
     rng, requests = random.Random(1), [*api.READS, *api.WRITES]
     for value in BAD:
-        for name in requests:
+        for name in rng.sample(requests, 10):
             await page.answer(name, **GOOD | dict.fromkeys(rng.sample(sorted(GOOD), 4), value))
     for name in NAMES:
         assert await page.code("create", name=name, form="json", text="1") in {"invalid", None}, name

@@ -119,3 +119,13 @@ async def test_value_before_the_changes_is_named_by_its_last_version(page, db, m
     latest, before = found["values"]
     assert (before["type"], before["version"], found["complete"]) == ("before", latest["version"] - 1, False)
     assert (await page.ask("history", key=KEY, far=True))["complete"]
+
+
+async def test_previews(page, db) -> None:
+    """Bytes are hex unless most of them are letters."""
+    await (db.with_codec("bytes")).set_many({"a": b"\x80\x04a session", "b": b"\0\1\2a", "c": "é".encode() * 99})
+    assert [row["preview"] for row in (await page.ask("keys"))["rows"]] == [
+        r"\x80\x04a session",
+        "00 01 02 61",
+        "é" * 60,
+    ]
