@@ -36,6 +36,7 @@ TIMEOUT_S: Final = 4.0
 class LocalSource:
     """See `Source`. Every user of a machine reaches its loopback address, but only this one may use the URL."""
 
+    name: str | None
     has_login = False
 
     def __init__(self, address: Address) -> None:
