@@ -21,6 +21,7 @@ if TYPE_CHECKING:
 NODES = 3
 START_S_MAX = 120.0
 STOP_S_MAX = 20.0
+SETTLE_S_MAX = 600.0
 HTTP_OK = 200
 
 
@@ -115,6 +116,17 @@ class Cluster:
         except (RuntimeError, TimeoutError) as error:
             msg = f"{self.name}: {error}"
             raise ClusterError(msg) from error
+
+
+def settle(clusters: Sequence[Cluster]) -> None:
+    """Wait until the servers have finished what they do after a start, so that none takes another's CPU."""
+    deadline = time.monotonic() + SETTLE_S_MAX
+    while time.monotonic() < deadline:
+        before = sum(sum(cluster.cpu_seconds()) for cluster in clusters)
+        time.sleep(5)  # longer than the pause between two passes of kvorum's sweep
+        if sum(sum(cluster.cpu_seconds()) for cluster in clusters) - before < 0.6:
+            return
+    print(f"the servers are still busy {SETTLE_S_MAX:.0f} s after their start; measuring anyway", flush=True)
 
 
 class Kvorum(Cluster):

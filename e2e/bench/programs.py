@@ -28,7 +28,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import programs_page
-from clusters import Cluster, ClusterError, Etcd, Kvorum, Redis
+from clusters import Cluster, ClusterError, Etcd, Kvorum, Redis, settle
 from programs_load import CALLS, Run, connect, do, random_text
 from programs_stores import FILL_BATCH, PAGE
 
@@ -45,7 +45,6 @@ SERVERS: Final = {
     "redis": ("redis-server", (7, 2), "conda-forge has it"),
 }
 WARM_UP_S: Final = 0.1
-SETTLE_S_MAX: Final = 600.0
 
 
 def server_version(program: str) -> str:
@@ -159,17 +158,6 @@ class Store:
         }
 
 
-def settle(stores: list[Store]) -> None:
-    """Wait until the servers have finished what they do after a start, so that none takes another's CPU."""
-    deadline = time.monotonic() + SETTLE_S_MAX
-    while time.monotonic() < deadline:
-        before = sum(store.cpu_seconds() for store in stores)
-        time.sleep(5)  # longer than the pause between two passes of kvorum's sweep
-        if sum(store.cpu_seconds() for store in stores) - before < 0.6:
-            return
-    print(f"the servers are still busy {SETTLE_S_MAX:.0f} s after their start; measuring anyway", flush=True)
-
-
 def compare(stores: list[Store], count: int, options: argparse.Namespace) -> Iterator[dict[str, Any]]:
     """A row of the report for each call."""
     with ExitStack() as stack:
@@ -202,7 +190,7 @@ def measure(folder: Path, options: argparse.Namespace) -> dict[str, Any]:
         with ExitStack() as stack:
             for store in stores:
                 stack.enter_context(store.started())
-            settle(stores)
+            settle([store.cluster for store in stores if store.cluster])
             for count in options.programs if stores[0].cluster else [1]:
                 report["rows"] += compare(stores, count, options)
             report["memory_mib"] |= {each.name: max(each.cluster.resident_mib()) for each in stores if each.cluster}
