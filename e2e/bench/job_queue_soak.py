@@ -129,14 +129,16 @@ def main() -> int:
                 faults = soak(cluster, workers, open_queue(db), options)
                 effects = {number: count for (_, number), count in db.items("effect")}
                 stats, again = open_queue(db).stats(), db.get("again", 0)
-            ended = sum(not worker.running for worker in workers)
+            ended = [worker for worker in workers if not worker.running]
+            for worker in ended:
+                print(f"a worker ended with status {worker.wait()}:\n{worker.tail()}")
         finally:
             stop_all(workers)
         refused = sum(output.read_text().count("a commit was refused: ") for output in outputs)
     lost = sum(number not in effects for number in range(options.jobs))
     twice = sum(count != 1 for count in effects.values())
     print(f"{options.jobs:,} jobs, {options.workers} workers, {time.monotonic() - began:.0f} s; {dict(faults)}")
-    print(f"lost: {lost}; more than once: {twice}; workers that ended by themselves: {ended}")
+    print(f"lost: {lost}; more than once: {twice}; workers that ended by themselves: {len(ended)}")
     print(f"done in a later attempt: {again}; finishes refused: {refused}; {stats}")
     return 1 if lost or twice or ended or stats.done != options.jobs or len(faults) < len(FAULTS) else 0
 
