@@ -65,7 +65,8 @@ class NodeSource:
             raise RefusedError("login", "Log in, or add this page's host name to [console] hosts.")
         else:  # else any site could point a name of its own at this node
             why = "This node does not know this page's host name; add it to [console] hosts."
-        url = f"kvorum{'s' if self._settings.tls.required else ''}://{self._settings.advertise_endpoint}"
+        is_plain = not closed and not self._settings.tls.required
+        url = f"kvorum://{self._settings.advertise_endpoint}" if is_plain else "URL, with the URL of a program"
         raise RefusedError("hidden", f"{why} Where you reach the client port, you can run: kvorum console {url}")
 
     def endpoints(self) -> tuple[str, ...]:
