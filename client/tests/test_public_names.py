@@ -26,7 +26,7 @@ def test_every_type_that_a_call_returns_or_raises_is_public():
     calls = [each for each in things + members if inspect.isfunction(each)]
     returned = {name for call in calls for name in re.findall(r"\b[A-Z]\w+", call.__annotations__["return"])}
     assert {"Lock", "AsyncLease", "Changes"} <= returned
-    standard = {"Any", "AsyncGenerator", "Callable", "Coroutine", "Iterator", "None", "Self"}
+    standard = {"Any", "AsyncGenerator", "Callable", "Coroutine", "Iterator", "None", "Self", "Task"}
     raised = {name for name in vars(errors) if name.endswith("Error")}
     assert not (returned | raised) - standard - {"Key"} - {*kvorum.__all__}  # `Key` is a union of built-in types
 

@@ -121,10 +121,11 @@ class Cluster:
 def settle(clusters: Sequence[Cluster]) -> None:
     """Wait until the servers have finished what they do after a start, so that none takes another's CPU."""
     deadline = time.monotonic() + SETTLE_S_MAX
+    idle_s = 0.6 * max(1, sum(isinstance(cluster, Kvorum) for cluster in clusters))
     while time.monotonic() < deadline:
         before = sum(sum(cluster.cpu_seconds()) for cluster in clusters)
         time.sleep(5)  # longer than the pause between two passes of kvorum's sweep
-        if sum(sum(cluster.cpu_seconds()) for cluster in clusters) - before < 0.6:
+        if sum(sum(cluster.cpu_seconds()) for cluster in clusters) - before < idle_s:
             return
     print(f"the servers are still busy {SETTLE_S_MAX:.0f} s after their start; measuring anyway", flush=True)
 

@@ -1,8 +1,8 @@
 """
 What the console costs: the time of a page of keys in a small and a large store, and the rate of programs beside it.
 
-An open console is played by its requests, at the pace of its page on keys that change all the time: browsers would take
-the nodes' cores here, and elsewhere do not. Exit status: 0 if all ratios meet their targets, 1 if not.
+An open console is played by its requests, at the pace of its page: browsers would take the nodes' cores here, and
+elsewhere do not. Exit status: 0 if all ratios meet their targets, 1 if not.
 """
 
 from __future__ import annotations
@@ -16,26 +16,29 @@ import random
 import statistics
 import sys
 import tempfile
-import threading
 import time
-from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
+from concurrent.futures import ProcessPoolExecutor
 from contextlib import closing
 from functools import cache
 from pathlib import Path
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from clusters import Kvorum, settle
 
 import kvorum
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
 
 SETTINGS: Final = '[console]\nkeys = "anyone"\n'
 SMALL: Final = 1000
 TENANTS: Final = 50
 BATCH: Final = 1000
 PROGRAMS: Final = 8
-CONSOLES: Final = 5
-RELOAD_S: Final = 10
-"""How often a page lists its keys again while they keep changing."""
+OPEN: Final = ("user", "tenant", "user", "tenant", "user")
+"""The subspaces of the open consoles. The programs write in "user"."""
+RELOAD_S: Final = {"user": 10, "tenant": 20}
+"""How often a page lists its keys again, with and without changes."""
 PAGE_RATIO_MAX: Final = 2.0
 RATE_RATIO_MIN: Final = 0.95
 
@@ -49,7 +52,6 @@ class Console:
     def __init__(self, cluster: Kvorum) -> None:
         leader = cluster.nodes[cluster.endpoints.index(cluster.leader)]
         self._connection = http.client.HTTPConnection(leader.http_endpoint, timeout=30)
-        self._version = 0
 
     def close(self) -> None:
         """Close the connection."""
@@ -63,21 +65,18 @@ class Console:
             raise RuntimeError(answer["error"])
         return answer
 
-    def stay_open(self, phase: int, stop: threading.Event) -> None:
-        """Look at the keys that the programs write."""
-        version = self._version
+    def seconds(self, subspace: str, phase: int) -> Iterator[None]:
+        """What an open page asks, second by second (`follow` in its state.js)."""
+        version, rest_s = self.ask("keys", folder=folder(subspace))["version"], 0
         for second in itertools.count(phase):
-            version = self.ask("changes", folder=folder("user"), after=version)["version"]
+            yield
+            if (rest_s := rest_s - 1) <= 0:
+                news = self.ask("changes", folder=folder(subspace), after=version)
+                version, rest_s = news["version"], 3 if news["missed"] else 1
             if second % 2 == 0:
                 self.ask("cluster")
-            if second % RELOAD_S == 0:
-                self.ask("keys", folder=folder("user"))
-            if stop.wait(1):
-                return
-
-    def open(self) -> None:
-        """Begin at the present."""
-        self._version = self.ask("keys", folder=folder("user"))["version"]
+            if second % RELOAD_S[subspace] == 0:
+                self.ask("keys", folder=folder(subspace))
 
 
 def folder(*path: str) -> str:
@@ -141,31 +140,27 @@ def work(address: str, keys: int, end: float) -> int:
 
 
 def rates(cluster: Kvorum, keys: int, pairs: int) -> float:
-    """Print the rate of programs without and with consoles, in turn; returns the median ratio."""
-    consoles = [Console(cluster) for _ in range(CONSOLES)]
-    spawn = multiprocessing.get_context("spawn")
-    with ProcessPoolExecutor(PROGRAMS, spawn) as programs, ThreadPoolExecutor(CONSOLES) as browsers:
+    """Print the rate of programs without and with consoles; returns the ratio. They take turns every second."""
+    pages = [Console(cluster).seconds(subspace, 3 * number) for number, subspace in enumerate(OPEN)]
+    with ProcessPoolExecutor(PROGRAMS, multiprocessing.get_context("spawn")) as programs:
 
-        def rate(opened: list[Console]) -> float:
-            for console in opened:
-                console.open()
-            stop, end = threading.Event(), time.monotonic() + RELOAD_S
-            looking = [browsers.submit(each.stay_open, 1 + 2 * number, stop) for number, each in enumerate(opened)]
-            done = sum(programs.map(work, *([each] * PROGRAMS for each in (url(cluster), keys, end))))
-            stop.set()
-            for each in looking:
-                each.result()
-            return 2 * done / RELOAD_S
+        def rate(opened: list[Iterator[None]]) -> float:
+            began = time.monotonic()
+            working = [programs.submit(work, url(cluster), keys, began + 1) for _ in range(PROGRAMS)]
+            for number, page in enumerate(opened):
+                time.sleep(max(0.0, began + number / (len(opened) + 1) - time.monotonic()))
+                next(page)
+            return 2 * sum(each.result() for each in working) / (time.monotonic() - began)
 
-        rate(consoles)  # to warm up
-        ratios = []
-        for pair in range(pairs):
-            # Each goes first as often, so that a drift of the machine favours neither.
-            found = {len(opened): rate(opened) for opened in ([], consoles)[:: -1 if pair % 2 else 1]}
-            ratios.append(found[CONSOLES] / found[0])
-            print(f"calls/s alone: {found[0]:7,.0f}   beside consoles: {found[CONSOLES]:7,.0f}   {ratios[-1]:.3f}")
-    print(f"median ratio {statistics.median(ratios):.3f}, from {min(ratios):.3f} to {max(ratios):.3f}")
-    return statistics.median(ratios)
+        for _ in range(10):  # to warm up
+            rate(pages)
+        # Each goes first as often, so that a drift of the machine favours neither.
+        found = [{bool(each): rate(each) for each in ([], pages)[:: (-1) ** pair]} for pair in range(pairs)]
+    alone, beside = (statistics.mean(pair[is_open] for pair in found) for is_open in (False, True))
+    error = statistics.stdev(pair[True] - pair[False] for pair in found) / pairs**0.5 / alone
+    print(f"calls/s alone: {alone:,.0f}   beside {len(OPEN)} consoles: {beside:,.0f}")
+    print(f"ratio {beside / alone:.3f}, standard error {error:.3f}")
+    return beside / alone
 
 
 def main() -> int:
@@ -173,7 +168,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--keys", type=int, default=1_000_000, help="of the large store")
     parser.add_argument("--rounds", type=int, default=100, help="of each page")
-    parser.add_argument("--pairs", type=int, default=10, help=f"of {RELOAD_S} s without and with consoles")
+    parser.add_argument("--pairs", type=int, default=120, help="of seconds without and with consoles")
     parser.add_argument("--dir", type=Path, help="keeps the filled stores for another run")
     options = parser.parse_args()
     with tempfile.TemporaryDirectory() as temporary:

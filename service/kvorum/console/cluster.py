@@ -22,8 +22,8 @@ if TYPE_CHECKING:
     from kvorum_client import KvorumClient, NodeStatus
     from kvorum_client.results import Member
 
-KEPT_S: Final = 1.0
-"""All who look within this time get the same answer."""
+KEPT_S: Final = 1.9
+"""All who look within this time get the same answer. A page asks every two seconds."""
 SILENT_MS: Final = 3000
 SAMPLES: Final = 150
 

@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from kvorum.console.question import Question
 
 CHANGES_MAX: Final = 20
-"""Of one answer. A page asks once a second, and is told if it has missed some."""
+"""Of one answer. A page is told if it has missed some."""
 VALUES_MAX: Final = 20
 HISTORY_S: Final = 3.0
 FIRST_VERSIONS: Final = 16

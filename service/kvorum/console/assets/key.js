@@ -11,14 +11,18 @@ const VALUES_SHOWN = 20;
 export function keyView({ key, family }, signal) {
   const which = { key, family };
   const page = { which, id: `${key} ${family ?? ""}`, chosen: null, isFar: false, later: [] };
-  page.key = resource(() => ask("key", which));
+  page.key = resource(async () => {
+    const found = await ask("key", which);
+    // Only now: changes are followed from this version on, and an older history would leave a gap.
+    if (!page.history.askedAt) insist(signal, page.history);
+    return found;
+  });
   page.history = resource(() => ask("history", { ...which, far: page.isFar }));
   page.reload = () => Promise.all([page.key.load(), page.history.load()]);
   follow(signal, page.key, which, (news) => {
     page.later = [...news.events.reverse(), ...page.later].slice(0, VALUES_SHOWN);
     page.hasGaps ||= news.missed;
   });
-  insist(signal, page.history);
   const draw = (data) => [breadcrumbs(data, family), h("div.split.even", valueCard(page, data), historyCard(page, data))];
   const tools = () => page.key.data?.value && action("Delete key", () => remove(page), { class: "danger" });
   return { main: page.key, draw: () => [heading("Key", "", tools()), loaded(page.key, draw)] };

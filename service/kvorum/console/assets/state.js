@@ -83,15 +83,17 @@ export function insist(signal, found) {
 
 /**
  * Keep a resource current by the changes of its keys, which are passed on as they come. While they keep coming, it is
- * loaded ever more seldom: a busy subspace must not make its nodes busier.
+ * loaded ever more seldom, and so are they if there are too many: a busy subspace must not make its nodes busier.
  */
 export function follow(signal, found, which, changed) {
   let version = null;
   let isDirty = false;
   let gapS = 0;
+  let restS = 0;
   repeat(signal, 1, async () => {
-    if (version !== null && !found.error) {
+    if (version !== null && !found.error && --restS <= 0) {
       const news = await ask("changes", { ...which, after: version }).catch(() => null);
+      restS = news?.missed ? 3 : 1;
       version = news?.version ?? version;
       if (!news || news.events.length || news.missed) isDirty = true;
       else gapS = 0;
