@@ -73,7 +73,7 @@ class Console:
             if (rest_s := rest_s - 1) <= 0:
                 news = self.ask("changes", folder=folder(subspace), after=version)
                 version, rest_s = news["version"], 3 if news["missed"] else 1
-            if second % 2 == 0:
+            if second % 6 == 0:
                 self.ask("cluster")
             if second % RELOAD_S[subspace] == 0:
                 self.ask("keys", folder=folder(subspace))
@@ -141,16 +141,18 @@ def work(address: str, keys: int, end: float) -> int:
 
 def rates(cluster: Kvorum, keys: int, pairs: int) -> float:
     """Print the rate of programs without and with consoles; returns the ratio. They take turns every second."""
-    pages = [Console(cluster).seconds(subspace, 3 * number) for number, subspace in enumerate(OPEN)]
+    pages = [Console(cluster).seconds(subspace, number) for number, subspace in enumerate(OPEN)]
+    late: list[bool] = []
     with ProcessPoolExecutor(PROGRAMS, multiprocessing.get_context("spawn")) as programs:
 
         def rate(opened: list[Iterator[None]]) -> float:
             began = time.monotonic()
             working = [programs.submit(work, url(cluster), keys, began + 1) for _ in range(PROGRAMS)]
             for number, page in enumerate(opened):
-                time.sleep(max(0.0, began + number / (len(opened) + 1) - time.monotonic()))
+                time.sleep(max(0.0, began + number / 10 - time.monotonic()))
                 next(page)
-            return 2 * sum(each.result() for each in working) / (time.monotonic() - began)
+            late.append(time.monotonic() > began + 1)
+            return 2 * sum(each.result() for each in working)
 
         for _ in range(10):  # to warm up
             rate(pages)
@@ -159,7 +161,9 @@ def rates(cluster: Kvorum, keys: int, pairs: int) -> float:
     alone, beside = (statistics.mean(pair[is_open] for pair in found) for is_open in (False, True))
     error = statistics.stdev(pair[True] - pair[False] for pair in found) / pairs**0.5 / alone
     print(f"calls/s alone: {alone:,.0f}   beside {len(OPEN)} consoles: {beside:,.0f}")
-    print(f"ratio {beside / alone:.3f}, standard error {error:.3f}")
+    print(
+        f"ratio {beside / alone:.3f}, standard error {error:.3f}; the consoles outlasted their second {sum(late)} times"
+    )
     return beside / alone
 
 

@@ -238,8 +238,7 @@ class Node:
         return replace(figures, keys=self.executor.estimate_live_keys(figures.keys))
 
     def _sizes(self) -> dict[str, int]:
-        figures = self._store_statistics()
-        return {"keys": figures.keys, "bytes": figures.bytes_on_disk, "quota_bytes": self.quota.limit_bytes}
+        return {"bytes": self.engine.statistics().bytes_on_disk, "quota_bytes": self.quota.limit_bytes}
 
     def _listed(self) -> Listed:
         if self.scaler is not None:

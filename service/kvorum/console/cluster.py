@@ -27,7 +27,7 @@ KEPT_S: Final = 1.9
 SILENT_MS: Final = 3000
 SAMPLES: Final = 150
 
-_OF_THE_CLUSTER: Final = ("keys", "bytes", "quota_bytes", "closed", "closed_wanted", "access_problems", "last_backup")
+_OF_THE_CLUSTER: Final = ("bytes", "quota_bytes", "closed", "closed_wanted", "access_problems", "last_backup")
 
 
 class Answer(NamedTuple):

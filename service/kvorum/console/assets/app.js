@@ -7,7 +7,7 @@ import { keyView } from "./key.js";
 import { keysView } from "./keys.js";
 import { badge, banner, button, field, icon, link } from "./parts.js";
 import { runbooksView } from "./runbooks.js";
-import { ask, insist, poll, resource, setToken, state } from "./state.js";
+import { ask, insist, repeat, resource, setToken, state } from "./state.js";
 
 // Name, title, the entry of the navigation to which it belongs, and what makes it.
 const VIEWS = [
@@ -144,5 +144,8 @@ addEventListener("hashchange", () => {
   focusTitle();
 });
 if (localStorage.getItem(THEME)) document.documentElement.dataset.theme = localStorage.getItem(THEME);
-state.cluster = poll(new AbortController().signal, 2, () => ask("cluster"), { forGood: true });
+state.cluster = resource(() => ask("cluster"));
+// The other views show only one word about the cluster.
+const isDue = () => Date.now() - (state.cluster.askedAt ?? 0) > (shown?.section === "cluster" ? 2000 : 6000);
+repeat(new AbortController().signal, 0.25, () => (isDue() ? state.cluster.load() : null));
 open();

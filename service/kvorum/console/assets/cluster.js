@@ -50,7 +50,6 @@ function tiles(view) {
     !view.embedded && tile("Leader", leader === null ? "None" : `Node ${leader}`, `term ${count(view.term)}`),
     !view.embedded && tile("Voters", `${up} of ${voters.length}`, `a quorum is ${Math.floor(voters.length / 2) + 1}`),
     tile("Store", bytes(view.bytes), quota ? [share, `of ${bytes(quota)}`] : view.bytes != null && "without the log", stale),
-    tile("Keys", count(view.keys), "estimated", stale),
     !view.embedded && tile("Access", { true: "Closed", false: "Open" }[view.closed] ?? "–",
       { true: "rights are enforced", false: "no login needed" }[view.closed], stale),
     !view.embedded && tile("Last backup", backup ? `${age} ago` : "None", backup ? bytes(backup.bytes) : "that the nodes know of", stale));

@@ -69,9 +69,9 @@ export async function repeat(signal, pauseS, step) {
   }
 }
 
-export function poll(signal, pauseS, load, { forGood = false } = {}) {
+export function poll(signal, pauseS, load) {
   const found = resource(load);
-  repeat(signal, pauseS, () => found.load().then(() => forGood || found.isPassing()));
+  repeat(signal, pauseS, () => found.load().then(found.isPassing));
   return found;
 }
 

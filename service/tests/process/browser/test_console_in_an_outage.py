@@ -25,7 +25,7 @@ def test_console_tells_of_a_lost_leader_and_a_lost_quorum(open_tab, nodes, root,
     other.kill()
     cluster.shows("No quorum: 1 of 3 voters")
     expect(cluster.row("stale")).to_have_count(2)
-    expect(cluster.main.locator(".tile", has_text="Keys")).to_contain_text("stale")
+    expect(cluster.main.locator(".tile", has_text="Store")).to_contain_text("stale")
     cluster.inspect("no-quorum")
     cluster.main.locator(".banner", has_text="No quorum").get_by_role("link", name="Runbook").click()
     expect(cluster.main.get_by_role("heading", name="KvorumInsufficientMembers")).to_be_visible()
