@@ -99,6 +99,9 @@ def main() -> int:
     pages = site_pages()
     for page, place in pages.items():
         (PAGES / place).parent.mkdir(parents=True, exist_ok=True)
+        if page.suffix == ".png":
+            shutil.copy(page, PAGES / place)
+            continue
         (PAGES / place).write_text(with_site_links(page.read_text(encoding="utf-8"), page, pages), encoding="utf-8")
     (PAGES / "reference.md").write_text(reference(), encoding="utf-8")
     settings = SETTINGS
