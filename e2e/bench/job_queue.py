@@ -20,7 +20,7 @@ from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from clusters import Kvorum, Redis
+from clusters import Kvorum, Redis, settle
 
 import kvorum
 from kvorum.testing import stop_all
@@ -32,7 +32,6 @@ WORKERS: Final = 8
 BATCH: Final = 1000
 SHORT: Final = 1000
 GAP_S: Final = 0.05
-REST_S_MAX: Final = 60.0
 TARGETS: Final = (
     ("kvorum, 1 worker", "RQ, 1 worker", 1.0),
     ("kvorum, 8 workers", "RQ, 8 workers", 1.0),
@@ -159,13 +158,7 @@ def load(cluster: Kvorum, jobs: int) -> None:
     """Make the queue long, and wait until the nodes have finished their flushes and compactions."""
     with kvorum.connect(url_of(cluster)) as db:
         fill(kvorum.Queue(db, "jobs"), jobs)
-    end = time.monotonic() + REST_S_MAX
-    while time.monotonic() < end:
-        before = sum(cluster.cpu_seconds())
-        time.sleep(2)
-        if sum(cluster.cpu_seconds()) - before < 0.3:
-            return
-    print("the nodes have not come to rest; measuring anyway", flush=True)
+    settle([cluster])
 
 
 def measure(cluster: Kvorum, long: Kvorum, redis_at: str, options: argparse.Namespace) -> list[dict[str, float]]:
