@@ -9,9 +9,9 @@ import tempfile
 from pathlib import Path
 
 from tests.process.harness import PATIENT_CLUSTER, Cluster
-from tests.releases.released import EARLIER, FIXTURES, TODAY, Release, output
+from tests.releases.released import EARLIER, FIXTURES, THIRD, TODAY, Release, output
 
-RELEASES = (*EARLIER, TODAY)
+RELEASES = (*EARLIER, THIRD, TODAY)
 
 
 def pinned(release: Release) -> dict[str, str]:
@@ -42,7 +42,7 @@ def main(name: str) -> None:
         found = asyncio.run(surface_of(release, Path(folder), before))
     lines = [f"{name} = {fact}".strip() for name, fact in sorted(found.items()) if before.get(name) != fact]
     (FIXTURES / name).mkdir(exist_ok=True)
-    (FIXTURES / name / "surface.txt").write_text("\n".join(lines) + "\n")
+    (FIXTURES / name / "surface.txt").write_text("".join(f"{line}\n" for line in lines))
 
 
 if __name__ == "__main__":
