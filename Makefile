@@ -79,35 +79,37 @@ fix: $(READY) ## format the code and fix what lint can fix
 	@$(BIN)/ruff check --fix --exit-zero --quiet .
 	@$(BIN)/ruff format .
 
+MEASURE = PYTHONPATH=service:client:e2e$${PYTHONPATH:+:$$PYTHONPATH} $(BIN)/python -m bench
+
 bench: $(READY) ## measure the speed of three nodes, and of etcd if it is installed
 	@$(NEED_C)
-	@$(BIN)/python e2e/bench/bench.py $(BENCH)
+	@$(MEASURE) throughput $(BENCH)
 
 programs: $(READY) ## measure the calls of Python programs beside etcd, Redis and diskcache; PROGRAMS=--help
-	@$(BIN)/python e2e/bench/programs.py $(PROGRAMS)
+	@$(MEASURE) programs $(PROGRAMS)
 
 queue: $(READY) ## measure the job queue beside RQ on Redis; QUEUE=--help
-	@$(BIN)/python e2e/bench/job_queue.py $(QUEUE)
+	@$(MEASURE) job-queue $(QUEUE)
 
 queue-soak: $(READY) ## run 50,000 jobs while leaders and workers are killed and paused; QUEUE=--help
-	@$(BIN)/python e2e/bench/job_queue_soak.py $(QUEUE)
+	@$(MEASURE) job-queue-soak $(QUEUE)
 
 strategies: $(READY) ## read with every strategy and consistency level, on 1, 3 and 5 nodes
-	@$(BIN)/python e2e/bench/strategies.py $(STRATEGIES)
+	@$(MEASURE) strategies $(STRATEGIES)
 
 calls: $(READY) ## count the Python calls of one write and one read; CALLS=--all lists them
-	@PYTHONPATH=service:client $(BIN)/python e2e/bench/calls.py $(CALLS)
+	@$(MEASURE) calls $(CALLS)
 
 # Minutes of writes. ENDURANCE and RESTART are further options; --help lists them.
 MINUTES ?= 10
 
 endurance: $(READY) ## write for minutes at half of the maximum rate; memory, disk and speed must stay steady
 	@$(NEED_C)
-	@$(BIN)/python e2e/bench/endurance.py --minutes $(MINUTES) $(ENDURANCE)
+	@$(MEASURE) endurance --minutes $(MINUTES) $(ENDURANCE)
 
 restart: $(READY) ## restart nodes with a million entries, and measure how soon each is ready
 	@$(NEED_C)
-	@$(BIN)/python e2e/bench/restart.py $(RESTART)
+	@$(MEASURE) restart $(RESTART)
 
 # How many histories must count (2000 for a release), after how many minutes to give up, and a file for the report.
 SIM_SEEDS ?= 150

@@ -3,39 +3,31 @@ Time and peak memory of the tools that move a whole database, at two sizes, and 
 
 Starts three fresh nodes and SeaweedFS, and fills the nodes to each size in turn with values that compress by half.
 Backups are encrypted and taken from the leader. One client writes and reads there at a fixed rate, first alone and then
-during the save; latency counts from the moment at which a call was due. Exit status: 0 if all figures are within their
-limits, 1 if not, 2 if the run could not be carried out.
+during the save; latency counts from the moment at which a call was due.
 """
-
-from __future__ import annotations
 
 import argparse
 import asyncio
-import json
-import os
 import random
 import shutil
-import subprocess
 import sys
-import tempfile
 import time
+from collections.abc import Awaitable
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
 
 import pyrage
-from clusters import ClusterError, Kvorum
-from generator import BenchError
 
-from kvorum_client import KvorumClient, KvorumError
+from bench.clusters import BenchError, Kvorum
+from bench.machine import ROOT
+from bench.runner import Harness, Parser
+from bench.sampling import Cost, command_cost
+from bench.verdicts import at_most
+from kvorum_client import KvorumClient
 
-sys.path.insert(0, str(Path(__file__).parents[2] / "service"))
+sys.path.insert(0, str(ROOT / "service"))
 from tests.object_store import BUCKET, MISSING, WEED, Weed
 
-if TYPE_CHECKING:
-    from collections.abc import Awaitable
-
 COMMIT_BYTES = 500_000
-COMMITS_AT_ONCE = 4
 CALLS_AT_ONCE = 16
 MEMORY_MIB_MAX = 300
 P99_RATIO_MAX = 2.0
@@ -43,19 +35,10 @@ GROWTH_MAX = 1.2
 """Time may grow this much faster than the size."""
 
 
-class Cost(NamedTuple):
-    """Of one run of a tool."""
-
-    seconds: float
-    cpu_seconds: float
-    peak_mib: float
-
-
 class Bench:
     """One cluster, which grows."""
 
     def __init__(self, cluster: Kvorum, weed: Weed, folder: Path, options: argparse.Namespace) -> None:
-        """Nothing is measured before `run`."""
         self._cluster, self._weed, self._folder, self._options = cluster, weed, folder, options
         self._identity = pyrage.x25519.Identity.generate()
         (folder / "key").write_text(str(self._identity))
@@ -78,9 +61,10 @@ class Bench:
     async def run(self) -> None:
         """Measure every tool at every size."""
         options, keys, prefix = self._options, 0, f"s3://{BUCKET}/bench/"
+        batch = max(1, min(COMMIT_BYTES // options.value_bytes, 5000))
         for size in options.sizes:
             wanted = int(size * 1e9 / options.value_bytes)
-            await self._fill(range(keys, wanted))
+            await asyncio.to_thread(self._cluster.fill, range(keys, wanted), self._pair, batch)
             keys = wanted
             print(f"{size:g} GB in {keys:,} keys", flush=True)
             await asyncio.sleep(options.settle)
@@ -93,19 +77,9 @@ class Bench:
                 self._measure(tool, arguments)
             shutil.rmtree(scratch)
 
-    async def _fill(self, numbers: range) -> None:
+    def _pair(self, number: int) -> tuple[bytes, bytes]:
         size = self._options.value_bytes
-        step = max(1, min(COMMIT_BYTES // size, 5000))
-        starts = iter(range(0, len(numbers), step))
-
-        async def write() -> None:
-            for start in starts:
-                async with client.transaction() as transaction:
-                    for number in numbers[start : start + step]:
-                        transaction.set(b"data/%012d" % number, random.randbytes(size // 2).ljust(size))
-
-        async with KvorumClient(self._cluster.endpoints, timeout_s=120.0) as client:
-            await asyncio.gather(*(write() for _ in range(COMMITS_AT_ONCE)))
+        return b"data/%012d" % number, random.randbytes(size // 2).ljust(size)
 
     async def _p99_during(self, work: Awaitable[None], endpoint: str) -> float:
         latencies: list[float] = []
@@ -128,75 +102,37 @@ class Bench:
         return 1000 * sorted(latencies)[int(0.99 * len(latencies))]
 
     def _measure(self, tool: str, arguments: list[object]) -> None:
-        command, began = [sys.executable, "-m", "kvorum", *map(str, arguments)], time.monotonic()
-        with subprocess.Popen(command, stdout=subprocess.DEVNULL, env=os.environ | self._weed.variables) as process:
-            _, status, usage = os.wait4(process.pid, 0)
-        if status:
-            msg = f"{' '.join(command)} failed"
-            raise BenchError(msg)
-        cost = Cost(time.monotonic() - began, usage.ru_utime + usage.ru_stime, usage.ru_maxrss / 1024)
-        self.costs.setdefault(tool, []).append(cost)
-        print(f"  {tool:8} {cost.seconds:7.1f} s {cost.cpu_seconds:7.1f} s CPU {cost.peak_mib:5.0f} MiB", flush=True)
+        self.costs.setdefault(tool, []).append(cost := command_cost(arguments, self._weed.variables))
+        print(f"  {tool:8} {cost}", flush=True)
 
 
-def judge(bench: Bench, small: float, large: float) -> bool:
-    """Print each figure beside its limit."""
-    figures = []
-    for tool, (first, second) in bench.costs.items():
-        figures.append((f"{tool}: growth of time", second.seconds / first.seconds, GROWTH_MAX * large / small))
-        figures.append((f"{tool}: peak MiB", max(first.peak_mib, second.peak_mib), MEMORY_MIB_MAX))
-    for size, (usual, during) in zip((small, large), bench.p99_ms, strict=True):
-        figures.append((f"p99 at {size:g} GB: {during:.1f} / {usual:.1f} ms", during / usual, P99_RATIO_MAX))
-    for name, value, limit in figures:
-        print(f"{name:40} {value:7.1f}  limit {limit:5.4g}  {'ok' if value <= limit else 'NOT ok'}")
-    return all(value <= limit for _, value, limit in figures)
-
-
-def main() -> int:
-    """Run and judge."""
-    options = parse_options()
-    try:
-        with (
-            tempfile.TemporaryDirectory(prefix="kvorum-backups-", dir=options.dir) as folder,
-            Kvorum(Path(folder)) as cluster,
-        ):
-            weed = Weed(Path(folder) / "weed")
-            bench = Bench(cluster, weed, Path(folder), options)
-            try:
-                weed.serve()
-                asyncio.run(bench.run())
-            finally:
-                weed.kill()
-    except (BenchError, ClusterError, KvorumError, OSError) as error:
-        print(f"backups: {error}", file=sys.stderr)
-        return 2
-    except ExceptionGroup as errors:
-        print(f"backups: {errors.exceptions[0]}", file=sys.stderr)
-        return 2
-    except KeyboardInterrupt:
-        return 130
-    if options.json:
-        options.json.write_text(json.dumps({"costs": bench.costs, "p99_ms": bench.p99_ms}) + "\n")
-    return 0 if judge(bench, *options.sizes) else 1
-
-
-def parse_options() -> argparse.Namespace:
-    """The command line."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+def add_options(parser: Parser) -> None:
+    """The sizes, and the client's load."""
     parser.add_argument("--sizes", type=float, nargs=2, default=[0.3, 3.0], metavar="GB", help="default: 0.3 3")
-    parser.add_argument("--value-bytes", type=int, default=4096)
-    parser.add_argument("--rate", type=int, default=200, help="the client's calls a second")
-    parser.add_argument("--settle", type=float, default=20.0, metavar="S", help="pause after filling")
-    parser.add_argument("--usual", type=float, default=20.0, metavar="S", help="how long the client runs alone")
-    parser.add_argument("--dir", type=Path, help="parent of the data folders (default: the system's temporary folder)")
-    parser.add_argument("--json", type=Path, metavar="FILE", help="keep the figures")
-    options = parser.parse_args()
-    if min(options.value_bytes, options.rate, options.usual, options.sizes[0]) <= 0:
-        parser.error("--sizes, --value-bytes, --rate and --usual must be positive")
-    if WEED is None:
-        parser.error(MISSING)
-    return options
+    parser.number("--value-bytes", 4096)
+    parser.number("--rate", 200, "the client's calls a second")
+    parser.number("--settle", 20.0, "seconds of rest after filling", zero=True)
+    parser.number("--usual", 20.0, "seconds in which the client runs alone")
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+def run(harness: Harness) -> None:
+    """Run and judge."""
+    small, large = harness.options.sizes
+    if WEED is None or small <= 0:
+        raise BenchError(MISSING if WEED is None else "--sizes must be positive")
+    weed = Weed(harness.folder / "weed")
+    bench = Bench(harness.enter(Kvorum(harness.folder)), weed, harness.folder, harness.options)
+    harness.figures |= {"costs": bench.costs, "p99_ms": bench.p99_ms}
+    try:
+        weed.serve()
+        asyncio.run(bench.run())
+    finally:
+        weed.kill()
+    for tool, (first, second) in bench.costs.items():
+        harness.verdicts += [
+            at_most(f"{tool}: growth of time", second.seconds / first.seconds, GROWTH_MAX * large / small),
+            at_most(f"{tool}: peak MiB", max(first.peak_mib, second.peak_mib), MEMORY_MIB_MAX),
+        ]
+    for size, (usual, during) in zip((small, large), bench.p99_ms, strict=True):
+        title = f"p99 in ms at {size:g} GB, during the save / alone"
+        harness.verdicts.append(at_most(title, harness.ratio(title, [during], [usual]), P99_RATIO_MAX))

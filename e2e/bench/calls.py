@@ -6,33 +6,28 @@ measurement runs in this process, with a profile function. A request counts from
 answered; those into which a tick fell are left out.
 """
 
-from __future__ import annotations
-
-import argparse
 import asyncio
 import statistics
 import sys
-import tempfile
 import threading
 import time
 from collections import Counter
 from pathlib import Path
-from typing import TYPE_CHECKING, NamedTuple
+from types import FrameType
+from typing import NamedTuple
 
 import structlog
 import thriftpy2.rpc
 import uvloop
 
 import kvorum_idl
+from bench.runner import Harness, Parser
 from kvorum.app.node import Node
 from kvorum.cluster.changes import Action, Change
 from kvorum.config.load import load_settings
 from kvorum.config.settings import Flags
 from kvorum.consensus.manager import ConsensusManager
 from kvorum.testing import LocalCluster
-
-if TYPE_CHECKING:
-    from types import FrameType
 
 REQUESTS = 300
 QUIET_S = 0.003
@@ -72,10 +67,10 @@ class Recorder:
         return steps
 
 
-async def measure(nodes: int, *, show_all: bool) -> None:
+async def measure(folder: Path, nodes: int, *, show_all: bool) -> None:
     """Start a cluster whose leader runs in this process, and print what each kind of request does there."""
     recorder = Recorder()
-    with tempfile.TemporaryDirectory() as folder, LocalCluster(Path(folder), size=nodes) as cluster:
+    with LocalCluster(folder, size=nodes) as cluster:
         for node in cluster.nodes[1:]:
             node.start()
         own = cluster.nodes[0]
@@ -136,15 +131,13 @@ def _fail(error: BaseException) -> None:
     raise error
 
 
-def main() -> None:
-    """Read the options and measure."""
-    parser = argparse.ArgumentParser(description="Count the Python calls of one request.")
-    parser.add_argument("--all", action="store_true", help="list every function with its calls per request")
-    options = parser.parse_args()
+def add_options(parser: Parser) -> None:
+    """How much is shown."""
+    parser.flag("--all", "list every function with its calls per request")
+
+
+def run(harness: Harness) -> None:
+    """Count on one node and on three."""
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(40))
     for nodes in (1, 3):
-        uvloop.run(measure(nodes, show_all=options.all))
-
-
-if __name__ == "__main__":
-    main()
+        uvloop.run(measure(harness.folder / str(nodes), nodes, show_all=harness.options.all))

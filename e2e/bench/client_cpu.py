@@ -5,46 +5,19 @@ Servers run in processes of their own and are not counted. It needs `redis-serve
 redis-server) and the Python package: `.venv/bin/pip install redis`.
 """
 
-from __future__ import annotations
-
-import argparse
 import asyncio
-import contextlib
-import importlib.util
-import shutil
-import statistics
-import subprocess
-import sys
-import tempfile
 import time
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Final
 
-from clusters import Kvorum
+import redis.asyncio
 
 import kvorum
-from kvorum.testing import find_free_ports
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Iterator
+from bench.clusters import Kvorum, Redis
+from bench.runner import Harness, Parser, alternate
 
 VALUE: Final = "v" * 100
-START_S_MAX: Final = 30.0
-
-
-@contextlib.contextmanager
-def redis_server(folder: Path, *, durable: bool) -> Iterator[int]:
-    """Run a redis-server; gives its port."""
-    (port,) = find_free_ports(1)
-    command = ["redis-server", "--port", str(port), "--dir", str(folder), "--save", ""]
-    # A kvorum node syncs its disk before it answers a write. A client that waits longer finds its caches cold.
-    command += ["--appendonly", "yes", "--appendfsync", "always"] if durable else []
-    process = subprocess.Popen(command, stdout=subprocess.DEVNULL)
-    try:
-        yield port
-    finally:
-        process.terminate()
-        process.wait()
 
 
 async def cpu_us(call: Callable[[], Awaitable[object]], calls: int, at_once: int) -> float:
@@ -62,63 +35,35 @@ async def cpu_us(call: Callable[[], Awaitable[object]], calls: int, at_once: int
     return (time.process_time() - began) / (calls // at_once * at_once) * 1e6
 
 
-async def compare(endpoint: str, redis_port: int, *, calls: int, rounds: int) -> None:
-    """Print a line for each kind of call."""
-    import redis.asyncio  # noqa: PLC0415 - main says what to do without it
+def add_options(parser: Parser) -> None:
+    """The length of the runs."""
+    parser.number("--calls", 2000, "in each round")
+    parser.number("--rounds", 9)
+    # A kvorum node syncs its disk before it answers a write. A client that waits longer finds its caches cold.
+    parser.flag("--volatile", "let redis answer writes before they are on its disk")
 
-    async with kvorum.connect_async(f"kvorum://{endpoint}/bench") as ours, contextlib.AsyncExitStack() as stack:
-        theirs: Any = redis.asyncio.Redis(port=redis_port, decode_responses=True)
-        stack.push_async_callback(theirs.aclose)
-        await _until_it_answers(theirs.ping)
-        await asyncio.gather(ours.set("key", VALUE), theirs.set("key", VALUE))
-        print(f"CPU time of the client per call in µs, medians of {rounds} rounds of {calls:,} calls")
-        print("| call | at once | kvorum | redis.asyncio | kvorum / redis |\n|---|---|---|---|---|")
+
+def run(harness: Harness) -> None:
+    """Start a server of each kind, and compare their clients."""
+    options = harness.options
+    cluster = harness.enter(Kvorum(harness.folder, nodes=1))
+    rival = harness.enter(Redis(harness.folder, nodes=1, durable=not options.volatile))
+    loop = harness.enter(asyncio.Runner())
+    ours = kvorum.connect_async(cluster.url)
+    theirs = redis.asyncio.Redis.from_url(f"redis://{rival.leader}", decode_responses=True)
+
+    def measured(call: Callable[[], Awaitable[object]], at_once: int) -> float:
+        return loop.run(cpu_us(call, max(options.calls, at_once), at_once))
+
+    try:
+        for db in (ours, theirs):
+            measured(partial(db.set, "key", VALUE), 1)
         for at_once in (1, 16):
-            for name, our, their in (
-                ("get", lambda: ours.get("key"), lambda: theirs.get("key")),
-                ("set", lambda: ours.set("key", VALUE), lambda: theirs.set("key", VALUE)),
-            ):
-                pairs = [
-                    (await cpu_us(our, calls, at_once), await cpu_us(their, calls, at_once)) for _ in range(rounds)
-                ]
-                left, right = (statistics.median(each) for each in zip(*pairs, strict=True))
-                ratio = statistics.median(one / other for one, other in pairs)
-                print(f"| {name} | {at_once} | {left:.0f} | {right:.0f} | {ratio:.2f} |", flush=True)
-
-
-async def _until_it_answers(ping: Callable[[], Awaitable[object]]) -> None:
-    import redis.exceptions  # noqa: PLC0415 - as above
-
-    deadline = time.monotonic() + START_S_MAX
-    while True:
-        try:
-            await ping()
-        except (OSError, redis.exceptions.ConnectionError):
-            if time.monotonic() > deadline:
-                raise
-            await asyncio.sleep(0.1)
-        else:
-            return
-
-
-def main() -> int:
-    """Start both servers and compare; 1 if something is missing."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--calls", type=int, default=2000, help="in each round (default %(default)s)")
-    parser.add_argument("--rounds", type=int, default=9, help="alternations (default %(default)s)")
-    parser.add_argument("--volatile", action="store_true", help="let redis answer writes before they are on its disk")
-    options = parser.parse_args()
-    if shutil.which("redis-server") is None or importlib.util.find_spec("redis") is None:
-        print("this needs redis: apt install redis-server, and .venv/bin/pip install redis", file=sys.stderr)
-        return 1
-    with (
-        tempfile.TemporaryDirectory(prefix="kvorum-client-cpu-") as folder,
-        Kvorum(Path(folder), nodes=1) as cluster,
-        redis_server(Path(folder), durable=not options.volatile) as port,
-    ):
-        asyncio.run(compare(cluster.endpoints[0], port, calls=options.calls, rounds=options.rounds))
-    return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+            for name, *arguments in (("get", "key"), ("set", "key", VALUE)):
+                calls = {"kvorum": getattr(ours, name), "redis": getattr(theirs, name)}
+                sides = {side: partial(measured, partial(call, *arguments), at_once) for side, call in calls.items()}
+                title = f"{name}, {at_once} at once, µs of the client's CPU, kvorum / redis.asyncio"
+                harness.ratio(title, *alternate(sides, options.rounds).values())
+    finally:
+        loop.run(ours.close())
+        loop.run(theirs.aclose())

@@ -1,32 +1,33 @@
 """Three nodes of kvorum, etcd or Redis on loopback, and what can be seen of their processes."""
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import http.client
 import json
+import signal
 import subprocess
 import time
-from typing import TYPE_CHECKING, Any, Self
+from base64 import b64encode
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any, Self
 
 from kvorum.testing import Certificates, LocalCluster, Process, find_free_ports, stop_all, wait_for
 from kvorum_client import KvorumClient, Tls
-
-if TYPE_CHECKING:
-    import signal
-    from collections.abc import Callable, Sequence
-    from pathlib import Path
 
 NODES = 3
 START_S_MAX = 120.0
 STOP_S_MAX = 20.0
 SETTLE_S_MAX = 600.0
 HTTP_OK = 200
+WRITERS = 3
+
+Pair = tuple[bytes, bytes]
 
 
-class ClusterError(Exception):
-    """A cluster did not start, has no leader, or lost a node."""
+class BenchError(Exception):
+    """The benchmark cannot go on; the text says why."""
 
 
 class Cluster:
@@ -38,9 +39,9 @@ class Cluster:
 
     name = "cluster"
     protocol = ""
+    log_folder = ""
 
     def __init__(self, folder: Path, certificates: Certificates | None = None) -> None:
-        """Nothing runs before `start`."""
         self.certificates = certificates
         self.folder = folder / self.name
         self.folder.mkdir(parents=True, exist_ok=True)
@@ -65,7 +66,7 @@ class Cluster:
         for node in self.nodes:
             node.detached = False  # Linux shares the CPU out by sessions: the nodes stay in that of their load
             node.start()
-        self._wait(self.find_leader, "leader")
+        self.wait(self.find_leader, "leader")
 
     def find_leader(self) -> str | None:
         """Endpoint of the node that leads, or None."""
@@ -79,7 +80,7 @@ class Cluster:
     def leader(self) -> str:
         """Endpoint of the node that leads."""
         self.check()
-        return self._wait(self.find_leader, "leader")
+        return self.wait(self.find_leader, "leader")
 
     @property
     def followers(self) -> list[str]:
@@ -91,8 +92,7 @@ class Cluster:
         """Raise if a node has ended."""
         for number, node in enumerate(self.nodes):
             if not node.running:
-                msg = f"{self.name} node {number} ended with status {node.wait()}:\n{node.tail()}"
-                raise ClusterError(msg)
+                raise BenchError(f"{self.name} node {number} ended with status {node.wait()}:\n{node.tail()}")
 
     def resident_mib(self) -> list[float]:
         """Resident memory of each node now."""
@@ -104,18 +104,34 @@ class Cluster:
         # The number is what clock_getcpuclockid gives; /proc counts in steps of 10 ms.
         return [time.clock_gettime(~node.pid << 3 | 2) for node in self.nodes]
 
+    def disk_bytes(self) -> list[tuple[int, int]]:
+        """For each node, the bytes that its log takes on disk, and those of its other files."""
+        return [_allocated(self.data_directory(number), self.log_folder) for number in range(len(self.nodes))]
+
+    def data_directory(self, number: int) -> Path:
+        """Where a node keeps its data."""
+        return self.folder / f"node_{number}"
+
     def _ports(self, count: int) -> list[int]:
         kept = self.folder / "ports.json"
         if not kept.exists():
             kept.write_text(json.dumps(find_free_ports(count)))
         return json.loads(kept.read_text())
 
-    def _wait(self, look: Callable[[], Any], what: str, timeout_s: float = START_S_MAX) -> Any:
+    def wait(self, look: Callable[[], Any], what: str, timeout_s: float = START_S_MAX) -> Any:
+        """The first result of `look` that is true."""
         try:
             return wait_for(look, what, self.nodes, timeout_s)
         except (RuntimeError, TimeoutError) as error:
-            msg = f"{self.name}: {error}"
-            raise ClusterError(msg) from error
+            raise BenchError(f"{self.name}: {error}") from error
+
+
+def _allocated(folder: Path, log_folder: str) -> tuple[int, int]:
+    sizes = {True: 0, False: 0}
+    for path in folder.rglob("*"):
+        with contextlib.suppress(FileNotFoundError):
+            sizes[path.is_relative_to(folder / log_folder)] += path.stat().st_blocks * 512
+    return sizes[True], sizes[False]
 
 
 def settle(clusters: Sequence[Cluster]) -> None:
@@ -135,11 +151,13 @@ class Kvorum(Cluster):
 
     name = "kvorum"
     protocol = "thrift"
+    log_folder = "log"
 
     def __init__(
-        self, folder: Path, settings: str = "", *, nodes: int = NODES, certificates: Certificates | None = None
-    ) -> None:
-        """Nothing runs before `start`."""
+        self, folder: Path, settings: str = "", *, nodes: int = NODES, certificates: Certificates | None = None,
+        name: str = "kvorum",
+    ) -> None:  # fmt: skip
+        self.name = name
         super().__init__(folder, certificates)
         self._cluster = LocalCluster(self.folder, size=nodes, settings=settings, certificates=certificates)
         chosen = json.dumps(self._cluster.endpoints)
@@ -148,7 +166,23 @@ class Kvorum(Cluster):
         config.write_text(config.read_text().replace(chosen, json.dumps(self._cluster.endpoints)))
         self.nodes = self._cluster.nodes
         self.endpoints = self._cluster.endpoints
-        self.data_directory = self._cluster.data_directory
+        self.url = f"kvorum://{','.join(self.endpoints)}/bench"
+
+    def fill(self, numbers: range, pair: Callable[[int], Pair], batch: int, **lifetime: float) -> None:
+        """Write a key for each number, in commits of `batch` keys."""
+        starts = iter(range(0, len(numbers), batch))
+
+        async def write(client: KvorumClient) -> None:
+            for start in starts:
+                async with client.transaction() as transaction:
+                    for number in numbers[start : start + batch]:
+                        transaction.set(*pair(number), **lifetime)
+
+        async def write_all() -> None:
+            async with KvorumClient(self.endpoints, timeout_s=120.0) as client:
+                await asyncio.gather(*(write(client) for _ in range(WRITERS)))
+
+        asyncio.run(write_all())
 
     def end(self, number: int, how: signal.Signals) -> None:
         """Send a node a signal and wait until its process is gone."""
@@ -157,23 +191,9 @@ class Kvorum(Cluster):
         try:
             node.wait(STOP_S_MAX)
         except subprocess.TimeoutExpired as error:
-            msg = f"{self.name} node {number} goes on {STOP_S_MAX:.0f} s after {how.name}:\n{node.tail()}"
-            raise ClusterError(msg) from error
-
-    def wait_for_leader_but(self, number: int) -> str:
-        """Endpoint of the leader among the others, as soon as there is one; this node has ended."""
-        return self._wait(self.find_leader, f"leader after node {number}")
-
-    def restart(self, number: int, timeout_s: float) -> float:
-        """Start a node that has ended; returns the seconds until its `/readyz` says 200."""
-        began = time.monotonic()
-        self.nodes[number].start()
-        self._wait(self.nodes[number].ready, f"ready node {number}", timeout_s)
-        return time.monotonic() - began
-
-    def metrics(self, number: int) -> dict[str, float]:
-        """Figures of a node's `/metrics`, labels being part of the name."""
-        return self.nodes[number].metrics()
+            raise BenchError(
+                f"{self.name} node {number} goes on {STOP_S_MAX:.0f} s after {how.name}:\n{node.tail()}"
+            ) from error
 
     def grant_lease(self, seconds: int) -> int:
         """Ask for it as a program does."""
@@ -195,11 +215,11 @@ class Etcd(Cluster):
 
     name = "etcd"
     protocol = "grpc"
+    log_folder = "member/wal"
 
     def __init__(
         self, folder: Path, binary: str, certificates: Certificates | None = None, flags: Sequence[str] = ()
     ) -> None:
-        """Nothing runs before `start`."""
         super().__init__(folder, certificates)
         self.binary = binary
         self.flags = flags
@@ -219,7 +239,7 @@ class Etcd(Cluster):
         for number, (client, peer) in enumerate(pairs):
             options = {
                 "name": f"n{number}",
-                "data-dir": str(self.folder / f"data{number}"),
+                "data-dir": str(self.data_directory(number)),
                 "log-level": "error",
                 "listen-client-urls": f"{scheme}://127.0.0.1:{client}",
                 "advertise-client-urls": f"{scheme}://127.0.0.1:{client}",
@@ -251,11 +271,24 @@ class Etcd(Cluster):
         """The same way."""
         return int(self._asked(self.leader, "/v3/lease/grant", {"TTL": str(seconds)})["ID"])
 
-    def _asked(self, endpoint: str, path: str, body: dict[str, str]) -> dict[str, Any]:
+    def fill(self, numbers: range, pair: Callable[[int], Pair], batch: int) -> None:
+        """Write a key for each number, in transactions of `batch` keys, which `--max-txn-ops` must allow."""
+        leader = self.leader
+
+        def write(start: int) -> None:
+            pairs = ([b64encode(part).decode() for part in pair(number)] for number in numbers[start : start + batch])
+            puts = [{"requestPut": {"key": key, "value": value}} for key, value in pairs]
+            if not self._asked(leader, "/v3/kv/txn", {"success": puts}, 120):
+                raise BenchError(f"etcd refused a transaction of {len(puts)} keys")
+
+        with ThreadPoolExecutor(WRITERS) as writers:
+            list(writers.map(write, range(0, len(numbers), batch)))
+
+    def _asked(self, endpoint: str, path: str, body: dict[str, Any], timeout_s: float = 5) -> dict[str, Any]:
         if self.certificates is None:
-            connection = http.client.HTTPConnection(endpoint, timeout=5)
+            connection = http.client.HTTPConnection(endpoint, timeout=timeout_s)
         else:
-            connection = http.client.HTTPSConnection(endpoint, timeout=5, context=self.certificates.context)
+            connection = http.client.HTTPSConnection(endpoint, timeout=timeout_s, context=self.certificates.context)
         with contextlib.closing(connection):
             connection.request("POST", path, body=json.dumps(body))
             response = connection.getresponse()
@@ -263,19 +296,24 @@ class Etcd(Cluster):
 
 
 class Redis(Cluster):
-    """A primary and two replicas, which all sync every write. It needs the Python package `redis`."""
+    """A primary and its replicas, which sync every write if durable. It needs the Python package `redis`."""
 
     name = "redis"
 
+    def __init__(self, folder: Path, *, nodes: int = NODES, durable: bool = True) -> None:
+        super().__init__(folder)
+        self._size, self._durable = nodes, durable
+
     def start(self) -> None:
         """Start them and wait until the replicas have everything on their disks."""
-        ports = self._ports(NODES)
+        ports = self._ports(self._size)
         self.endpoints = [f"127.0.0.1:{port}" for port in ports]
         for number, port in enumerate(ports):
-            data = self.folder / f"data{number}"
+            data = self.data_directory(number)
             data.mkdir(exist_ok=True)
             flags = ["--bind", "127.0.0.1", "--port", str(port), "--dir", str(data), "--save", ""]
-            flags += ["--appendonly", "yes", "--appendfsync", "always", "--repl-diskless-sync-delay", "0"]
+            flags += ["--appendonly", "yes" if self._durable else "no", "--appendfsync", "always"]
+            flags += ["--repl-diskless-sync-delay", "0"]
             flags += ["--hz", "100"]  # how often it looks for timeouts, such as that of WAITAOF
             flags += ["--replicaof", "127.0.0.1", str(ports[0])] if number else []
             self.nodes = [*self.nodes, Process(["redis-server"], flags, self.folder / f"node{number}.out")]

@@ -2,33 +2,27 @@
 What the console costs: the time of a page of keys in a small and a large store, and the rate of programs beside it.
 
 An open console is played by its requests, at the pace of its page: browsers would take the nodes' cores here, and
-elsewhere do not. Exit status: 0 if all ratios meet their targets, 1 if not.
+elsewhere do not. With `--dir` the filled stores stay there for another run.
 """
 
-from __future__ import annotations
-
-import argparse
 import http.client
 import itertools
 import json
 import multiprocessing
 import random
 import statistics
-import sys
-import tempfile
 import time
+from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import closing
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
-
-from clusters import Kvorum, settle
+from typing import Any, Final
 
 import kvorum
-
-if TYPE_CHECKING:
-    from collections.abc import Iterator
+from bench.clusters import BenchError, Kvorum, settle
+from bench.runner import Harness, Parser, alternate
+from bench.verdicts import at_least, at_most
 
 SETTINGS: Final = '[console]\nkeys = "anyone"\n'
 SMALL: Final = 1000
@@ -62,7 +56,7 @@ class Console:
         self._connection.request("POST", f"/console/api/{name}", json.dumps(fields).encode(), {"X-Kvorum-Console": ""})
         answer = json.loads(self._connection.getresponse().read())
         if "error" in answer:
-            raise RuntimeError(answer["error"])
+            raise BenchError(answer["error"])
         return answer
 
     def seconds(self, subspace: str, phase: int) -> Iterator[None]:
@@ -84,16 +78,11 @@ def folder(*path: str) -> str:
     return "t" + kvorum.Subspace(("bench", *path)).prefix.hex()
 
 
-def url(cluster: Kvorum) -> str:
-    """That of its programs."""
-    return f"kvorum://{','.join(cluster.endpoints)}/bench"
-
-
 def fill(directory: Path, keys: int) -> None:
     """Half of the keys in one subspace, and half in `TENANTS` others; unless an earlier run has left them."""
     if (directory / "filled").exists():
         return
-    with Kvorum(directory, SETTINGS) as cluster, kvorum.connect(url(cluster)) as db:
+    with Kvorum(directory, SETTINGS) as cluster, kvorum.connect(cluster.url) as db:
         for first in range(0, keys // 2, BATCH):
             numbers = range(first, min(first + BATCH, keys // 2))
             names = [key for n in numbers for key in (("user", n), ("tenant", n % TENANTS, n))]
@@ -101,8 +90,9 @@ def fill(directory: Path, keys: int) -> None:
     (directory / "filled").touch()
 
 
-def pages(small: Kvorum, large: Kvorum, keys: int, rounds: int) -> list[float]:
-    """Print the time of three pages in both stores; returns the ratios."""
+def pages(harness: Harness, small: Kvorum, large: Kvorum) -> None:
+    """Judge the time of three pages in both stores."""
+    keys = harness.options.keys
     asked = {
         "the first 50 keys": lambda _: {"folder": folder("user")},
         "50 keys anywhere": lambda size: {
@@ -111,23 +101,19 @@ def pages(small: Kvorum, large: Kvorum, keys: int, rounds: int) -> list[float]:
         },
         "50 subspaces": lambda _: {"folder": folder("tenant")},
     }
-    ratios = []
-    with closing(Console(small)) as one, closing(Console(large)) as other:
+
+    def page_ms(console: Console, fields: Callable[[int], dict[str, str]], size: int) -> float:
+        began = time.perf_counter()
+        if (count := len(console.ask("keys", **fields(size))["rows"])) != 50:
+            raise BenchError(f"a page has {count} rows")
+        return 1000 * (time.perf_counter() - began)
+
+    with closing(Console(small)) as few, closing(Console(large)) as many:
         for name, fields in asked.items():
-            times: tuple[list[float], list[float]] = ([], [])
-            for _, (console, size, taken) in itertools.product(
-                range(rounds), [(one, SMALL, times[0]), (other, keys, times[1])]
-            ):
-                began = time.perf_counter()
-                rows = console.ask("keys", **fields(size))["rows"]
-                taken.append(time.perf_counter() - began)
-                if len(rows) != 50:
-                    msg = f"{name}: {len(rows)} rows"
-                    raise RuntimeError(msg)
-            ratios.append(statistics.median(many / few for few, many in zip(*times, strict=True)))
-            few_ms, many_ms = (1000 * statistics.median(each) for each in times)
-            print(f"{name:18} {SMALL:,} keys: {few_ms:5.1f} ms   {keys:,}: {many_ms:5.1f} ms   ratio {ratios[-1]:.2f}")
-    return ratios
+            sides = {"large": partial(page_ms, many, fields, keys), "small": partial(page_ms, few, fields, SMALL)}
+            title = f"{name}, ms among {keys:,} / {SMALL:,} keys"
+            ratio = harness.ratio(title, *alternate(sides, harness.options.rounds).values())
+            harness.verdicts.append(at_most(title, ratio, PAGE_RATIO_MAX))
 
 
 def work(address: str, keys: int, end: float) -> int:
@@ -147,7 +133,7 @@ def rates(cluster: Kvorum, keys: int, pairs: int) -> float:
 
         def rate(opened: list[Iterator[None]]) -> float:
             began = time.monotonic()
-            working = [programs.submit(work, url(cluster), keys, began + 1) for _ in range(PROGRAMS)]
+            working = [programs.submit(work, cluster.url, keys, began + 1) for _ in range(PROGRAMS)]
             for number, page in enumerate(opened):
                 time.sleep(max(0.0, began + number / 10 - time.monotonic()))
                 next(page)
@@ -156,10 +142,9 @@ def rates(cluster: Kvorum, keys: int, pairs: int) -> float:
 
         for _ in range(10):  # to warm up
             rate(pages)
-        # Each goes first as often, so that a drift of the machine favours neither.
-        found = [{bool(each): rate(each) for each in ([], pages)[:: (-1) ** pair]} for pair in range(pairs)]
-    alone, beside = (statistics.mean(pair[is_open] for pair in found) for is_open in (False, True))
-    error = statistics.stdev(pair[True] - pair[False] for pair in found) / pairs**0.5 / alone
+        found = alternate({"alone": partial(rate, []), "beside": partial(rate, pages)}, pairs).values()
+    alone, beside = map(statistics.mean, found)
+    error = statistics.stdev(one - other for one, other in zip(*found, strict=True)) / pairs**0.5 / alone
     print(f"calls/s alone: {alone:,.0f}   beside {len(OPEN)} consoles: {beside:,.0f}")
     print(
         f"ratio {beside / alone:.3f}, standard error {error:.3f}; the consoles outlasted their second {sum(late)} times"
@@ -167,25 +152,22 @@ def rates(cluster: Kvorum, keys: int, pairs: int) -> float:
     return beside / alone
 
 
-def main() -> int:
+def add_options(parser: Parser) -> None:
+    """The size and the number of runs."""
+    parser.number("--keys", 1_000_000, "of the large store")
+    parser.number("--rounds", 100, "of each page")
+    parser.number("--pairs", 120, "of seconds without and with consoles")
+
+
+def run(harness: Harness) -> None:
     """Fill, restart, wait for rest, and measure."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--keys", type=int, default=1_000_000, help="of the large store")
-    parser.add_argument("--rounds", type=int, default=100, help="of each page")
-    parser.add_argument("--pairs", type=int, default=120, help="of seconds without and with consoles")
-    parser.add_argument("--dir", type=Path, help="keeps the filled stores for another run")
-    options = parser.parse_args()
-    with tempfile.TemporaryDirectory() as temporary:
-        few, many = ((options.dir or Path(temporary)) / f"{keys}-keys" for keys in (SMALL, options.keys))
-        fill(few, SMALL)
-        fill(many, options.keys)
-        with Kvorum(many, SETTINGS) as large:
-            with Kvorum(few, SETTINGS) as small:
-                settle([small, large])
-                ratios = pages(small, large, options.keys, options.rounds)
-            rate = rates(large, options.keys, options.pairs)
-    return int(max(ratios) > PAGE_RATIO_MAX or rate < RATE_RATIO_MIN)
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    options = harness.options
+    few, many = ((options.dir or harness.folder) / f"{keys}-keys" for keys in (SMALL, options.keys))
+    fill(few, SMALL)
+    fill(many, options.keys)
+    large = harness.enter(Kvorum(many, SETTINGS))
+    with Kvorum(few, SETTINGS) as small:
+        settle([small, large])
+        pages(harness, small, large)
+    ratio = rates(large, options.keys, options.pairs)
+    harness.verdicts.append(at_least("rate of programs beside consoles / alone", ratio, RATE_RATIO_MIN))

@@ -1,35 +1,26 @@
 """
-Minutes of overwrites at half of peak with a short retention: nothing may grow, and the rate must be steady.
+Minutes of overwrites at half of peak, with a short retention: nothing may grow, and writes stay quick and cheap.
 
 Starts three fresh nodes with `[mvcc] retention_seconds` as given and default settings otherwise, writes every key once,
 measures the peak put rate at the leader for a few seconds, then paces overwrites of the same keys at half of it. Each
-sample is one window of the generator: its rate and p99, and of every node the memory, the bytes of the log folder and
-the bytes of everything else in the data folder, as allocated on disk. Exit status: 0 if every criterion holds, 1 if
-one does not, 2 if the run could not be carried out.
+sample is one window of the generator: its rate and latency, the bytes that the disks took, and of every node the
+memory, the bytes of the log folder and the bytes of everything else in the data folder, as allocated on disk.
 
-A slow machine makes a low peak; the criteria then say less. Stop other load first.
+A slow machine makes a low peak; the criteria then say less.
 """
 
-from __future__ import annotations
-
 import argparse
-import contextlib
-import json
 import statistics
-import sys
-import tempfile
-import time
-from pathlib import Path
-from typing import TYPE_CHECKING
+from collections.abc import Sequence
 
-from clusters import NODES, ClusterError, Kvorum
-from generator import BenchError, Generator
-from verdicts import MIB, Series, Verdict, below, bounded, steady, window_rates
+from bench import sampling
+from bench.clusters import NODES, BenchError, Kvorum
+from bench.runner import Harness, Parser
+from bench.sampling import MB, Window
+from bench.verdicts import MIB, Series, Verdict, at_most, below, bounded, steady, window_rates
 
-if TYPE_CHECKING:
-    from collections.abc import Sequence
-
-LOG_FOLDER = "log"
+KEY_BYTES = 16
+"""Of the generator's keys."""
 RATE_WINDOW_S = 30.0
 LOG_BOUND_MIB = 256 + 3 * 64
 """`[wal] retain_bytes` and three segments: one being written, one made ready, one that a flush must free."""
@@ -42,187 +33,85 @@ STATE_ROOM = 3
 """Times what must be kept: the sweep waits until it is worth a pass, and compaction has to follow it."""
 
 
-class Endurance:
-    """One run: cluster, generator, and what was seen."""
-
-    def __init__(self, cluster: Kvorum, generator: Generator, options: argparse.Namespace) -> None:
-        """Nothing is measured before `run`."""
-        self._cluster = cluster
-        self._generator = generator
-        self._options = options
-        self._logs = [Series(f"log of node {number}") for number in range(NODES)]
-        self._states = [Series(f"state of node {number}") for number in range(NODES)]
-        self._memories = [Series(f"memory of node {number}") for number in range(NODES)]
-        self._windows: list[dict[str, float]] = []
-        self._target = 0.0
-        self._cpu_seen_s = 0.0
-
-    def run(self) -> None:
-        """Preload, find the peak, then hold half of it and sample."""
-        options = self._options
-        load = (
-            "--work", "put", "--connections", str(options.connections),
-            "--space", str(options.space), "--value-bytes", str(options.value_bytes), "--random-values",
-        )  # fmt: skip
-        endpoints = [self._cluster.leader]
-        self._generator.run(self._cluster, endpoints, *load, "--preload", seconds=1)
-        peak = self._generator.run(self._cluster, endpoints, *load, "--warmup", "2", seconds=options.peak_seconds)
-        self._target = options.rate or peak["rate_per_s"] * options.share
-        seconds = options.minutes * 60
-        print(
-            f"peak {peak['rate_per_s']:,.0f} puts/s at {options.connections} connections; "
-            f"{seconds:.0f} s at {self._target:,.0f}/s over {options.space:,} keys of {options.value_bytes} bytes",
-            flush=True,
-        )
-        paced = (*load, "--seed", "7", "--warmup", "0", "--rate", f"{self._target:.1f}")
-        self._cpu_seen_s = sum(self._cluster.cpu_seconds())
-        began = shown = time.monotonic()
-        samples = self._generator.windows(
-            self._cluster, endpoints, *paced, seconds=seconds, window=options.sample_seconds
-        )
-        for figures in samples:
-            if figures["seconds"] == options.sample_seconds and len(self._windows) < seconds // options.sample_seconds:
-                self._sample(figures)
-            if time.monotonic() - shown >= options.progress_seconds:
-                shown = time.monotonic()
-                print(self._progress(shown - began), flush=True)
-
-    def _sample(self, figures: dict[str, float]) -> None:
-        self._cluster.check()
-        cpu_s = sum(self._cluster.cpu_seconds())
-        figures["cpu_us_per_request"] = (cpu_s - self._cpu_seen_s) * 1e6 / max(1, figures["requests"])
-        self._cpu_seen_s = cpu_s
-        self._windows.append(figures)
-        for number, resident in enumerate(self._cluster.resident_mib()):
-            log, state = allocated_bytes(self._cluster.data_directory(number))
-            self._logs[number].samples.append(log)
-            self._states[number].samples.append(state)
-            self._memories[number].samples.append(resident * MIB)
-
-    def _progress(self, elapsed_s: float) -> str:
-        last = self._windows[-1]
-        groups = (("log", self._logs), ("state", self._states), ("memory", self._memories))
-        sizes = "   ".join(
-            f"{name} {' '.join(f'{series.samples[-1] / MIB:,.0f}' for series in group)}" for name, group in groups
-        )
-        cpu = f"   CPU {last['cpu_us_per_request']:,.0f} us per write"
-        return f"{elapsed_s:6.0f} s  {last['rate_per_s']:8,.0f}/s  p99 {last['p99_ms']:8.2f} ms   MiB: {sizes}{cpu}"
-
-    def verdicts(self) -> list[Verdict]:
-        """Every criterion."""
-        options = self._options
-        if not self._windows:
-            msg = f"{options.minutes * 60:.0f} s are less than one sample of {options.sample_seconds:g} s"
-            raise BenchError(msg)
-        return [
-            *(below(series, options.resident_mib) for series in self._memories),
-            *(bounded(series, options.log_mib) for series in self._logs),
-            *(bounded(series, self._state_bound_mib()) for series in self._states),
-            steady(self._rates(), self._target),
-        ]
-
-    def _state_bound_mib(self) -> float:
-        """As given, or a few times what must be kept: each key's newest value, twice, and what retention keeps."""
-        options = self._options
-        if options.state_mib is not None:
-            return float(options.state_mib)
-        rows = 2 * options.space + self._target * (options.retention + RETENTION_LATE_S)
-        return STATE_ROOM * float(rows) * (options.value_bytes + ROW_OVERHEAD_BYTES) / MIB
-
-    def _rates(self) -> list[float]:
-        requests = [window["requests"] for window in self._windows]
-        return window_rates(requests, self._options.sample_seconds, RATE_WINDOW_S)
-
-    def table(self) -> str:
-        """Maxima, slopes and growth of each figure, and the rates."""
-        per_minute = 60 / self._options.sample_seconds / MIB
-        lines = [f"{'last half of the run':20} {'max MiB':>10} {'MiB/minute':>11} {'growth':>8}"]
-        lines += [
-            f"{series.title:20} {max(series.last_half) / MIB:10,.1f} {series.slope_per_sample() * per_minute:11,.2f} "
-            f"{100 * series.growth():+7.1f}%"
-            for series in (*self._memories, *self._logs, *self._states)
-        ]
-        rates, p99 = self._rates(), [window["p99_ms"] for window in self._windows]
-        slowest = max(window["max_ms"] for window in self._windows)
-        spread = f"min {min(rates):,.0f}  median {statistics.median(rates):,.0f}  max {max(rates):,.0f} per s"
-        lines.append(f"rate of {len(rates)} windows: {spread}; target {self._target:,.0f}")
-        spread = f"median {statistics.median(p99):.2f} ms  max {max(p99):.2f} ms"
-        lines.append(f"p99 of {len(p99)} samples: {spread}; slowest write {slowest:.0f} ms")
-        cpu = [window["cpu_us_per_request"] for window in self._windows]
-        halves = [statistics.median(half) for half in (cpu[: len(cpu) // 2] or cpu, cpu[len(cpu) // 2 :])]
-        lines.append(
-            f"CPU of all nodes per write: median of the first half {halves[0]:,.0f} us, last {halves[1]:,.0f} us"
-        )
-        return "\n".join(lines)
-
-    def report(self, verdicts: Sequence[Verdict]) -> dict[str, object]:
-        """Everything that was seen, for a file."""
-        figures = {series.title: series.samples for series in (*self._memories, *self._logs, *self._states)}
-        judged = [{"criterion": one.criterion, "ok": one.ok, "reason": one.reason} for one in verdicts]
-        return {"target_per_s": self._target, "windows": self._windows, "bytes": figures, "verdicts": judged}
+def add_options(parser: Parser) -> None:
+    """The load and the limits."""
+    parser.number("--minutes", 10.0, "length of the paced part")
+    parser.number("--retention", 30, "[mvcc] retention_seconds")
+    parser.number("--share", 0.5, "of the peak, to write at")
+    parser.number("--rate", None, "writes per second, instead of a share of the peak")
+    parser.number("--connections", 64)
+    parser.number("--space", 100_000, "number of keys")
+    parser.number("--value-bytes", 256)
+    parser.number("--peak-seconds", 8.0, "how long the peak is measured")
+    parser.number("--sample-seconds", 5.0)
+    parser.number("--progress-seconds", 30.0)
+    parser.number("--resident-mib", float(RESIDENT_LIMIT_MIB), "most memory of each node")
+    parser.number("--log-mib", float(LOG_BOUND_MIB), "a log below this may grow", zero=True)
+    parser.number("--state-mib", None, "a state below this may grow (default: from rate and keys)", zero=True)
+    parser.number("--p99-ms", 50.0, "limit for the median of the samples' p99")
+    parser.number("--amplification", 16.0, "most bytes that a node writes to disk for a byte of keys and values")
 
 
-def allocated_bytes(folder: Path) -> tuple[int, int]:
-    """Bytes on disk of the log, and of everything else in a data directory; files may vanish meanwhile."""
-    log = rest = 0
-    for path in folder.rglob("*"):
-        with contextlib.suppress(FileNotFoundError):
-            allocated = path.stat().st_blocks * 512
-            if path.relative_to(folder).parts[0] == LOG_FOLDER:
-                log += allocated
-            else:
-                rest += allocated
-    return log, rest
+def run(harness: Harness) -> None:
+    """Preload, find the peak, then hold a share of it and sample."""
+    options, generator = harness.options, harness.generator
+    seconds, sample_s = options.minutes * 60, options.sample_seconds
+    if seconds < sample_s:
+        raise BenchError(f"{seconds:g} s are less than one sample of {sample_s:g} s")
+    cluster = harness.enter(Kvorum(harness.folder, f"[mvcc]\nretention_seconds = {options.retention}\n"))
+    load = (
+        cluster, [cluster.leader], "--work", "put", "--connections", str(options.connections),
+        "--space", str(options.space), "--value-bytes", str(options.value_bytes), "--random-values",
+    )  # fmt: skip
+    generator.run(*load, "--preload", seconds=1)
+    peak = generator.run(*load, "--warmup", "2", seconds=options.peak_seconds)["rate_per_s"]
+    target, windows = options.rate or peak * options.share, []
+    harness.figures |= {"peak_per_s": peak, "target_per_s": target, "windows": windows}
+    print(f"peak {peak:,.0f} puts/s; {seconds:.0f} s at {target:,.0f}/s\n{sampling.HEAD}", flush=True)
+    paced = (*load, "--seed", "7", "--warmup", "0", "--rate", f"{target:.1f}")
+    for window in sampling.sampled(cluster, generator.windows(*paced, seconds=seconds, window=sample_s)):
+        windows.append(window)
+        if len(windows) % max(1, round(options.progress_seconds / sample_s)) == 0:
+            print(sampling.line(f"{len(windows) * sample_s:.0f} s", window), flush=True)
+    print(f"\n{table(windows, sample_s)}")
+    harness.verdicts += judge(windows, target, options)
 
 
-def main() -> int:
-    """Run and judge."""
-    options = parse_options()
-    settings = f"[mvcc]\nretention_seconds = {options.retention}\n"
-    try:
-        with (
-            tempfile.TemporaryDirectory(prefix="kvorum-endurance-", dir=options.dir) as folder,
-            Kvorum(Path(folder), settings) as cluster,
-        ):
-            endurance = Endurance(cluster, Generator(Path(folder)), options)
-            endurance.run()
-            verdicts = endurance.verdicts()
-    except (BenchError, ClusterError, OSError) as error:
-        print(f"endurance: {error}", file=sys.stderr)
-        return 2
-    except KeyboardInterrupt:
-        return 130
-    print(f"\n{endurance.table()}\n")
-    for verdict in verdicts:
-        print(verdict.line())
-    if options.json:
-        options.json.write_text(json.dumps(endurance.report(verdicts), indent=1) + "\n")
-    return 0 if all(verdict.ok for verdict in verdicts) else 1
+def _series(windows: Sequence[Window], figure: str) -> list[Series]:
+    return [
+        Series(f"{figure} of node {number}", [window[f"{figure}_mib"][number] * MIB for window in windows])
+        for number in range(NODES)
+    ]
 
 
-def parse_options() -> argparse.Namespace:
-    """The command line."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--minutes", type=float, default=10.0, help="length of the paced part (default %(default)s)")
-    parser.add_argument("--retention", type=int, default=30, metavar="S", help="[mvcc] retention_seconds")
-    parser.add_argument("--share", type=float, default=0.5, help="of the peak, to write at (default %(default)s)")
-    parser.add_argument("--rate", type=float, help="writes per second, instead of a share of the peak")
-    parser.add_argument("--connections", type=int, default=64)
-    parser.add_argument("--space", type=int, default=100_000, help="number of keys (default %(default)s)")
-    parser.add_argument("--value-bytes", type=int, default=256)
-    parser.add_argument("--peak-seconds", type=float, default=8.0, help="how long the peak is measured")
-    parser.add_argument("--sample-seconds", type=float, default=5.0)
-    parser.add_argument("--progress-seconds", type=float, default=30.0)
-    parser.add_argument("--resident-mib", type=float, default=RESIDENT_LIMIT_MIB, help="most memory of each node")
-    parser.add_argument("--log-mib", type=float, default=LOG_BOUND_MIB, help="a log below this may grow")
-    parser.add_argument("--state-mib", type=float, help="a state below this may grow (default: from rate and keys)")
-    parser.add_argument("--dir", type=Path, help="parent of the data folders (default: the system's temporary folder)")
-    parser.add_argument("--json", type=Path, metavar="FILE", help="keep every sample")
-    options = parser.parse_args()
-    if min(options.minutes, options.sample_seconds, options.share, options.peak_seconds) <= 0 or options.retention < 1:
-        parser.error("--minutes, --retention, --share, --peak-seconds and --sample-seconds must be positive")
-    return options
+def judge(windows: Sequence[Window], target: float, options: argparse.Namespace) -> list[Verdict]:
+    """Every criterion. Latency and bytes count after the first retention, before which there is nothing to sweep."""
+    # What must be kept: each key's newest value, twice, and what retention keeps.
+    rows = 2 * options.space + target * (options.retention + RETENTION_LATE_S)
+    room_mib = STATE_ROOM * rows * (options.value_bytes + ROW_OVERHEAD_BYTES) / MIB
+    store_mib = room_mib if options.state_mib is None else options.state_mib
+    later = sampling.after(windows, options.retention) or windows
+    user_bytes = sum(window["rate_per_s"] for window in later) * (KEY_BYTES + options.value_bytes)
+    amplification = sum(window["written_mb_s"] for window in later) * MB / max(1, user_bytes)
+    return [
+        *(below(series, options.resident_mib) for series in _series(windows, "memory")),
+        *(bounded(series, options.log_mib) for series in _series(windows, "log")),
+        *(bounded(series, store_mib) for series in _series(windows, "store")),
+        steady(window_rates([each["requests"] for each in windows], options.sample_seconds, RATE_WINDOW_S), target),
+        at_most("median of the samples' p99 in ms", statistics.median(w["p99_ms"] for w in later), options.p99_ms),
+        at_most("bytes to a node's disk for a byte of keys and values", amplification, options.amplification),
+    ]
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+def table(windows: Sequence[Window], sample_s: float) -> str:
+    """Maxima, slopes and growth of the sizes, the worst latencies, and the cost of a write."""
+    lines = [f"{'last half of the run':20} {'max MiB':>10} {'MiB/minute':>11} {'growth':>8}"]
+    for series in (each for figure in ("memory", "log", "store") for each in _series(windows, figure)):
+        slope = series.slope_per_sample() * 60 / sample_s / MIB
+        lines.append(f"{series.title:20} {max(series.last_half) / MIB:10,.1f} {slope:11,.2f} {series.growth():+8.1%}")
+    p99, slowest = (max(window[figure] for window in windows) for figure in ("p99_ms", "max_ms"))
+    lines.append(f"highest p99 of {len(windows)} samples {p99:.1f} ms; slowest write {slowest:.0f} ms")
+    cpu = [window["cpu_us_per_request"] for window in windows]
+    first, last = (statistics.median(half) for half in (cpu[: len(cpu) // 2] or cpu, cpu[len(cpu) // 2 :]))
+    lines.append(f"CPU of all nodes per write: median of the first half {first:,.0f} µs, of the last {last:,.0f} µs")
+    return "\n".join(lines)

@@ -1,27 +1,19 @@
 """The closed-loop generator, compiled on the spot, and its runs."""
 
-from __future__ import annotations
-
+import itertools
 import json
 import os
 import shutil
 import subprocess
+from collections.abc import Iterator, Sequence
 from functools import cached_property
 from pathlib import Path
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
-
-    from clusters import Cluster
+from bench.clusters import BenchError, Cluster
 
 SOURCE = Path(__file__).resolve().parent / "closedloop.c"
 PATIENCE_S = 600
 """Beyond the time of a run; the generator itself gives up after 30 s without an answer."""
-
-
-class BenchError(Exception):
-    """The bench cannot go on; the text says why."""
 
 
 class Generator:
@@ -39,15 +31,13 @@ class Generator:
     def _compiled(self, name: str, *flags: str) -> Path:
         compiler = os.environ.get("CC") or shutil.which("cc") or shutil.which("gcc") or shutil.which("clang")
         if compiler is None:
-            msg = "no C compiler: the load generator is compiled on the spot; install gcc or set CC"
-            raise BenchError(msg)
+            raise BenchError("no C compiler: the load generator is compiled on the spot; install gcc or set CC")
         program = self._folder / name
         command = [compiler, "-O2", "-o", str(program), str(SOURCE), *flags]
         built = subprocess.run(command, capture_output=True, text=True, check=False)
         if built.returncode:
             hint = "\nTLS needs OpenSSL's headers (Debian: apt install libssl-dev)" if flags else ""
-            msg = f"{' '.join(command)} failed:\n{built.stderr}{hint}"
-            raise BenchError(msg)
+            raise BenchError(f"{' '.join(command)} failed:\n{built.stderr}{hint}")
         return program
 
     def run(self, cluster: Cluster, endpoints: Sequence[str], *options: str, seconds: float) -> dict[str, float]:
@@ -56,8 +46,7 @@ class Generator:
         try:
             done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=seconds + PATIENCE_S)
         except subprocess.TimeoutExpired as error:
-            msg = f"{cluster.name}: the generator did not end: {' '.join(command)}"
-            raise BenchError(msg) from error
+            raise BenchError(f"{cluster.name}: the generator did not end: {' '.join(command)}") from error
         if done.returncode:
             raise _failed(cluster, command, done.stderr)
         figures: dict[str, float] = json.loads(done.stdout)
@@ -66,16 +55,15 @@ class Generator:
     def windows(
         self, cluster: Cluster, endpoints: Sequence[str], *options: str, seconds: float, window: float
     ) -> Iterator[dict[str, float]]:
-        """The figures of each window of one run as soon as it is over; those of the whole run come last."""
+        """The figures of each whole window of one run, as soon as it is over."""
         command = self._command(cluster, endpoints, *options, "--window", str(window), seconds=seconds)
         with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process:
             assert process.stdout is not None
-            assert process.stderr is not None
             try:
-                for line in process.stdout:
-                    yield json.loads(line)
-                error = process.stderr.read()
-                if process.wait():
+                # The last line is about the whole run.
+                yield from map(json.loads, itertools.islice(process.stdout, int(seconds / window + 1e-9)))
+                _, error = process.communicate()
+                if process.returncode:
                     raise _failed(cluster, command, error)
             finally:
                 process.kill()

@@ -1,21 +1,16 @@
 """
 TLS handshakes a second at the client port of one node, one after the other; in alternation with etcd if there is one.
 
-It takes `--rounds`, `--seconds` and `--etcd` as `bench.py` does. The client's own work counts on both sides.
+The client's own work counts on both sides.
 """
 
-from __future__ import annotations
-
-import contextlib
 import socket
 import statistics
-import tempfile
 import time
-from pathlib import Path
+from functools import partial
 
-from clusters import Certificates, Cluster, Etcd, Kvorum
-
-from bench import parse_options
+from bench.clusters import Certificates, Cluster, Etcd, Kvorum
+from bench.runner import Harness, Parser, alternate
 from kvorum_client import split_endpoint
 
 
@@ -30,21 +25,21 @@ def rate(cluster: Cluster, certificates: Certificates, seconds: float) -> float:
     return count / (time.monotonic() - begun)
 
 
-def main() -> None:
-    """Print the median of each side, and that of their ratios."""
-    options = parse_options()
-    with contextlib.ExitStack() as stack:
-        folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="kvorum-bench-", dir=options.dir)))
-        certificates = Certificates(folder)
-        clusters: list[Cluster] = [stack.enter_context(Kvorum(folder, certificates=certificates))]
-        if options.etcd:
-            clusters.append(stack.enter_context(Etcd(folder, options.etcd, certificates)))
-        rounds = [[rate(each, certificates, options.seconds) for each in clusters] for _ in range(options.rounds)]
-    for cluster, rates in zip(clusters, zip(*rounds, strict=True), strict=True):
-        print(f"{cluster.name}: {statistics.median(rates):,.0f} handshakes/s")
+def add_options(parser: Parser) -> None:
+    """The length of the runs."""
+    parser.number("--rounds", 3)
+    parser.number("--seconds", 6.0, "of one run")
+    parser.etcd()
+
+
+def run(harness: Harness) -> None:
+    """Print the median of each side."""
+    options, certificates = harness.options, Certificates(harness.folder)
+    clusters: list[Cluster] = [Kvorum(harness.folder, certificates=certificates)]
+    clusters += [Etcd(harness.folder, options.etcd, certificates)] if options.etcd else []
+    sides = {each.name: partial(rate, harness.enter(each), certificates, options.seconds) for each in clusters}
+    harness.figures |= alternate(sides, options.rounds)
+    for name, rates in harness.figures.items():
+        print(f"{name}: {statistics.median(rates):,.0f} handshakes/s")
     if options.etcd:
-        print(f"kvorum / etcd: {statistics.median(ours / theirs for ours, theirs in rounds):.2f}")
-
-
-if __name__ == "__main__":
-    main()
+        harness.ratio("handshakes/s, kvorum / etcd", *harness.figures.values())

@@ -2,31 +2,23 @@
 `kvorum.Queue` on three nodes beside RQ's non-forking worker on Redis, in alternating runs.
 
 Redis syncs every write, and has no replicas. The long queue has a cluster of its own, so that the short one is not in a
-large store. Needs `redis-server` on PATH and the package `rq`. Exit status: 0 if all ratios meet their targets, else 1.
+large store. Needs `redis-server` on PATH and the package `rq`.
 """
 
 # ruff: noqa: PLC0415 - a worker imports its own queue only
 
-from __future__ import annotations
-
-import argparse
 import multiprocessing
-import os
 import statistics
-import sys
-import tempfile
 import time
+from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor
-from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
-
-from clusters import Kvorum, Redis, settle
+from functools import partial
+from typing import Any, Final
 
 import kvorum
-from kvorum.testing import stop_all
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
+from bench.clusters import BenchError, Kvorum, Redis, settle
+from bench.runner import Harness, Parser, alternate
+from bench.verdicts import at_least, at_most
 
 WORKERS: Final = 8
 BATCH: Final = 1000
@@ -93,7 +85,7 @@ def rate(workers: int, jobs: int, work: Callable[..., Span], *arguments: object)
         running = [pool.submit(work, *arguments, start) for _ in range(workers)]
         began, ended, done = zip(*(each.result() for each in running), strict=True)
     if sum(done) != jobs:
-        sys.exit(f"{work.__name__}: {sum(done)} jobs were done, not {jobs}")
+        raise BenchError(f"{work.__name__}: {sum(done)} jobs were done, not {jobs}")
     return jobs / (max(ended) - min(began))
 
 
@@ -106,7 +98,7 @@ def rq_rate(endpoint: str, workers: int, jobs: int) -> float:
     queue.enqueue_many([rq.Queue.prepare_data("builtins.abs", (number,), result_ttl=0) for number in range(jobs)])
     found = rate(workers, jobs, rq_worker, endpoint)
     if failed := queue.failed_job_registry.count:
-        sys.exit(f"{failed} jobs of RQ have failed")
+        raise BenchError(f"{failed} jobs of RQ have failed")
     return found
 
 
@@ -142,74 +134,42 @@ def latencies(url: str, count: int) -> tuple[float, float]:
         return statistics.median(waits.result()), statistics.median(writes)
 
 
-def url_of(cluster: Kvorum) -> str:
-    """Where its queues are."""
-    return f"kvorum://{','.join(cluster.endpoints)}/bench"
-
-
 def kvorum_rate(cluster: Kvorum, workers: int, jobs: int) -> float:
     """Put so many jobs behind those that wait, and do as many."""
-    with kvorum.connect(url_of(cluster)) as db:
+    with kvorum.connect(cluster.url) as db:
         fill(kvorum.Queue(db, "jobs"), jobs)
-    return rate(workers, jobs, kvorum_worker, url_of(cluster), "jobs", jobs)
+    return rate(workers, jobs, kvorum_worker, cluster.url, "jobs", jobs)
 
 
-def load(cluster: Kvorum, jobs: int) -> None:
-    """Make the queue long, and wait until the nodes have finished their flushes and compactions."""
-    with kvorum.connect(url_of(cluster)) as db:
-        fill(kvorum.Queue(db, "jobs"), jobs)
-    settle([cluster])
+def add_options(parser: Parser) -> None:
+    """The numbers of jobs and runs."""
+    parser.number("--jobs", 2000, "of one run")
+    parser.number("--waiting", 500_000, "jobs in the long queue; the short one has 1,000")
+    parser.number("--rounds", 3)
+    parser.number("--puts", 100, "for the idle worker")
 
 
-def measure(cluster: Kvorum, long: Kvorum, redis_at: str, options: argparse.Namespace) -> list[dict[str, float]]:
-    """The rates of each round. Those that are compared follow each other."""
+def run(harness: Harness) -> None:
+    """Measure and judge. Runs that are compared follow each other."""
+    options = harness.options
     jobs, few = options.jobs, min(SHORT, options.jobs)
-    load(long, options.waiting - few)
-    rounds = []
-    for _ in range(options.rounds):
-        rates = {
-            "RQ, 1 worker": rq_rate(redis_at, 1, jobs),
-            "kvorum, 1 worker": kvorum_rate(cluster, 1, jobs),
-            "kvorum, 8 workers": kvorum_rate(cluster, WORKERS, jobs),
-            "RQ, 8 workers": rq_rate(redis_at, WORKERS, jobs),
-            "kvorum, short queue": kvorum_rate(cluster, 1, few),
-            "kvorum, long queue": kvorum_rate(long, 1, few),
-        }
-        said = "; ".join(f"{name} {each:,.0f}" for name, each in rates.items())
-        print(f"jobs/s: {said}; load average {os.getloadavg()[0]:.1f}", flush=True)
-        rounds.append(rates)
-    return rounds
-
-
-def main() -> int:
-    """Measure, and print the ratios."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--jobs", type=int, default=2000, help="of one run")
-    parser.add_argument("--waiting", type=int, default=500_000, help="jobs in the long queue; the short one has 1,000")
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--puts", type=int, default=100, help="for the idle worker")
-    parser.add_argument("--dir", help="for the data; by default the temporary folder")
-    options = parser.parse_args()
-    with (
-        tempfile.TemporaryDirectory(dir=options.dir) as folder,
-        Kvorum(Path(folder)) as cluster,
-        Kvorum(Path(folder) / "long") as long,
-        Redis(Path(folder)) as redis,
-    ):
-        redis_at = redis.leader
-        stop_all(redis.nodes[1:])  # RQ would not wait for them, and they would take its CPU and its disk
-        rounds = measure(cluster, long, redis_at, options)
-        wait_s, write_s = latencies(url_of(cluster), options.puts)
-    met = wait_s <= 3 * write_s
+    cluster, long = (harness.enter(Kvorum(harness.folder, name=name)) for name in ("short", "long"))
+    redis_at = harness.enter(Redis(harness.folder, nodes=1)).leader
+    with kvorum.connect(long.url) as db:
+        fill(kvorum.Queue(db, "jobs"), options.waiting - few)
+    settle([long])
+    sides = {
+        "RQ, 1 worker": partial(rq_rate, redis_at, 1, jobs),
+        "kvorum, 1 worker": partial(kvorum_rate, cluster, 1, jobs),
+        "kvorum, 8 workers": partial(kvorum_rate, cluster, WORKERS, jobs),
+        "RQ, 8 workers": partial(rq_rate, redis_at, WORKERS, jobs),
+        "kvorum, short queue": partial(kvorum_rate, cluster, 1, few),
+        "kvorum, long queue": partial(kvorum_rate, long, 1, few),
+    }
+    rates = alternate(sides, options.rounds)
     for ours, other, least in TARGETS:
-        ratios = sorted(rates[ours] / rates[other] for rates in rounds)
-        met &= (ratio := statistics.median(ratios)) >= least
-        pair = " / ".join(f"{name} ({statistics.median(r[name] for r in rounds):,.0f})" for name in (ours, other))
-        print(f"{pair}: {ratio:.2f} ({ratios[0]:.2f} to {ratios[-1]:.2f}), at least {least}")
-    pair = f"a job's way to an idle worker ({wait_s * 1000:.2f} ms) / a write ({write_s * 1000:.2f} ms)"
-    print(f"{pair}: {wait_s / write_s:.2f}, at most 3")
-    return 0 if met else 1
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+        title = f"jobs/s of {ours} / {other}"
+        harness.verdicts.append(at_least(title, harness.ratio(title, rates[ours], rates[other]), least))
+    wait_s, write_s = latencies(cluster.url, options.puts)
+    title = "ms of a job's way to an idle worker / a write"
+    harness.verdicts.append(at_most(title, harness.ratio(title, [1000 * wait_s], [1000 * write_s]), 3))

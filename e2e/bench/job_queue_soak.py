@@ -1,27 +1,24 @@
 """
 Jobs through a queue on three nodes, while leaders and workers are killed and paused.
 
-Each job adds 1 to a key of its own. Exit status: 0 if every key is 1 at the end and every kind of fault has happened.
+Each job adds 1 to a key of its own. Every key must be 1 at the end, and every kind of fault must have happened.
 """
-
-from __future__ import annotations
 
 import argparse
 import itertools
 import random
 import signal
 import sys
-import tempfile
 import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
-from pathlib import Path
 from typing import Final
 
-from clusters import Kvorum
-
 import kvorum
+from bench.clusters import BenchError, Kvorum
+from bench.runner import Harness, Parser
+from bench.verdicts import at_least, at_most
 from kvorum.testing import Process, stop_all
 
 TTL_S: Final = 2.0
@@ -73,7 +70,7 @@ def strike(fault: str, cluster: Kvorum, workers: list[Process], chance: random.R
     leads = fault.startswith("leader")
     victim = cluster.nodes[cluster.endpoints.index(cluster.leader)] if leads else chance.choice(workers)
     if not victim.running:
-        sys.exit(f"a process ended by itself:\n{victim.tail()}")
+        raise BenchError(f"a process ended by itself:\n{victim.tail()}")
     if fault.endswith("killed"):
         victim.kill()
         victim.start()
@@ -98,7 +95,7 @@ def soak(cluster: Kvorum, workers: list[Process], queue: kvorum.Queue, options: 
                 if stats.done > done:
                     done, moved_at = stats.done, time.monotonic()
             if time.monotonic() > moved_at + STALL_S:
-                sys.exit(f"no job was finished for {STALL_S:.0f} s")
+                raise BenchError(f"no job was finished for {STALL_S:.0f} s")
             if done:
                 strike(fault, cluster, workers, chance)
                 faults[fault] += 1
@@ -106,42 +103,39 @@ def soak(cluster: Kvorum, workers: list[Process], queue: kvorum.Queue, options: 
     return faults
 
 
-def main() -> int:
+def add_options(parser: Parser) -> None:
+    """The work and the faults."""
+    parser.number("--jobs", 50_000)
+    parser.number("--workers", 8)
+    parser.number("--pause", 2.0, "seconds between faults")
+    parser.number("--seed", 0, zero=True)
+
+
+def run(harness: Harness) -> None:
     """Run it, and check every job's effect."""
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--jobs", type=int, default=50_000)
-    parser.add_argument("--workers", type=int, default=8)
-    parser.add_argument("--pause", type=float, default=2.0, help="seconds between faults")
-    parser.add_argument("--seed", type=int, default=0)
-    parser.add_argument("--work", metavar="URL", help=argparse.SUPPRESS)
-    options = parser.parse_args()
-    if options.work:
-        work(options.work)
-        return 0
-    with tempfile.TemporaryDirectory() as folder, Kvorum(Path(folder)) as cluster:
-        url, began = f"kvorum://{','.join(cluster.endpoints)}/soak", time.monotonic()
-        outputs = [Path(folder) / f"worker{number}.out" for number in range(options.workers)]
-        workers = [Process([sys.executable, __file__], ["--work", url], output) for output in outputs]
-        try:
-            for worker in workers:
-                worker.start()
-            with kvorum.connect(url) as db:
-                faults = soak(cluster, workers, open_queue(db), options)
-                effects = {number: count for (_, number), count in db.items("effect")}
-                stats, again = open_queue(db).stats(), db.get("again", 0)
-            ended = [worker for worker in workers if not worker.running]
-            for worker in ended:
-                print(f"a worker ended with status {worker.wait()}:\n{worker.tail()}")
-        finally:
-            stop_all(workers)
-        refused = sum(output.read_text().count("a commit was refused: ") for output in outputs)
-    lost = sum(number not in effects for number in range(options.jobs))
-    twice = sum(count != 1 for count in effects.values())
+    options, cluster, began = harness.options, harness.enter(Kvorum(harness.folder)), time.monotonic()
+    outputs = [harness.folder / f"worker{number}.out" for number in range(options.workers)]
+    program = [sys.executable, "-c", f"from {__name__} import work; work({cluster.url!r})"]
+    workers = [Process(program, [], output) for output in outputs]
+    try:
+        for worker in workers:
+            worker.start()
+        with kvorum.connect(cluster.url) as db:
+            faults = soak(cluster, workers, open_queue(db), options)
+            effects = {number: count for (_, number), count in db.items("effect")}
+            stats, again = open_queue(db).stats(), db.get("again", 0)
+        ended = [worker for worker in workers if not worker.running]
+        for worker in ended:
+            print(f"a worker ended with status {worker.wait()}:\n{worker.tail()}")
+    finally:
+        stop_all(workers)
+    refused = sum(output.read_text().count("a commit was refused: ") for output in outputs)
     print(f"{options.jobs:,} jobs, {options.workers} workers, {time.monotonic() - began:.0f} s; {dict(faults)}")
-    print(f"lost: {lost}; more than once: {twice}; workers that ended by themselves: {len(ended)}")
     print(f"done in a later attempt: {again}; finishes refused: {refused}; {stats}")
-    return 1 if lost or twice or ended or stats.done != options.jobs or len(faults) < len(FAULTS) else 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    harness.verdicts += [
+        at_most("jobs lost", sum(number not in effects for number in range(options.jobs)), 0),
+        at_most("jobs done more than once", sum(count != 1 for count in effects.values()), 0),
+        at_most("error of the count of finished jobs", abs(stats.done - options.jobs), 0),
+        at_most("workers that ended by themselves", len(ended), 0),
+        at_least("kinds of faults", len(faults), len(FAULTS)),
+    ]

@@ -2,42 +2,35 @@
 What Python programs get: eight calls through each store's blocking client, in alternating runs.
 
 Three nodes of kvorum run beside three of etcd and a Redis with two replicas, and `file:` beside diskcache. Each store
-is filled and restarted first. Exit status: 0 if all was measured, 2 if something is missing, failed or answered
-wrongly. Linux only.
+is filled and restarted first. With `--dir` the data stays there, and is used again without filling; a million keys
+take 5 GB. `--publish` writes docs/performance.md, its picture and the README's headline.
 """
-
-from __future__ import annotations
 
 import argparse
 import importlib.metadata
-import json
 import multiprocessing
-import os
 import platform
 import re
 import secrets
 import shutil
-import statistics
 import subprocess
 import sys
-import tempfile
 import time
+from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
-
-import programs_page
-from clusters import Cluster, ClusterError, Etcd, Kvorum, Redis, settle
-from programs_load import CALLS, Run, connect, do, random_text
-from programs_stores import FILL_BATCH, PAGE
+from typing import Any, Final
 
 import kvorum
+from bench import programs_page
+from bench.clusters import BenchError, Cluster, Etcd, Kvorum, Redis, settle
+from bench.machine import ROOT
+from bench.programs_load import CALLS, Run, connect, do, random_text
+from bench.programs_stores import FILL_BATCH, PAGE
+from bench.runner import Harness, Parser, Result, alternate
 
-if TYPE_CHECKING:
-    from collections.abc import Iterator
-
-ROOT: Final = Path(__file__).resolve().parents[2]
 RIVALS: Final = {"kvorum": ("etcd", "redis"), "file": ("diskcache",)}
 PACKAGES: Final = {"etcd": "etcd3", "redis": "redis", "diskcache": "diskcache"}
 SERVERS: Final = {
@@ -68,29 +61,14 @@ def missing(rivals: list[str]) -> Iterator[str]:
                 yield f"{program} {oldest[0]}.{oldest[1]} or newer on PATH ({source})"
 
 
-def circumstances(folder: Path, options: argparse.Namespace) -> dict[str, Any]:
-    """Versions, hardware and sizes."""
+def circumstances(options: argparse.Namespace) -> dict[str, Any]:
+    """Versions and sizes."""
     versions = {"kvorum": kvorum.__version__, "Python": platform.python_version()}
     for rival in options.against:
         if rival in SERVERS:
             versions[programs_page.NAMES[rival]] = server_version(SERVERS[rival][0])
         versions["redis-py" if rival == "redis" else PACKAGES[rival]] = importlib.metadata.version(PACKAGES[rival])
-    syncs = []
-    with tempfile.TemporaryFile(dir=folder, buffering=0) as file:
-        for _ in range(50):
-            file.write(bytes(4096))
-            began = time.perf_counter()
-            os.fdatasync(file)
-            syncs.append(time.perf_counter() - began)
-    model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text(encoding="utf-8"))
-    return {
-        "versions": versions,
-        "cpu": model[1] if model else platform.machine(),
-        "cores": len(os.sched_getaffinity(0)),
-        "memory_gib": os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") / 2**30,
-        "fsync_ms": statistics.median(syncs) * 1000,
-        "load": os.getloadavg()[0],
-    } | {name: getattr(options, name) for name in ("keys", "rounds", "seconds")}
+    return {"versions": versions} | {name: getattr(options, name) for name in ("keys", "rounds", "seconds")}
 
 
 class Store:
@@ -123,7 +101,7 @@ class Store:
     def _address(self) -> str:
         if self.cluster is None:
             return f"{'file:' if self.name == 'file' else ''}{self.folder / self.name}"
-        return f"kvorum://{','.join(self.cluster.endpoints)}/bench" if self.name == "kvorum" else self.cluster.leader
+        return self.cluster.url if self.name == "kvorum" else self.cluster.leader
 
     @contextmanager
     def programs(self, count: int) -> Iterator[list[ProcessPoolExecutor]]:
@@ -163,22 +141,38 @@ def compare(stores: list[Store], count: int, options: argparse.Namespace) -> Ite
     with ExitStack() as stack:
         sides = [(store, stack.enter_context(store.programs(count))) for store in stores]
         for call in options.only:
-            runs: dict[str, list[dict[str, float]]] = {store.name: [] for store in stores}
             for store, programs in sides:
                 store.run(programs, call, WARM_UP_S)
-            for _ in range(options.rounds):
-                for store, programs in sides:
-                    runs[store.name].append(store.run(programs, call, options.seconds))
+            once = {store.name: partial(store.run, programs, call, options.seconds) for store, programs in sides}
+            runs = alternate(once, options.rounds)
             row = {"call": call, "programs": count, "runs": runs}
             print(programs_page.line(row), flush=True)
             yield row
 
 
-def measure(folder: Path, options: argparse.Namespace) -> dict[str, Any]:
-    """The report."""
-    folder = folder.absolute() / f"{options.keys}-keys"
-    folder.mkdir(parents=True, exist_ok=True)
-    report = circumstances(folder, options) | {"rows": [], "memory_mib": {}}
+def add_options(parser: Parser) -> None:
+    """The rows, the size and the runs."""
+    add = parser.add_argument
+    add("--only", nargs="+", choices=CALLS, default=list(CALLS), metavar="CALL", help=f"of {', '.join(CALLS)}")
+    add("--against", nargs="+", choices=list(PACKAGES), default=list(PACKAGES))
+    add("--programs", nargs="+", type=int, default=[1, 8], metavar="N", help="that use a cluster at once (1 8)")
+    parser.number("--keys", 1_000_000, "in each store")
+    parser.number("--rounds", 5)
+    parser.number("--seconds", 0.4, "of one run")
+
+
+def run(harness: Harness) -> None:
+    """Fill all stores, then measure each group."""
+    options, report = harness.options, harness.figures
+    if min(options.programs) <= 0 or options.keys % PAGE:
+        raise BenchError(f"--programs must be positive, and --keys a multiple of {PAGE}")
+    if options.publish and (options.only, options.against, options.programs) != ([*CALLS], [*PACKAGES], [1, 8]):
+        raise BenchError("--publish needs all rows: leave out --only, --against and --programs")
+    if lacking := list(missing(options.against)):
+        raise BenchError("\n  ".join(["install first, or leave a store out with --against:", *lacking]))
+    folder = (options.dir or harness.folder).absolute() / f"{options.keys}-keys"
+    folder.mkdir(exist_ok=True)
+    report |= circumstances(options) | {"rows": [], "memory_mib": {}}
     groups = [
         [Store(name, folder, options.keys) for name in (ours, *chosen)]
         for ours, rivals in RIVALS.items()
@@ -194,51 +188,17 @@ def measure(folder: Path, options: argparse.Namespace) -> dict[str, Any]:
             for count in options.programs if stores[0].cluster else [1]:
                 report["rows"] += compare(stores, count, options)
             report["memory_mib"] |= {each.name: max(each.cluster.resident_mib()) for each in stores if each.cluster}
-    return report
 
 
-def parse() -> argparse.Namespace:
-    """The options."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    add = parser.add_argument
-    add("--only", nargs="+", choices=CALLS, default=list(CALLS), metavar="CALL", help=f"of {', '.join(CALLS)}")
-    add("--against", nargs="+", choices=list(PACKAGES), default=list(PACKAGES))
-    add("--programs", nargs="+", type=int, default=[1, 8], metavar="N", help="that use a cluster at once (1 8)")
-    add("--keys", type=int, default=1_000_000, help="in each store (%(default)s)")
-    add("--rounds", type=int, default=5, help="alternations (%(default)s)")
-    add("--seconds", type=float, default=0.4, help="of one run (%(default)s)")
-    add("--dir", type=Path, help="keep the data here, and use it again without filling; a million keys take 5 GB")
-    add("--json", type=Path, help="keep every run in this file")
-    add("--report", type=Path, help="measure nothing: take the runs that --json kept")
-    add("--publish", action="store_true", help="write docs/performance.md, its picture and the README's headline")
-    options = parser.parse_args()
-    if min(options.keys, options.rounds, options.seconds, *options.programs) <= 0 or options.keys % PAGE:
-        parser.error(f"numbers must be positive, and --keys a multiple of {PAGE}")
-    if options.publish and any(getattr(options, n) != parser.get_default(n) for n in ("only", "against", "programs")):
-        parser.error("--publish needs all rows: leave out --only, --against and --programs")
-    return options
+def _report(result: Result) -> programs_page.Report:
+    return result["figures"] | result["machine"] | {"load": result["load"], "commit": result["commit"]}
 
 
-def main() -> int:
-    """Measure, print, and publish."""
-    options = parse()
-    if not options.report and (lacking := list(missing(options.against))):
-        print("programs: install first, or leave a store out with --against:", *lacking, sep="\n  ", file=sys.stderr)
-        return 2
-    try:
-        with tempfile.TemporaryDirectory(prefix="kvorum-programs-") as scratch:
-            folder = options.dir or Path(scratch)
-            report = json.loads(options.report.read_text()) if options.report else measure(folder, options)
-        if options.json:
-            options.json.write_text(json.dumps(report))
-        print(f"\n{programs_page.section(report)}")
-        if options.publish:
-            programs_page.publish(report, ROOT)
-    except (ClusterError, kvorum.KvorumError, OSError, RuntimeError, ValueError) as error:
-        print(f"programs: {error}", file=sys.stderr)
-        return 2
-    return 0
+def show(result: Result) -> None:
+    """Print the section of the docs."""
+    print(f"\n{programs_page.section(_report(result))}")
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+def publish(result: Result) -> None:
+    """Write the docs."""
+    programs_page.publish(_report(result), ROOT)

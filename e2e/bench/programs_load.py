@@ -8,7 +8,7 @@ from collections import Counter
 from dataclasses import dataclass
 from typing import Any, Final
 
-from programs_stores import FILL_BATCH, PAGE, STORES, TTL_S, Record
+from bench.programs_stores import FILL_BATCH, PAGE, STORES, TTL_S, Record
 
 CALLS: Final = ("get", "set", "set-ttl", "add", "transfer", "lock", "scan-100", "write-100")
 TEXT_LENGTH: Final = 200
@@ -51,8 +51,7 @@ def random_text() -> str:
 
 def _expect(found: object, expected: object, what: str) -> None:
     if found != expected:
-        msg = f"{what}: expected {expected!r}, got {found!r}"
-        raise WrongAnswerError(msg)
+        raise WrongAnswerError(f"{what}: expected {expected!r}, got {found!r}")
 
 
 class Program:
@@ -144,5 +143,4 @@ def do(method: str, *arguments: object) -> Any:
     try:
         return getattr(_own[0], method)(*arguments)
     except Exception as error:
-        msg = f"{type(_own[0].store).__name__}: {type(error).__name__}: {error}"
-        raise RuntimeError(msg) from error
+        raise RuntimeError(f"{type(_own[0].store).__name__}: {type(error).__name__}: {error}") from error

@@ -6,7 +6,8 @@ import math
 import statistics
 from typing import TYPE_CHECKING, Any, Final
 
-from programs_load import CALLS
+from bench.programs_load import CALLS
+from bench.runner import Ratio
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -27,10 +28,13 @@ def _median(row: Row, store: str, figure: str) -> float:
     return statistics.median(run[figure] for run in row["runs"][store])
 
 
+def _spread(row: Row, rival: str) -> Ratio:
+    sides = next(iter(row["runs"].values())), row["runs"][rival]
+    return Ratio.of(*([run["rate"] for run in runs] for runs in sides))
+
+
 def _ratio(row: Row, rival: str) -> float:
-    """Of the rates: the median over the rounds, in each of which both stores met the same machine."""
-    pairs = zip(next(iter(row["runs"].values())), row["runs"][rival], strict=True)
-    return statistics.median(ours["rate"] / theirs["rate"] for ours, theirs in pairs)
+    return _spread(row, rival).median
 
 
 def _rows(report: Report, store: str) -> list[Row]:
@@ -44,7 +48,7 @@ def _mean(report: Report, rival: str) -> float:
 def line(row: Row) -> str:
     """One row for the terminal."""
     ours, *rivals = row["runs"]
-    ratios = "".join(f"  / {rival} {_ratio(row, rival):5.2f}" for rival in rivals)
+    ratios = "".join(f"  / {rival} {_spread(row, rival)}" for rival in rivals)
     return f"{ours:7}{row['programs']:2} × {row['call']:10}{_median(row, ours, 'rate'):8,.0f}/s{ratios}"
 
 
@@ -80,8 +84,8 @@ def section(report: Report) -> str:
         (
             f"Restarted stores with {report['keys']:,} keys; medians of {report['rounds']} alternating runs of "
             f"{report['seconds']:g} s. {versions}. Servers and programs shared {report['cores']} cores "
-            f"({report['cpu']}) and {report['memory_gib']:.0f} GiB; an fsync took {report['fsync_ms']:.2f} ms, and the "
-            f"load average before the run was {report['load']:.1f}."
+            f"({report['cpu']}) and {report['memory_gib']:.0f} GiB; an fsync took {report['fsync_ms']:.2f} ms, and "
+            f"other programs used {report['load']['during']:.2f} cores. Commit {report['commit']}."
         )
     ]
     parts += [_rates(report, rows) for ours in ("kvorum", "file") if (rows := _rows(report, ours))]
@@ -174,16 +178,14 @@ def _with_section(page: Path, text: str) -> str:
     before, begin, rest = page.read_text(encoding="utf-8").partition(BEGIN)
     _, end, after = rest.partition(END)
     if not end:
-        msg = f"{page} lacks the lines {BEGIN} and {END}"
-        raise ValueError(msg)
+        raise ValueError(f"{page} lacks the lines {BEGIN} and {END}")
     return f"{before}{begin}\n\n{text}\n\n{end}{after}"
 
 
 def publish(report: Report, root: Path) -> None:
     """Replace the marked sections and the picture; nothing if a mark or a row is missing."""
     if [len(_rows(report, rival)) // len(CALLS) for rival in RIVALS] != [2, 2, 1]:
-        msg = "only a run with all calls, stores and numbers of programs can be published"
-        raise ValueError(msg)
+        raise ValueError("only a run with all calls, stores and numbers of programs can be published")
     readme, page = root / "README.md", root / "docs/performance.md"
     figures = f"![The ratios of the tables below, as bars]({PICTURE})\n\n{section(report)}"
     texts = {readme: _with_section(readme, headline(report)), page: _with_section(page, figures)}

@@ -5,26 +5,17 @@ The CPU time that a read costs the busiest node tells whether reads scale: on a 
 client share them, so the rate cannot grow with the nodes.
 """
 
-from __future__ import annotations
-
-import argparse
 import asyncio
 import contextlib
-import os
 import statistics
-import sys
-import tempfile
 import time
+from collections.abc import AsyncIterator, Awaitable
 from dataclasses import dataclass
-from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from clusters import ClusterError, Kvorum
-
+from bench.clusters import Kvorum
+from bench.runner import Harness, Parser
 from kvorum_client import KvorumClient
-
-if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Awaitable
 
 STRATEGIES: Final = ("leader", "sticky", "nearest", "round_robin")
 LEVELS: Final[dict[str, dict[str, float | str]]] = {
@@ -126,25 +117,14 @@ async def _timed(call: Awaitable[object]) -> float:
     return time.perf_counter() - began
 
 
-def main() -> int:
-    """Measure all sizes; 1 if a cluster fails."""
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--nodes", default="1,3,5", help="sizes of the clusters (default %(default)s)")
-    parser.add_argument("--seconds", type=float, default=9.0, help="of reading for each line (default %(default)s)")
-    options = parser.parse_args()
-    print(f"load average {os.getloadavg()[0]:.1f} on {os.cpu_count()} cores")
-    try:
-        for nodes in map(int, options.nodes.split(",")):
-            with (
-                tempfile.TemporaryDirectory(prefix="kvorum-strategies-") as folder,
-                Kvorum(Path(folder), nodes=nodes) as cluster,
-            ):
-                asyncio.run(measure(cluster, options.seconds))
-    except ClusterError as error:
-        print(f"strategies: {error}", file=sys.stderr)
-        return 1
-    return 0
+def add_options(parser: Parser) -> None:
+    """The sizes and the time."""
+    parser.numbers("--nodes", [1, 3, 5], "sizes of the clusters")
+    parser.number("--seconds", 9.0, "of reading for each line")
 
 
-if __name__ == "__main__":
-    sys.exit(main())
+def run(harness: Harness) -> None:
+    """Measure all sizes."""
+    for nodes in harness.options.nodes:
+        with Kvorum(harness.folder / str(nodes), nodes=nodes) as cluster:
+            asyncio.run(measure(cluster, harness.options.seconds))

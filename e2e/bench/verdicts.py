@@ -1,12 +1,8 @@
-"""Judges series of samples: is a figure bounded, is a rate steady? Pure; the endurance run and its tests use it."""
+"""Criteria for figures and for series of samples, and whether they hold."""
 
-from __future__ import annotations
-
+from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Final
-
-if TYPE_CHECKING:
-    from collections.abc import Sequence
+from typing import Final, NamedTuple
 
 MIB: Final = 2**20
 GROWTH_MAX: Final = 0.10
@@ -47,8 +43,7 @@ class Series:
         return sum((at - middle) * (value - mean) for at, value in enumerate(half)) / spread if spread else 0.0
 
 
-@dataclass(frozen=True, slots=True)
-class Verdict:
+class Verdict(NamedTuple):
     """One criterion, whether it holds, and why."""
 
     criterion: str
@@ -58,6 +53,16 @@ class Verdict:
     def line(self) -> str:
         """One line of the report."""
         return f"{'ok' if self.ok else 'NOT ok':>6}  {self.criterion}: {self.reason}"
+
+
+def at_most(title: str, value: float, limit: float) -> Verdict:
+    """A figure is not above its limit."""
+    return Verdict(f"{title} at most {limit:,g}", value <= limit, f"{round(value, 2):,}")
+
+
+def at_least(title: str, value: float, limit: float) -> Verdict:
+    """A figure is not below its limit."""
+    return Verdict(f"{title} at least {limit:,g}", value >= limit, f"{round(value, 2):,}")
 
 
 def below(series: Series, limit_mib: float) -> Verdict:

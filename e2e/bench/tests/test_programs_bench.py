@@ -6,9 +6,10 @@ import shutil
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
-import programs_page
 import pytest
-from programs_load import CALLS, Program, Run, WrongAnswerError, random_text
+
+from bench import programs_page
+from bench.programs_load import CALLS, Program, Run, WrongAnswerError, random_text
 
 ROOT = Path(__file__).resolve().parents[3]
 PAGES = ("README.md", "docs/performance.md")
@@ -27,7 +28,8 @@ def _report():
         for call in CALLS
     ]
     rows += [{"call": call, "programs": 1, "runs": {"file": runs(1), "diskcache": runs(20)}} for call in CALLS]
-    machine = {"cpu": "Z80", "cores": 2, "memory_gib": 8, "fsync_ms": 0.25, "load": 0, "memory_mib": {"kvorum": 90}}
+    machine = {"cpu": "Z80", "cores": 2, "memory_gib": 8, "fsync_ms": 0.25, "memory_mib": {"kvorum": 90}}
+    machine |= {"load": {"during": 0.01}, "commit": "abc1234"}
     return machine | {"versions": {"etcd": "3.7.1"}, "keys": 1000, "rounds": 3, "seconds": 1, "rows": rows}
 
 

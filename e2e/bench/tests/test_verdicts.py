@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import pytest
-from verdicts import MIB, Series, below, bounded, steady, window_rates
+
+from bench.verdicts import MIB, Series, below, bounded, steady, window_rates
 
 SAW = [(at % 7) * 10.0 * MIB + 100 * MIB for at in range(120)]
 
