@@ -34,7 +34,7 @@ from kvorum_client.overlay import (
 from kvorum_client.wire import new_struct
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Awaitable, Callable, Iterable
     from types import TracebackType
 
     from kvorum_client.arguments import Data
@@ -118,6 +118,8 @@ class Transaction:
         """Reads whose answer has not come yet."""
         self._all_read: asyncio.Future[None] | None = None
         """Set while the commit waits for them."""
+        self._wait_out: Callable[[KvorumError], Awaitable[bool]] | None = None
+        """Pauses after a failed call, and says whether to repeat it. The commit must conflict with a copy of itself."""
         self.closed = False
         """True once a commit was begun or the transaction was cancelled."""
         self.committed_version: int | None = None
@@ -183,7 +185,12 @@ class Transaction:
         """Make a call that reads; None if the family did not exist at the read version. A failure is remembered."""
         self._asking += 1
         try:
-            return await self._caller.call(method, fields, timeout_s=self._timeout_s)
+            while True:
+                try:
+                    return await self._caller.call(method, fields, timeout_s=self._timeout_s)
+                except KvorumError as problem:
+                    if self._wait_out is None or not await self._wait_out(problem):
+                        raise
         except KvorumError as problem:
             if means_unknown_family(problem, family):
                 return None
@@ -603,14 +610,22 @@ class Transaction:
             ]
             or None,
         }
-        reply = await commit(self._caller, fields, self._timeout_s)
+        reply = await self._deliver(fields)
         if reply.unmet:
-            reply = await commit(self._caller, fields | {"operations": await self._checked_here()}, self._timeout_s)
+            reply = await self._deliver(fields | {"operations": await self._checked_here()})
         self.committed_version = int(reply.committed_version)
         self.generated_keys = tuple(reply.generated_keys or ())
         self.generated_values = tuple(reply.generated_values or ())
         self.incremented = tuple(reply.numbers or ())
         return self.committed_version
+
+    async def _deliver(self, fields: dict[str, object]) -> Any:
+        while True:
+            try:
+                return await commit(self._caller, fields, self._timeout_s)
+            except KvorumError as problem:
+                if self._wait_out is None or not await self._wait_out(problem):
+                    raise
 
     async def _checked_here(self) -> list[Any]:
         """The cluster has found a value that is no counter: raise what its check does, or give plain additions."""

@@ -147,3 +147,45 @@ async def test_the_position_moves_while_nothing_changes(kvorum_async_db, monkeyp
     await asyncio.wait([run])
     assert run.cancelled()
     assert await db.client.list_leases() == []
+
+
+@pytest.mark.parametrize("limit", ["increments", "bytes"])
+def test_a_batch_beyond_a_limit_is_split(kvorum_db, limit):
+    """Each part commits its own position, also in the middle of one commit's changes."""
+    db = kvorum_db
+
+    def handle(tr, change):
+        if change.cleared:
+            return
+        if change.value in broken:
+            raise ZeroDivisionError
+        tr.increment("sum", change.value) if limit == "increments" else tr.add("sum", change.value)
+        tr.set(("copy", change.value), "x" * 250_000 if limit == "bytes" else "")
+        if change.value == 99:
+            subscription.stop()
+
+    follow(db, None)
+    db.set_many({("item", number): number for number in range(100)})
+    subscription, broken = kvorum.Subscription(db, "log", "item", batch=60), [70]
+    with pytest.raises(ZeroDivisionError):
+        subscription.run(handle)
+    assert 60 <= db.count("copy") <= 70
+    broken.clear()
+    subscription.run(handle)
+    assert db.get("sum") == sum(range(100))
+
+
+def test_one_change_beyond_a_limit_ends_the_run(kvorum_db):
+    """Nothing could make it fit."""
+    with pytest.raises(kvorum.TooLargeError):
+        kvorum.Subscription(kvorum_db, "log", "item").run(lambda tr, change: [tr.increment(n) for n in range(31)])
+
+
+async def test_a_cancellation_inside_of_the_handler_is_an_error(kvorum_async_db):
+    """Else a task that runs the subscription would end without a word."""
+
+    async def handle(tr, change):
+        raise asyncio.CancelledError
+
+    with pytest.raises(RuntimeError, match="was cancelled"):
+        await kvorum.AsyncSubscription(kvorum_async_db, "log").run(handle)

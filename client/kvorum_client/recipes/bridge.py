@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import inspect
 from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar, cast
 
 from kvorum_client.database.aio import AsyncDatabase
 from kvorum_client.database.aio_transaction import AsyncTransaction
@@ -92,13 +92,16 @@ class Bridge:
                 function, answer = errand
                 try:
                     outcome: tuple[Any, BaseException | None] = function(), None
-                except Exception as problem:  # noqa: BLE001 - raised in the logic
+                except BaseException as problem:  # noqa: BLE001 - raised in the logic
                     outcome = None, problem
                 thread.loop.call_soon_threadsafe(_answer, answer, outcome)
         except BaseException:
             thread.call(_cancel(task))
             raise
-        return task.result()
+        result, raised = task.result()
+        if raised is not None:
+            raise raised
+        return cast("T", result)
 
     def handler(self, function: Callable[..., T]) -> Callable[..., Coroutine[Any, Any, T]]:
         """A program's function as logic awaits it. It runs in the thread of `drive`, with blocking transactions."""
@@ -126,10 +129,18 @@ class Bridge:
         return awaited
 
 
-async def _begin(work: Coroutine[Any, Any, T]) -> tuple[asyncio.Task[T], asyncio.Queue[_Errand | None]]:
+async def _outcome(work: Coroutine[Any, Any, T]) -> tuple[Any, BaseException | None]:
+    """A task that ended with a handler's SystemExit would end its event loop."""
+    try:
+        return await work, None
+    except BaseException as problem:  # noqa: BLE001 - raised in the caller's thread
+        return None, problem
+
+
+async def _begin(work: Coroutine[Any, Any, T]) -> tuple[asyncio.Task[Any], asyncio.Queue[_Errand | None]]:
     errands: asyncio.Queue[_Errand | None] = asyncio.Queue()
     _errands.set(errands)
-    task = asyncio.create_task(work)
+    task = asyncio.create_task(_outcome(work))
     task.add_done_callback(lambda _: errands.put_nowait(None))
     return task, errands
 

@@ -7,6 +7,7 @@ A job is one record, which is under exactly one of the keys ``waiting``, ``delay
 from __future__ import annotations
 
 import base64
+import contextlib
 import json
 import math
 import secrets
@@ -16,6 +17,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, cast
 
+from kvorum_client.batches import PAGE_KEYS, look_up
 from kvorum_client.database.codecs import decode_value
 from kvorum_client.errors import KvorumError
 from kvorum_client.recipes.bridge import must_be
@@ -33,6 +35,13 @@ ERROR_CHARACTERS: Final = 2000
 MOVES_MAX: Final = 200
 """Delayed jobs that one transaction makes ready."""
 BACKOFF_S_MAX: Final = 3600.0
+LEASE_GROWTH: Final = 4
+LEASE_S_MAX: Final = 3600.0
+"""Each time that a job's worker is taken for dead, its next lease is so many times longer, up to this."""
+TELLS_LIFETIMES: Final = 7
+"""The cluster version from which a node says what a key ends with."""
+LAPSED: Final = "its worker died, or lost the cluster"
+BLOCKED: Final = "or was blocked for longer than the queue's ttl, as by one long call into C: then raise ttl"
 
 Record: TypeAlias = dict[str, Any]
 
@@ -67,6 +76,11 @@ class Claim:
     transaction: Transaction | None = None
     """The latest one that `work` has given to its handler."""
     failed: bool = False
+    """By a commit of its own."""
+    given_up: bool = False
+    """The program has asked for that, so nothing was logged."""
+    fails_with: Transaction | None = None
+    """The latest one that was given to `fail`."""
 
 
 class Job:
@@ -161,7 +175,7 @@ class Jobs:
         record: Record = {"id": name, "due": due, "attempts": 0}
         if key:
             record |= {"key": key.hex(), "remember": remember_s}
-            if await tr.get(self._key_of(record)) is not None:
+            if await _is_taken(tr, self._key_of(record)):
                 return None
             tr.set(self._key_of(record), _encode(name))
         if len(stored) <= INLINE_BYTES:
@@ -183,6 +197,10 @@ class Jobs:
         tr.set(self.space.pack(("worker", worker)), b"true")
         tr.set(self.space.pack(("worker", worker, "alive")), _encode(name), lease=lease)
 
+    def prolong(self, tr: Transaction, worker: str, lease: int) -> None:
+        """Have a worker count as alive for as long as a second lease lasts."""
+        tr.set(self.space.pack(("worker", worker, "busy")), b"true", lease=lease)
+
     def claim(self, tr: Transaction, place: bytes, stored: bytes, key: bytes, *, ahead: bool) -> Record:
         """Move a waiting job to a running key. The transaction depends on this job alone, not on the queue's head."""
         record: Record = json.loads(stored)
@@ -203,23 +221,47 @@ class Jobs:
             raise ValueError(msg)
         return claim
 
-    def _let_go(self, tr: Transaction, key: bytes, record: Record, claimed: int | None = None) -> None:
-        tr.require(key, otherwise=_lost(record), seen_at=claimed)
-        tr.delete(key)
+    async def find(self, tr: Transaction, claim: Claim) -> tuple[str, bytes]:
+        """
+        The state and the key of a claimed job; raises JobLostError if it is not the claim's any more.
 
-    def finish(self, tr: Transaction, claim: Claim, claimed: int | None = None) -> None:
-        """Remove a running job; the commit fails unless it still runs under the key that it got at that version."""
-        key, record = claim.key, claim.record
-        if not tr.written(key)[0]:
-            self._let_go(tr, key, record, claimed)
-            self._forget(tr, record, record.get("remember", 0))
+        A worker that was taken for dead keeps its right to the job until another takes it, so its work is not wasted.
+        """
+        record = claim.record
+        if await tr.get(claim.key) is not None:
+            return "running", claim.key
+        for state, name in (("waiting", record["place"]), ("dead", record["id"])):
+            key = self.space.pack((state, name))
+            found = json.loads(await tr.get(key) or "{}")
+            if found.get("attempts") == record["attempts"] and found.get("error", "").startswith(LAPSED):
+                return state, key
+        raise _lost(record)
+
+    async def _let_go(self, tr: Transaction, claim: Claim, claimed: int | None = None) -> None:
+        """Take a claimed job from its place; if it is lost, the commit fails, whatever the caller catches."""
+        found = None
+        if claimed is None:
+            with contextlib.suppress(JobLostError):
+                found = await self.find(tr, claim)
+        if found is None:
+            tr.require(claim.key, otherwise=_lost(claim.record), seen_at=claimed)
+        elif found[0] != "running":
+            tr.delete(found[1])
+            self._count(tr, found[0], -1)
+        tr.delete(claim.key)
+
+    async def finish(self, tr: Transaction, claim: Claim, claimed: int | None = None) -> None:
+        """Remove a claimed job, unless the transaction does so already. The version of a recent claim spares a read."""
+        if not tr.written(claim.key)[0]:
+            await self._let_go(tr, claim, claimed)
+            self._forget(tr, claim.record, claim.record.get("remember", 0))
             self._count(tr, "done", 1)
 
     def _forget(self, tr: Transaction, record: Record, remember_s: float) -> None:
         if "value" not in record:
             tr.delete(self.space.pack(("value", record["id"])))
         if remember_s:
-            tr.set(self._key_of(record), _encode(record["id"]), ttl_s=remember_s)
+            tr.set(self._key_of(record), _encode({"until": wall() + remember_s}), ttl_s=remember_s)
         elif "key" in record:
             tr.delete(self._key_of(record))
 
@@ -232,12 +274,17 @@ class Jobs:
 
     async def fail(self, tr: Transaction, claim: Claim, error: object, *, retry: bool = True) -> None:
         """Have a running job tried again later, or make it a dead letter."""
-        self._let_go(tr, claim.key, claim.record)
+        if tr.written(claim.key)[0]:
+            msg = f"this transaction has finished or failed job {claim.record['id']} already"
+            raise ValueError(msg)
         record = _at_rest(claim.record) | {"error": _describe(error)}
-        if retry and (pause_s := self.backoff_s(record)) is not None:
-            self._line_up(tr, record, wall() + pause_s)
-        else:
+        if (pause_s := self.backoff_s(record) if retry else None) is None:
+            await self._recount(tr)
+        await self._let_go(tr, claim)
+        if pause_s is None:
             self._bury(tr, record)
+        else:
+            self._line_up(tr, record, wall() + pause_s if pause_s else None)
 
     def _bury(self, tr: Transaction, record: Record) -> None:
         tr.set(self.space.pack(("dead", record["id"])), _encode(record))
@@ -247,7 +294,10 @@ class Jobs:
         """Give a running job its old place."""
         tr.delete(key)
         rested = _at_rest(record)
-        rested |= {"error": "its worker died, or lost the cluster"} if tried else {"attempts": record["attempts"] - 1}
+        if tried:
+            rested |= {"error": f"{LAPSED}, {BLOCKED}", "lapses": record.get("lapses", 0) + 1}
+        else:
+            rested["attempts"] -= 1
         if tried and record["attempts"] >= self._attempts:
             self._bury(tr, rested)
         else:
@@ -269,13 +319,21 @@ class Jobs:
             self._put_back(tr, key, record, tried=died and not (number and record["ahead"]))
         if len(running) < MOVES_MAX:
             tr.delete(self.space.pack(("worker", worker)))
-        tr.delete(self.space.pack(("worker", worker, "alive")))
+        for sign in ("alive", "busy"):
+            tr.delete(self.space.pack(("worker", worker, sign)))
+
+    async def is_signed(self, tr: Transaction, claim: Claim) -> bool:
+        """Whether the worker of a claim is stored as one; then no other has taken jobs from it."""
+        _, worker, _ = cast("tuple[str, str, int]", self.space.unpack(claim.key))
+        return await tr.stored(self.space.pack(("worker", worker))) is not None
 
     async def _workers(self, tr: Transaction) -> dict[str, bool]:
-        """Whether each is alive."""
+        """Whether each is alive. An import may have brought its sign of life without the lease."""
         found = await tr.snapshot.get_range(*self.space.range("worker"))
-        keys = [cast("tuple[str, ...]", self.space.unpack(key)) for key, _ in found]
-        return {key[1]: len(key) > 2 for key in keys}
+        keys = {key: cast("tuple[str, ...]", self.space.unpack(key)) for key, _ in found}
+        signs = [key for key, parts in keys.items() if len(parts) > 2]
+        alive = {keys[key][1] for key in {*signs} - await _permanent(tr, signs)}
+        return {parts[1]: parts[1] in alive for parts in keys.values()}
 
     async def tend(self, tr: Transaction, idle: str | None) -> float:
         """
@@ -312,6 +370,8 @@ class Jobs:
         await self.check_format(tr)
         states = ("waiting", "delayed", "dead", "done")
         waiting, delayed, dead, done = [_number(await tr.get(self.space.pack(("count", each)))) for each in states]
+        if dead:
+            dead -= await self._excess(tr) or 0
         workers = await self._workers(tr)
         running = sum([len(await tr.get_range(*self.space.range(("running", worker)))) for worker in workers])
         first = await tr.get_range(*self.space.range("waiting"), limit=1)
@@ -324,20 +384,69 @@ class Jobs:
         span = self.space.range("dead", begin=None if after is None else ("dead", after, None))
         return [await self.load(tr, json.loads(stored)) for _, stored in await tr.get_range(*span, limit=limit)]
 
-    async def unbury(self, tr: Transaction, name: str, *, retry: bool) -> bool:
-        """Line a dead letter up as a new job, or delete it; returns whether there was one."""
+    async def _excess(self, tr: Transaction) -> int | None:
+        """By how much the count of dead letters is too high; None if it is known to be right."""
+        if await tr.get(self.space.pack(("count", "excess"))) is not None:
+            return None
+        counted = _number(await tr.snapshot.get(self.space.pack(("count", "dead"))))
+        begin, end = self.space.range("dead")
+        letters = await tr._get_range(begin, end, None, None, reverse=False, conflict=False, keys_only=True)  # noqa: SLF001 - of this package
+        return counted - len(letters)
+
+    async def _recount(self, tr: Transaction) -> None:
+        if (excess := await self._excess(tr)) is not None:
+            self._count(tr, "dead", -excess)
+            tr.set(self.space.pack(("count", "excess")), bytes(8))
+
+    async def unbury(self, tr: Transaction, name: str, *, retry: bool, at_quota: bool = False) -> bool:
+        """
+        Line a dead letter up as a new job, or delete it; returns whether there was one.
+
+        The quota lets only deletes pass. So the count then stays, and the key goes which says that it is right.
+        """
         must_be(name, str, "this needs job.id, which is a string")
         await self.check_format(tr)
         key = self.space.pack(("dead", name))
         if (stored := await tr.get(key)) is None:
             return False
+        if at_quota:
+            tr.delete(self.space.pack(("count", "excess")))
+        else:
+            await self._recount(tr)
+            self._count(tr, "dead", -1)
         tr.delete(key)
-        self._count(tr, "dead", -1)
         if retry:
             self._line_up(tr, json.loads(stored) | {"attempts": 0})
         else:
             self._forget(tr, json.loads(stored), 0)
         return True
+
+
+def lease_s(record: Record, ttl: float) -> float:
+    """How long the worker of a job may be silent. The last one may have been alive, and kept from saying so."""
+    longer: float = ttl * LEASE_GROWTH ** min(record.get("lapses", 0), 10)
+    return min(longer, max(LEASE_S_MAX, ttl))
+
+
+async def _permanent(tr: Transaction, keys: list[bytes]) -> set[bytes]:
+    """Those of the keys that are stored now without a lease or a time to live, if the cluster can tell."""
+    if (tr._caller.nodes.cluster_version or 0) < TELLS_LIFETIMES:  # noqa: SLF001 - of this package
+        return set()
+    fields = {"keys_only": True, "with_ttl": True, "consistency": "read_index"}
+    permanent = set()
+    for first in range(0, len(keys), PAGE_KEYS):  # each page at the newest version: history has no lifetimes
+        page = keys[first : first + PAGE_KEYS]
+        found = await look_up(tr._ask, page, fields)  # noqa: SLF001 - of this package
+        permanent |= {key for key, each in zip(page, found, strict=True) if each.found and each.ttl_ms is None}
+    return permanent
+
+
+async def _is_taken(tr: Transaction, key: bytes) -> bool:
+    """Whether a job has this key, or it is remembered. If an import has dropped its time to live, the clock decides."""
+    if (stored := await tr.get(key)) is None:
+        return False
+    holder = json.loads(stored)
+    return isinstance(holder, str) or holder["until"] > wall() or not await _permanent(tr, [key])
 
 
 def _describe(error: object) -> str:

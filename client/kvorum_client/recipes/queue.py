@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final, Self, TypeVar, cast
 from kvorum_client.database.aio_transaction import AsyncTransaction
 from kvorum_client.database.codecs import encode_value
 from kvorum_client.database.given import KEY_TTL, LEASE_TTL, timeout_of, ttl_of
-from kvorum_client.errors import InvalidRequestError
+from kvorum_client.errors import InvalidRequestError, QuotaExceededError
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.bridge import must_be, must_be_async, on_loop
 from kvorum_client.recipes.jobs import QUEUES, Job, Jobs, QueueStats
@@ -54,7 +54,8 @@ class AsyncQueue:
         name: Which queue.
         attempts: How often a job is tried before it becomes a dead letter.
         backoff: Seconds before the second attempt; they double for each further one, up to an hour.
-        ttl: Seconds after which the jobs of a dead worker come back. A living worker keeps its jobs; see `work`.
+        ttl: Seconds after which the jobs of a dead worker come back. Make it longer than any call that blocks
+            the event loop or keeps the interpreter lock.
     """
 
     def __init__(
@@ -192,21 +193,33 @@ class AsyncQueue:
         if claim.transaction is not None and claim.transaction is not getattr(tr, "client", None):
             msg = "work finishes a job itself, together with the handler's writes: just return from the handler"
             raise ValueError(msg)
+        return self._within(tr, "finish", partial(self._jobs.finish, claim=claim))
 
-        async def step(transaction: Transaction) -> None:
-            self._jobs.finish(transaction, claim)
-
-        return self._within(tr, "finish", step)
-
-    async def fail(self, job: Job, error: BaseException | str, *, retry: bool = True) -> None:
+    async def fail(
+        self, job: Job, error: BaseException | str, *, retry: bool = True, tr: AsyncTransaction | None = None
+    ) -> None:
         """
         Have a job tried again later; after its last attempt, or without ``retry``, it becomes a dead letter.
 
-        A handler of `work` may call it too, and then writes nothing.
+        With ``tr`` that commits together with the writes of this transaction. A handler of `work` may call it too;
+        unless it passes its ``tr``, its writes are dropped, with a warning.
         """
         claim = self._jobs.claim_of(job)
-        await self.db.client.run(partial(self._jobs.fail, claim=claim, error=error, retry=retry))
-        claim.failed = True
+        handled = claim.transaction
+        if tr is not None and handled is not None and handled is not getattr(tr, "client", None):
+            msg = "a job of work fails together with the transaction that its handler was given, or alone"
+            raise ValueError(msg)
+
+        async def step(transaction: Transaction) -> None:
+            if handled is not None:
+                transaction._wait_out = handled._wait_out  # noqa: SLF001 - of this package
+            await self._jobs.fail(transaction, claim, error, retry=retry)
+
+        await self._within(tr, "fail", step)
+        if tr is None:
+            claim.failed = claim.given_up = True
+        else:
+            claim.fails_with = tr.client
 
     async def work(self, handler: Handler, *, idle: Seconds | None = None, job_timeout: Seconds | None = None) -> int:
         """
@@ -214,7 +227,8 @@ class AsyncQueue:
 
         Args:
             handler: Gets a transaction and the job. Its writes commit with the end of the job, exactly once; its other
-                effects may be repeated. If it raises, nothing is written, and the job is tried again later.
+                effects may be repeated. If it raises, nothing is written, and the job is tried again later. Only
+                KeyboardInterrupt, SystemExit and the cancellation of this call end the worker too.
             idle: Return once no job came for so many seconds; 0: as soon as none waits.
             job_timeout: A handler that runs for longer is cancelled, and has failed with `JobLostError`.
         """
@@ -248,8 +262,11 @@ class AsyncQueue:
         return await self.db.client.run(partial(self._jobs.unbury, name=job_id, retry=True))
 
     async def discard(self, job_id: str) -> bool:
-        """Delete a dead letter; returns whether there was such a one."""
-        return await self.db.client.run(partial(self._jobs.unbury, name=job_id, retry=False))
+        """Delete a dead letter; returns whether there was such a one. It passes the quota."""
+        step = partial(self._jobs.unbury, name=job_id, retry=False)
+        with contextlib.suppress(QuotaExceededError):
+            return await self.db.client.run(step)
+        return await self.db.client.run(partial(step, at_quota=True))
 
 
 def must_be_name(name: object) -> str:

@@ -68,9 +68,9 @@ class Queue:
         """End a job, perhaps together with a transaction; the commit raises JobLostError if it is not held."""
         self._bridge.run(self._queue.finish(job, tr=_inner(tr)))
 
-    def fail(self, job: Job, error: BaseException | str, *, retry: bool = True) -> None:
-        """Have a job tried again later; after its last attempt, or without ``retry``, it becomes a dead letter."""
-        self._bridge.run(self._queue.fail(job, error, retry=retry))
+    def fail(self, job: Job, error: BaseException | str, *, retry: bool = True, tr: Transaction | None = None) -> None:
+        """Have a job tried again later, or make it a dead letter; with ``tr``, together with that one's writes."""
+        self._bridge.run(self._queue.fail(job, error, retry=retry, tr=_inner(tr)))
 
     def work(
         self,

@@ -7,6 +7,7 @@ import contextlib
 from typing import TYPE_CHECKING
 
 from kvorum_client.errors import KvorumError, QuotaExceededError
+from kvorum_client.inline import here
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -15,6 +16,14 @@ if TYPE_CHECKING:
 def outlasted(problem: KvorumError) -> bool:
     """Whether to try again later: an outage ends, and the quota lifts, without a restart of the program."""
     return problem.transient or isinstance(problem, QuotaExceededError)
+
+
+def watch_task() -> Callable[[], bool]:
+    """Gives a test of whether the running task was cancelled or dropped since; a CancelledError may be another's."""
+    if here.host is not None or (task := asyncio.current_task()) is None:
+        return lambda: False
+    before = task.cancelling()
+    return lambda: task.cancelling() > before or asyncio.current_task(task.get_loop()) is not task
 
 
 class Stop:

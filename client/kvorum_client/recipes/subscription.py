@@ -17,15 +17,18 @@ from kvorum_client.database.changes import Change
 from kvorum_client.database.given import LEASE_TTL, ttl_of
 from kvorum_client.database.leases import SUBSCRIPTION, AsyncLock
 from kvorum_client.errors import (
+    ConflictError,
     FutureVersionError,
     HistoryGoneError,
     InvalidRequestError,
     KvorumError,
     LeaseLostError,
+    TooLargeError,
+    TransactionTooOldError,
     UnavailableError,
 )
-from kvorum_client.recipes.bridge import Bridge, must_be_async, on_loop
-from kvorum_client.recipes.stop import Stop, outlasted
+from kvorum_client.recipes.bridge import Bridge, monotonic, must_be_async, on_loop
+from kvorum_client.recipes.stop import Stop, outlasted, watch_task
 from kvorum_client.tuples import pack, unpack
 
 if TYPE_CHECKING:
@@ -36,6 +39,8 @@ if TYPE_CHECKING:
     from kvorum_client.subspace import Key
 
     _Handler = Callable[[AsyncTransaction, Change], Awaitable[object]]
+    _Position = tuple[int | None, int]
+    """A version, and a number of changes after it; with None, the subscription has to begin again."""
 
 FAMILY: Final = "kvorum.subscriptions"
 """Column family of the positions, so that no subscription hears of them."""
@@ -44,6 +49,9 @@ IDLE_S: Final = 60.0
 """How often the position moves while nothing changes: history ends by time, also where nothing is written."""
 
 RETRY_S: Final = 1.0
+
+GROWTH: Final = 1.05
+"""Of a batch that had to be halved, with each commit."""
 
 _log: Final = logging.getLogger("kvorum")
 
@@ -68,7 +76,7 @@ class AsyncSubscription:
         name: Of its position. Of all programs that run it one works, and the others stand by.
         start: Which keys, as for `AsyncDatabase.watch`.
         prefix: As for `AsyncDatabase.watch`.
-        batch: How many changes may share a transaction, if they are there already.
+        batch: How many changes may share a transaction, if they are there already; fewer if that is beyond a limit.
         ttl: Seconds after which another program takes over from a dead one.
     """
 
@@ -91,6 +99,10 @@ class AsyncSubscription:
         self._start, self._prefix = start, prefix
         self._range = db.space.range(start, prefix=prefix)
         self._batch = batch
+        self._fitting: float = batch
+        """How many changes a transaction is thought to hold."""
+        self._handled_s = 0.0
+        """How long the handler took for a transaction that has not committed."""
         self._ttl = ttl_of(ttl, LEASE_TTL)
         self._stop = Stop()
 
@@ -103,7 +115,9 @@ class AsyncSubscription:
         """
         warned = False
         while not self._stop.is_set:
-            lock = AsyncLock(self._db.client, self._db.space / self._name, self._ttl, None, SUBSCRIPTION)
+            # A handler that keeps the interpreter lock keeps the lease from being renewed, and would do so each time.
+            ttl = max(self._ttl, 3 * self._handled_s)
+            lock = AsyncLock(self._db.client, self._db.space / self._name, ttl, None, SUBSCRIPTION)
             try:
                 await on_loop(self._stop.wait(None, lock.acquire))
                 if lock.token:
@@ -147,46 +161,83 @@ class AsyncSubscription:
     async def _hand_out(self, lock: AsyncLock, handler: _Handler, changes: AsyncChanges) -> None:
         """Until `stop`, or a clear of many keys: no handler could find out which of them were left at that version."""
         while True:
-            batch = await on_loop(self._take(changes))
+            batch, positions = await on_loop(self._take(changes))
             if self._stop.is_set:
                 return
-            if batch and batch[-1].cleared:
-                await self._handle(lock, handler, batch[:-1], (None, 0))
+            cleared = bool(batch) and batch[-1].cleared
+            if cleared:
+                batch.pop()
+            last = (None, 0) if cleared else (changes.version, changes.beyond)
+            while (count := await self._handle_some(lock, handler, batch, positions, last)) < len(batch):
+                batch, positions = batch[count:], positions[count:]
+            if cleared:
                 return
-            await self._handle(lock, handler, batch, (changes.version, changes.beyond))
 
-    async def _take(self, changes: AsyncChanges) -> list[Change]:
+    async def _take(self, changes: AsyncChanges) -> tuple[list[Change], list[_Position]]:
         """Wait for a change, and add those that need no wait, up to a clear; none after `IDLE_S`."""
         batch: list[Change] = []
+        positions: list[_Position] = []
+
+        async def add() -> None:
+            batch.append(await anext(changes))
+            positions.append((changes.version, changes.beyond))
 
         async def fill() -> None:
-            batch.append(await anext(changes))
+            await add()
             async with asyncio.timeout(0):
                 while len(batch) < self._batch and not batch[-1].cleared:
-                    batch.append(await anext(changes))
+                    await add()
 
         await self._stop.wait(IDLE_S, fill)
-        return batch
+        return batch, positions
 
-    async def _handle(
-        self, lock: AsyncLock, handler: _Handler, batch: list[Change], position: tuple[int | None, int]
-    ) -> None:
-        """Commit the handler's writes with a version and a number of changes after it; None: it has to begin again."""
+    async def _handle_some(
+        self, lock: AsyncLock, handler: _Handler, batch: list[Change], positions: list[_Position], last: _Position
+    ) -> int:
+        """Commit as many of the first changes as a transaction can hold, by its size and its time; returns how many."""
+        while True:
+            count = min(len(batch), int(self._fitting))
+            try:
+                await self._handle(lock, handler, batch[:count], positions[count - 1] if count < len(batch) else last)
+            except (TooLargeError, TransactionTooOldError, ConflictError):
+                if count <= 1:
+                    raise
+                self._fitting = count // 2
+            else:
+                self._fitting = min(self._fitting * GROWTH, self._batch)
+                return count
+
+    async def _handle(self, lock: AsyncLock, handler: _Handler, batch: list[Change], position: _Position) -> None:
+        """Commit the handler's writes together with the position after them."""
 
         async def handled(tr: AsyncTransaction) -> None:
             try:
                 await lock.confirm(tr)
             except LeaseLostError as problem:  # unlike that of a handler's own lock, this must not end the run
                 raise UnavailableError(str(problem)) from problem
+            began = monotonic()
             for change in batch:
-                running: Any = handler(tr, change)
-                if not inspect.isawaitable(running):
-                    msg = f"{handler!r} is no async function: write async def, or use Subscription"
-                    raise TypeError(msg)
-                await running
+                await _call(handler, tr, change)
+            self._handled_s = monotonic() - began
             tr.client.set(self._key, pack((*self._range, *position)), family=FAMILY)
 
         await self._db.run(handled)
+        self._handled_s = 0
+
+
+async def _call(handler: _Handler, tr: AsyncTransaction, change: Change) -> None:
+    is_cancelled = watch_task()
+    running: Any = handler(tr, change)
+    if not inspect.isawaitable(running):
+        msg = f"{handler!r} is no async function: write async def, or use Subscription"
+        raise TypeError(msg)
+    try:
+        await running
+    except asyncio.CancelledError as problem:
+        if is_cancelled():
+            raise
+        msg = "the handler has awaited something that was cancelled"  # else the run would end without a word
+        raise RuntimeError(msg) from problem
 
 
 async def _close(changes: AsyncChanges) -> None:

@@ -58,12 +58,16 @@ class Taker:
         self.process = os.getpid()
         self.loop = the_loop()
         self._lease: KeptLease | None = None
+        self._longer: KeptLease | None = None
+        """A second lease, while it runs a job whose last worker was taken for dead."""
         self._name = ""
         """Of the worker; each lease gets another."""
         self._signed = ""
         """The name under which it is stored as alive."""
         self._claims = 0
         self._random = random.Random(jobs.new_id())
+        self._for_work = ahead
+        """It holds no job when it takes the next one; a caller of `take` may."""
         self._batch_max = BATCH_MAX if ahead else 1
         self._batch = 1
         self._claimed_at = -math.inf
@@ -90,7 +94,7 @@ class Taker:
         return self._claim_version if monotonic() < self._claimed_at + 2 * AHEAD_S else None
 
     async def take(self, wait_s: float | None) -> jobs.Job | None:
-        """The next job; None after that time, or once it is stopped. Until then it outlasts outages."""
+        """The next job; None after that time, or once it is stopped. Until then, or for `work`, it outlasts outages."""
         end = math.inf if wait_s is None else monotonic() + wait_s
         warned = False
         while not self._stop.is_set:
@@ -106,7 +110,7 @@ class Taker:
             except LeaseNotFoundError:
                 await on_loop(self._end_lease())
             except KvorumError as problem:
-                if not outlasted(problem) or monotonic() >= end:
+                if not outlasted(problem) or (monotonic() >= end and not self._for_work):
                     raise
                 if not warned:
                     warned = True  # else a wrong URL would look like an empty queue
@@ -133,7 +137,7 @@ class Taker:
     async def _tend(self) -> bool:
         """Do one step of what is due, if anything may be; returns whether there may be more."""
         if jobs.wall() >= self._due or monotonic() > self._tended_at + TEND_S:
-            idle = self._name if self._claims and self._batch_max > 1 else None  # a caller of `take` may hold jobs
+            idle = self._name if self._claims and self._for_work else None
             self._due = await self._client.run(partial(self._jobs.tend, idle=idle))
             self._tended_at = monotonic()
         return not self._due
@@ -143,6 +147,8 @@ class Taker:
         quick = monotonic() < self._claimed_at + AHEAD_S / 2
         batch = min(self._batch * 2, self._batch_max) if quick else max(self._batch // 2, 1)
         while True:
+            if self._longer is not None:
+                await on_loop(self._prolong(None))
             if self._lease is None or self._lease.ended:
                 await on_loop(self._begin_lease())
             more = await self._tend()
@@ -188,6 +194,10 @@ class Taker:
             self._claims += 1
             key = self._jobs.space.pack(("running", self._name, self._claims))
             spare.append((key, self._jobs.claim(tr, place, stored, key, ahead=bool(spare))))
+        if self._for_work and (ttl := max(jobs.lease_s(record, self._ttl) for _, record in spare)) > self._ttl:
+            await on_loop(self._prolong(ttl))
+            assert self._longer is not None
+            self._jobs.prolong(tr, self._name, self._longer.id)
         try:
             self._claim_version = await tr.commit()
         except ConflictError:
@@ -213,6 +223,11 @@ class Taker:
         if keys:
             self.give_back(keys)
 
+    async def pause(self, seconds: float) -> bool:
+        """Wait before a call is repeated; False if the worker is stopped."""
+        await on_loop(self._stop.wait(seconds))
+        return not self._stop.is_set
+
     async def persist(self, step: Callable[[Transaction], Awaitable[object]]) -> None:
         """Commit a step that does no harm if it is repeated, through any outage."""
         while True:
@@ -223,6 +238,7 @@ class Taker:
                     raise
                 await sleep(PAUSE_S)
             else:
+                self._due = 0  # it may have delayed a job
                 return
 
     def give_back(self, keys: list[bytes]) -> None:
@@ -284,10 +300,18 @@ class Taker:
     async def _begin_lease(self) -> None:
         self._lease, self._name = await KeptLease.grant(self._client, self._ttl), jobs.new_id()
 
+    async def _prolong(self, ttl: float | None) -> None:
+        """Give up the second lease, and take one with this time instead."""
+        longer, self._longer = self._longer, None
+        if longer is not None:
+            await asyncio.wait((longer.give_up(),), timeout=LEAVE_S)
+        if ttl is not None:
+            self._longer = await KeptLease.grant(self._client, ttl)
+
     async def _end_lease(self) -> None:
-        lease, self._lease = self._lease, None
-        if lease is not None:
-            await asyncio.wait((lease.give_up(),), timeout=LEAVE_S)
+        held, self._lease, self._longer = (self._lease, self._longer), None, None
+        if ending := [lease.give_up() for lease in held if lease is not None]:
+            await asyncio.wait(ending, timeout=LEAVE_S)
 
     async def close(self, *, died: bool = False) -> None:
         """Put back what it holds, on the loop. If the cluster does not answer soon, the end of the lease does that."""

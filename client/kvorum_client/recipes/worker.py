@@ -4,13 +4,15 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import traceback
 from functools import partial
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING, Final, TypeAlias
 
+from kvorum_client.database.renewal import PAUSE_S
 from kvorum_client.errors import KvorumError
 from kvorum_client.recipes.bridge import monotonic, on_loop
-from kvorum_client.recipes.jobs import JobLostError
-from kvorum_client.recipes.stop import outlasted
+from kvorum_client.recipes.jobs import BLOCKED, JobLostError
+from kvorum_client.recipes.stop import outlasted, watch_task
 from kvorum_client.recipes.taker import log
 
 if TYPE_CHECKING:
@@ -22,6 +24,9 @@ if TYPE_CHECKING:
 
 Handler: TypeAlias = "Callable[[AsyncTransaction, Job], Awaitable[object]]"
 
+PAUSE_S_MAX: Final = 1.0
+"""Between two tries of a job's commit."""
+
 
 class Worker:
     """One call of `work`."""
@@ -30,6 +35,10 @@ class Worker:
         self._db, self._name, self._jobs, self._taker = db, name, stored, taker
         self._in_handler = False
         """Stays True if the handler raises."""
+        self._waits = 0
+        """How often a call of the present job was repeated."""
+        self._in_doubt = False
+        """One of those calls was a commit that may have been done."""
 
     async def run(self, handler: Handler, idle_s: float | None) -> int:
         """Returns how many jobs were finished."""
@@ -37,7 +46,7 @@ class Worker:
         try:
             while (job := await self._taker.take(idle_s)) is not None:
                 finished += await self._handle(job, handler)
-        except SystemExit:
+        except (SystemExit, BaseExceptionGroup):
             died = self._in_handler  # else a job that calls sys.exit would end workers for ever
             raise
         finally:
@@ -73,32 +82,60 @@ class Worker:
 
     async def _attempt(self, handler: Handler, job: Job, claim: Claim, tr: AsyncTransaction) -> None:
         self._in_handler = False
+        tr.client._wait_out = partial(self._wait_out, job, claim)  # noqa: SLF001 - of this package
         if claim.transaction is not None:  # it is begun again, perhaps because the job was lost
-            self._jobs.finish(tr.client, claim)
-            await tr.client.check_required()
+            await self._jobs.find(tr.client, claim)
         claim.transaction, self._in_handler = tr.client, True
-        await handler(tr, job)
+        try:
+            await handler(tr, job)
+        finally:
+            if claim.given_up and tr.client._operations:  # noqa: SLF001 - of this package
+                text = "queue %r: job %s has failed without its handler's writes; to keep them, give tr to fail"
+                log.warning(text, self._name, job.id)
         self._in_handler = False
         if claim.failed:
             tr.cancel()
         else:
-            self._jobs.finish(tr.client, claim, self._taker.recent_claim)
+            await self._jobs.finish(tr.client, claim, self._taker.recent_claim)
+
+    async def _wait_out(self, job: Job, claim: Claim, problem: KvorumError) -> bool:
+        """Keep a job's reads and its commit waiting through an outage, so that its handler need not run again."""
+        if not _is_trouble(problem) or claim.failed:
+            return False
+        if not self._waits:
+            text = "queue %r: job %s waits for the cluster, and goes back only if this worker ends: %s"
+            log.warning(text, self._name, job.id, problem)
+        self._waits += 1
+        self._in_doubt |= not problem.outcome_known
+        return await self._taker.pause(min(PAUSE_S * self._waits, PAUSE_S_MAX))
 
     async def _handle(self, job: Job, handler: Handler) -> bool:
-        claim = self._jobs.claim_of(job)
+        claim, is_cancelled = self._jobs.claim_of(job), watch_task()
+        self._waits, self._in_doubt = 0, False
         try:
             await self._db.run(partial(self._attempt, handler, job, claim))
-        except Exception as problem:  # noqa: BLE001 - whatever a handler raises fails its job
+        except BaseException as problem:  # whatever a handler raises fails its job
+            if _ends_worker(problem, is_cancelled) or not (self._in_handler or isinstance(problem, Exception)):
+                raise
             raised, self._in_handler = self._in_handler, False
-            if not raised and isinstance(problem, JobLostError):
-                log.warning("queue %r: a commit was refused: %s", self._name, problem)
-            elif not raised and _is_trouble(problem):
+            if raised or not (isinstance(problem, JobLostError) or _is_trouble(problem)):
+                await self._fail(job, _from_the_handler(problem))
+                return False
+            if not isinstance(problem, JobLostError):
                 log.warning("queue %r: job %s goes back, unless its commit was done: %s", self._name, job.id, problem)
                 self._taker.give_back([claim.key])
-            else:
-                await self._fail(job, _from_the_handler(problem))
-            return False
-        return not claim.failed
+                return False
+            if not await self._was_committed(claim):
+                text = "queue %r: a commit %s refused, and its writes dropped: %s. This worker lost the cluster, %s"
+                log.warning(text, self._name, "may have been" if self._in_doubt else "was", problem, BLOCKED)
+                return False
+        return not claim.failed and claim.fails_with is not claim.transaction
+
+    async def _was_committed(self, claim: Claim) -> bool:
+        """Whether a job that is gone was ended by a commit of this worker whose reply got lost."""
+        with contextlib.suppress(KvorumError):
+            return self._in_doubt and await self._db.client.run(partial(self._jobs.is_signed, claim=claim))
+        return False
 
     async def _fail(self, job: Job, problem: BaseException) -> None:
         claim = self._jobs.claim_of(job)
@@ -112,12 +149,24 @@ class Worker:
             await self._taker.persist(partial(self._jobs.fail, claim=claim, error=problem))
 
 
-def _is_trouble(problem: Exception) -> bool:
-    """Whether a commit has failed for a reason that is not the job's."""
+def _ends_worker(problem: BaseException, is_cancelled: Callable[[], bool]) -> bool:
+    """Whether this exception from a handler is meant for the program, the task or the greenlet that runs it."""
+    if isinstance(problem, BaseExceptionGroup):
+        return any(_ends_worker(each, is_cancelled) for each in problem.exceptions)
+    if isinstance(problem, asyncio.CancelledError | GeneratorExit):
+        return is_cancelled()
+    if type(problem).__name__ == "GreenletExit":  # that of `kill` comes out of gevent, where the handler waited
+        modules = [frame.f_globals.get("__name__", "") for frame, _ in traceback.walk_tb(problem.__traceback__)]
+        return any(name.startswith("gevent.") for name in modules[-1:])
+    return isinstance(problem, KeyboardInterrupt | SystemExit)
+
+
+def _is_trouble(problem: BaseException) -> bool:
+    """Whether a call has failed for a reason that is not the job's."""
     return isinstance(problem, KvorumError) and outlasted(problem) and not problem.retry_transaction
 
 
-def _from_the_handler(problem: Exception) -> Exception:
+def _from_the_handler(problem: BaseException) -> BaseException:
     """Cut the frames of this package from the beginning of a traceback."""
     frames = problem.__traceback__
     while frames is not None and frames.tb_frame.f_globals.get("__name__", "").startswith("kvorum_client."):

@@ -13,7 +13,11 @@ BUGS: Final = (
         "lost job is finished",
         0,
         "A worker that was taken for dead commits the writes of its job.",
-        (Edit(f"{_JOBS}._let_go", (("tr.require(key, otherwise=_lost(record), seen_at=claimed)", "pass"),)),),
+        (
+            Edit(
+                f"{_JOBS}._let_go", (("tr.require(claim.key, otherwise=_lost(claim.record), seen_at=claimed)", "pass"),)
+            ),
+        ),
         kinds=("downtime",),
     ),
     Bug(

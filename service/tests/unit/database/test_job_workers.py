@@ -26,10 +26,11 @@ def queue():
 
 
 def test_handler_may_fail_its_job(queue, caplog):
-    """It writes nothing then, and nothing is logged."""
+    """It writes nothing then, and the log says so."""
     assert queue.work(lambda tr, job: (tr.set("k", 1), queue.fail(job, "no such item", retry=False)), idle=0) == 0
     assert [(job.attempt, job.error) for job in queue.dead()] == [(1, "no such item")]
-    assert (queue.db.get("k"), caplog.records) == (None, [])
+    assert queue.db.get("k") is None
+    assert "without its handler's writes" in caplog.text
 
 
 def test_handler_cannot_finish_its_job_without_its_writes(queue):
@@ -122,7 +123,7 @@ async def test_job_that_a_restore_leaves_running_is_done_again(site):
 @pytest.mark.usefixtures("clock")
 @simulated
 async def test_trouble_at_the_commit_costs_no_attempt(site, caplog, trouble):
-    """The worker goes on afterwards, and has logged no traceback."""
+    """The commit waits, so the handler runs once; no traceback is logged."""
     queue, attempts = queue_of(site, "a", ttl=600), []
     proposals = site.world.leader().consensus.proposals
 
@@ -145,6 +146,6 @@ async def test_trouble_at_the_commit_costs_no_attempt(site, caplog, trouble):
     await asyncio.sleep(10)
     queue.stop()
     await working
-    assert ({*attempts}, await queue.db.get_many([("effect", 1), ("effect", 2)])) == ({1}, [1, 1])
-    assert "goes back" in caplog.text
+    assert (attempts, await queue.db.get_many([("effect", 1), ("effect", 2)])) == ([1, 1], [1, 1])
+    assert "waits for the cluster" in caplog.text
     assert "Traceback" not in caplog.text
