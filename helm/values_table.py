@@ -24,6 +24,8 @@ ADDED = (
     "console",
     "jobs",
     "metrics.prometheusRule.runbookUrl",
+    "networkPolicy.apiTo",
+    "networkPolicy.storeTo",
     "restore",
     "reviewTokens",
     "storage.quotaShare",

@@ -23,6 +23,7 @@ backup:
       memory: 128Mi
   schedule: ''
   serviceAccountAnnotations: {}
+  takeOver: ''
   timeZone: ''
   timeoutSeconds: 21600
   to: ''
@@ -43,6 +44,9 @@ jobs:
 metrics:
   prometheusRule:
     runbookUrl: ''
+networkPolicy:
+  apiTo: []
+  storeTo: []
 restore:
   credentialsSecret: ''
   from: ''

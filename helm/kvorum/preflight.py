@@ -110,4 +110,7 @@ if __name__ == "__main__":
     try:
         sys.exit(main(json.loads(sys.argv[1])))
     except OSError as problem:
-        sys.exit(f"The running pods could not be checked, so nothing was changed. The Kubernetes API: {problem}")
+        sys.exit(
+            f"Nothing was changed, because the Kubernetes API could not be asked for running pods: {problem}. If a "
+            "network policy blocks it, see networkPolicy.egress, apiPorts and apiTo"
+        )

@@ -144,7 +144,7 @@ backup:
   timeZone: ""
   # -- Prefix in an object store, as in s3://bucket/kvorum/; empty: the volume below.
   to: ""
-  # -- Secret with the store's variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_ENDPOINT_URL and so on.
+  # -- Secret with the store's variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_ENDPOINT_URL and so on. Its keys are also files in /etc/kvorum-restore/credentials, for a private CA.
   credentialsSecret: ""
   # -- Use the credentials that the cloud gives the pod (workload identity), for backups and for a restore.
   cloudCredentials: false
@@ -152,11 +152,13 @@ backup:
   serviceAccountAnnotations: {}
   # -- Ports of the object store, for the network policy.
   ports: [443]
+  # -- NAMESPACE/RELEASE of a cluster that was restored under these new names and replaces the original; any other copy saves nothing into the original's prefix.
+  takeOver: ""
   # -- How many of the newest backups to keep; 0: no limit by number.
   keep: 14
   # -- Also keep those younger than this, as in 30d.
   keepFor: ""
-  # -- Public age keys (age1...) to encrypt to; empty: no encryption.
+  # -- Public age keys (age1..., neither post-quantum nor of a plugin) to encrypt to; empty: no encryption.
   encryptTo: []
   # -- Age of the newest backup at which the alert fires, as in 90m, 26h or 8d.
   maxAge: 26h
@@ -308,11 +310,15 @@ networkPolicy:
     - namespaceSelector:
         matchLabels:
           kubernetes.io/metadata.name: monitoring
-  # -- Let the pods reach only each other, DNS and the Kubernetes API.
+  # -- Let servers and jobs reach only the servers, and the ports of DNS, the Kubernetes API and the object store. Those ports are open to any host, unless apiTo and storeTo narrow them.
   egress: true
   # -- Ports of the Kubernetes API; its address is not known to the chart.
   apiPorts: [443, 6443]
-  # -- Further egress rules.
+  # -- Where the Kubernetes API is (list of NetworkPolicy peers), as in [{ipBlock: {cidr: 10.0.0.1/32}}]; empty: any host.
+  apiTo: []
+  # -- Likewise for the object store, on backup.ports.
+  storeTo: []
+  # -- Further egress rules, for servers and jobs.
   extraEgress: []
 
 metrics:

@@ -123,6 +123,61 @@ def test_restore_reuses_the_keys_of_the_backups(tmp_path):
     assert [(secret["secretName"], secret["optional"]) for secret in secrets] == [("keys", True), ("age", True)]
 
 
+def test_job_has_the_files_of_the_secret_where_a_restore_has_them(tmp_path):
+    """So one value of AWS_CA_BUNDLE serves both. The prefix may lack its last slash in both values, too."""
+    found = objects(*BUCKET, "restore.from=s3://safe/kvorum")
+    settings = restore_settings(found["StatefulSet", "kvorum"]["spec"]["template"], tmp_path)
+
+    assert mounted(job_pod(found))[settings.credentials_directory]["secret"]["secretName"] == "keys"
+    assert settings.source == "s3://safe/kvorum/"
+
+
+@pytest.mark.parametrize(("named", "takes"), [("data/kvorum", True), ("production/kvorum", False)])
+def test_only_the_named_release_takes_a_prefix_over(named, takes):
+    """A drill with the same values does not."""
+    arguments = job_pod(objects(*BUCKET, f"backup.takeOver={named}"))["spec"]["containers"][0]["args"]
+
+    assert ("--take-over" in arguments) is takes
+
+
+@pytest.mark.parametrize("more", [(), ("tls.mode=secret", "tls.secretName=mine")])
+def test_every_pod_may_reach_what_it_needs_where_egress_is_denied(more):
+    """A hook has only the policies that are hooks before it. The API and the store can be narrowed to their hosts."""
+    api, store = [{"ipBlock": {"cidr": "10.0.0.1/32"}}], [{"ipBlock": {"cidr": "10.0.0.2/32"}}]
+    narrowed = "networkPolicy.apiTo[0].ipBlock.cidr=10.0.0.1/32", "networkPolicy.storeTo[0].ipBlock.cidr=10.0.0.2/32"
+    found = objects(*BUCKET, *narrowed, *more)
+    servers = [{"podSelector": found["NetworkPolicy", "kvorum"]["spec"]["podSelector"]}]
+    needs = {"test": (9090, servers), "backup": (443, store)}
+
+    def hook(owner):
+        notes = owner["metadata"].get("annotations", {})
+        events = {event for event in notes.get("helm.sh/hook", "").split(",") if event.startswith("pre-")}
+        return events, int(notes.get("helm.sh/hook-weight", 0))
+
+    def applies(policy, owner, labels):
+        selector, (events, weight), (policy_events, policy_weight) = (
+            policy["spec"]["podSelector"],
+            *map(hook, (owner, policy)),
+        )
+        return (
+            selector["matchLabels"].items() <= labels.items()
+            and all(labels[each["key"]] in each["values"] for each in selector.get("matchExpressions", []))
+            and (events <= policy_events and policy_weight < weight if events else not policy_events)
+        )
+
+    owners = [each for (kind, _), each in found.items() if kind in {"StatefulSet", "CronJob", "Job", "Pod"}]
+    for owner in owners:
+        labels = owner["spec"].get("jobTemplate", owner)["spec"].get("template", owner)["metadata"]["labels"]
+        policies = [
+            each for (kind, _), each in found.items() if kind == "NetworkPolicy" and applies(each, owner, labels)
+        ]
+        rules = [rule for policy in policies for rule in policy["spec"].get("egress", [])]
+        allowed = [(port["port"], rule.get("to")) for rule in rules for port in rule["ports"]]
+        assert needs.get(labels["app.kubernetes.io/component"], (6443, api)) in allowed, owner["metadata"]["name"]
+        assert {port for port, to in allowed if not to} == {53, 5353}
+    assert len(owners) == (4 if more else 6)
+
+
 def test_restore_from_the_backup_volume(tmp_path):
     """The pods mount it read-only."""
     found = objects("restore.from=volume:old.snapshot", "backup.volume.accessModes={ReadWriteMany}")
@@ -148,6 +203,7 @@ def test_open_cluster_without_tls_is_backed_up_without_a_token():
         ((*BUCKET, "tls.mode=none"), "tls.mode"),
         ((*BUCKET, "http.admin=nobody"), "http.admin"),
         ((*BUCKET, "backup.encryptTo={AGE-SECRET-KEY-1ABC}"), "encryptTo"),
+        ((*BUCKET, f"backup.encryptTo={{age1pq1{KEY[4:]}}}"), "encryptTo"),
         (("restore.from=s3://safe/kvorum/",), "restore.credentialsSecret"),
         (("restore.from=volume:",), "ReadWriteMany"),
     ],

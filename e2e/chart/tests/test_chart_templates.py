@@ -504,6 +504,8 @@ def test_chart_extra_objects_are_rendered():
         ("scaling.useApi=false", "kvorum member remove ORDINAL"),
         ("http.admin=anyone", "may change the members and read all data (networkPolicy.httpFrom)"),
         ("metrics.podMonitor.enabled=true", "networkPolicy.httpFrom"),
+        ("resources.limits.cpu=1", "a throttled leader"),
+        ("backup.schedule=@daily,backup.to=s3://b/k,backup.credentialsSecret=k,restore.from=s3://b/k/", "For a drill"),
         ("diagnosticMode=true", "diagnosticMode is on"),
         ("tls.mode=cert-manager,tls.peers=accept", "go on\nwith tls.peers=use"),
         ("closed=false", "clients may still connect without encryption"),

@@ -353,6 +353,20 @@ groups:
           description: "{{ $labels.namespace }}/{{ $labels.job }} has had no good backup for at least {{ $value | humanizeDuration }}."
           runbook_url: docs/operations/runbooks.md#kvorumbackuptooold
 
+      # Only nodes that know the newest save count: one that is cut off has not heard that the doubt began, or ended.
+      - alert: KvorumBackupPrefixDoubtful
+        expr: >-
+          max by (namespace, job) (kvorum_backup_prefix_doubtful == 1 and
+          kvorum_last_backup_timestamp_seconds == on (namespace, job) group_left ()
+          max by (namespace, job) (kvorum_last_backup_timestamp_seconds))
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: a restore of kvorum could not choose a backup
+          description: Other clusters have saved into the prefix of {{ $labels.namespace }}/{{ $labels.job }}, so a restore from it would fail.
+          runbook_url: docs/operations/runbooks.md#kvorumbackupprefixdoubtful
+
       # A node that has applied nothing belongs to no cluster yet, and serves nobody.
       - alert: KvorumOpenToEverybody
         expr: >-

@@ -9,9 +9,15 @@
 {{- if contains "://" .Values.restore.from }}{{ .Values.restore.credentialsSecret | default .Values.backup.credentialsSecret }}{{ end -}}
 {{- end -}}
 
+{{- /* restore.from; like backup.to it may lack the last slash, if it names that prefix or a whole bucket. */}}
+{{- define "kvorum.restore.from" -}}
+{{- $from := .Values.restore.from -}}
+{{- $from }}{{ if and $from (or (eq $from (trimSuffix "/" .Values.backup.to)) (regexMatch "^(s3|gs|az)://[^/]+$" $from)) }}/{{ end -}}
+{{- end -}}
+
 {{- /* [restore] of kvorum.toml. */}}
 {{- define "kvorum.restore.settings" -}}
-{{- with .Values.restore.from -}}
+{{- with include "kvorum.restore.from" . -}}
 from: {{ regexReplaceAll "^volume:" . (include "kvorum.backup.directory" $) | quote }}
 or_empty: {{ $.Values.restore.orEmpty }}
 keep_expired: {{ $.Values.restore.keepExpired }}
@@ -55,10 +61,7 @@ persistentVolumeClaim:
 {{- end -}}
 
 {{- define "kvorum.backup.egress" -}}
-ports:
-  {{- range .Values.backup.ports }}
-  - {port: {{ int . }}, protocol: TCP}
-  {{- end }}
+{{ include "kvorum.egress.tcp" (list .Values.backup.ports .Values.networkPolicy.storeTo) }}
 {{- end -}}
 
 {{- $backup := .Values.backup }}
@@ -153,6 +156,9 @@ spec:
                 {{- if $backup.cloudCredentials }}
                 - --cloud-credentials
                 {{- end }}
+                {{- if eq $backup.takeOver (printf "%s/%s" .Release.Namespace .Release.Name) }}
+                - --take-over
+                {{- end }}
               {{- if $encrypted }}
               env:
                 - {name: KVORUM_TLS__CA_FILE, value: /var/run/secrets/kvorum/ca.crt}
@@ -170,6 +176,9 @@ spec:
                 - {name: kvorum, mountPath: /var/run/secrets/kvorum, readOnly: true}
                 {{- if not $backup.to }}
                 - {name: backups, mountPath: {{ $directory }}}
+                {{- else if $backup.credentialsSecret }}
+                # Where a pod that restores has it, so that a variable can name one of its files for both.
+                - {name: credentials, mountPath: /etc/kvorum-restore/credentials, readOnly: true}
                 {{- end }}
           volumes:
             - name: kvorum
@@ -184,6 +193,9 @@ spec:
                   {{- end }}
             {{- if not $backup.to }}
             - {{- include "kvorum.backup.volume" . | nindent 14 }}
+            {{- else if $backup.credentialsSecret }}
+            - name: credentials
+              secret: {secretName: {{ $backup.credentialsSecret | quote }}, defaultMode: 0440}
             {{- end }}
 {{- end }}
 
@@ -259,7 +271,7 @@ spec:
   {{- end }}
   {{- if $downloads }}
   egress:
-    - {{- include "kvorum.backup.egress" . | nindent 6 }}
+    - {{ include "kvorum.backup.egress" . }}
   {{- end }}
 {{- end }}
 {{- if $backup.schedule }}
@@ -273,11 +285,11 @@ spec:
   policyTypes: [Ingress{{ if .Values.networkPolicy.egress }}, Egress{{ end }}]
   {{- if .Values.networkPolicy.egress }}
   egress:
-    - ports: [{port: 53, protocol: UDP}, {port: 53, protocol: TCP}, {port: 5353, protocol: UDP}, {port: 5353, protocol: TCP}]
+    - {{ include "kvorum.egress.dns" . }}
     - to: [{podSelector: {{ toJson $servers }}}]
       ports: [{port: 8090, protocol: TCP}]
     {{- if $backup.to }}
-    - {{- include "kvorum.backup.egress" . | nindent 6 }}
+    - {{ include "kvorum.backup.egress" . }}
     {{- end }}
     {{- with .Values.networkPolicy.extraEgress }}
     {{- toYaml . | nindent 4 }}

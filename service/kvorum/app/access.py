@@ -74,6 +74,10 @@ class AccessAdministration:
         """Whether this node has a leader, and is not far behind it."""
         return dict(self._consensus.status.readiness())["caught_up"]
 
+    def has_cluster(self) -> bool:
+        """Whether this node has formed or joined one."""
+        return self._consensus.standing.cluster_id is not None
+
     def known(self) -> Known:
         """The accounts, as far as this node has applied the log."""
         return Known(self._access.accounts, self._access.closed)

@@ -57,6 +57,7 @@ def http_callers(settings: Settings, access: AccessAdministration) -> Callers:
         catch_up=access.catch_up,
         administrator=access.administrator,
         saver=lambda token: access.administrator(token, Right.BACKUP),
+        has_cluster=access.has_cluster,
     )
 
 

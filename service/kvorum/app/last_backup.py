@@ -1,8 +1,8 @@
 """
-The last backup that was reported to the cluster, for status and metrics.
+The last backup that was reported to the cluster, and the one that it was restored from, for status and metrics.
 
-It is kept among the records of accounts, which the log replicates without reading them, under a name that no account
-can have. So it needs no cluster version of its own, and every node knows it after a restart.
+The former is kept among the records of accounts, which the log replicates without reading them, under a name that no
+account can have. So it needs no cluster version of its own, and every node knows it after a restart.
 """
 
 from __future__ import annotations
@@ -12,12 +12,15 @@ import time
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum.backup.lineage import Restored
 from kvorum.observe.metrics import gauge
 from kvorum.security.accounts import LAST_BACKUP
+from kvorum.statemachine.layout import RESTORED_KEY
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
+    from kvorum.core.ports import StorageEngine
     from kvorum.observe.metrics import Metric
     from kvorum.statemachine.executor import KvStoreExecutor
 
@@ -47,6 +50,7 @@ def record_of(report: Mapping[str, Any], cluster_id: bytes | None) -> bytes:
     time_ms = time.time_ns() // 1_000_000 - report["age_ms"]
     when = datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="seconds")
     kept = {key: report[key] for key in ("name", "bytes", "index", "cluster_id")}
+    kept |= {"doubtful": True} if report.get("doubtful") is True else {}
     return json.dumps({"time": when, "time_ms": time_ms, **kept}).encode()
 
 
@@ -56,8 +60,17 @@ def last_backup(executor: KvStoreExecutor, cluster_id: bytes | None) -> dict[str
     return found if found.pop("cluster_id", None) == (cluster_id or b"").hex() else None
 
 
+def restored_from(engine: StorageEngine, cluster_id: bytes | None) -> dict[str, object]:
+    """For the status page; empty unless the cluster was restored."""
+    if (found := Restored.decode(engine.get(RESTORED_KEY), cluster_id)) is None:
+        return {}
+    return {"restored_from": {"name": found.backup, "cluster_id": found.from_cluster_id, "index": found.from_index}}
+
+
 def backup_metrics(executor: KvStoreExecutor, cluster_id: bytes | None) -> Iterable[Metric]:
-    """The time of `last_backup`."""
+    """Those of `last_backup`."""
     found = last_backup(executor, cluster_id)
     text = "When the last good backup of this cluster began; 0 if there was none."
     yield gauge("kvorum_last_backup_timestamp_seconds", text, found["time_ms"] / 1000 if found else 0)
+    text = "1 if the last save found that a restore from its prefix could not choose a backup."
+    yield gauge("kvorum_backup_prefix_doubtful", text, int(bool(found and found.get("doubtful"))))

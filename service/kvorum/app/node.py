@@ -23,7 +23,7 @@ from kvorum.app.descriptors import clients_max, http_max, raise_limit
 from kvorum.app.directory import open_directory
 from kvorum.app.encryption import Encryption
 from kvorum.app.hashing import StateHasher
-from kvorum.app.last_backup import backup_metrics, last_backup
+from kvorum.app.last_backup import backup_metrics, last_backup, restored_from
 from kvorum.app.metrics import (
     identity_metrics,
     lease_metrics,
@@ -336,7 +336,7 @@ class Node:
 
             events = self.scaler.events if self.scaler is not None else None
             self.cluster.birth.listed.backup = self._restoring = Restoring(
-                self.settings, self.stores, self.consensus, events
+                self.settings, first_configuration(self.settings), self.stores, self.consensus, events
             )
 
     async def _until_current(self) -> None:
@@ -474,6 +474,7 @@ class Node:
             ],
             "checks": dict(self.consensus.status.readiness()),
             "last_backup": last_backup(self.executor, self.consensus.standing.cluster_id),
+            **restored_from(self.stores.engine, self.consensus.standing.cluster_id),
             **self.cluster.status(),
             **(self._restoring.status() if self._restoring is not None else {}),
             **({"access": self._declared.status()} if self._declared is not None else {}),

@@ -12,7 +12,7 @@ from kvorum.core.errors import StorageFailedError
 from kvorum.core.snapshot import ChunkKind, decode_chunk
 from kvorum.statemachine.expiry import CLOCK_AT_KEY
 from kvorum.statemachine.hashing import hash_state
-from kvorum.statemachine.layout import CURRENT, ORIGIN_KEY, STATE_KEY
+from kvorum.statemachine.layout import CURRENT, ORIGIN_KEY, RESTORED_KEY, STATE_KEY
 from kvorum.statemachine.transfer import Export, parse_rows
 from kvorum.storage.data_directory import DataDirectory
 from kvorum.storage.engines import open_engine
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
     from pathlib import Path
 
-_RENEWED: Final = (STATE_KEY, CLOCK_AT_KEY, ORIGIN_KEY)
+_RENEWED: Final = (STATE_KEY, CLOCK_AT_KEY, ORIGIN_KEY, RESTORED_KEY)
 """The rows that a restore changes on purpose."""
 
 

@@ -14,6 +14,7 @@ import time
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from kvorum.backup.lineage import Restored
 from kvorum.core.algorithms import DEFAULT
 from kvorum.core.cluster import Configuration
 from kvorum.core.cluster_version import ACCESS_CONTROL, decode_version, encode_version
@@ -30,6 +31,7 @@ from kvorum.statemachine.layout import (
     FORMAT_3,
     FORMAT_KEY,
     ORIGIN_KEY,
+    RESTORED_KEY,
     STATE_KEY,
     pack_state,
     pack_u64,
@@ -63,6 +65,7 @@ def restore(
     *,
     keep_expired: bool = False,
     closed: bool = False,
+    name: str = "",
 ) -> Manifest:
     """
     Fill the data directory of a new cluster's first node from a snapshot.
@@ -77,6 +80,7 @@ def restore(
         engine: The storage engine of this node.
         keep_expired: Let keys go on with the time to live that they had left, instead of counting the time since.
         closed: Close the new cluster even if the old one was open.
+        name: Of the backup, for the status page.
 
     Returns:
         Describes the state with which the new cluster begins.
@@ -97,7 +101,7 @@ def restore(
         directory.use_algorithm(algorithm)
         directory.use_engine(engine)
         try:
-            manifest = _fill(directory, chunks, configuration, node_id, keep_expired=keep_expired, closed=closed)
+            manifest = _fill(directory, chunks, name, configuration, node_id, keep_expired=keep_expired, closed=closed)
         finally:
             directory.close()
         _move_up(draft, path)
@@ -123,6 +127,7 @@ def _must_be_empty(path: Path) -> None:
 def _fill(
     directory: DataDirectory,
     chunks: Iterable[bytes],
+    name: str,
     configuration: Configuration,
     node_id: NodeId,
     *,
@@ -134,6 +139,7 @@ def _fill(
     try:
         check = Import(engine).take_all(chunks)
         life = begin_life(engine, check, directory.incarnation, keep_expired=keep_expired, closed=closed)
+        life.record(engine, configuration, name)
         engine.flush()
     finally:
         engine.close()
@@ -152,6 +158,13 @@ class Life(NamedTuple):
     cluster_id: bytes
     source: Manifest
     """Of the snapshot."""
+
+    def record(self, engine: StorageEngine, nodes: Configuration, backup: str) -> None:
+        """Note in the store from which backup it comes, and whether it runs at other addresses than the original."""
+        batch = engine.batch()
+        restored = Restored.of(self.cluster_id, nodes, backup, self.source, engine.get(RESTORED_KEY))
+        batch.put(RESTORED_KEY, restored.encode())
+        engine.write(batch)
 
     def manifest(self, configuration: Configuration, node_id: NodeId) -> Manifest:
         """Where its log begins. Safety: only this node votes, because empty voters could elect one of their own."""

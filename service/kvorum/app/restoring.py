@@ -52,8 +52,16 @@ log = structlog.get_logger("kvorum.app")
 class Restoring:
     """Implements `cluster.birth.Backup`. Nothing is looked at before `prepare`."""
 
-    def __init__(self, settings: Settings, stores: StagedStores, consensus: Consensus, events: Events | None) -> None:
+    def __init__(
+        self,
+        settings: Settings,
+        nodes: Configuration,
+        stores: StagedStores,
+        consensus: Consensus,
+        events: Events | None,
+    ) -> None:
         self._settings = settings
+        self._nodes = nodes
         self._stores = stores
         self._consensus = consensus
         self._events = events
@@ -163,6 +171,7 @@ class Restoring:
         life = await _unstalled(
             lambda: begin_life(engine, incoming.check, incarnation, keep_expired=keep, closed=closed)
         )
+        await _unstalled(lambda: life.record(engine, self._nodes, backup.name))
         await self._stores.seal()
         return life
 

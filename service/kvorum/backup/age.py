@@ -40,6 +40,8 @@ def parse_recipients(texts: Iterable[str]) -> list[object]:
         except pyrage.RecipientError as problem:
             shown = "a secret key" if _SECRET in text.upper() or "PRIVATE" in text else repr(text)
             message = f"{shown} is no recipient: give a public key, age1..., as age-keygen -y prints it"
+            if text.startswith("age1") and "1" in text.removeprefix("age1"):  # the last 1 ends the key's type
+                message = f"{text[:20]}... is a post-quantum key or that of a plugin; kvorum takes X25519 and SSH keys"
             raise SnapshotFileError(message) from problem
     return recipients
 

@@ -14,7 +14,8 @@ from kvorum.backup.age import parse_recipients
 from kvorum.backup.chunks import FileCheck, SnapshotFileError, verified_chunks
 from kvorum.backup.envelope import sealed
 from kvorum.backup.folders import Directory, PlaceError
-from kvorum.backup.names import name_of
+from kvorum.backup.lineage import Restored
+from kvorum.backup.names import backups_in, name_of
 from kvorum.backup.places import PIPE, is_url, locate
 from kvorum.backup.streams import require
 
@@ -40,7 +41,13 @@ class Destination:
     """Where a backup goes, and in which form."""
 
     def __init__(
-        self, place: str, *, encrypt_to: Iterable[str] = (), replace: bool = False, cloud_credentials: bool = False
+        self,
+        place: str,
+        *,
+        encrypt_to: Iterable[str] = (),
+        replace: bool = False,
+        cloud_credentials: bool = False,
+        take_over: bool = False,
     ) -> None:
         """
         Check the arguments, without a request.
@@ -50,6 +57,7 @@ class Destination:
             encrypt_to: Public keys.
             replace: Whether a name that was given may be taken.
             cloud_credentials: Without keys in the environment, ask the cloud's metadata service and the like.
+            take_over: Let a cluster that was restored at other addresses save into the prefix of the original.
         """
         self._recipients = parse_recipients(encrypt_to)
         self.folder: Folder | None = None
@@ -61,7 +69,7 @@ class Destination:
         if self.name.endswith(".age") and not self._recipients:
             message = f"the name {self.name} says that it is encrypted: add --encrypt-to"
             raise SnapshotFileError(message)
-        self._replace = replace and bool(self.name)
+        self._replace, self._take_over = replace and bool(self.name), take_over
         # Every release reads a plain file, and needs no extra for it.
         self._plain = not (is_url(place) or place.endswith(("/", ".zst")) or place == PIPE or self._recipients)
         if not self._plain:
@@ -76,7 +84,7 @@ class Destination:
             advanced: Called with the bytes of each chunk and the rows so far.
 
         Raises:
-            SnapshotFileError: The stream broke off or is damaged, or the place failed.
+            SnapshotFileError: The stream broke off or is damaged, the place failed, or the prefix is another cluster's.
         """
         check, size = FileCheck(), 0
 
@@ -97,6 +105,8 @@ class Destination:
 
         rest = arriving()
         stream = chain(list(islice(rest, 2)), rest)  # the manifest, and the rows with the origin
+        if self.folder is not None and not self.name:
+            self._prepare(self.folder, check)
         encrypted = bool(self._recipients)
         name = self.name or name_of(check.manifest, check.stream.origin, datetime.now(UTC), encrypted=encrypted)
         if self._plain:
@@ -106,12 +116,24 @@ class Destination:
                 shown = self._store(name, counted(pieces))
         return Saved(shown, size, check.summary())
 
+    def _prepare(self, prefix: Folder, check: FileCheck) -> None:
+        if isinstance(prefix, Directory):
+            prefix.create()
+        restored = Restored.decode(check.stream.restored, check.manifest.cluster_id)
+        if self._take_over or restored is None or not restored.ever_moved:
+            return
+        if restored.would_displace(backups_in(prefix), (check.stream.origin or b"").hex()):
+            message = (
+                f"nothing was saved: this cluster is a copy, restored at other addresses, and a restore from "
+                f"{prefix.show('')} would take its backup for that of the original. Save to another prefix; or, if "
+                "this cluster replaces the original, once with --take-over (in the chart: backup.takeOver)"
+            )
+            raise SnapshotFileError(message)
+
     def _store(self, name: str, pieces: Iterator[bytes]) -> str:
         if self.folder is None:
             _write_out(pieces)
             return "standard output"
-        if isinstance(self.folder, Directory) and not self.name:
-            self.folder.create()
         self.folder.write(name, pieces, replace=self._replace)
         return self.folder.show(name)
 

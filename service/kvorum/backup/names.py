@@ -59,6 +59,8 @@ def newest(backups: list[Listed], cluster_id: str) -> Listed:
 
 def doubt(backups: list[Listed]) -> str | None:
     """Why the cluster that saved last may be the wrong one to restore; None if it succeeds all others."""
+    if not backups:
+        return None
     last = backups[-1]
     since = next(each.time for each in backups if each.cluster_id == last.cluster_id)
     others = [each for each in reversed(backups) if each.cluster_id != last.cluster_id]

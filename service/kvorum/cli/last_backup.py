@@ -12,14 +12,15 @@ from kvorum.cli.output import note
 if TYPE_CHECKING:
     from collections.abc import Mapping
 
+    from kvorum.backup.destination import Saved
     from kvorum.cli.admin_client import AdminClient
-    from kvorum.core.snapshot import Manifest
 
 
-def report_backup(client: AdminClient, name: str, size: int, manifest: Manifest, age_s: float) -> None:
+def report_backup(client: AdminClient, saved: Saved, age_s: float, *, doubtful: bool) -> None:
     """A failure is only noted: the backup is good, and an alert on its age errs on the safe side."""
-    report = {"name": name if name.isprintable() else ascii(name), "bytes": size, "age_ms": int(age_s * 1000)}
-    report |= {"cluster_id": manifest.cluster_id.hex(), "index": manifest.index, "timeout_s": 10}
+    name, manifest = saved.name, saved.summary.manifest
+    report = {"name": name if name.isprintable() else ascii(name), "bytes": saved.size, "age_ms": int(age_s * 1000)}
+    report |= {"cluster_id": manifest.cluster_id.hex(), "index": manifest.index, "doubtful": doubtful, "timeout_s": 10}
     try:
         client.post("/admin/backup", report)
     except AdminError as problem:
@@ -28,10 +29,15 @@ def report_backup(client: AdminClient, name: str, size: int, manifest: Manifest,
 
 
 def backup_lines(pages: Mapping[str, Mapping[str, Any]]) -> list[str]:
-    """A line on the newest backup that one of these status pages knows; none if there was none."""
+    """What these status pages know of the backup that the cluster came from, and of its newest one."""
+    origins = [page["restored_from"] for page in pages.values() if "restored_from" in page]
+    lines = [f"restored from: {each['name']}, index {each['index']:,}" for each in origins[:1]]
     known = [page["last_backup"] for page in pages.values() if page.get("last_backup")]
     if not known:
-        return []
+        return [*lines, "last backup: none since the restore"] if lines else []
     last = max(known, key=lambda each: each["time_ms"])
     age = timedelta(seconds=max(0, int(time() - last["time_ms"] / 1000)))
-    return [f"last backup: {last['time']} ({age} ago), {last['bytes']:,} bytes, {last['name']}"]
+    lines.append(f"last backup: {last['time']} ({age} ago), {last['bytes']:,} bytes, {last['name']}")
+    if last.get("doubtful"):
+        lines.append("other clusters have saved there too, so a restore must name a backup: see kvorum snapshot list")
+    return lines

@@ -67,6 +67,13 @@ def save_snapshot(
     keep_for: KeepFor = None,
     cloud_credentials: CloudCredentials = False,
     force: Annotated[bool, typer.Option("--force", help="Replace a file of that name.")] = False,
+    take_over: Annotated[
+        bool,
+        typer.Option(
+            "--take-over",
+            help="This cluster was restored at other addresses, and replaces the one whose backups are in DEST/.",
+        ),
+    ] = False,
     stale: Annotated[
         bool,
         typer.Option(
@@ -100,7 +107,9 @@ def save_snapshot(
 
     if up_to is not None and from_directory is None:
         fail("--up-to needs --from-directory: a running node always saves its current data", ExitCode.USAGE)
-    command = SaveCommand(file, encrypt_to or [], keep, keep_for, output, force=force, cloud=cloud_credentials)
+    command = SaveCommand(
+        file, encrypt_to or [], keep, keep_for, output, force=force, cloud=cloud_credentials, take_over=take_over
+    )
     if from_directory is not None:
         command.from_directory(from_directory, up_to)
     else:

@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from kvorum.backup.destination import Saved
+    from kvorum.backup.names import Listed
 
 READ_TIMEOUT_S: Final = 60.0
 """How long a node may send nothing before the transfer counts as broken."""
@@ -44,6 +45,7 @@ class SaveCommand:
         *,
         force: bool,
         cloud: bool,
+        take_over: bool,
     ) -> None:
         self._output = output
         # Of the variable, an SSH key arrives in words.
@@ -51,7 +53,9 @@ class SaveCommand:
         recipients = re.split(r"\s+(?=age1|ssh-|AGE-)", words.strip()) if encrypt_to else []
         try:
             self._retention = Retention(keep, None if keep_for is None else parse_age(keep_for))
-            self._to = Destination(place, encrypt_to=recipients, replace=force, cloud_credentials=cloud)
+            self._to = Destination(
+                place, encrypt_to=recipients, replace=force, cloud_credentials=cloud, take_over=take_over
+            )
         except (ValueError, SnapshotFileError) as problem:
             usage_error(str(problem))
         folder, name = self._to.folder, self._to.name
@@ -68,7 +72,7 @@ class SaveCommand:
         path = "/snapshot?stale=true" if stale else "/snapshot"
         with one_line_if_it_fails(_INTERRUPTED), client.open("GET", path) as response:
             saved = self._write(read_chunks(cast("IO[bytes]", response)))
-        manifest = saved.summary.manifest
+        manifest, backups = saved.summary.manifest, self._listed()
         if stale:
             text = (
                 f"index {manifest.index:,} is what {client.answered_by} alone had applied; acknowledged writes "
@@ -78,8 +82,9 @@ class SaveCommand:
         else:
             text = f"kvorum snapshot status {saved.name if self._to.folder else '-'} reads it again"
             with one_line_if_it_fails("interrupted; the backup is good"):
-                report_backup(client, saved.name, saved.size, manifest, monotonic() - began)
-        self._finish(saved, text)
+                doubtful = isinstance(backups, list) and doubt(backups) is not None
+                report_backup(client, saved, monotonic() - began, doubtful=doubtful)
+        self._finish(saved, text, backups)
 
     def from_directory(self, directory: Path, up_to: int | None) -> None:
         """Save a data directory on which no node runs, up to an entry of its log or to the end."""
@@ -94,22 +99,31 @@ class SaveCommand:
         )
         if up_to is None:
             text += ". Nothing is missing if this was the only node, as with a file: database"
-        self._finish(saved, text)
+        self._finish(saved, text, self._listed())
 
     def _write(self, chunks: Iterable[bytes]) -> Saved:
         with progress("saving") as advanced:
             return self._to.write(chunks, advanced)
 
-    def _finish(self, saved: Saved, text: str) -> None:
+    def _listed(self) -> list[Listed] | SnapshotFileError:
+        """The backups under the prefix, or why they are not known; none if the save went elsewhere."""
+        with one_line_if_it_fails("interrupted; the backup is good"):
+            try:
+                return [] if self._to.folder is None or self._to.name else backups_in(self._to.folder)
+            except SnapshotFileError as problem:
+                return problem
+
+    def _finish(self, saved: Saved, text: str, backups: list[Listed] | SnapshotFileError) -> None:
         folder = self._to.folder
         with redirect_stdout(sys.stdout if folder else sys.stderr):
             print_summary(saved.name, saved.size, saved.summary, self._output, text)
-        if folder is None or self._to.name:
+        if folder is None:
             return
         with one_line_if_it_fails("interrupted; the backup is good"):
             try:
-                backups = backups_in(folder)
-                if backups and (why := doubt(backups)):
+                if isinstance(backups, SnapshotFileError):
+                    raise backups
+                if why := doubt(backups):
                     note(f"{folder.show('')} {why}")
                 for own in (each for each in backups if folder.show(each.name) == saved.name):
                     for old in self._retention.expired(backups, own):

@@ -137,6 +137,7 @@ def _fill(backup: Backup, settings: Settings, *, keep_expired: bool) -> Manifest
                 settings.database.engine,
                 keep_expired=keep_expired,
                 closed=settings.cluster.form_closed,
+                name=backup.name,
             )
     except StartupError:
         raise  # it says what to do, and the draft may be that of another restore

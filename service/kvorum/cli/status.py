@@ -44,6 +44,7 @@ _FROM_PAGES: Final = (
     "engine",
     "last_backup",
     "membership",
+    "restored_from",
     "waits_for",
     "refused_by",
     "called_from_cluster",

@@ -27,11 +27,11 @@ if TYPE_CHECKING:
 BODY_BYTES_MAX: Final = 64 * 1024
 """An administrative request is a name and a few numbers."""
 
-DOWNLOAD_STALL_S: Final = 60.0
-"""A download that makes no progress for this long is cut off, because it keeps old data in the store."""
+DOWNLOAD_STALL_S: Final = 3600.0
+"""A download keeps old data in the store, so it is cut off; but a save reads nothing while it uploads a part."""
 
-DOWNLOAD_BYTES_PER_S: Final = 256 * 1024
-"""A download that stays slower than this is cut off as well; at this rate 10 GB take 11 hours."""
+DOWNLOAD_BYTES_PER_S: Final = 8 * 1024
+"""A download that stays slower than this is cut off as well; no part would reach a bucket in time."""
 
 REFUSAL_LOG_S: Final = 1.0
 """A refused caller is logged at most this often; the others are counted."""

@@ -52,6 +52,7 @@ class Callers:
         catch_up: Callable[..., Awaitable[Refusal | None]] = _up_to_date,
         administrator: Callable[[str], str | None] = lambda _token: None,
         saver: Callable[[str], str | None] = lambda _token: None,
+        has_cluster: Callable[[], bool] = lambda: True,
     ) -> None:
         """
         Set the rule.
@@ -63,7 +64,9 @@ class Callers:
             catch_up: Waits until ``closed`` can be trusted, or says why it cannot; takes ``stale`` of `refusal`.
             administrator: Whom a token belongs to, if they have the right to admin.
             saver: Likewise for the right to back up.
+            has_cluster: False while the node waits for one to be formed or restored.
         """
+        self._has_cluster = has_cluster
         self._closed = closed
         self._catch_up = catch_up
         self._administrator = administrator
@@ -88,6 +91,9 @@ class Callers:
         if token is not None:
             if self._owner(request) is not None:
                 return None
+            if not self._has_cluster():
+                text = "this node belongs to no cluster yet, so it knows no users; its /status says what it waits for"
+                return Refusal(ErrorCode.UNAVAILABLE, text)
             text = "the token in the request belongs to no administrator of this cluster"
             if request.path in _BACKUP_PATHS:
                 text += ", nor to a user with the right to back up (kvorum grant NAME backup)"

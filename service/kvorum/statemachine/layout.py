@@ -62,6 +62,8 @@ CHANGES_END: Final = b"\x04"
 
 ORIGIN_KEY: Final = META + b"\x00origin"
 """It sorts first, so that a backup can be named after its first chunk of rows."""
+RESTORED_KEY: Final = META + b"\x00restored"
+"""In the first chunk too; see `backup.lineage`."""
 FORMAT_KEY: Final = META + b"format"
 STATE_KEY: Final = META + b"state"
 FAMILY_PREFIX: Final = META + b"family"

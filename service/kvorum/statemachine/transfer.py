@@ -25,6 +25,7 @@ from kvorum.statemachine.layout import (
     FORMAT_VERSION,
     FORMATS_READ,
     ORIGIN_KEY,
+    RESTORED_KEY,
     STATE_KEY,
     changes_key,
     pack_u64,
@@ -49,7 +50,7 @@ CHUNK_ROWS_MAX: Final = 256 * SLICE_ROWS
 CHECKPOINTS_MAX: Final = 256
 """Chunks that may be under way when a connection breaks, 64 MiB of them: far more than sockets buffer."""
 
-_LOOKED_AT: Final = (ORIGIN_KEY, CLUSTER_VERSION_KEY, FORMAT_KEY, STATE_KEY)
+_LOOKED_AT: Final = (ORIGIN_KEY, RESTORED_KEY, CLUSTER_VERSION_KEY, FORMAT_KEY, STATE_KEY)
 _END: Final = struct.Struct(">Q32s")
 _U32: Final = struct.Struct(">I")
 _pack_u32 = _U32.pack
@@ -159,6 +160,11 @@ class StreamCheck:
     def origin(self) -> bytes | None:
         """Id of the first cluster in a chain of restores, once rows were taken; None if this one was not restored."""
         return self._meta.get(ORIGIN_KEY)
+
+    @property
+    def restored(self) -> bytes | None:
+        """The row about the last restore, once rows were taken."""
+        return self._meta.get(RESTORED_KEY)
 
     def take(self, chunk: bytes) -> list[tuple[bytes, bytes]]:
         """

@@ -33,6 +33,11 @@ GAUGE = "kvorum_last_backup_timestamp_seconds"
 VALUES = {f"big/{number}": random.Random(number).randbytes(90_000) for number in range(330)}
 """30 MB that do not compress: two parts of an upload, and more after `HELD_AT` than sockets buffer."""
 HELD_AT = 19_000_000
+IMPATIENT = (
+    "import kvorum.backup.buckets as b; b.PATIENCE_S, b.PAUSE_S_MAX = 1, 0.2; "
+    "import runpy; runpy.run_module('kvorum', run_name='__main__')"
+)
+"""The command, with little patience for a store that is down."""
 
 
 @pytest.fixture(scope="module")
@@ -183,7 +188,7 @@ def half_way(node, place, folder):
     with socket.create_server(("127.0.0.1", 0)) as listener:
         threading.Thread(target=relay, args=(listener,), daemon=True).start()
         flags = ["--keep", "1", "--http-endpoints", f"127.0.0.1:{listener.getsockname()[1]}"]
-        save = Process([sys.executable, "-m", "kvorum", "snapshot", "save", place], flags, folder / "save.out")
+        save = Process([sys.executable, "-c", IMPATIENT, "snapshot", "save", place], flags, folder / "save.out")
         save.start()
         try:
             wait_for(held.is_set, "half of a backup", [save])

@@ -8,6 +8,8 @@ import random
 import shutil
 import tarfile
 import threading
+from contextlib import closing
+from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from types import SimpleNamespace
@@ -126,6 +128,7 @@ async def test_newest_backup_forms_the_cluster_once(saved, make_cluster) -> None
     await cluster.is_one(saved.wanted | later)
     assert first.page()["cluster_id"] == page["cluster_id"]
     assert "restore" not in first.page()
+    assert {node.page()["restored_from"]["name"] for node in cluster.nodes} == {str(saved.newest)}
 
     cluster.kill()
     shutil.rmtree(cluster.folder / "data")
@@ -133,6 +136,30 @@ async def test_newest_backup_forms_the_cluster_once(saved, make_cluster) -> None
     await cluster.is_one(saved.wanted)
     assert first.page()["cluster_id"] != page["cluster_id"]
     assert (await first.call(get(next(iter(later))))).value != next(iter(later.values()))
+
+
+async def test_drill_saves_nothing_into_the_prefix_of_the_original(saved, make_cluster, tmp_path) -> None:
+    """Whichever node is asked. If it is told to, and the original saves again, status and metric say so."""
+    prefix = shutil.copytree(saved.prefix, tmp_path / "backups")
+    before, save = sorted(prefix.iterdir()), ("snapshot", "save", f"{prefix}/")
+    cluster = make_cluster(2, restoring(f"{prefix}/", saved.key))
+    cluster.start()
+    await cluster.is_one(saved.wanted)
+    for node in cluster.nodes:
+        refused = await asyncio.to_thread(kvorum, *save, "--endpoints", f"127.0.0.1:{node.port}")
+        assert (refused.returncode, "is a copy" in refused.stderr, sorted(prefix.iterdir())) == (1, True, before)
+    shown = " ".join((await administer(node, "status")).split())
+    assert ("restored from:" in shown, "none since the restore" in shown) == (True, True)
+
+    await administer(node, *save, "--take-over")
+    assert "\nkvorum_backup_prefix_doubtful 0" in node.http("/metrics")[1]
+    rival = shutil.copy(before[0], prefix / f"kvorum-29990101T000000Z-{'a' * 32}-1.snapshot.zst.age")
+    await administer(node, *save)
+    assert "\nkvorum_backup_prefix_doubtful 1" in node.http("/metrics")[1]
+    assert "must name a backup" in " ".join((await administer(node, "status")).split())
+    rival.unlink()
+    await administer(node, *save)
+    assert "\nkvorum_backup_prefix_doubtful 0" in node.http("/metrics")[1]
 
 
 async def test_bad_backup_gives_an_error_and_no_cluster(saved, make_cluster, tmp_path) -> None:
@@ -229,6 +256,9 @@ async def test_keys_that_come_late_are_found(saved, store, make_cluster) -> None
     store.flows.set()
     cluster.start()
     await has_failed(cluster.nodes[0], "no keys for s3://safe/")
+    with closing(HTTPConnection("127.0.0.1", cluster.nodes[0].port - 1000)) as job:
+        job.request("GET", "/snapshot", headers={"Authorization": "Bearer of-the-backup-job"})
+        assert b"no cluster yet" in job.getresponse().read()
     aside.rename(key)
     await cluster.is_one(saved.wanted)
 

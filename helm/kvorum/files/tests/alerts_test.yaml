@@ -918,6 +918,30 @@ tests:
               description: db/silent has had no good backup for at least 1h 30m 0s.
               runbook_url: docs/operations/runbooks.md#kvorumbackuptooold
 
+  # KvorumBackupPrefixDoubtful: The newest save was in doubt; it was not. Each has a node that knows only an earlier one.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_backup_prefix_doubtful{namespace="db", job="bad", pod="k-0"}', values: 1x10}
+      - {series: 'kvorum_last_backup_timestamp_seconds{namespace="db", job="bad", pod="k-0"}', values: 60x10}
+      - {series: 'kvorum_backup_prefix_doubtful{namespace="db", job="bad", pod="k-1"}', values: 0x10}
+      - {series: 'kvorum_last_backup_timestamp_seconds{namespace="db", job="bad", pod="k-1"}', values: 30x10}
+      - {series: 'kvorum_backup_prefix_doubtful{namespace="db", job="good", pod="k-0"}', values: 0x10}
+      - {series: 'kvorum_last_backup_timestamp_seconds{namespace="db", job="good", pod="k-0"}', values: 60x10}
+      - {series: 'kvorum_backup_prefix_doubtful{namespace="db", job="good", pod="k-1"}', values: 1x10}
+      - {series: 'kvorum_last_backup_timestamp_seconds{namespace="db", job="good", pod="k-1"}', values: 30x10}
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: KvorumBackupPrefixDoubtful
+        exp_alerts: []
+      - eval_time: 6m
+        alertname: KvorumBackupPrefixDoubtful
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: bad}
+            exp_annotations:
+              summary: a restore of kvorum could not choose a backup
+              description: Other clusters have saved into the prefix of db/bad, so a restore from it would fail.
+              runbook_url: docs/operations/runbooks.md#kvorumbackupprefixdoubtful
+
   # KvorumOpenToEverybody: Open against the wish; closed, with a node that joins; meant to be open; not formed yet.
   - interval: 1m
     input_series:

@@ -263,7 +263,7 @@ class WatchCall(ReadCall):
             self._answer(has_more=True)
         else:
             text = f"the changes up to version {low_watermark} are gone; read what is there now and watch on from there"
-            self.fail(Refusal(ErrorCode.TRANSACTION_TOO_OLD, text))
+            self.fail(Refusal(ErrorCode.TRANSACTION_TOO_OLD, f"{text} (history has ended, or a backup was restored)"))
         return True
 
     def _is_late(self) -> bool:

@@ -113,6 +113,7 @@ def test_each_recipient_opens_a_backup(encoding, directory, tmp_path) -> None:
         ("save {d}/ --keep-for 0d", 2, "above 0"),
         ("save ftp://host/one", 2, "ftp:// is no place"),
         ("save file://relative/one", 2, "three slashes"),
+        ("save {d}/new --encrypt-to age1pq1qqqq", 2, "post-quantum"),
         ("save s3://key:{secret}@bucket/", 2, "s3://BUCKET/PATH and nothing else"),
     ],
 )
@@ -134,6 +135,7 @@ def test_bad_input_gives_one_line_without_secrets(arguments, code, text, chunks,
 def test_missing_keys_are_an_error_before_a_store_is_made(scheme, monkeypatch) -> None:
     """Without the library's store no request can leave; half of a key, or an empty one, is none."""
     monkeypatch.delattr("kvorum.backup.buckets.from_url")
+    monkeypatch.delattr("kvorum.backup.store_settings.from_url")
     environment = {"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "", "AZURE_CLIENT_ID": "id"}
     with pytest.raises(SnapshotFileError, match=f"no keys for {scheme}://bucket/: set .* --cloud-credentials"):
         find_backup(f"{scheme}://bucket/", environment=environment)

@@ -59,3 +59,33 @@ def test_relatives_that_saved_side_by_side_are_a_choice(days, tmp_path):
     with pytest.raises(SnapshotFileError, match="side by side") as raised:
         find_backup(f"{tmp_path}/")
     assert not isinstance(raised.value, NoBackupError)
+
+
+def restore(tmp_path, source, name, *flags):
+    assert run("restore", source, "-d", tmp_path / name / "node_0", *flags).exit_code == 0
+
+
+def save_directory(tmp_path, name, prefix, *flags):
+    return run("save", f"{tmp_path}/{prefix}/", "--from-directory", tmp_path / name / "node_0", *flags)
+
+
+def test_copy_at_other_addresses_never_changes_what_is_restored(save, tmp_path):
+    """Nor does a copy of the copy, at the first copy's addresses. Both may save elsewhere."""
+    original, _ = save("real")
+    for name, source in (("drill", "b"), ("again", "own"), ("third", "own")):
+        restore(tmp_path, f"{tmp_path}/{source}/", name, "--port", 9290)
+        refused = save_directory(tmp_path, name, "b")
+        assert (refused.exit_code, "--take-over" in refused.stderr) == (1, True)
+        assert [str(file) for file in (tmp_path / "b").iterdir()] == [original]
+        assert save_directory(tmp_path, name, "own").exit_code == 0
+
+
+def test_cluster_that_has_moved_takes_the_prefix_over_once(save, tmp_path):
+    """Then it is the original: restored at its addresses it goes on, and at the former ones it is a copy."""
+    original, _ = save("real")
+    restore(tmp_path, original, "moved", "--port", 9290)
+    assert save_directory(tmp_path, "moved", "b", "--take-over").exit_code == 0
+    assert find_backup(f"{tmp_path}/b/").name != original
+    restore(tmp_path, f"{tmp_path}/b/", "successor", "--port", 9290)
+    restore(tmp_path, f"{tmp_path}/b/", "drill")
+    assert [save_directory(tmp_path, name, "b").exit_code for name in ("drill", "successor")] == [1, 0]
