@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from cluster.commands import CommandError, run
-from cluster.earlier import COMMITS, unpack
+from cluster.earlier import unpack
 from cluster.release import CHART
 from kvorum.config.load import Flags, load_settings
 
@@ -52,7 +52,7 @@ def test_node_gives_data_only_to_a_port_forward_until_a_value_says_otherwise(val
     assert warnings == []
 
 
-@pytest.mark.parametrize("version", COMMITS)
+@pytest.mark.parametrize("version", ["0.1.0", "0.2.0"])
 def test_earlier_release_ignores_the_section(version, tmp_path):
     """Its own check-config, which is the init container of a pod with its image, passes."""
     tree = unpack(version, tmp_path, "service", "client")

@@ -122,6 +122,17 @@ class Running:
         return hook.main(json.loads(container["args"][0]))
 
 
+@pytest.mark.parametrize(("version", "warned"), [("0.1.0", True), ("0.3.0", False)])
+def test_notes_warn_only_if_the_cluster_version_will_rise(version, warned, tmp_path):
+    """The chart of 0.2.0 labels its objects as 0.1.0."""
+    running = Running()
+    running.statefulset["metadata"]["labels"] = {"app.kubernetes.io/version": version}
+
+    printed = run(["helm", "install", "kvorum", str(running.chart(tmp_path)), "--dry-run=client"])
+
+    assert ("there is no way back" in printed) is warned
+
+
 @pytest.mark.parametrize(
     ("states", "value", "said"),
     [
