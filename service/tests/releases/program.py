@@ -103,6 +103,7 @@ async def contents(client, db):
 
     async def pairs(family):
         found = await client.get_range(b"", b"\xf0", family=family)
+        found = [p for p in found if family or not p.key.startswith(b"\x02shop\x00")]  # shop.py reads its own
         return {repr(p.key): repr(p.value) if len(p.value) < 99 else hashlib.sha256(p.value).hexdigest() for p in found}
 
     found = {family or "default": await pairs(family) for family in (None, "accounts", "stamps")}

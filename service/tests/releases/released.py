@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import subprocess
 import sys
+import tarfile
 import tempfile
 from dataclasses import dataclass
 from pathlib import Path
@@ -74,6 +76,22 @@ class Release:
         """The command that runs a script of this folder with it."""
         return [*self.python, str(HERE / name), *map(str, arguments)]
 
+    @property
+    def has_recipes(self) -> bool:
+        """Also back ends, exports, and backups under a prefix."""
+        return self not in (FIRST, SECOND)
+
+    def expected(self, kind: str) -> dict:
+        """What it read in one kind of its data."""
+        return json.loads((FIXTURES / self.name / "expected.json").read_text())[kind]
+
+    def extract(self, kind: str, folder: Path) -> dict:
+        """Puts one kind of its data into a folder's `data`, and returns what it read in that."""
+        with tarfile.open(FIXTURES / self.name / f"{kind}.tar.xz") as archive:
+            archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.2 has none
+            archive.extractall(folder)
+        return self.expected(kind)
+
     def __str__(self) -> str:
         return self.name
 
@@ -91,5 +109,5 @@ def output(command: list[str], **environment: str) -> str:
 FIRST = Release("0.1.0", "68851957e1615b10471d7ec93d46cd6be315b238", 1)
 SECOND = Release("0.2.0", "fff783d8b40dadbe8b7e3adea6b794319281b152", 5)
 THIRD = Release("0.3.0", "c43a29866b51cde0144fb3b49752e3dbf0aaa906", 8)
-EARLIER = (FIRST, SECOND)
+EARLIER = (FIRST, SECOND, THIRD)
 TODAY = Release(kvorum.__version__, None, None)

@@ -43,6 +43,10 @@ COMMANDS = """
     snapshot save {file}; snapshot save {file}; snapshot status {file}; snapshot status {config}
     snapshot restore {file} --db-path {folder}/restored; wal inspect {folder}/restored/log
     set k v --url {url}; get k --url {url}; range --url {url}; delete k --url {url}
+    snapshot save {folder}/backups/ --keep 1; snapshot list {folder}/backups/; snapshot prove {folder}/backups/
+    import {export} --url {url} --keep-expired; export {folder}/export --url {url}; lock job --url {url} -- true
+    queue list --url {url}; queue dead orders --url {url}; queue retry orders --all --url {url}
+    queue discard orders --all --url {url}; queue discard orders absent --url {url}
     lease grant 600; lease list; lease renew {lease}; lease revoke {lease}; lease revoke {lease}
     user add ana; user token ana; role add readers; grant readers read app; grant ana --role readers; access show
     revoke ana --role readers; user end-tokens ana; user remove ana; role remove readers
@@ -185,13 +189,13 @@ def outcomes(known, config, endpoints):
     with tempfile.TemporaryDirectory() as folder, socket.socket() as absent:
         absent.bind(("127.0.0.1", 0))
         places = {"folder": folder, "file": f"{folder}/file", "config": config, "url": f"kvorum://{endpoints[0]}/app"}
+        places["export"] = Path(__file__).parents[1] / "fixtures/0.3.0/shop.jsonl"
         places["absent"] = f"127.0.0.1:{absent.getsockname()[1]}"
         for line in re.split(r"\s*[;\n]\s*", COMMANDS.strip()):
             words = line.split()
-            command = " ".join(
-                ["kvorum", *(words[:2] if f"command kvorum {' '.join(words[:2])}" in known else words[:1])]
-            )
-            needed = [f"command {command}", *(f"flag {command} {each}" for each in words if each.startswith("--"))]
+            is_group = any(name.startswith(f"command kvorum {words[0]} ") for name in known)
+            command = " ".join(["kvorum", *words[: 2 if is_group else 1]])
+            needed = [f"command {command}", *(f"flag {command} {each}" for each in words if re.match("--.", each))]
             if line != "no-such-command" and not all(name in known for name in needed):
                 continue
             as_json = ["-o", "json"] * (f"flag {command} --output" in known)
@@ -223,7 +227,7 @@ def literals(folder, pattern):
 
 def routes(root, endpoint):
     """Each path in the source that a node serves, with its methods and what GET answers."""
-    for path in literals(root / "service/kvorum/observe", "/[a-z/-]*"):
+    for path in {"/console/", *literals(root / "service/kvorum/observe", "/[a-z/-]*")}:
         response, _ = ask(endpoint, "OPTIONS", path)
         words = response.getheader("Allow", "").split(",")
         if "GET" in words:

@@ -7,10 +7,11 @@ import asyncio
 import pytest
 
 from kvorum_client import KvorumClient, KvorumError
-from tests.releases.test_side_by_side import alone, each_release
+from tests.releases.released import FIRST, SECOND
+from tests.releases.test_side_by_side import alone
 
 
-@each_release
+@pytest.mark.parametrize("release", [FIRST, SECOND], ids=str)
 async def test_new_calls_say_that_the_node_is_too_old_and_do_nothing(release, make_cluster) -> None:
     """Other calls on the same connection go on."""
     endpoint = alone(make_cluster(1), release).removeprefix("kvorum://")

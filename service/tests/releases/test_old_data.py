@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import json
-import tarfile
 from typing import TYPE_CHECKING
 
 import pytest
@@ -14,8 +12,8 @@ from kvorum.core.cluster_version import NEWEST
 from kvorum_client import KvorumClient, PermissionDeniedError
 from tests.process import harness
 from tests.process.harness import eventually
-from tests.releases import program
-from tests.releases.released import EARLIER, FIRST, FIXTURES, SECOND
+from tests.releases import program, shop
+from tests.releases.released import EARLIER, FIRST, SECOND, THIRD
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -31,10 +29,7 @@ def unpack(monkeypatch):
     """Puts old data into a folder's `data`, and returns what the release read in it; clients get its admin token."""
 
     def unpacked(release: Release, kind: str, folder: Path) -> dict:
-        with tarfile.open(FIXTURES / release.name / f"{kind}.tar.xz") as archive:
-            archive.extraction_filter = getattr(tarfile, "data_filter", None)  # Python 3.11.2 has none
-            archive.extractall(folder)
-        expected = json.loads((FIXTURES / release.name / "expected.json").read_text())[kind]
+        expected = release.extract(kind, folder)
         if expected.get("tokens"):
             monkeypatch.setenv("KVORUM_TOKEN", expected["tokens"]["admin"])
         return expected
@@ -42,10 +37,18 @@ def unpack(monkeypatch):
     return unpacked
 
 
+def keeping_ttls(release: Release) -> dict[str, str]:
+    """The data is years old, and from cluster version 6 on that time would end its TTLs and its history."""
+    return {"KVORUM_EXPIRY__COUNT_DOWNTIME": "false"} if release.cluster_version >= 6 else {}
+
+
 async def is_whole(url: str, release: Release, expected: dict) -> None:
     """It shows what the release showed. TTLs, leases and the lock are still in force."""
     async with program.opened(url, release.name) as (client, db):
         assert await program.contents(client, db) == expected["contents"]
+        if release.has_recipes:
+            async with shop.opened(url) as root:
+                assert await shop.contents(root / "shop") == expected["shop"]
         await client.set(b"\xf0later", b"write")
         if db is None:
             return
@@ -81,9 +84,10 @@ async def has_its_users(node: Node, expected: dict, monkeypatch) -> None:
                 await db.get("session")
 
 
-def command(*arguments: str) -> None:
+def command(*arguments: str) -> str:
     done = harness.kvorum(*arguments)
     assert done.returncode == 0, done.stderr
+    return done.stdout
 
 
 def standalone(cluster: Cluster, directory: Path) -> Node:
@@ -107,6 +111,7 @@ async def test_directory_of_a_killed_node_opens_whole(release, unpack, make_clus
     cluster = make_cluster(1)
     expected = unpack(release, "standalone", cluster.folder)
     node = standalone(cluster, cluster.data_directory(0))
+    node.environment |= keeping_ttls(release)
     node.start()
     await has_risen(node)
     async with KvorumClient([node.endpoint]) as client:
@@ -125,6 +130,8 @@ async def test_directories_of_a_cluster_open_whole_at_new_addresses(release, unp
     cluster = make_cluster()
     expected = unpack(release, "cluster", cluster.folder)
     command("member", "relocate", "--config", str(cluster.config))
+    for node in cluster.nodes:
+        node.environment = keeping_ttls(release)
     cluster.start()
     await is_whole(f"kvorum://{cluster.nodes[1].endpoint}", release, expected)
     await has_its_users(cluster.nodes[2], expected, monkeypatch)
@@ -160,22 +167,49 @@ async def test_restore_counts_the_time_since_an_old_snapshot(unpack, make_cluste
     assert found == expected
 
 
-async def test_file_database_of_a_program_that_died_opens_whole(unpack, tmp_path) -> None:
+async def test_time_since_an_old_node_was_killed_counts(unpack, make_cluster) -> None:
+    """With the default settings, the keys whose TTL ran out since are gone. Leases get their whole TTL again."""
+    cluster = make_cluster(1)
+    expected = unpack(THIRD, "standalone", cluster.folder)["shop"]
+    node = standalone(cluster, cluster.data_directory(0))
+    node.start()
+    async with shop.opened(f"kvorum://{node.endpoint}") as db:
+        found = await shop.contents(db / "shop")
+
+    assert found == expected | {"values": expected["values"] | dict.fromkeys(expected["with a TTL"]), "with a TTL": []}
+
+
+@pytest.mark.parametrize("release", EARLIER[1:], ids=str)
+async def test_file_database_of_a_program_that_died_opens_whole(release, unpack, tmp_path, monkeypatch) -> None:
     """The program held a lock. The time before the upgrade ends nothing, at the first opening or the second."""
-    expected = unpack(SECOND, "file", tmp_path)
-    async with program.opened(f"file:{tmp_path}/data", SECOND.name) as (client, db):
+    expected = unpack(release, "file", tmp_path)
+    for name, value in keeping_ttls(release).items():
+        monkeypatch.setenv(name, value)
+    async with program.opened(f"file:{tmp_path}/data", release.name) as (client, db):
         assert await program.contents(client, db) == expected["contents"]
-    await is_whole(f"file:{tmp_path}/data", SECOND, expected)
+    await is_whole(f"file:{tmp_path}/data", release, expected)
 
 
-def test_old_data_holds_every_feature_of_its_release() -> None:
+@each_release
+def test_old_data_holds_every_feature_of_its_release(release) -> None:
     """The comparisons above would also pass on empty data."""
-    first, second = (json.loads((FIXTURES / release.name / "expected.json").read_text()) for release in (FIRST, SECOND))
-
-    for found in (kind["contents"] for kind in (*first.values(), *second.values())):
+    for kind in ("standalone", "cluster") if release is FIRST else ("standalone", "cluster", "file"):
+        expected = release.expected(kind)
+        found = expected["contents"]
         assert found["default"]["b'key/03'"] == "b'second 3'"
         assert found["accounts"] == {"b'ana'": "b'70'", "b'bo'": "b'30'"}
         assert len(found["stamps"]) == 1
-    for found in (kind["contents"] for kind in second.values()):
-        assert (found["items"]["'visits'"], len(found["leases"]), len(found["locks"])) == (42, 3, 1)
-    assert set(second["standalone"]["tokens"]) == set(second["cluster"]["tokens"]) == {"ana", "admin"}
+        if release is not FIRST:
+            assert found["items"]["'visits'"] == 42
+            assert (len(found["leases"]), len(found["locks"])) == ((6, 3) if release.has_recipes else (3, 1))
+            assert kind == "file" or set(expected["tokens"]) == {"ana", "admin"}
+        if release.has_recipes:
+            found = expected["shop"]
+            assert [*found["values"].values()] == [10, 2, 3, None, 7, "second"]
+            assert found["with a TTL"] == ["kept", "expiring", "counted"]
+            assert found["cbor"] == {name: repr(value) for name, value in shop.VALUES.items()}
+            assert (found["counts"], found["leader"][0], len(found["permits"])) == (
+                [2, 2, 1, 1, 1, 1],
+                "10.0.0.7:8000",
+                1,
+            )

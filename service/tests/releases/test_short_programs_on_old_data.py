@@ -2,18 +2,15 @@
 
 from __future__ import annotations
 
-import tarfile
 import time
 
 import kvorum
-from tests.releases.released import FIXTURES, SECOND
+from tests.releases.released import SECOND
 
 
 def test_ttl_runs_out_between_two_short_programs(tmp_path):
     """The cluster version rises at the first opening: no program lives long enough for the periodic check."""
-    with tarfile.open(FIXTURES / SECOND.name / "file.tar.xz") as archive:
-        archive.extraction_filter = getattr(tarfile, "data_filter", None)
-        archive.extractall(tmp_path)
+    SECOND.extract("file", tmp_path)
     with kvorum.connect(f"file:{tmp_path}/data") as db:
         db.set("brief", 1, ttl=1)
     time.sleep(2)

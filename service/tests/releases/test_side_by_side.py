@@ -12,12 +12,12 @@ import pytest
 from kvorum.core.cluster_version import NEWEST
 from tests.process.harness import Writers, eventually
 from tests.process.wire import get
-from tests.releases import program
-from tests.releases.released import EARLIER, FIXTURES, SECOND, TODAY, output
+from tests.releases import program, shop
+from tests.releases.released import EARLIER, SECOND, THIRD, TODAY, output
 
 each_release = pytest.mark.parametrize("release", EARLIER, ids=str)
-REPORTED = "0.1.0"
-"""The version that both earlier releases report."""
+REPORTED = {SECOND: "0.1.0"}
+"""A release that reports another version than its own."""
 
 
 @contextlib.contextmanager
@@ -56,7 +56,7 @@ async def test_rolling_upgrade_under_load_loses_nothing(release, make_cluster) -
         node.program = by.program
         node.start()
         await cluster.ready()
-        assert node.page()["version"] == (TODAY.name if by is TODAY else REPORTED)
+        assert node.page()["version"] == REPORTED.get(by, by.name)
         await writers.acknowledged(30)
 
     async def risen():
@@ -95,13 +95,37 @@ async def test_client_and_node_of_different_releases_work_together(release, old,
     by_old = json.loads(output(release.script("program.py", "show", url, release)))
     async with program.opened(url, release.name) as opened:
         assert await program.contents(*opened) == by_old
-    expected = json.loads((FIXTURES / release.name / "expected.json").read_text())["standalone"]["contents"]
+    expected = release.expected("standalone")["contents"]
     del expected["default"]["b'ready'"]  # written by the harness
     for part in ("default", "accounts", "items"):
         assert by_old.get(part) == expected.get(part)
 
 
-@pytest.mark.parametrize(("first", "second"), [(SECOND, TODAY), (TODAY, SECOND)], ids=["old holds", "new holds"])
+async def test_previous_release_opens_what_today_wrote(make_cluster) -> None:
+    """The way back stays open while the cluster version is the same: for a node's files, and for the recipes' keys."""
+    cluster = make_cluster(1)
+    (node,) = cluster.nodes
+    node.environment = {"KVORUM_HTTP__ENABLED": "true"}
+    url = alone(cluster, TODAY)
+    async with program.opened(url, THIRD.name) as (client, db), shop.opened(url) as root:
+        await program.begin(client, db)
+        await shop.begin(root / "shop")
+    output([*TODAY.program, "wal", "compact", "--endpoints", node.endpoint])
+    assert node.stop() == 0
+    node.start()
+    in_shop = json.loads(output(TODAY.script("shop.py", "crash", url)))
+    contents = json.loads(output(TODAY.script("program.py", "crash", url, THIRD)))
+    node.kill()
+
+    alone(cluster, THIRD)
+
+    assert json.loads(output(THIRD.script("shop.py", "show", url))) == in_shop
+    assert json.loads(output(THIRD.script("program.py", "show", url, THIRD))) == contents
+
+
+@pytest.mark.parametrize(
+    ("first", "second"), [(SECOND, TODAY), (TODAY, SECOND), (THIRD, TODAY), (TODAY, THIRD)], ids=str
+)
 async def test_clients_of_two_releases_share_a_lock(first, second, make_cluster) -> None:
     """One finds it taken, queues, and gets it with a larger token once the other lets go."""
     url = alone(make_cluster(1), TODAY)

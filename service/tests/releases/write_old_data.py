@@ -3,25 +3,30 @@ Has a release write the data that test_old_data.py opens: cd service; python -m 
 
 Its clock is set back by two years, so every TTL in the data is long past by the wall clock, and the tests don't change
 their meaning as the files age. Write the files of a release once: they stand for the data that its users have.
+The back ends need the environment that `make frameworks` builds.
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
+import shutil
 import sys
 import tarfile
 import tempfile
 import urllib.request
 from pathlib import Path
 
+from pyrage import x25519
+
 from tests.process.harness import Cluster
 from tests.process.wire import get_read_version
-from tests.releases.released import EARLIER, FIRST, FIXTURES, Release, output
+from tests.releases.released import EARLIER, FIRST, FIXTURES, HERE, ROOT, Release, output
 
 SETTINGS = "[wal]\nsegment_bytes = 1048576\nretain_entries = 0\n"
 TWO_YEARS_AGO = """
-import runpy, sys, time
+import runpy, socket, sys, time
+socket.gethostname = lambda: "host"
 now = time.time_ns
 time.time_ns = lambda: now() - 2 * 366 * 86_400 * 10**9
 time.time = lambda: time.time_ns() / 1e9
@@ -30,9 +35,36 @@ del sys.argv[0]
 """
 
 
-def run(release: Release, step: str, url: str, **environment: str) -> str:
-    script = release.script("program.py", step, url, release)[len(release.python) :]
-    return output([*release.python, "-c", TWO_YEARS_AGO, *script], **environment)
+def back_then(release: Release, *arguments: object, **environment: str) -> str:
+    return output([*release.python, "-c", TWO_YEARS_AGO, *map(str, arguments)], **environment).strip()
+
+
+def begin(release: Release, url: str) -> None:
+    back_then(release, HERE / "program.py", "begin", url, release)
+    if release.has_recipes:
+        back_then(release, HERE / "shop.py", "begin", url)
+
+
+def crash(release: Release, url: str, **environment: str) -> dict:
+    """What the programs saw before they died."""
+    found = {}
+    if release.has_recipes:
+        found["shop"] = json.loads(back_then(release, HERE / "shop.py", "crash", url, **environment))
+    return found | {
+        "contents": json.loads(back_then(release, HERE / "program.py", "crash", url, release, **environment))
+    }
+
+
+def write_copies(release: Release, endpoints: str, **environment: str) -> str:
+    """An export, a compressed backup and an encrypted one; returns the secret key of that."""
+    identity, target = x25519.Identity.generate(), FIXTURES / release.name
+    export = back_then(release, "kvorum", "export", "--url", f"kvorum://{endpoints}/shop", **environment)
+    (target / "shop.jsonl").write_text(export + "\n")
+    with tempfile.TemporaryDirectory() as folder:
+        for flags in ([], ["--encrypt-to", identity.to_public()]):
+            back_then(release, "kvorum", "snapshot", "save", f"{folder}/", "-e", endpoints, *flags, **environment)
+        shutil.copytree(folder, target / "backups")
+    return str(identity)
 
 
 async def write_nodes(release: Release, folder: Path, nodes: int) -> dict:
@@ -53,7 +85,7 @@ async def write_nodes(release: Release, folder: Path, nodes: int) -> dict:
     try:
         cluster.start()
         await cluster.ready()
-        run(release, "begin", f"kvorum://{endpoints}")
+        begin(release, f"kvorum://{endpoints}")
         command("wal compact")
         for node in cluster.nodes:
             node.stop()
@@ -66,9 +98,13 @@ async def write_nodes(release: Release, folder: Path, nodes: int) -> dict:
                 command(line)
             found["tokens"]["admin"] = command("access close")
         token = {"KVORUM_TOKEN": found["tokens"]["admin"]} if found["tokens"] else {}
-        found["contents"] = json.loads(run(release, "crash", f"kvorum://{endpoints}", **token))
-        with urllib.request.urlopen(f"http://127.0.0.1:{first.port - 1000}/snapshot") as snapshot:
+        found |= crash(release, f"kvorum://{endpoints}", **token)
+        headers = {"Authorization": f"Bearer {token['KVORUM_TOKEN']}"} if token else {}
+        request = urllib.request.Request(f"http://127.0.0.1:{first.port - 1000}/snapshot", headers=headers)
+        with urllib.request.urlopen(request) as snapshot:
             (folder / "data" / "backup.snapshot").write_bytes(snapshot.read())
+        if release.has_recipes and nodes > 1:
+            found["identity"] = write_copies(release, endpoints, **token)
         cluster.kill()
     finally:
         cluster.end()
@@ -76,8 +112,13 @@ async def write_nodes(release: Release, folder: Path, nodes: int) -> dict:
 
 
 def write_file_database(release: Release, folder: Path) -> dict:
-    run(release, "begin", f"file:{folder}/data")
-    return {"contents": json.loads(run(release, "crash", f"file:{folder}/data"))}
+    begin(release, f"file:{folder}/data")
+    return crash(release, f"file:{folder}/data")
+
+
+def write_backends(release: Release, folder: Path) -> dict:
+    python = [str(ROOT / "build/frameworks/bin/python") if word == sys.executable else word for word in release.python]
+    return json.loads(output([*python, "-c", TWO_YEARS_AGO, str(HERE / "backends.py"), f"file:{folder}/data"]))
 
 
 def wanted(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
@@ -98,6 +139,8 @@ def main(name: str) -> None:
         }
         if release is not FIRST:
             expected["file"] = write_file_database(release, folder / "file")
+        if release.has_recipes:
+            expected["backends"] = write_backends(release, folder / "backends")
         for kind in expected:
             with tarfile.open(target / f"{kind}.tar.xz", "w:xz") as archive:
                 archive.add(folder / kind / "data", "data", filter=wanted)

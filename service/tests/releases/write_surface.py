@@ -9,9 +9,9 @@ import tempfile
 from pathlib import Path
 
 from tests.process.harness import PATIENT_CLUSTER, Cluster
-from tests.releases.released import EARLIER, FIXTURES, THIRD, TODAY, Release, output
+from tests.releases.released import EARLIER, FIXTURES, TODAY, Release, output
 
-RELEASES = (*EARLIER, THIRD, TODAY)
+RELEASES = (*EARLIER, TODAY)
 
 
 def pinned(release: Release) -> dict[str, str]:
