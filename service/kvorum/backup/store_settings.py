@@ -95,8 +95,9 @@ def store_settings(
         message = f"the endpoint of {url} must have the form https://HOST:PORT or http://HOST:PORT"
         raise PlaceError(message)
     for name in given.keys() - " ".join(variables.values()).split():
-        if name.startswith(_PREFIXES[scheme]) and not _IGNORED.fullmatch(name) and _is_known(url, name.lower()):
-            config[name.lower()] = given[name]
+        more = config | {name.lower(): given[name]}
+        if name.startswith(_PREFIXES[scheme]) and not _IGNORED.fullmatch(name) and _are_known(url, more):
+            config = more
     if scheme == "s3":
         config.setdefault("aws_disable_bulk_delete", "true")  # some stores lack that call
         if "endpoint" not in config:  # Object Lock needs it; other vendors may not know it
@@ -104,9 +105,8 @@ def store_settings(
     return config, _client_options(scheme, endpoint, given)
 
 
-def _is_known(url: str, setting: str) -> bool:
-    config: Any = {setting: ""}
-    with suppress(BaseError):  # the value is not valid, or others are missing
+def _are_known(url: str, config: Any) -> bool:
+    with suppress(BaseError):  # a value is not valid, or others are missing
         try:
             from_url(url, config=config)
         except UnknownConfigurationKeyError:

@@ -11,6 +11,7 @@ import os
 import random
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import threading
@@ -35,7 +36,6 @@ pytestmark = pytest.mark.skipif(WEED is None, reason=MISSING)
 
 MB = 1 << 20
 CONTENT = random.Random(0).randbytes(2 * MB)
-KEYS = {"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret", "AWS_ENDPOINT_URL": "http://127.0.0.1:1"}
 
 
 @pytest.fixture(scope="module")
@@ -207,8 +207,10 @@ def test_store_that_stays_down_is_given_up(weed, monkeypatch):
 
     monkeypatch.setattr(buckets, "UNREACHED_S", 0.05)
     monkeypatch.setattr(buckets, "PATIENCE_S", 1e6)
-    with pytest.raises(PlaceError, match="Connection refused"):
-        bucket(KEYS).sizes()
+    with socket.socket() as deaf:
+        deaf.bind(("127.0.0.1", 0))
+        with pytest.raises(PlaceError, match="Connection refused"):
+            bucket(weed.variables | {"AWS_ENDPOINT_URL_S3": f"http://127.0.0.1:{deaf.getsockname()[1]}"}).sizes()
     monkeypatch.setattr(buckets, "PATIENCE_S", 0.05)
     with Proxy(weed, Down) as proxy:
         folder = bucket(proxy.variables)
@@ -309,10 +311,12 @@ def test_variables_count_although_the_process_lacks_them(weed):
     [
         ("s3://b/", {"AWS_SSE_CUSTOMER_KEY_BASE64": "x", "AWS_BUCKET": "y", "AWS_ALLOW_INVALID_CERTIFICATES": "y"}, 1),
         ("az://b/", {"AZURE_STORAGE_AUTHORITY_HOST": "x", "AZURE_FEDERATED_TOKEN_FILE": "x", "AZURE_OTHER": "y"}, 2),
-        ("gs://b/", {"GOOGLE_BASE_URL": "x", "GOOGLE_CLOUD_PROJECT": "y", "AWS_S3_EXPRESS": "y"}, 1),
+        ("gs://b/", {"GOOGLE_BEARER_TOKEN": "x", "GOOGLE_CLOUD_PROJECT": "y", "AWS_S3_EXPRESS": "y"}, 1),
     ],
 )
-def test_all_settings_of_the_library_are_passed_on_and_no_others(url, variables, passed):
+def test_all_settings_of_the_library_are_passed_on_and_no_others(url, variables, passed, weed):
     """No request is made."""
-    values = list(store_settings(url, variables, cloud_credentials=True)[0].values())
+    local = weed.variables | dict.fromkeys(("AZURE_ENDPOINT", "GOOGLE_BASE_URL"), weed.endpoint)
+    local |= {"AZURE_STORAGE_ACCOUNT_NAME": "account", "AZURE_STORAGE_ACCOUNT_KEY": "a2V5"}
+    values = list(store_settings(url, local | variables, cloud_credentials=True)[0].values())
     assert (values.count("x"), values.count("y")) == (passed, 0)
