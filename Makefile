@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo quick test frameworks limits coverage e2e e2e-kind check fix bench programs queue queue-soak strategies calls endurance restart sim crash teeth abuse lock docs aiorocksdb raftos clean
+.PHONY: help install demo quick test frameworks limits coverage e2e e2e-kind check fix bench programs queue queue-soak strategies calls steady endurance restart sim crash teeth abuse lock docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -100,10 +100,14 @@ strategies: $(READY) ## read with every strategy and consistency level, on 1, 3 
 calls: $(READY) ## count the Python calls of one write and one read; CALLS=--all lists them
 	@$(MEASURE) calls $(CALLS)
 
+steady: $(READY) ## measure minutes of light, paced and peak use beside etcd; STEADY=--help
+	@$(NEED_C)
+	@$(MEASURE) steady $(STEADY)
+
 # Minutes of writes. ENDURANCE and RESTART are further options; --help lists them.
 MINUTES ?= 10
 
-endurance: $(READY) ## write for minutes at half of the maximum rate; memory, disk and speed must stay steady
+endurance: $(READY) ## write for minutes at half of the maximum rate; sizes, rate, latency and bytes written are judged
 	@$(NEED_C)
 	@$(MEASURE) endurance --minutes $(MINUTES) $(ENDURANCE)
 

@@ -6,12 +6,16 @@ of a follower, SIGKILL of the leader, SIGTERM of a follower, SIGTERM of the lead
 so that there is something that only the log holds. The time runs from the start of the process to the first `200` of
 its `/readyz`, and from there on until the node has applied what the leader had when the process started, for a follower
 is ready while it still lacks what may be under way.
+
+With `--downtime`, `--keys` keys with a TTL are written instead, and all nodes are stopped until these have run out. The
+times run from the start of all nodes to the first `200` of any, and to the first read and write that are served.
 """
 
 import signal
 import time
 from typing import NamedTuple
 
+from bench import downtime
 from bench.clusters import Kvorum
 from bench.runner import Harness, Parser
 from bench.verdicts import at_most
@@ -66,6 +70,8 @@ def add_options(parser: Parser) -> None:
     """The sizes and the limit."""
     parser.number("--entries", 1_000_000, "log entries before the first restart")
     parser.number("--tail", 20_000, "more entries before each restart")
+    parser.flag("--downtime", "start all nodes after many keys have run out")
+    parser.number("--keys", 1_000_000, "that run out")
     parser.number("--limit", 10.0, "seconds to be ready in")
     parser.number("--connections", 256)
     parser.number("--value-bytes", 256)
@@ -74,6 +80,9 @@ def add_options(parser: Parser) -> None:
 
 def run(harness: Harness) -> None:
     """Fill, then restart one node after the other."""
+    if harness.options.downtime:
+        downtime.measure(harness)
+        return
     options, cluster = harness.options, harness.enter(Kvorum(harness.folder))
 
     def write(count: int) -> None:

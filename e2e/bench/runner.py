@@ -33,7 +33,8 @@ Result = dict[str, Any]
 
 NAMES: Final = (
     "against", "backups", "calls", "clear", "client-cpu", "console", "endurance", "engines", "footprint", "handshakes",
-    "job-queue", "job-queue-soak", "programs", "protection", "restart", "strategies", "throughput", "used-store",
+    "idle", "job-queue", "job-queue-soak", "programs", "protection", "restart", "steady", "strategies", "throughput",
+    "used-store",
 )  # fmt: skip
 _DEFAULT: Final = " (default: %(default)s)"
 
@@ -113,8 +114,9 @@ def alternate(sides: Mapping[str, Callable[[], T]], rounds: int) -> dict[str, li
 class Harness:
     """What a benchmark is given, and where it leaves what it finds."""
 
-    def __init__(self, options: argparse.Namespace, folder: Path, stack: ExitStack) -> None:
-        self.options, self.folder, self._stack = options, folder, stack
+    def __init__(self, name: str, options: argparse.Namespace, folder: Path, stack: ExitStack) -> None:
+        self._name, self.options, self.folder, self._stack = name, options, folder, stack
+        self.publishable = True
         self.figures: dict[str, Any] = {}
         self.ratios: dict[str, dict[str, Any]] = {}
         self.verdicts: list[Verdict] = []
@@ -127,6 +129,14 @@ class Harness:
     def enter(self, manager: AbstractContextManager[T]) -> T:
         """Start a cluster or a connection that lasts until the end of the run."""
         return self._stack.enter_context(manager)
+
+    def earlier(self, path: Path) -> Result:
+        """A result to compare with. If it came from a busy machine, this run is not publishable either."""
+        result = kept(path, self._name)
+        if result["error"] or (self.options.publish and not result["publishable"]):
+            raise BenchError(f"{path} is {'incomplete' if result['error'] else 'from a busy machine'}")
+        self.publishable &= result["publishable"]
+        return result
 
     def ratio(self, title: str, ours: Sequence[float], theirs: Sequence[float]) -> float:
         """Put the runs of two sides into the report; returns the median of their quotients."""
@@ -141,7 +151,7 @@ def measure(benchmark: ModuleType, options: argparse.Namespace) -> Result:
     result: Result = {"benchmark": benchmark.__name__, "options": vars(options), "commit": machine.commit()}
     with machine.foreign_load() as load, ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="kvorum-bench-", dir=options.dir)))
-        harness = Harness(options, folder.absolute(), stack)
+        harness = Harness(benchmark.__name__, options, folder.absolute(), stack)
         result |= {"machine": machine.describe(folder), "load": load, "error": None}
         try:
             if options.publish and machine.is_busy(load):
@@ -151,7 +161,7 @@ def measure(benchmark: ModuleType, options: argparse.Namespace) -> Result:
             result["error"] = str(error) or repr(error)
         except Exception:  # noqa: BLE001 - Python's own exit status would say that a criterion fails
             result["error"] = traceback.format_exc()
-    result["publishable"] = not (result["error"] or machine.is_busy(load))
+    result["publishable"] = harness.publishable and not (result["error"] or machine.is_busy(load))
     return result | {"ratios": harness.ratios, "verdicts": harness.verdicts, "figures": harness.figures}
 
 

@@ -21,7 +21,7 @@ _COLUMNS: Final = {
     "rate_per_s": "per s", "p50_ms": "p50 ms", "p99_ms": "p99 ms", "max_ms": "max ms", "cpu_percent": "CPU %",
     "written_mb_s": "disk MB/s", "store_mib": "store MiB", "log_mib": "log MiB", "memory_mib": "memory MiB",
 }  # fmt: skip
-HEAD: Final = f"{'':10}" + "".join(f"{title:>11}" for title in _COLUMNS.values())
+HEAD: Final = f"{'':13}" + "".join(f"{title:>11}" for title in _COLUMNS.values())
 
 
 def written_bytes() -> int:
@@ -61,7 +61,7 @@ def after(windows: Sequence[Window], seconds: float) -> Sequence[Window]:
 def line(title: str, window: Window) -> str:
     """A row below `HEAD`, with the sizes of the largest node."""
     cells = (window[name] for name in _COLUMNS)
-    return f"{title:10}" + "".join(
+    return f"{title:13}" + "".join(
         f"{max(cell):11,.0f}" if isinstance(cell, list) else f"{cell:11,.2f}" for cell in cells
     )
 

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 from pathlib import Path
 from xml.etree import ElementTree as ET
 
 import pytest
 
-from bench import programs_page
+from bench import programs, programs_page, runner
 from bench.programs_load import CALLS, Program, Run, WrongAnswerError, random_text
 
 ROOT = Path(__file__).resolve().parents[3]
@@ -59,6 +60,21 @@ def test_publishing_replaces_the_marked_sections_and_nothing_else(root):
     values = ET.parse(root / "docs/programs.svg").findall("{*}text[@class='value']")
     assert [value.text for value in values] == ["4.00"] * 8 + ["1.00"] * 8 + ["0.50"] * 16 + ["0.05"] * 8
     assert all(float(value.get("x")) > 0 for value in values)
+
+
+def test_a_kept_result_is_published_by_the_runner(root, monkeypatch):
+    """The page names the commit and the load of the run, not those of the moment."""
+    figures = _report()
+    result = {name: figures.pop(name) for name in ("commit", "load")} | {"benchmark": "bench.programs", "error": None}
+    result["machine"] = {name: figures.pop(name) for name in ("cpu", "cores", "memory_gib", "fsync_ms")}
+    result["machine"]["python"], result["load"] = "3.11", {"before": 0, "during": 0.01, "worst": 0.02}
+    result |= {"figures": figures, "ratios": {}, "verdicts": [], "publishable": True}
+    (root / "kept").write_text(json.dumps(result))
+    monkeypatch.setattr(programs, "ROOT", root)
+
+    assert runner.main(["programs", "--report", str(root / "kept"), "--publish"]) == 0
+    assert "**2.00 times the rate of etcd 3.7.1**" in (root / PAGES[0]).read_text()
+    assert "other programs used 0.01 cores. Commit abc1234." in (root / PAGES[1]).read_text()
 
 
 def test_nothing_is_published_without_all_rows_and_marks(root):
