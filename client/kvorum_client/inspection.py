@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from typing import TYPE_CHECKING, Any
 
+from kvorum_client.batches import operation
 from kvorum_client.errors import InvalidRequestError
 from kvorum_client.results import LeaseInfo, NodeStatus, node_status
 from kvorum_client.transaction import means_unknown_family
@@ -14,6 +15,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from kvorum_client.client import KvorumClient
+    from kvorum_client.transaction import Transaction
 
 
 class Inspector:
@@ -24,9 +26,9 @@ class Inspector:
         self.family = family
         self._caller = client._caller  # noqa: SLF001 - of this package
 
-    async def overview(self) -> tuple[NodeStatus, dict[str, Any]]:
-        """What the first endpoint says of itself; before 0.3.0 the second part is empty."""
-        endpoint, timeout_s = self.client.endpoints[0], self._caller.settings.status_timeout_s
+    async def overview(self, endpoint: str | None = None) -> tuple[NodeStatus, dict[str, Any]]:
+        """What a node says of itself, by default the first; before 0.3.0 the second part is empty."""
+        endpoint, timeout_s = endpoint or self.client.endpoints[0], self._caller.settings.status_timeout_s
         reply = await self._caller.call_node(endpoint, "getStatus", {"with_overview": True}, timeout_s)
         return node_status(endpoint, reply), json.loads(reply.overview or "{}")
 
@@ -34,6 +36,21 @@ class Inspector:
         """Whom a token belongs to. It is sent to the first endpoint as it is: the connection must be a private one."""
         endpoint, timeout_s = self.client.endpoints[0], self._caller.settings.timeout_s
         return str((await self._caller.call_node(endpoint, "authenticate", {"token": token}, timeout_s)).user)
+
+    async def judge(self, transaction: Transaction) -> None:
+        """
+        Raise what a node would say against the keys, sizes and times of a transaction's writes; nothing is written.
+
+        Nodes check those before the type of a later operation (contract section 3.1), and no node knows this one.
+        """
+        operations = [*transaction._operations, operation("", b"k", None, None)]  # noqa: SLF001 - of this package
+        try:
+            await self._caller.call(
+                "atomicCommit", {"read_version": 0, "operations": operations, "read_conflict_keys": []}
+            )
+        except InvalidRequestError as problem:
+            if problem.code != "INVALID_OPERATION":
+                raise
 
     async def _at(self, method: str, version: int, **fields: object) -> Any:
         """A reply; None if the family did not exist at that version."""

@@ -18,6 +18,9 @@ if TYPE_CHECKING:
 WAIT_MS: Final = 100
 """For a node that is behind the one that named a version."""
 
+UNKNOWN: Final = -1.0
+"""The time to live of a key that was deleted since, if the node cannot tell whether it had one, or a lease."""
+
 
 class Row(NamedTuple):
     """A key with its value and what it ends with."""
@@ -25,7 +28,13 @@ class Row(NamedTuple):
     key: bytes
     value: bytes
     ttl_s: float | None = math.inf
-    """Seconds that it has left; 0 if it has run out; None if it belongs to a lease."""
+    """Seconds that it has left; 0 if it has run out; None if it belongs to a lease; or `UNKNOWN`."""
+
+
+def _ttl_s(found: Any) -> float | None:
+    if found.ttl_ms is None:
+        return math.inf
+    return None if found.lease_id else UNKNOWN if found.ttl_ms < 0 else found.ttl_ms / 1000
 
 
 class Past:
@@ -36,8 +45,9 @@ class Past:
         self._range = {"begin_key": begin, "end_key": end, "column_family": family}
         self._family = family
         self._version = self._followed = version
-        self.gone = 0
-        """Keys of `pages` that were deleted since. History has no times to live, so they have none."""
+        self._expired: set[bytes] = set()
+        self.unknown = 0
+        """Rows of `pages` with `UNKNOWN`."""
 
     async def events(self, until: int) -> AsyncIterator[Any]:
         """The structs ``WatchEvent`` that were not given yet, up to a version at least."""
@@ -51,10 +61,8 @@ class Past:
                 yield event
 
     async def pages(self) -> AsyncIterator[list[Row]]:
-        """All rows in order. Each has the time to live that its key has when the page is read."""
+        """All rows in order. Each has what is left of its time to live when the page is read."""
         fields: dict[str, object] = {**self._range, "read_version": self._version, "limit": PAGE_KEYS}
-        lifetimes = {"column_family": self._family, "keys_only": True, "with_ttl": True, "consistency": "read_index"}
-        expired: set[bytes] = set()
         while True:
             try:
                 page = await self._call("snapshotGetRange", fields)
@@ -64,19 +72,34 @@ class Past:
                 raise
             if not page.key_values:
                 return
-            now = await self._call("getMany", {**lifetimes, "keys": [key for key, _ in page.key_values]})
-            if not all(found.found for found in now.results):
-                first = page.key_values[0].key
-                expired |= {
-                    each.key async for each in self.events(now.read_version) if each.expired and each.key >= first
-                }
-            rows = []
-            for (key, value), found in zip(page.key_values, now.results, strict=True):
-                ttl_s = math.inf if found.ttl_ms is None else None if found.lease_id else found.ttl_ms / 1000
-                rows.append(Row(key, value, 0 if not found.found and key in expired else ttl_s))
-                self.gone += not found.found and key not in expired
-                expired.discard(key)
-            yield rows
+            ttls = await self._ttls_then([key for key, _ in page.key_values])
+            if unknown := [key for key, ttl_s in ttls.items() if ttl_s == UNKNOWN]:
+                ttls |= await self._ttls_now(unknown)
+            self.unknown += sum(ttl_s == UNKNOWN for ttl_s in ttls.values())
+            yield [Row(key, value, ttls[key]) for key, value in page.key_values]
             if not page.has_more:
                 return
             fields["begin_key"] = page.next_key
+
+    async def _look_up(self, keys: list[bytes], **when: object) -> Any:
+        fields = {"keys": keys, "column_family": self._family, "keys_only": True, "with_ttl": True}
+        return await self._call("getMany", fields | when)
+
+    async def _ttls_then(self, keys: list[bytes]) -> dict[bytes, float | None]:
+        try:
+            reply = await self._look_up(keys, read_version=self._version)
+        except InvalidRequestError:  # a node of 0.3.0
+            return dict.fromkeys(keys, UNKNOWN)
+        return dict(zip(keys, map(_ttl_s, reply.results), strict=True))
+
+    async def _ttls_now(self, keys: list[bytes]) -> dict[bytes, float | None]:
+        """The nearest thing: what the keys end with now, and 0 for those that history has seen expire."""
+        now = await self._look_up(keys, consistency="read_index")
+        if not all(found.found for found in now.results):
+            self._expired |= {
+                each.key async for each in self.events(now.read_version) if each.expired and each.key >= keys[0]
+            }
+        return {
+            key: _ttl_s(found) if found.found else 0 if key in self._expired else UNKNOWN
+            for key, found in zip(keys, now.results, strict=True)
+        }

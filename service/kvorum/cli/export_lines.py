@@ -13,7 +13,7 @@ from typing import IO, TYPE_CHECKING, Any, Final, NoReturn
 
 from kvorum.core.limits import KEY_BYTES_CEILING
 from kvorum_client.database.codecs import JsonCodec
-from kvorum_client.past import Row
+from kvorum_client.past import UNKNOWN, Row
 from kvorum_client.tuples import pack, unpack
 
 if TYPE_CHECKING:
@@ -60,7 +60,7 @@ def last_line(keys: int) -> bytes:
 
 def line_of(key: bytes, value: bytes, ttl_s: float) -> bytes:
     """One key, without the prefix of its subspace, in the most readable form that gives the same bytes back."""
-    ttl = b"" if ttl_s == math.inf else b',"ttl":%r' % round(ttl_s, 3)
+    ttl = b"" if ttl_s == math.inf else b',"ttl":null' if ttl_s == UNKNOWN else b',"ttl":%r' % round(ttl_s, 3)
     return b"{%s,%s%s}\n" % (_shown_key(key), _shown_value(value), ttl)
 
 
@@ -199,7 +199,7 @@ def _row(fields: dict[str, Any]) -> Row:
     ttl = fields.get("ttl")
     if ttl is not None and (type(ttl) not in {int, float} or not 0 <= ttl <= TTL_S_MAX + 86_400):
         _refuse("ttl must be a number of seconds, from 0 to ten years")
-    return Row(key, value, math.inf if ttl is None else ttl)
+    return Row(key, value, ttl if ttl is not None else UNKNOWN if "ttl" in fields else math.inf)
 
 
 def _decoded(name: str, text: Any) -> bytes:

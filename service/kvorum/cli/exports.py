@@ -103,8 +103,12 @@ class Export:
                     f"history does not reach back to version {version} any more. Export from a backup: "
                     "kvorum export FILE --backup SOURCE --subspace NAME"
                 )
-        if past.gone:
-            note(f"{past.gone:,} of them have been deleted since; history keeps no times to live, so they have none")
+        if past.unknown:
+            note(
+                f"{past.unknown:,} of them have been deleted since, and the node cannot tell whether they had a lease "
+                'or a time to live. Their lines end with "ttl":null, and an import keeps them for ever: take out those '
+                "that must not stay, or export from a backup"
+            )
 
     def from_backup(self, backup: Backup, scratch: Path | None) -> None:
         """As it was saved."""
@@ -134,7 +138,7 @@ class Export:
                 yield first
                 for page, late_s in pages:
                     lines = [
-                        line_of(key[len(space.prefix) :], value, ttl_s and ttl_s + late_s)
+                        line_of(key[len(space.prefix) :], value, ttl_s + late_s if ttl_s > 0 else ttl_s)
                         for key, value, ttl_s in page
                         if ttl_s is not None
                     ]

@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 import sys
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 from kvorum.cli.export_lines import TTL_S_MAX, LineError, Reader
 from kvorum.cli.exports import PIPE, opened, span_of
 from kvorum.cli.output import OutputFormat, fail, note, print_json, usage_error
 from kvorum.cli.progress import progress
-from kvorum_client import InvalidRequestError, TooLargeError
+from kvorum_client import InvalidRequestError, TooLargeError, UnavailableError
+from kvorum_client.inspection import Inspector
+from kvorum_client.past import UNKNOWN
 
 if TYPE_CHECKING:
     import io
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
     from kvorum_client.database import AsyncDatabase
 
@@ -26,8 +29,48 @@ COMMIT_BYTES: Final = 512 * 1024
 
 TTL_S_MIN: Final = 0.1
 
-_Write = tuple[int, bytes, bytes, float | None, str | None]
-"""Line, key, value, time to live, family."""
+
+class _Write(NamedTuple):
+    line: int
+    key: bytes
+    """Without the prefix of the target."""
+    value: bytes
+    ttl_s: float | None
+    family: str | None
+
+
+def _size(write: _Write) -> int:
+    return len(write.key) + len(write.value)
+
+
+_MEASURES: Final[tuple[Callable[[_Write], float], ...]] = (
+    lambda write: len(write.key),
+    lambda write: -len(write.key),
+    lambda write: len(write.value),
+    _size,
+    lambda write: write.ttl_s or 0,
+    lambda write: -(write.ttl_s or math.inf),
+)
+"""What a cluster limits of one write."""
+
+
+class _Demands:
+    """What a file asks of its target: one that takes the extreme writes and the largest commit takes all."""
+
+    def __init__(self) -> None:
+        self.extremes: dict[str | None, list[_Write]] = {}
+        """By family, the greatest by each of `_MEASURES`."""
+        self.largest: list[_Write] = []
+        self._largest_bytes = self.bytes = 0
+
+    def add(self, commit: list[_Write]) -> None:
+        for family in {write.family for write in commit}:
+            writes = [*self.extremes.get(family, ()), *(write for write in commit if write.family == family)]
+            self.extremes[family] = [max(writes, key=measure) for measure in _MEASURES]
+        size = sum(map(_size, commit))
+        self.bytes += size
+        if size > self._largest_bytes:
+            self.largest, self._largest_bytes = commit, size
 
 
 def _must_not_be_above(target: str, origins: set[str]) -> None:
@@ -38,6 +81,18 @@ def _must_not_be_above(target: str, origins: set[str]) -> None:
                 f"this is an export of {origin}, and --replace would delete all of {target or 'the database'}: "
                 "name the subspace in the URL or with --subspace, or leave --replace out"
             )
+
+
+async def _must_have_room(db: AsyncDatabase, size: int) -> None:
+    """Deleted keys keep their space for as long as history has them, so a full store would stay without either."""
+    for endpoint in db.client.endpoints:
+        with contextlib.suppress(UnavailableError):
+            _, overview = await Inspector(db.client).overview(endpoint)
+            if (quota := overview.get("quota_bytes")) and overview["bytes"] + size > quota:
+                fail(
+                    f"the store has {overview['bytes']:,} bytes, and {size:,} more may not fit into its quota of "
+                    f"{quota:,}; nothing was deleted. Raise the quota, or leave --replace out"
+                )
 
 
 class Import:
@@ -53,7 +108,9 @@ class Import:
         self._family = family
         self._keep_expired = keep_expired
         self._persist = persist
-        self._written = self._expired = 0
+        self._written = self._expired = self._unknown = 0
+        self._families: set[str | None] = set()
+        """Of the lines that were read, also of those that have run out."""
         self._to_clear: set[str | None] = set()
         """Families that are cleared in the first commit: a cluster that takes no writes keeps its keys."""
         self._cleared = ""
@@ -66,16 +123,19 @@ class Import:
         if replace and not is_file:
             usage_error("--replace needs a file, which is checked before anything is deleted")
         try:
-            size, families, origins = self._check() if is_file else (None, set(), set())
+            demands = _Demands()
+            size, families, origins = self._check(demands) if is_file else (None, set(), set())
             if replace and not families:
                 fail(f"{self._name} holds no keys, so --replace would only delete; check the subspace of the export")
             with opened(self._url, self._subspace, must_exist=False) as (runner, db, target):
                 if replace:
                     _must_not_be_above(target, origins)
                     self._to_clear = families
+                    runner.run(_must_have_room(db, demands.bytes))
+                runner.run(self._rehearse(db, demands))
                 with self._open() as file, progress("importing", size) as advanced:
                     reader, done = Reader(file), 0
-                    for writes in self._commits(reader, db.space.prefix):
+                    for writes in self._commits(reader):
                         runner.run(self._commit(db, writes))
                         advanced(reader.characters - done, self._written)
                         done = reader.characters
@@ -87,6 +147,8 @@ class Import:
             if self._written or self._cleared:
                 note(f"{self._cleared}{self._written:,} keys were imported; the import can be repeated")
             raise
+        if self._unknown:
+            note(f'{self._unknown:,} keys with "ttl":null stay for ever; they may have had a lease or a time to live')
         if output is OutputFormat.JSON:
             print_json({"imported": self._written, "expired": self._expired})
         else:
@@ -96,56 +158,64 @@ class Import:
     def _open(self) -> io.BufferedReader:
         return cast("io.BufferedReader", sys.stdin.buffer) if self._file == PIPE else Path(self._file).open("rb")
 
-    def _check(self) -> tuple[int, set[str | None], set[str]]:
+    def _check(self, demands: _Demands) -> tuple[int, set[str | None], set[str]]:
         """Characters of the file, the families that it writes to, and the subspaces that it was taken from."""
-        families: set[str | None] = set()
         with self._open() as file, progress("checking", Path(self._file).stat().st_size) as advanced:
             reader, done = Reader(file), 0
-            for number, _ in enumerate(reader):
-                families.add(self._family or reader.family)
-                if not number % COMMIT_KEYS:
-                    advanced(reader.characters - done)
-                    done = reader.characters
-        return reader.characters, families, reader.subspaces
+            for writes in self._commits(reader):
+                demands.add(writes)
+                advanced(reader.characters - done)
+                done = reader.characters
+        return reader.characters, {*self._families}, reader.subspaces
 
-    def _commits(self, reader: Reader, prefix: bytes) -> Iterator[list[_Write]]:
+    def _commits(self, reader: Reader) -> Iterator[list[_Write]]:
         writes: list[_Write] = []
-        size = 0
+        size = self._expired = self._unknown = 0
         for key, value, ttl_s in reader:
-            if self._persist or ttl_s == math.inf:
+            self._families.add(family := self._family or reader.family)
+            if self._persist or ttl_s in {math.inf, UNKNOWN}:
                 left_s = None
+                self._unknown += ttl_s == UNKNOWN and not self._persist
             else:
                 passed_s = 0.0 if self._keep_expired or reader.time_s is None else max(0, time.time() - reader.time_s)
                 left_s = min(cast("float", ttl_s) - passed_s, TTL_S_MAX)
                 if left_s < TTL_S_MIN:
                     self._expired += 1
                     continue
-            writes.append((reader.number, prefix + key, value, left_s, self._family or reader.family))
-            size += len(prefix) + len(key) + len(value)
-            if len(writes) == COMMIT_KEYS or size >= COMMIT_BYTES:
+            if len(writes) == COMMIT_KEYS or (writes and size + len(key) + len(value) > COMMIT_BYTES):
                 yield writes
                 writes, size = [], 0
+            writes.append(_Write(reader.number, key, value, left_s, family))
+            size += len(key) + len(value)
         if writes:
             yield writes
 
-    async def _commit(self, db: AsyncDatabase, writes: list[_Write]) -> None:
+    async def _rehearse(self, db: AsyncDatabase, demands: _Demands) -> None:
+        """Have a node judge what is most likely to be above its limits, without writing it."""
+        for write in sorted({write for writes in demands.extremes.values() for write in writes}):
+            await self._commit(db, [write], dry=True)
+        if demands.largest:
+            await self._commit(db, demands.largest, dry=True)
+
+    async def _commit(self, db: AsyncDatabase, writes: list[_Write], *, dry: bool = False) -> None:
         """What the cluster refuses for its size or content is halved, until it passes or one line is left."""
         try:
-            async with db.client.transaction() as transaction:
-                for family in self._to_clear:
-                    transaction.clear_range(*span_of(db.space), family=family)
-                for _, key, value, ttl_s, family in writes:
-                    transaction.set(key, value, ttl_s=ttl_s, family=family)
+            transaction = db.client.transaction()
+            for family in () if dry else self._to_clear:
+                transaction.clear_range(*span_of(db.space), family=family)
+            for _, key, value, ttl_s, family in writes:
+                transaction.set(db.space.prefix + key, value, ttl_s=ttl_s, family=family)
+            await (Inspector(db.client).judge(transaction) if dry else transaction.commit())
         except (InvalidRequestError, TooLargeError) as problem:
             if not writes:
                 raise
             if len(writes) == 1:
-                msg = f"line {writes[0][0]}: {problem}"
+                msg = f"line {writes[0].line}: {problem}"
                 raise LineError(msg) from None
         else:
-            if self._to_clear:
+            if self._to_clear and not dry:
                 self._to_clear, self._cleared = set(), "the old keys are deleted, and "
-            self._written += len(writes)
+            self._written += 0 if dry else len(writes)
             return
-        await self._commit(db, writes[: len(writes) // 2])
-        await self._commit(db, writes[len(writes) // 2 :])
+        await self._commit(db, writes[: len(writes) // 2], dry=dry)
+        await self._commit(db, writes[len(writes) // 2 :], dry=dry)

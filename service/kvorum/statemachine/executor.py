@@ -36,6 +36,8 @@ from kvorum.statemachine.layout import (
     ROW_HEAD_BYTES,
     STATE_KEY,
     StateRow,
+    history_prefix_of_current,
+    history_version,
     pack_state,
     pack_u64,
     row_version,
@@ -123,7 +125,7 @@ class KvStoreExecutor:
         self._read_row = engine.get
         self._families = FamilyCatalogue.load(engine)
         self._sessions = Sessions(engine, self._journal_bounds)
-        self.lifetimes = Lifetimes(engine)
+        self.lifetimes = Lifetimes(engine, self._state.applied_index)
         """Leases, and keys with a deadline."""
         self.applied_index: Index = self._state.applied_index
         self._recent = RecentChanges(self.applied_index)
@@ -345,6 +347,22 @@ class KvStoreExecutor:
         if binding.kind == MutationKind.LEASED:
             return binding.number, self.lifetimes.leases[binding.number].ttl_ms
         return None, max(0, binding.number - self.lifetimes.clock_about(max(wall_ms, self.entry_time_ms)))
+
+    def time_left_at(self, family: bytes, key: bytes, version: Index, wall_ms: int) -> tuple[Index | None, int | None]:
+        """Do `time_left` for a key that existed at a readable version; the time is -1 if this node cannot tell."""
+        current_key = self._families.by_name[family].current + key
+        row = self._read_row(current_key)
+        if row is not None and row_version(row) <= version:
+            return self.time_left(family, key, wall_ms)
+        prefix, lifetimes = history_prefix_of_current(current_key), self.lifetimes
+        written, _ = next(iter(self._engine.iterate(prefix, prefix + pack_u64(version + 1), reverse=True)))
+        binding = lifetimes.past_binding(self._engine, current_key[1:], pack_u64(history_version(written)))
+        if binding is None:
+            return None, None if version >= lifetimes.former.since else -1
+        if binding.kind == MutationKind.LEASED:
+            lease = lifetimes.leases.get(binding.number)
+            return binding.number, 0 if lease is None else lease.ttl_ms
+        return None, max(0, binding.number - lifetimes.clock_about(max(wall_ms, self.entry_time_ms)))
 
     def family_exists_at(self, family: bytes, version: Index) -> bool:
         """Whether a family had been created at or before a version."""

@@ -33,6 +33,7 @@ from kvorum.core.expiry import CLOCK_AGE_MS, CLOCK_STEP_MS
 from kvorum.core.limits import KEY_TTL_MS_MAX, TTL_MS_MAX
 from kvorum.core.operations import BOUND_BYTES, MutationKind
 from kvorum.statemachine.ages import AGES_KEY, Ages
+from kvorum.statemachine.former import FormerRows
 from kvorum.statemachine.layout import (
     CURRENT,
     FAMILY_ID_BYTES,
@@ -191,7 +192,8 @@ def lease_index(view: View) -> Iterator[tuple[bytes, bytes]]:
 class Lifetimes:
     """What a store has of leases and deadlines, in memory; only a group that was written changes it."""
 
-    def __init__(self, view: View) -> None:
+    def __init__(self, view: View, applied_index: Index = 0) -> None:
+        self.former = FormerRows(applied_index)
         self.leases: dict[Index, Lease] = {
             _lease_id(key): Lease(*_LEASE.unpack_from(row)) for key, row in view.iterate(LEASE_PREFIX, LEASE_PREFIX_END)
         }
@@ -222,6 +224,19 @@ class Lifetimes:
         """What the leader's clock shows at a wall time; a wrong one misleads by no more than the log can be behind."""
         since_ms = wall_ms - self.clock_at_ms if self.clock_at_ms else 0
         return int(self.clock_ms) + min(max(since_ms, 0), CLOCK_AGE_MS + CLOCK_STEP_MS)
+
+    def past_binding(self, view: View, key: bytes, written: bytes) -> Binding | None:
+        """Like `binding_of`, for a write that is not the newest. A deadline that was replaced gives its successor."""
+        row = LEASE_OF_PREFIX + written + key
+        if (lease_id := view.get(row) or self.former.get(row)) is not None:
+            return Binding(MutationKind.LEASED, int.from_bytes(lease_id, "big"))
+        former = self.former.get(EXPIRES_PREFIX + key)
+        if former is not None and former[8:] >= written:
+            return Binding(AT_DEADLINE, int.from_bytes(former[:8], "big"))
+        deadline = view.get(EXPIRES_PREFIX + key)
+        if deadline is not None and (view.get(DEADLINE_PREFIX + deadline + key) or b"") >= written:
+            return Binding(AT_DEADLINE, int.from_bytes(deadline, "big"))
+        return None
 
     def due(self, view: View, clock_ms: int) -> bool:
         """Whether a key has a deadline at or before a time of the cluster's clock."""
@@ -427,7 +442,7 @@ class StagedLifetimes:
                 self._put_lease(binding.number, lease._replace(keys=lease.keys + 1), look)
                 self._add_long_bytes(binding.number, self._counted(len(key) - FAMILY_ID_BYTES))
             else:
-                self._drop_row(row, before)
+                self._retire_row(row, before)
             self._rows.put(row, version)
             if self.cluster_version >= RESULTS:
                 self._rows.put(*_lease_of(row, version))
@@ -473,6 +488,15 @@ class StagedLifetimes:
         if self.cluster_version >= RESULTS and row.startswith(LEASED_PREFIX):
             self._rows.put(_lease_of(row, version)[0], None)
 
+    def _retire_row(self, row: bytes, version: bytes) -> None:
+        """Do `_drop_row` for a write that is over, and remember what it ended with."""
+        self._drop_row(row, version)
+        if row.startswith(LEASED_PREFIX):
+            self._known.former.note(*_lease_of(row, version))
+        else:
+            deadline = row[len(DEADLINE_PREFIX) : _DEADLINE_KEY_AT]
+            self._known.former.note(EXPIRES_PREFIX + row[_DEADLINE_KEY_AT:], deadline + version)
+
     def index_leases(self) -> Generator[None, None, int]:
         """Let the keys that were bound before `RESULTS` know their lease; how many. Only the next group sees it."""
         count = 0
@@ -506,7 +530,7 @@ class StagedLifetimes:
             bound = self._still_bound([(row[_LEASED_KEY_AT:], version) for row, version in some])
             for row, version in some:
                 if row[_LEASED_KEY_AT:] not in bound:
-                    self._drop_row(row, version)
+                    self._retire_row(row, version)
                     self._add_long_bytes(lease_id, -self._counted(len(row) - _LEASED_KEY_AT - FAMILY_ID_BYTES))
                     free += 1
             yield
@@ -540,9 +564,9 @@ class StagedLifetimes:
         """Remove those of the next deadlines whose keys were deleted or written anew."""
         found = _slice(self._rows.iterate(max(self._looked_to, DEADLINE_PREFIX + begin), DEADLINE_PREFIX_END))
         bound = self._still_bound([(row[_DEADLINE_KEY_AT:], version) for row, version in found])
-        for row, _ in found:
+        for row, version in found:
             if row[_DEADLINE_KEY_AT:] not in bound:
-                self._rows.put(row, None)
+                self._retire_row(row, version)
                 self._rows.put(EXPIRES_PREFIX + row[_DEADLINE_KEY_AT:], None)
                 self._deadlines -= 1
                 self.ended_bytes += len(row)
@@ -581,7 +605,7 @@ class StagedLifetimes:
         for start in range(0, len(ending), SLICE_ROWS):
             some = ending[start : start + SLICE_ROWS]
             for row, _, bound_at in some:
-                self._drop_row(row, bound_at)
+                self._retire_row(row, bound_at)
                 self.ended_bytes += len(row)
             for key in self._still_bound([(key, bound_at) for _, key, bound_at in some]):
                 family, name = key[:FAMILY_ID_BYTES], key[FAMILY_ID_BYTES:]

@@ -522,6 +522,7 @@ class ApplyGroup:
         self._sessions.adopt()
         if self._lifetimes is not None:
             self._lifetimes.adopt()
+            self._known_lifetimes.former.trim(applied_index)
         self._recent.adopt(changes, applied_index)
         if self._staged_clears:
             self._clears.adopt(self._staged_clears)

@@ -16,6 +16,7 @@ from hypothesis import strategies as st
 import kvorum
 from kvorum.cli.export_lines import LineError, Reader, line_of
 from kvorum_client.database.codecs import JsonCodec
+from kvorum_client.past import UNKNOWN
 from kvorum_client.tuples import pack
 from tests.process.harness import kvorum as command
 
@@ -54,7 +55,7 @@ values = st.recursive(
 @given(
     st.binary() | st.lists(st.text() | st.integers(-(2**70), 2**70) | st.booleans() | st.none()).map(tuple).map(pack),
     st.binary() | st.text().map(str.encode) | values.map(JsonCodec().encode) | values.map(json.dumps).map(str.encode),
-    st.sampled_from([math.inf, 0, 0.25, 3e8]),
+    st.sampled_from([math.inf, UNKNOWN, 0, 0.25, 3e8]),
 )
 def test_line_gives_the_same_bytes_back(key, value, ttl_s):
     """Whichever form it chooses."""
@@ -118,7 +119,6 @@ async def test_one_application_gets_its_keys_back(make_cluster, tmp_path):
         saved = done("export", tmp_path / "saved", "--backup", tmp_path / "backup", "--subspace", "shop")
         assert "2,505 keys" in saved.stderr
         assert "1 that belong to leases" in saved.stderr
-        shop.delete("worker")
         shop.clear()
         shop.set("wrong", 1)
         other.set("k", 2)
@@ -126,9 +126,10 @@ async def test_one_application_gets_its_keys_back(make_cluster, tmp_path):
         listed = done("export", "--url", f"{url}/shop", "--list-versions").stdout.splitlines()
         (version,) = (line.split()[1] for line in listed if "1 clear" in line)
         past = done("export", tmp_path / "past", "--url", f"{url}/shop", "--version", version)
-        assert "2,504 of them have been deleted since" in past.stderr
+        assert ("1 that belong to leases" in past.stderr, "cannot tell" in past.stderr) == (True, False)
         assert done("import", tmp_path / "past", "--url", f"{url}/shop").stdout == "imported 2,505 keys\n"
         assert shop.remove("wrong")
+        assert 600 < shop.ttl(("session", "ana")) <= 1001
         assert everything(shop) == before
 
         shop.set("wrong", 1)
@@ -201,3 +202,49 @@ def test_bad_file_changes_nothing(tmp_path):
         assert dict(db.items()) == {"a": 3, "b": 2, "c": 4}
         file.write_text(CLEAN + json.dumps({"key": "k" * 20_000, "value": 1}))
         assert "line 3: INVALID_KEY" in command("import", str(file), "--url", url).stderr
+        assert dict(db.items()) == {"a": 3, "b": 2, "c": 4}
+
+
+async def test_replace_deletes_nothing_if_the_file_is_above_a_limit_of_the_target(make_cluster, tmp_path):
+    """Whichever limit, and however late in the file. What is just within them is imported."""
+    limits = "max_key_bytes = 100\nmax_value_bytes = 1000\nmax_transaction_bytes = 1050\nmax_transaction_operations = 5"
+    cluster = make_cluster(1, f"[limits]\n{limits}\n[quota]\nsoft_limit_bytes = 2_000_000")
+    cluster.start()
+    url, file = f"kvorum://{(await cluster.ready()).endpoint}/shop", tmp_path / "export"
+
+    def replace(*lines):
+        file.write_text("".join(json.dumps(line) + "\n" for line in lines))
+        return command("import", str(file), "--url", url, "--replace")
+
+    good = [{"key": number, "value": 1} for number in range(1001)]
+    long, large = {"key": "k" * 92, "text": ""}, {"key": "a", "text": "x" * 1000}
+    header = {"kvorum_export": 1, "time": "2026-01-01", "subspace": "shop", "family": "f" * 256}
+    with kvorum.connect(url) as db:
+        db.set("old", 1)
+        for lines, said in (
+            ([long | {"key": "k" * 93}], "line 1002: INVALID_KEY"),
+            ([large | {"text": "x" * 1001}], "line 1002: TOO_LARGE"),
+            ([long, large, {"key": "k" * 80, "text": "x" * 990}], "line 1004: TOO_LARGE"),
+            ([header, long, {"kvorum_end": 1}], "line 1003"),
+            ([large] * 2001, "quota"),
+        ):
+            refused = replace(*good, *lines)
+            assert (refused.returncode, said in refused.stderr) == (1, True), refused.stderr
+            assert [*db.keys()] == ["old"]
+        assert replace(*good[:20], long, large).stdout == "imported 22 keys\n"
+        assert db.count() == 22
+
+
+def test_export_says_which_lifetimes_a_restarted_node_cannot_tell(tmp_path):
+    """Their lines are marked, and the import keeps them, since most keys have none."""
+    file, url = tmp_path / "export", f"file:{tmp_path}/db"
+    with kvorum.connect(url) as db:
+        db.set_many({"deleted": 1, "kept": 2})
+        with db.watch() as changes:
+            version = changes.version
+        db.delete("deleted")
+    assert "1 of them have been deleted since" in done("export", file, "--url", url, "--version", version).stderr
+    assert file.read_text().splitlines()[1:3] == ['{"key":"deleted","value":1,"ttl":null}', '{"key":"kept","value":2}']
+    assert '1 keys with "ttl":null' in done("import", file, "--url", url).stderr
+    with kvorum.connect(url) as db:
+        assert db.ttl("deleted") == math.inf

@@ -83,8 +83,6 @@ class GetManyCall(ReadCall):
         self.version: Index | None = optional_int(fields["read_version"])
         self.keys_only, self.with_ttl = fields["keys_only"] is True, fields["with_ttl"] is True
         if self.with_ttl:
-            if self.version is not None:
-                refuse(ErrorCode.INVALID_ARGUMENT, "with_ttl and read_version exclude each other: a TTL has no past")
             check_cluster_version(edge.state.cluster_version, RESULTS, "reading a time to live")
         if fields["keys"] is OVERSIZED:
             refuse(ErrorCode.TOO_LARGE, f"more than {GET_MANY_KEYS_MAX} keys; ask for the others at the read_version")
@@ -128,7 +126,7 @@ class GetManyCall(ReadCall):
                 break
             found: Fields = {"found": True, "value": None if self.keys_only else value}
             if self.with_ttl:
-                found["lease_id"], found["ttl_ms"] = state.time_left(family, key, int(edge.wall() * 1000))
+                found["lease_id"], found["ttl_ms"] = state.time_left_at(family, key, version, int(edge.wall() * 1000))
             results.append(payload("Found", found))
         fields = {"results": results, "success": True, "read_version": version}
         self.finish(encode_reply(self.method.name, self.seqid, fields))

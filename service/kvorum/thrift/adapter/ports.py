@@ -94,8 +94,8 @@ class AppliedState(Protocol):
         """Value at a readable version; without ``whole`` it may be empty instead."""
         ...
 
-    def time_left(self, family: bytes, key: bytes, wall_ms: int) -> tuple[Index | None, int | None]:
-        """Lease and time to live of a key that exists."""
+    def time_left_at(self, family: bytes, key: bytes, version: Index, wall_ms: int) -> tuple[Index | None, int | None]:
+        """Lease and time to live of a key that existed at a readable version."""
         ...
 
     def family_exists_at(self, family: bytes, version: Index) -> bool:

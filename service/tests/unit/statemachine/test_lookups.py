@@ -13,7 +13,7 @@ from kvorum.core.expiry import CLOCK_STEP_MS, Expiry
 from kvorum.core.limits import INCREMENTS_MAX, KEY_TTL_MS_MAX, TTL_MS_MAX
 from kvorum.core.operations import Applied, AtomicCommit, GrantLease, Mutation, RevokeLease, bound
 from kvorum.core.operations import MutationKind as Kind
-from kvorum.statemachine import counters
+from kvorum.statemachine import counters, former
 from kvorum.statemachine.expiry import LEASE_OF_PREFIX, LEASE_OF_PREFIX_END, LEASED_PREFIX, LEASED_PREFIX_END
 from kvorum.statemachine.journal import JournalBounds
 from kvorum_client import counters as client_counters
@@ -233,3 +233,34 @@ def test_other_values_are_no_counters(value):
     assert counters.incremented(stored, packed(1)).code == "NOT_A_COUNTER"
     with pytest.raises(client_counters.NotACounterError):
         client_counters.incremented(stored, packed(1))
+
+
+def test_past_writes_tell_what_they_ended_with_or_that_it_is_unknown(store, monkeypatch):
+    """While their rows are in the store, after those have gone, and after the node has forgotten them."""
+    keys = [b"plain", b"freed", b"leased", b"renewed", b"timed", b"refreshed"]
+
+    def then():
+        return [store.executor.time_left_at(b"", key, version, NOW_MS) for key in keys]
+
+    store.group(store.RISE, Expiry(0))
+    store.one(GrantLease(9000))
+    lease = store.executor.applied_index
+    store.group(*(bound(store.set(key, b"v"), lease_id=lease) for key in (b"leased", b"renewed")))
+    store.group(*(bound(store.set(key, b"v"), ttl_ms=5000) for key in (b"freed", b"timed", b"refreshed")))
+    store.group(store.set(b"plain", b"v"), store.set(b"freed", b"v"))
+    version = store.executor.applied_index
+    store.group(*(bound(store.set(key, b"w"), lease_id=lease) for key in (b"renewed", b"plain")))
+    store.one(bound(store.set(b"refreshed", b"w"), ttl_ms=7000))
+    store.one(commit(Mutation(Kind.CLEAR_RANGE, b"", b"a", b"z")))
+    assert then() == [(None, None)] * 2 + [(lease, 9000)] * 2 + [(None, 5000), (None, 7000)]
+    store.group(RevokeLease(lease), Expiry(6000, tidy_from=b""))
+    assert store.executor.lifetimes.deadlines == 0
+    assert then() == [(None, None)] * 2 + [(lease, 0)] * 2 + [(None, 0), (None, 1000)]
+
+    monkeypatch.setattr(former, "GENERATION_BYTES", 0)
+    store.one(Expiry(6000))
+    assert then()[2] == (lease, 0)
+    store.one(Expiry(6000))
+    assert then() == [(None, -1)] * 6
+    store.reopen()
+    assert then() == [(None, -1)] * 6

@@ -70,7 +70,6 @@ async def test_bad_arguments_are_refused(edge, line):
         ({"keys": [b"k"] * (GET_MANY_KEYS_MAX + 1)}, "TOO_LARGE"),
         ({"keys": [b"k", b""]}, "INVALID_KEY"),
         ({"keys": [b"k"], "read_version": -1}, "INVALID_ARGUMENT"),
-        ({"keys": [b"k"], "read_version": 1, "with_ttl": True}, "INVALID_ARGUMENT"),
     ):
         assert (await line.call("getMany", **fields)).error_code == code
     assert not edge.routing.proposed
