@@ -1,7 +1,8 @@
 """
 What a node tells a console about itself: checks, sizes, and its traffic of the last five minutes.
 
-Anybody who reaches the client port may ask, also without a quorum. So it names no key, user or file.
+Anybody who reaches the client port may ask, also without a quorum. So it names no key, user or file, and on a closed
+cluster only those who have logged in get sizes and traffic.
 """
 
 from __future__ import annotations
@@ -50,7 +51,8 @@ class Overview:
         self._samples: deque[tuple[float | None, ...]] = deque(maxlen=SAMPLES)
         """Commits, requests and failures a second; median and 99th percentile in milliseconds. The newest last."""
         self._totals, self._sampled_at = self._count(), consensus.clock()
-        self._text, self._written_at = "", -math.inf
+        self._texts: dict[bool, tuple[str, float]] = {}
+        """With and without figures, and when each was written."""
 
     def _count(self) -> list[int]:
         """Commits, requests, failures, and then the buckets of latency."""
@@ -75,28 +77,30 @@ class Overview:
         sample = (*rates, _percentile_ms(bounds, new[3:], 0.5), _percentile_ms(bounds, new[3:], 0.99))
         self._samples.extend([sample] * min(steps, SAMPLES))
 
-    def text(self) -> str:
-        """All of it as JSON."""
+    def text(self, with_figures: bool) -> str:  # noqa: FBT001 - a callback
+        """All of it as JSON; without figures, it has neither sizes nor traffic."""
         now = self._consensus.clock()
-        if now - self._written_at >= KEPT_S:
-            self._text, self._written_at = json.dumps(self._fields(), separators=(",", ":")), now
-        return self._text
+        text, written_at = self._texts.get(with_figures, ("", -math.inf))
+        if now - written_at >= KEPT_S:
+            text = json.dumps(self._fields(with_figures=with_figures), separators=(",", ":"))
+            self._texts[with_figures] = text, now
+        return text
 
-    def _fields(self) -> dict[str, Any]:
+    def _fields(self, *, with_figures: bool) -> dict[str, Any]:
         status = dict(self._status())
         access, backup = status.get("access", {}), status["last_backup"]
         if "restore" in status and "waits_for" in status:  # the rest names a file or a bucket
             status["waits_for"] = status["waits_for"].partition(": ")[0]
+        of_backup = ("time_ms", "bytes") if with_figures else ("time_ms",)
         return {
             **{name: status[name] for name in _FROM_STATUS if name in status},
-            **self._sizes(),
+            **({**self._sizes(), "traffic": list(self._samples)} if with_figures else {}),
             "closed": access.get("closed", self._edge.state.access.closed),
             "closed_wanted": access.get("closed_wanted", False),
             "access_problems": len(access.get("problems", ())),
-            "last_backup": backup and {"time_ms": backup["time_ms"], "bytes": backup["bytes"]},
+            "last_backup": backup and {name: backup[name] for name in of_backup},
             "applied": {node: report.applied_index for node, report in self._consensus.contacts.reports.items()},
             "step_s": STEP_S,
-            "traffic": list(self._samples),
         }
 
 

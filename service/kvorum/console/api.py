@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 import structlog
 
 from kvorum.console import coordination, edits, history, keys
-from kvorum.console.cluster import ClusterView
+from kvorum.console.cluster import ClusterViews
 from kvorum.console.question import Question
 from kvorum.console.source import BUSY, RefusedError
 from kvorum_client.errors import (
@@ -71,13 +71,13 @@ class Api:
 
     def __init__(self, source: Source) -> None:
         self._source = source
-        self._cluster = ClusterView(source)
+        self._cluster = ClusterViews(source)
         self._running = asyncio.Semaphore(RUNNING_MAX)
 
     async def answer(self, name: str, arguments: dict[str, Any], visitor: Visitor) -> dict[str, Any]:
         """Answer a request that the source has admitted; raises RefusedError."""
         if name == "cluster":
-            return await self._cluster.current()
+            return await self._cluster.current(visitor)
         function = READS.get(name) or WRITES.get(name)
         if function is None:
             raise RefusedError("invalid", "The console has no such request; reload the page.")

@@ -1,24 +1,27 @@
 """
-The state of the cluster, put together from what each member says of itself. None of it needs a quorum or a right.
+The state of the cluster, put together from what each member says of itself. None of it needs a quorum.
 
+Sizes and traffic of a closed cluster need a login, and members judge that by the visitor's token.
 The last answer of a member that falls silent is kept, with its age.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import math
 import time
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvorum.console.problems import problems
+from kvorum.console.source import STRANGER, RefusedError
 from kvorum_client import KvorumError
 from kvorum_client.inspection import Inspector
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
-    from kvorum.console.source import Source
+    from kvorum.console.source import Source, Visitor
     from kvorum_client import KvorumClient, NodeStatus
     from kvorum_client.results import Member
 
@@ -26,6 +29,8 @@ KEPT_S: Final = 1.9
 """All who look within this time get the same answer. A page asks every two seconds."""
 SILENT_MS: Final = 3000
 SAMPLES: Final = 150
+VIEWS_MAX: Final = 8
+"""Of visitors who have logged in; another one replaces the least recently used."""
 
 _OF_THE_CLUSTER: Final = ("bytes", "quota_bytes", "closed", "closed_wanted", "access_problems", "last_backup")
 
@@ -38,18 +43,52 @@ class Answer(NamedTuple):
     at: float
 
     @property
+    def withholds(self) -> bool:
+        """Whether it gives sizes and traffic only after a login."""
+        return bool(self.overview) and "traffic" not in self.overview
+
+    @property
     def advice(self) -> str | None:
         """Why it takes no part, if it knows."""
         awaited = self.overview.get("waits_for")
         return self.overview.get("advice") or (awaited and f"it waits for {awaited}")
 
 
-class ClusterView:
-    """See the module text."""
+class ClusterViews:
+    """One view for each login, and one for everybody else."""
 
     def __init__(self, source: Source) -> None:
         self._source = source
-        self._clients: dict[str, KvorumClient] = {}
+        self._public = ClusterView(source, STRANGER)
+        self._views: dict[Visitor, ClusterView] = {}
+
+    async def current(self, visitor: Visitor) -> dict[str, Any]:
+        """For the page. A token that does not count gets what everybody gets."""
+        if not (visitor.token and self._source.has_login):
+            return await self._public.current()
+        try:
+            await self._source.session(visitor)
+        except (RefusedError, KvorumError):
+            return await self._public.current()
+        view = self._views[visitor] = self._views.pop(visitor, None) or ClusterView(self._source, visitor)
+        current = await view.current()
+        if len(self._views) > VIEWS_MAX:
+            await self._views.pop(next(iter(self._views))).close()
+        return current
+
+    async def close(self) -> None:
+        """Close all clients."""
+        for view in (self._public, *self._views.values()):
+            await view.close()
+
+
+class ClusterView:
+    """The cluster as one visitor may see it."""
+
+    def __init__(self, source: Source, visitor: Visitor) -> None:
+        self._source = source
+        self._visitor = visitor
+        self._clients: dict[tuple[str, Visitor], KvorumClient] = {}
         self._answers: dict[int, Answer] = {}
         self._best: Answer | None = None
         """Of the node that knew most when one answered last."""
@@ -68,15 +107,23 @@ class ClusterView:
                 self._viewed_at = time.monotonic()
         return self._view
 
+    async def _overview(self, endpoint: str, visitor: Visitor) -> Answer:
+        client = self._clients.get((endpoint, visitor)) or self._source.status_client(endpoint, visitor)
+        self._clients[endpoint, visitor] = client
+        return Answer(*await Inspector(client).overview(), time.monotonic())
+
     async def _ask(self, endpoints: Iterable[str]) -> list[Answer]:
         async def ask(endpoint: str) -> Answer | None:
             try:
-                client = self._clients.get(endpoint) or self._source.status_client(endpoint)
-                self._clients[endpoint] = client
-                return Answer(*await Inspector(client).overview(), time.monotonic())
+                answer = await self._overview(endpoint, STRANGER)
             except (KvorumError, ValueError) as problem:
                 self._flaw = str(problem)
                 return None
+            if self._visitor.token and answer.withholds:
+                # A member that does not know the token, or cannot be given it, has still said how it is.
+                with contextlib.suppress(KvorumError):
+                    return await self._overview(endpoint, self._visitor)
+            return answer
 
         return [answer for answer in await asyncio.gather(*map(ask, endpoints)) if answer is not None]
 
@@ -91,8 +138,8 @@ class ClusterView:
             there = {answer.status.node_id for answer in first}
             others = {each.kv_endpoint for each in leading.status.members if each.node_id not in there} - set(given)
             answers += await self._ask(others - self._others)
-            for endpoint in self._clients.keys() - others - set(given):
-                await self._clients.pop(endpoint).close()
+            for gone in [each for each in self._clients if each[0] not in {*others, *given}]:
+                await self._clients.pop(gone).close()
             self._others = others
             # Behind a tunnel, the address of a member may lead to another cluster. Old and empty nodes name none.
             if ours := leading.status.cluster_id:
@@ -109,6 +156,9 @@ class ClusterView:
             listed = {member.node_id for member in status.members}
             self._answers = {node: answer for node, answer in self._answers.items() if node in listed | fresh}
             view |= {name: overview.get(name) for name in (*_OF_THE_CLUSTER, "algorithm", "engine", "step_s")}
+            if self._best.withholds:  # without TLS, the token reaches no other machine
+                told = next((each.overview for each in self._answers.values() if "bytes" in each.overview), overview)
+                view |= {name: told.get(name) for name in ("bytes", "quota_bytes", "last_backup")}
             view |= {
                 "age_s": 0 if fresh else time.monotonic() - at,
                 "cluster_id": status.cluster_id,
@@ -124,6 +174,15 @@ class ClusterView:
                 "now_ms": time.time() * 1000,
             }
         login = bool(view.get("closed")) and self._source.has_login
+        if self._source.has_login:
+            is_hidden = login and not self._visitor.token
+        else:
+            is_hidden = self._best is not None and self._best.withholds
+        if is_hidden:  # members of 0.3.0 tell them to anybody, and an answer may be from before the cluster was closed
+            backup = view["last_backup"] and {"time_ms": view["last_backup"]["time_ms"]}
+            members = [member | {"bytes": None} for member in view["members"]]
+            view |= {"bytes": None, "quota_bytes": None, "last_backup": backup, "members": members, "traffic": []}
+        view["figures_hidden"] = is_hidden
         return view | {"login": login, "silent": not fresh, "problems": problems(view, None if fresh else self._flaw)}
 
     def _member(self, member: Member, best: Answer, fresh: set[int]) -> dict[str, Any]:
@@ -149,7 +208,7 @@ class ClusterView:
         if answer is not None:
             status, overview, _ = answer
             row |= {"role": status.role, "release": status.server_version, "uptime_s": status.uptime_seconds}
-            row |= {"bytes": overview.get("bytes"), "advice": answer.advice}
+            row |= {"bytes": overview.get("bytes"), "advice": answer.advice, "withholds": answer.withholds}
         return row
 
     def _traffic(self) -> list[list[float | None] | None]:

@@ -30,6 +30,8 @@ QUEUES_MAX: Final = 50
 LETTERS_MAX: Final = 20
 SEARCHED_FOLDERS: Final = 60
 """Subspaces in which queues are looked for, the upper ones first."""
+SEARCHED_NAMES: Final = 200
+"""Of each of them, plain keys included."""
 
 _KINDS: Final = {
     LOCK.end_of_name: "lock",
@@ -102,9 +104,12 @@ async def find_queues(question: Question) -> dict[str, Any]:
     async def below(folder: tree.Folder, limit: int) -> list[tree.Step]:
         nonlocal is_complete
         named = folder.prefix + b"\x02", folder.prefix + b"\x03"
-        steps = await tree.children(question.inspector, folder, tree.within(spans, *named), version, limit + 1)
-        is_complete &= len(steps) <= limit
-        return [step for step in steps[:limit] if step.is_folder and step.type == "str"]
+        steps = await tree.children(
+            question.inspector, folder, tree.within(spans, *named), version, SEARCHED_NAMES + 1, limit + 1
+        )
+        folders = [step for step in steps if step.is_folder]
+        is_complete &= len(steps) <= SEARCHED_NAMES and len(folders) <= limit
+        return [step for step in folders[:limit] if step.type == "str"]
 
     for folder in waiting:
         home = tree.Folder(Subspace(prefix=folder.prefix).pack(QUEUES))

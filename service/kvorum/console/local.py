@@ -62,7 +62,7 @@ class LocalSource:
         """Those of the URL."""
         return self._client.endpoints
 
-    def status_client(self, endpoint: str) -> KvorumClient:
+    def status_client(self, endpoint: str, visitor: Visitor) -> KvorumClient:  # noqa: ARG002 - the URL's rights
         """See `Source`."""
         if self.is_embedded:
             return self._client

@@ -73,9 +73,9 @@ class NodeSource:
         """This node."""
         return (f"{OWN}:1",)
 
-    def status_client(self, endpoint: str) -> KvorumClient:
+    def status_client(self, endpoint: str, visitor: Visitor) -> KvorumClient:
         """See `Source`."""
-        return self._client(Visitor("console", ""), endpoint)
+        return self._client(visitor, endpoint)
 
     def _client(self, visitor: Visitor, endpoint: str = f"{OWN}:1") -> KvorumClient:
         from kvorum_client import KvorumClient, Token  # noqa: PLC0415 - only when somebody looks

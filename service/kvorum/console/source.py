@@ -38,6 +38,10 @@ class Visitor(NamedTuple):
         return f"Visitor({self.address})"
 
 
+STRANGER: Final = Visitor("console", "")
+"""Stands for all who have not logged in."""
+
+
 class Session(NamedTuple):
     """A visitor who may ask for data."""
 
@@ -63,8 +67,8 @@ class Source(Protocol):
     def endpoints(self) -> tuple[str, ...]:
         """Where to ask first about the cluster."""
 
-    def status_client(self, endpoint: str) -> KvorumClient:
-        """A new client of one node."""
+    def status_client(self, endpoint: str, visitor: Visitor) -> KvorumClient:
+        """A new client of one node, with the visitor's rights as far as they can be shown there."""
 
     async def session(self, visitor: Visitor) -> Session:
         """The client that has the visitor's rights."""

@@ -6,6 +6,7 @@ A folder is a range of keys, so that a listing can skip it, however many it hold
 
 from __future__ import annotations
 
+import math
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from uuid import UUID
 
@@ -139,13 +140,17 @@ def within(spans: Sequence[Span], begin: bytes, end: bytes | None = None) -> lis
     return [(low, high) for low, high in parts if low < high]
 
 
-async def children(inspector: Inspector, folder: Folder, spans: Sequence[Span], version: int, limit: int) -> list[Step]:
+async def children(
+    inspector: Inspector, folder: Folder, spans: Sequence[Span], version: int, limit: int, folders_max: float = math.inf
+) -> list[Step]:
     """The first keys and folders in these parts of a folder: at most one request for each, however large it is."""
     found: list[Step] = []
     position, batch = b"", 4
     for begin, end in spans:
         position, has_more = max(position, begin), True
-        while has_more and position < end and len(found) < limit:
+        while (
+            has_more and position < end and len(found) < limit and sum(step.is_folder for step in found) < folders_max
+        ):
             keys, has_more = await inspector.keys(position, end, version, batch)
             before = len(found)
             for key in keys:

@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from aiohttp import web
 
-from kvorum.console.source import BUSY, RefusedError, Visitor
+from kvorum.console.source import BUSY, STRANGER, RefusedError, Visitor
 
 if TYPE_CHECKING:
     from kvorum.console.api import Api
@@ -89,6 +89,11 @@ class _Routes:
         try:
             arguments = await _arguments(request)  # first: a slow sender takes no place, and is judged as of now
             self._source.admit(request, visitor, for_data=name != "cluster")
+            if name == "cluster":
+                try:
+                    self._source.admit(request, visitor, for_data=True)
+                except RefusedError:  # where nobody may log in, a token counts for nothing
+                    visitor = STRANGER
             body = await self._pass_on(name, arguments, visitor)
         except RefusedError as refusal:
             body = json.dumps({"error": refusal.fields})

@@ -43,10 +43,10 @@ async def test_leader_paused_and_quorum_lost(make_cluster, monkeypatch) -> None:
     near, far = await cluster.followers()
     real = LocalSource.status_client
 
-    def only_near(source, endpoint):
+    def only_near(source, endpoint, visitor):
         if endpoint != near.endpoint:
             raise kvorum.UnavailableError(endpoint)
-        return real(source, endpoint)
+        return real(source, endpoint, visitor)
 
     monkeypatch.setattr(LocalSource, "status_client", only_near)
     async with console(f"kvorum://{near.endpoint}") as forwarded:

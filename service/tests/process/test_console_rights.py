@@ -10,6 +10,8 @@ import pytest
 
 import kvorum
 from kvorum.console import api, web
+from kvorum_client import KvorumClient, Token
+from kvorum_client.inspection import Inspector
 from kvorum_client.recipes.jobs import QUEUES
 from kvorum_client.recipes.queue import AsyncQueue
 from tests.process.certificates import Authority
@@ -188,3 +190,31 @@ async def test_follower_with_tls_redirects_and_a_service_account(make_cluster, t
     refused = asyncio.create_task(page.code("key", key=key("shop", "new")))
     await page.problems("KvorumInsufficientMembers", "KvorumMembersDown")
     assert await refused == "unavailable"
+
+
+async def test_sizes_and_traffic_of_a_closed_cluster_need_a_login(make_cluster) -> None:
+    """On the client port and in the console, also without a quorum; and what was seen while it was open is gone."""
+    cluster, node = await started(make_cluster, nodes=3)
+
+    def figures(view):
+        sizes = [member.get("bytes") is not None for member in view["members"]]
+        return sizes, view["bytes"] is not None, any(view["traffic"])
+
+    async def told(token):
+        async with KvorumClient([node.endpoint], token=Token(token)) as client:
+            _, overview = await Inspector(client).overview()
+        assert overview["checks"]
+        return overview.keys() & {"bytes", "quota_bytes", "traffic"}
+
+    shown, hidden, stranger = ([True] * 3, True, True), ([False] * 3, False, False), Page.of(node)
+    await stranger.until("cluster", lambda view: view["members"] and figures(view) == shown)
+    token = await user(node, "ana", "read shop")
+    await command(node, "access", "close")
+    first, second = (each for each in cluster.nodes if each is not node)
+    await Page.of(node, token).until("cluster", lambda view: view["closed"] and figures(view) == shown)
+    assert figures(await Page.of(node, "wrong").until("cluster", lambda view: view["closed"])) == hidden
+    first.kill()
+    second.kill()
+    for page, expected in ((Page.of(node, token), shown), (stranger, hidden)):
+        assert figures(await page.problems("KvorumInsufficientMembers", "KvorumMembersDown")) == expected
+    assert (await told(""), await told(token)) == (set(), {"bytes", "quota_bytes", "traffic"})

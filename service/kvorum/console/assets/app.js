@@ -45,7 +45,7 @@ function enter(token) {
   setToken(token);
   state.editing = false;
   state.editors.clear();
-  state.cluster.error && state.cluster.load();
+  state.cluster.load();
   if (shown.section) open();
   else location.hash = link("keys");
 }

@@ -26,7 +26,7 @@ export function clusterView() {
       banner(problem.level, problem.text, " ", h("a", { href: link("runbooks", { alert: problem.runbook }) }, "Runbook")))),
     view.members.length > 0 && h("div.stack", { class: view.silent && "stale" },
       view.silent && !state.cluster.error && banner("warning", `What you see is stale: ${duration(view.age_s)} old.`),
-      tiles(view), charts(view, pointer), members(view)),
+      tiles(view), view.figures_hidden ? hidden(view) : charts(view, pointer), members(view)),
   ];
   const title = () => (state.cluster.data?.embedded ? "Database" : "Cluster");
   return { draw: () => [heading(title(), about(state.cluster.data)), loaded(state.cluster, draw)] };
@@ -52,11 +52,14 @@ function tiles(view) {
     tile("Store", bytes(view.bytes), quota ? [share, `of ${bytes(quota)}`] : view.bytes != null && "without the log", stale),
     !view.embedded && tile("Access", { true: "Closed", false: "Open" }[view.closed] ?? "–",
       { true: "rights are enforced", false: "no login needed" }[view.closed], stale),
-    !view.embedded && tile("Last backup", backup ? `${age} ago` : "None", backup ? bytes(backup.bytes) : "that the nodes know of", stale));
+    !view.embedded && tile("Last backup", backup ? `${age} ago` : "None", backup ? backup.bytes != null && bytes(backup.bytes) : "that the nodes know of", stale));
 }
 
+const hidden = (view) =>
+  h("p.muted", "This cluster is closed. Its sizes and traffic need a login", view.login ? "." : ": put a token into the URL of kvorum console.");
+
 function charts(view, pointer) {
-  const missing = view.members.filter((member) => member.stale).map((member) => `node ${member.id}`);
+  const missing = view.members.filter((member) => member.stale || member.withholds).map((member) => `node ${member.id}`);
   return h("div.stack.close",
     h("div.charts",
       chart(view, pointer, "Commits", "/s", [[COMMITS, "first", ""]]),
@@ -123,5 +126,7 @@ function members(view) {
     ],
   });
   return card("Members", null,
-    table(["Member.title", "Role", "Health", "Entries behind.num", "Size.num", "Release.num", "Up for.num"], view.members.map(row)));
+    table(["Member.title", "Role", "Health", "Entries behind.num", "Size.num", "Release.num", "Up for.num"], view.members.map(row)),
+    !view.embedded && !view.figures_hidden &&
+      h("p.muted.foot", "Sizes differ although the data is the same: each node moves recent writes from its log to its store at its own time."));
 }

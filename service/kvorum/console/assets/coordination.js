@@ -69,7 +69,7 @@ export function queuesView({ folder }, signal) {
       ? table(["Queue.title", "Waiting.num", "Oldest job.num", "Delayed.num", "Running.num", "Workers.num", "Done.num", "Dead letters.num"],
           queues.map((each) => queueRow(each, stats.get(each.queue))))
       : empty("No queues", "A program makes one with kvorum.Queue(db, name)."),
-    !complete && h("p.muted.foot", "Only the upper subspaces were searched. To see the queues of another one, open it under Keys."));
+    !complete && h("p.muted.foot", "Some subspaces were not searched. If you miss a queue, open its subspace under Keys."));
   return { main: found, draw: () => [heading("Queues", "Jobs that wait, run, or have failed for good."), loaded(found, draw)] };
 }
 

@@ -74,8 +74,8 @@ class Edge:
         self.access = Access()
         self.service_accounts: ServiceAccounts | None = None
         """Checks tokens of Kubernetes; None: they prove nothing."""
-        self.overview: Callable[[], str] | None = None
-        """What getStatus adds for a console."""
+        self.overview: Callable[[bool], str] | None = None
+        """What getStatus adds for a console, given whether the client may see sizes and traffic."""
         self.audit = Audit()
         self.denials: dict[str, int] = {}
         """Answers to wrong tokens that are on their way, by address."""

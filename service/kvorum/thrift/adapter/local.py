@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, cast
 
 from kvorum import __version__
 from kvorum.core.errors import ErrorCode
+from kvorum.security.accounts import ANONYMOUS
 from kvorum.thrift import diagnostics
 from kvorum.thrift.adapter.call import Call
 from kvorum.thrift.adapter.permissions import ForAdministrators, ForClients, ForEverybody
@@ -166,5 +167,6 @@ class StatusCall(ForEverybody, LocalCall):
         edge = self.connection.edge
         status = diagnostics.status(edge.routing.report())
         if fields["with_overview"] is True and edge.overview is not None:
-            status = {**status, "overview": edge.overview()}
+            rights = self.connection.rights
+            status = {**status, "overview": edge.overview(rights is None or rights.user != ANONYMOUS)}
         return {"success": True, "server_version": __version__, "cluster_version": edge.state.cluster_version, **status}

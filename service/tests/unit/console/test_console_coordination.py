@@ -95,3 +95,13 @@ async def test_subspace_of_the_url_is_all_that_is_seen_or_changed(url, db) -> No
             assert "outside the subspace" in (await page.answer(name, **outside))["error"]["text"], name
         assert await page.code("clear") == await page.code("clear", folder=folder("shop")) == "invalid"
         assert await page.ask("create", name="n", raw=True, form="json", text="3") == {"key": key("shop", "n")}
+
+
+async def test_search_for_queues_says_that_it_is_incomplete_only_if_it_is(page, db) -> None:
+    """Some dozen plain keys neither cause that, nor hide a subspace behind them."""
+    await db.set_many({("result", f"job {number}"): 1 for number in range(30)})
+    await bury(db / "result" / "last", "mail", 1)
+    found = await page.ask("find-queues")
+    assert ([each["name"] for each in found["queues"]], found["complete"]) == (["mail"], True)
+    await db.set_many({("user", f"user {number}", "name"): 1 for number in range(30)})
+    assert not (await page.ask("find-queues"))["complete"]
