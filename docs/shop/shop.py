@@ -14,6 +14,7 @@ from collections.abc import AsyncIterator
 from typing import Annotated, Any, Literal
 
 from fastapi import Cookie, Depends, FastAPI, HTTPException, Path, Request, Response
+from fastapi.exceptions import RequestValidationError
 from fastapi.responses import JSONResponse
 from pydantic import BaseModel, Field
 
@@ -77,6 +78,14 @@ app = FastAPI(title="shop", lifespan=lifespan)
 async def try_again(_: Request, problem: Exception) -> JSONResponse:
     """Every request of this shop may be repeated."""
     return JSONResponse({"detail": str(problem)}, 503, {"Retry-After": "1"})
+
+
+@app.exception_handler(RequestValidationError)
+async def refuse(_: Request, problem: RequestValidationError) -> JSONResponse:
+    """FastAPI's own answer repeats the input, and fails on what JSON cannot hold, such as a lone surrogate or NaN."""
+    return JSONResponse(
+        {"detail": [{name: each[name] for name in ("type", "loc", "msg")} for each in problem.errors()]}, 422
+    )
 
 
 @app.post("/login", status_code=204)

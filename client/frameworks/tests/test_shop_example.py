@@ -47,6 +47,9 @@ def test_the_shop_sells_what_it_has_once_and_closes_the_day_after_a_restart(tmp_
                 return browser.put(f"{url}/orders/{name}", json={"item": "tea", "count": count})
 
             assert order("a", 3).status_code == 401
+            for body in (rb'{"user": "\ud800"}', b'{"user": NaN}', b'{"user": ""}'):
+                answer = browser.post(f"{url}/login", content=body, headers={"Content-Type": "application/json"})
+                assert (answer.status_code, answer.json()["detail"][0]["loc"]) == (422, ["body", "user"])
             browser.post(f"{url}/login", json={"user": "ana"}).raise_for_status()
             assert [order(name, 3).status_code for name in "aab"] == [202] * 3
             orders = until(lambda: browser.get(f"{url}/orders"), lambda answer: "accepted" not in answer.text).json()
