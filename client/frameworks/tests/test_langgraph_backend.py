@@ -3,12 +3,14 @@
 import asyncio
 import operator
 import os
+import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import Annotated, TypedDict
 
 import pytest
 from langgraph.channels.delta import DeltaChannel
 from langgraph.checkpoint.base import empty_checkpoint
+from langgraph.checkpoint.base import id as ids
 from langgraph.checkpoint.conformance import checkpointer_test, validate
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.types import Command, interrupt
@@ -223,3 +225,45 @@ def test_wrong_arguments_delete_nothing(kvorum_db):
         KvorumSaver(kvorum_db).prune("chat")
     with pytest.raises(ValueError, match="strategy"):
         KvorumSaver(kvorum_db).prune(["chat"], strategy="latest")
+
+
+def test_commits_decide_what_is_latest_whatever_the_clocks(kvorum_db, monkeypatch):
+    """For runs, edits, lists, copies and pruning, with a clock behind and after one that was far ahead."""
+    saver, real = KvorumSaver(kvorum_db), time.time_ns
+    graph, said = graph_of(saver, lambda state: {}), []
+
+    def turn(wrong_s, step=graph.invoke):
+        said.append(len(said))
+        with monkeypatch.context() as patch:
+            patch.setattr(time, "time_ns", lambda: real() + wrong_s * 10**9)
+            patch.setattr(ids, "_last_v6_timestamp", None)  # as in another process
+            step({"log": said[-1:]}, THREAD)
+        assert graph.get_state(THREAD).values["log"] == said
+
+    for wrong_s in (0, -1000, 0, 10**6, 0):
+        turn(wrong_s)
+    turn(-2000, lambda values, config: graph.update_state(config, values))
+    history = [*saver.list(THREAD)]
+    assert [each.parent_config for each in history] == [each.config for each in history[1:]] + [None]
+    for place, each in enumerate(history):
+        assert [*saver.list(THREAD, before=each.config)] == history[place + 1 :]
+    assert [*saver.list({"configurable": {"thread_id": "chat", "checkpoint_ns": ""}}, limit=2)] == history[:2]
+    saver.put(history[2].parent_config, history[2].checkpoint, history[2].metadata, {})
+    saver.copy_thread("chat", "copy")
+    assert graph.get_state({"configurable": {"thread_id": "copy"}}).values["log"] == said
+    saver.prune(["chat"])
+    assert [*saver.list(THREAD)] == history[:1]
+    turn(0)
+    saver.prune(["chat", "copy"], strategy="delete")
+    assert kvorum_db.count() == 0
+
+
+def test_history_that_is_copied_in_newest_first_keeps_its_order(kvorum_db):
+    """As a move from another checkpointer does it."""
+    source, target = KvorumSaver(kvorum_db / "source"), KvorumSaver(kvorum_db / "target")
+    for _ in range(2):
+        graph_of(source).invoke({"log": ["question"]}, THREAD)
+    for each in source.list(THREAD):
+        target.put(each.parent_config or THREAD, each.checkpoint, each.metadata, each.checkpoint["channel_versions"])
+    assert [each.config for each in target.list(THREAD)] == [each.config for each in source.list(THREAD)]
+    assert target.get_tuple(THREAD).checkpoint == source.get_tuple(THREAD).checkpoint

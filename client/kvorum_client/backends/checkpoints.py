@@ -6,18 +6,23 @@ What `langgraph.KvorumSaver` stores, and its logic for both faces.
 ``("channel", thread, namespace, channel, version)``        a value, which checkpoints share until it changes
 ``("write", thread, namespace, id, task, index)``           what a task has written since that checkpoint: all up
                                                             to this index, or one special write if it is negative
+``("late", thread, namespace, greatest id, n, id)``         this checkpoint was the n-th after one with a greater id
 ==========================================================  ======================================================
+
+Commits decide the order of checkpoints. It is that of their ids, which come from the writers' clocks, except for those
+that are noted as late.
 """
 
 from __future__ import annotations
 
 import itertools
 import json
+import math
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from langgraph.checkpoint.base import WRITES_IDX_MAP, CheckpointTuple, get_checkpoint_id, get_checkpoint_metadata
 
-from kvorum_client.backends.values import between
+from kvorum_client.backends.values import Head, between
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping, Sequence
@@ -28,7 +33,7 @@ if TYPE_CHECKING:
     from kvorum_client.backends.values import Name, Values
     from kvorum_client.database import AsyncLock, AsyncTransaction
 
-KINDS: Final = ("channel", "write", "checkpoint")
+KINDS: Final = ("channel", "write", "late", "checkpoint")
 """A checkpoint comes after what it needs."""
 PAGE: Final = 20
 """Values that are in memory at once while a thread is copied."""
@@ -50,7 +55,7 @@ class Record(NamedTuple):
 
 
 _Choice: TypeAlias = "Callable[[Mapping[Name, Record], Collection[Name]], set[Name]]"
-"""Which checkpoints stay, given all of some namespaces and the keys of their values."""
+"""Which checkpoints stay, given all of some namespaces, the oldest first, and the keys of their values."""
 
 
 def _place(config: RunnableConfig) -> tuple[str, str]:
@@ -59,6 +64,12 @@ def _place(config: RunnableConfig) -> tuple[str, str]:
 
 def _config(thread: str, namespace: str, checkpoint_id: str) -> RunnableConfig:
     return {"configurable": {"thread_id": thread, "checkpoint_ns": namespace, "checkpoint_id": checkpoint_id}}
+
+
+def _ranking(late: Iterable[Name]) -> Callable[[Name], tuple[str, int]]:
+    """What sorts the keys of checkpoints in the order of their commits, given the keys of the kind "late"."""
+    ranks = {("checkpoint", *key[1:3], key[5]): key[3:5] for key in late}
+    return lambda key: ranks.get(key) or (key[3], 0)
 
 
 def _needed(records: Mapping[Name, Record], channels: Collection[Name]) -> set[Name]:
@@ -115,6 +126,11 @@ class Checkpoints:
 
         async def latest(tr: AsyncTransaction) -> CheckpointTuple | None:
             for key, stored in (await self._values.items(tr, start, limit=1, reverse=True)).items():
+                late = await self._values.keys(tr, ("late", *start[1:]), limit=1, reverse=True)
+                if late and late[0][3] >= key[3]:
+                    (found,) = await self._values.read(tr, [newer := (*start, late[0][5])])
+                    if found is not None:  # 0.3.0 deletes a checkpoint and leaves its note
+                        return await self._whole(tr, newer, Record(*self._load(found)))
                 return await self._whole(tr, key, Record(*self._load(stored)))
             return None
 
@@ -131,12 +147,24 @@ class Checkpoints:
         if len(start) == 2 and namespace is not None:
             start += (namespace,)
         is_first_page = len(start) == 3 and not (wanted or only or end)
-        keys = await self._keys(start, reverse=True, limit=(limit or None) if is_first_page else None)
-        count = 0
-        for key in sorted(keys, key=lambda key: key[3], reverse=True):
+
+        async def listed(tr: AsyncTransaction) -> list[list[Name]]:
+            most = (limit or None) if is_first_page else None
+            return [
+                await self._values.keys(tr, start, reverse=True, limit=most),
+                await self._values.keys(tr, ("late", *start[1:])),
+            ]
+
+        keys, late = await self._values.db.run(listed)
+        keys = [*dict.fromkeys([*keys, *(("checkpoint", *key[1:3], key[5]) for key in late)])]
+        rank, count = _ranking(late), 0
+        ends = {key[:3]: rank(key) for key in keys if key[3] == end}
+        for key in sorted(keys, key=rank, reverse=True):
             if count == limit:
                 return
-            if namespace not in (None, key[2]) or (only and key[3] != only) or (end and key[3] >= end):
+            if namespace not in (None, key[2]) or (only and key[3] != only):
+                continue
+            if end and (rank(key) >= ends[key[:3]] if key[:3] in ends else key[3] >= end):
                 continue
             if (found := await self._find(key, wanted)) is not None:
                 count += 1
@@ -187,14 +215,33 @@ class Checkpoints:
             if channel in values
         }
         record = self._dump(get_checkpoint_id(config), rest, get_checkpoint_metadata(config, metadata))
-        stored["checkpoint", thread, namespace, checkpoint["id"]] = record
+        key = ("checkpoint", thread, namespace, checkpoint["id"])
+        stored[key] = record
 
         async def choose(tr: AsyncTransaction) -> Collection[Name]:
             await self._confirm(tr, thread)
+            await self._note_if_late(tr, key, get_checkpoint_id(config))
             return stored
 
         await self._values.write(stored, choose=choose)
         return _config(thread, namespace, checkpoint["id"])
+
+    async def _note_if_late(self, tr: AsyncTransaction, key: Name, parent: str | None) -> None:
+        """Make a checkpoint the latest although its id is not the greatest."""
+        values, start = self._values, key[:3]
+        ranks = [(last[3], 0) for last in await values.keys(tr, start, limit=1, reverse=True)]
+        ranks += [last[3:5] for last in await values.keys(tr, ("late", *key[1:3]), limit=1, reverse=True)]
+        if not ranks or key[3] > (top := max(ranks))[0]:
+            return
+        # One that is saved again keeps its place, and so does history that is copied in, the newest first.
+        own, of_parent = await values.heads(tr, [key, (*start, parent or "")])
+        if own or (parent and not of_parent):
+            return
+        if not parent:
+            following = await values.items(tr, start, begin=("value", *key), limit=1)
+            if any(self._load(stored)[0] == key[3] for stored in following.values()):
+                return
+        await values.put(tr, {("late", *key[1:3], top[0], top[1] + 1, key[3]): Head(False, math.inf, b"\n")})
 
     async def put_writes(self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task: str, path: str) -> None:
         """Write what a task made. If it runs again, the first writes stay, but not errors, interrupts and the like."""
@@ -271,7 +318,8 @@ class Checkpoints:
             found = await values.items(tr, (), **bounds["checkpoint"])
             records = {key: Record(*self._load(stored)) for key, stored in found.items()}
             channels = await values.keys(tr, (), **bounds["channel"])
-            kept = choose(records, {*channels})
+            late = await values.keys(tr, (), **bounds["late"])
+            kept = choose({key: records[key] for key in sorted(records, key=_ranking(late))}, {*channels})
             if not (dropped := records.keys() - kept):
                 return
             await self._confirm(tr, thread)
@@ -279,7 +327,8 @@ class Checkpoints:
             # A task's writes may arrive before their checkpoint, so those of an unknown one stay.
             dropped |= {key for key in writes if ("checkpoint", *key[1:4]) in dropped}
             dropped |= {*channels} - {place for key in kept for place in records[key].channels(key).values()}
-            for keys in (records, channels, writes):
+            dropped |= {key for key in late if ("checkpoint", *key[1:3], key[5]) not in kept}
+            for keys in (records, channels, writes, late):
                 for is_dropped, (*run,) in itertools.groupby(keys, dropped.__contains__):
                     if is_dropped:
                         values.clear_between(tr, run[0], run[-1])
