@@ -151,7 +151,7 @@ def test_an_expired_session_stays_expired_after_downtime(url, request):
             session["user"] = "ana"
             session.set_expiry(age)
             session.create()
-    _databases.pop(url).close()
+    assert url not in _databases
     for node in nodes:
         node.kill()
     time.sleep(1)

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar
+import contextlib
+from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar, cast
 
+from kvorum_client.backends.values import Values
 from kvorum_client.database import AsyncDatabase, Database, connect
 from kvorum_client.recipes.bridge import Bridge
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine
+    from collections.abc import Coroutine, Iterator
 
 T = TypeVar("T")
 
@@ -17,38 +19,92 @@ Source: TypeAlias = str | Database | AsyncDatabase | None
 """A URL or an open database; None is the URL in KVORUM_URL."""
 
 _databases: Final[dict[str | None, Database]] = {}
+_pinned: Final[set[str | None]] = set()
+_stand_ins: Final[list[dict[str | None, Database]]] = []
+"""Inside of `in_memory`: what is used instead of `_databases`."""
 
 
 def shared_database(url: str | None) -> Database:
     """One database for each URL, open until the process ends: frameworks make a back end for each thread or request."""
-    if url not in _databases:
-        opened = connect(url)
-        if _databases.setdefault(url, opened) is not opened:
+    databases = _stand_ins[-1] if _stand_ins else _databases
+    if (database := databases.get(url)) is None:
+        opened = connect("memory:" if _stand_ins else url)
+        if (database := databases.setdefault(url, opened)) is not opened:
             opened.close()
-    return _databases[url]
+    return database
+
+
+@contextlib.contextmanager
+def in_memory() -> Iterator[None]:
+    """Give each URL an empty database in memory, also for back ends that exist already."""
+    _stand_ins.append({})
+    try:
+        yield
+    finally:
+        for database in _stand_ins.pop().values():
+            database.close()
+
+
+def open_urls() -> set[str | None]:
+    """The URLs that have a shared database."""
+    return {*_databases}
+
+
+def close_shared(url: str | None) -> None:
+    """Close the shared database of a URL, unless a back end has pinned it; the next call opens it again."""
+    if url not in _pinned and (database := _databases.pop(url, None)) is not None:
+        database.close()
 
 
 class Connection:
     """Runs logic for any thread and any event loop; with an `AsyncDatabase`, only for the loop of that."""
 
-    def __init__(self, source: Source) -> None:
-        self._bridge: Bridge | None = None
+    def __init__(self, source: Source, *, pinned: bool = True) -> None:
+        """Unless it is ``pinned``, `close_shared` may close the database."""
+        self.source = source
+        if pinned and (source is None or isinstance(source, str)):
+            _pinned.add(source)
+        self._bridged: tuple[Database, Bridge] | None = None
+        self._values: dict[tuple[str, ...], tuple[AsyncDatabase, Values]] = {}
+
+    @property
+    def _bridge(self) -> Bridge | None:
+        """Looked up for each call, because tests exchange the database of a URL."""
+        source = self.source
         if isinstance(source, AsyncDatabase):
-            self.db = source
-        else:
-            self._bridge = Bridge(shared_database(source) if source is None or isinstance(source, str) else source)
-            self.db = self._bridge.db
+            return None
+        database = shared_database(source) if source is None or isinstance(source, str) else source
+        if self._bridged is None or self._bridged[0] is not database:
+            self._bridged = database, Bridge(database)
+        return self._bridged[1]
+
+    @property
+    def db(self) -> AsyncDatabase:
+        """For the logic; the first use opens it."""
+        bridge = self._bridge
+        return cast("AsyncDatabase", self.source) if bridge is None else bridge.db
+
+    def open(self) -> None:
+        """Open the database now, so that a wrong source is refused where it is given."""
+        _ = self.db
+
+    def values(self, *path: str) -> Values:
+        """The values in a subspace."""
+        db, known = self.db, self._values.get(path)
+        if known is None or known[0] is not db:
+            known = self._values[path] = db, Values(db / path)
+        return known[1]
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
         """Run logic for a blocking caller."""
-        if self._bridge is None:
+        if (bridge := self._bridge) is None:
             work.close()
             msg = "with connect_async only the async methods work: give a URL, or what connect gives, to have both"
             raise TypeError(msg)
-        return self._bridge.run(work)
+        return bridge.run(work)
 
     async def arun(self, work: Coroutine[Any, Any, T]) -> T:
         """Run logic for an async caller."""
-        if self._bridge is None:
+        if (bridge := self._bridge) is None:
             return await work
-        return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, self._bridge.thread.loop))
+        return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, bridge.thread.loop))

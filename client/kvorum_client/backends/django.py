@@ -15,9 +15,10 @@ import math
 import pickle
 import time
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from kvorum_client.backends.connection import Connection
+from kvorum_client.backends.breaker import OUTAGE, guarded
+from kvorum_client.backends.connection import Connection, close_shared, open_urls
 from kvorum_client.backends.extras import extra
 from kvorum_client.backends.values import Head, Name, Values, fitting
 from kvorum_client.database.url import parse
@@ -29,6 +30,7 @@ with extra("django"):
     from django.core.cache import caches
     from django.core.cache.backends.base import DEFAULT_TIMEOUT, BaseCache
     from django.core.exceptions import ImproperlyConfigured
+    from django.core.signals import setting_changed
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine, Iterable, Mapping
@@ -48,6 +50,26 @@ def _unpickled(value: bytes) -> Any:
     return pickle.loads(value)  # noqa: S301 - as all of Django's caches do; docs/frameworks.md says whom that trusts
 
 
+_open_before: Final[list[set[str | None]]] = []
+"""For each ``override_settings(CACHES=...)`` that is in force, the URLs that were open when it began."""
+
+
+def _follow_settings(*, setting: str, value: Any, enter: bool, **_: Any) -> None:
+    """The databases that a test has opened with its own ``CACHES`` end with them."""
+    if setting != "CACHES":
+        return
+    if enter:
+        _open_before.append(open_urls())
+        return
+    named = [cache.get("LOCATION") or None for cache in (value or {}).values()]
+    for url in open_urls() - (_open_before.pop() if _open_before else set()):
+        if url not in named:
+            close_shared(url)
+
+
+setting_changed.connect(_follow_settings)
+
+
 class KvorumCache(BaseCache):
     """A cache whose ``LOCATION`` is a URL of `kvorum.connect`; without one, that in KVORUM_URL."""
 
@@ -56,11 +78,13 @@ class KvorumCache(BaseCache):
         if not isinstance(location, str):
             msg = f"LOCATION must be one URL, such as 'kvorum://host1,host2/app' or 'file:./app-data', not {location!r}"
             raise ImproperlyConfigured(msg)
-        if unknown := sorted(params.get("OPTIONS", {}).keys() - {"MAX_ENTRIES", "CULL_FREQUENCY"}):
+        options = params.get("OPTIONS", {})
+        if unknown := sorted(options.keys() - {"MAX_ENTRIES", "CULL_FREQUENCY", "IGNORE_EXCEPTIONS"}):
             msg = f"kvorum takes no OPTIONS ({', '.join(unknown)}): put them into LOCATION, as in ?timeout=2"
             raise ImproperlyConfigured(msg)
         if isinstance(params.get("TIMEOUT"), float):
             self.default_timeout = params["TIMEOUT"]  # Django would make 0 of 0.5
+        self._ignores_outages = bool(options.get("IGNORE_EXCEPTIONS"))
         self._url = location or None
         if location:
             self._check_url()
@@ -76,14 +100,20 @@ class KvorumCache(BaseCache):
     def _connection(self) -> Connection:
         """Opened by the first call: every command of manage.py makes the caches, also while an image is built."""
         self._check_url()
-        return Connection(self._url)
+        return Connection(self._url, pinned=False)
 
-    @cached_property
+    @property
     def _values(self) -> Values:
-        return Values(self._connection.db / "django-cache")
+        return self._connection.values("django-cache")
 
-    def _run(self, work: Coroutine[Any, Any, T]) -> T:
-        return self._connection.run(work)
+    def _run(self, work: Coroutine[Any, Any, T], in_outage: T) -> T:
+        """``in_outage`` is the result then, with ``IGNORE_EXCEPTIONS``."""
+        if not self._ignores_outages:
+            return self._connection.run(work)
+        try:
+            return self._connection.run(guarded(self._connection.db.client, work))
+        except OUTAGE:
+            return in_outage
 
     def _key(self, key: Any, version: int | None) -> Name:
         return (fitting(self.make_and_validate_key(key, version=version)),)
@@ -94,18 +124,18 @@ class KvorumCache(BaseCache):
 
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
         """The value of a key, or ``default``."""
-        found = self._run(self._values.get(self._key(key, version)))
+        found = self._run(self._values.get(self._key(key, version)), None)
         return default if found is None else _unpickled(found)
 
     def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
         """The keys that are there, with their values of one moment."""
         keys = [*keys]
-        found = self._run(self._values.get_many([self._key(key, version) for key in keys]))
+        found = self._run(self._values.get_many([self._key(key, version) for key in keys]), [None] * len(keys))
         return {key: _unpickled(value) for key, value in zip(keys, found, strict=True) if value is not None}
 
     def has_key(self, key: Any, version: int | None = None) -> bool:
         """Whether a key is there."""
-        return self._run(self._values.exists(self._key(key, version)))
+        return self._run(self._values.exists(self._key(key, version)), in_outage=False)
 
     def set(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> None:
         """Write a key."""
@@ -114,19 +144,24 @@ class KvorumCache(BaseCache):
     def set_many(
         self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> list[Any]:
-        """Write keys; the list of those that failed is empty, because a failure raises."""
+        """Write keys; returns all of them if an outage was ignored, and else none."""
         values = {self._key(key, version): _pickled(value) for key, value in data.items()}
-        self._run(self._values.set_many(values, self._until(timeout)))
-        return []
+        store, until = self._values, self._until(timeout)
+
+        async def failed() -> list[Any]:
+            await store.set_many(values, until)
+            return []
+
+        return self._run(failed(), [*data])
 
     def add(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         """Write a key unless it is there; of several who try at once, one succeeds."""
         name, pickled = self._key(key, version), _pickled(value)
-        return self._run(self._values.set_if(name, pickled, self._until(timeout), exists=False))
+        return self._run(self._values.set_if(name, pickled, self._until(timeout), exists=False), in_outage=False)
 
     def touch(self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         """Give a key another timeout; returns whether it is there."""
-        return self._run(self._values.touch(self._key(key, version), self._until(timeout)))
+        return self._run(self._values.touch(self._key(key, version), self._until(timeout)), in_outage=False)
 
     def incr(self, key: Any, delta: Any = 1, version: int | None = None) -> Any:
         """Add to a number, atomically, and return the sum. The key keeps its timeout; a missing one is a ValueError."""
@@ -135,25 +170,27 @@ class KvorumCache(BaseCache):
         async def added(tr: AsyncTransaction) -> Any:
             (head,) = await values.heads(tr, [name])
             if head is None or (found := await values.whole(tr, name, head)) is None:
-                msg = f"Key '{key}' not found"
-                raise ValueError(msg)
+                return None
             total = _unpickled(found) + delta
             await values.put(tr, {name: Head(False, head.until, _pickled(total))})
             return total
 
-        return self._run(values.db.run(added))
+        if (total := self._run(values.db.run(added), None)) is None:
+            msg = f"Key '{key}' not found"
+            raise ValueError(msg)
+        return total
 
     def delete(self, key: Any, version: int | None = None) -> bool:
         """Delete a key; returns whether it was there."""
-        return bool(self._run(self._values.remove_many([self._key(key, version)])))
+        return bool(self._run(self._values.remove_many([self._key(key, version)]), 0))
 
     def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
         """Delete keys."""
-        self._run(self._values.remove_many([self._key(key, version) for key in keys]))
+        self._run(self._values.remove_many([self._key(key, version) for key in keys]), 0)
 
     def clear(self) -> None:
         """Delete the keys of all caches at this URL, and nothing else: `SessionStore` keeps its sessions."""
-        self._run(self._values.clear())
+        self._run(self._values.clear(), None)
 
     # Django's own versions of these go key by key, and its `aincr` is not atomic and resets the timeout.
 
@@ -195,10 +232,11 @@ class SessionStore(SessionBase):
         cache = caches[settings.SESSION_CACHE_ALIAS]
         if not isinstance(cache, KvorumCache):
             msg = f"SESSION_CACHE_ALIAS must name a KvorumCache, but {settings.SESSION_CACHE_ALIAS!r} is {type(cache)}"
+            msg += "; for tests, give a KvorumCache the LOCATION 'memory:'"
             raise ImproperlyConfigured(msg)
         connection = cache._connection  # noqa: SLF001 - of this module
         self._run = connection.run
-        self._values = Values(connection.db / "django-sessions" / cache.key_prefix)
+        self._values = connection.values("django-sessions", cache.key_prefix)
 
     def _key(self, session_key: str) -> Name:
         return (fitting(session_key),)

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING, Any
 
 from kvorum_client.backends.connection import Connection, Source
 from kvorum_client.backends.extras import extra
-from kvorum_client.backends.values import Name, Values
 
 with extra("key-value"):
     from key_value.aio.stores.base import (
@@ -23,6 +22,8 @@ if TYPE_CHECKING:
 
     from key_value.aio.stores.base import ManagedEntry
 
+    from kvorum_client.backends.values import Name, Values
+
 __all__ = ["KvorumStore"]
 
 
@@ -36,10 +37,14 @@ class KvorumStore(BaseEnumerateKeysStore, BaseEnumerateCollectionsStore, BaseDes
     """
 
     def __init__(self, db: Source = None, *, default_collection: str | None = None) -> None:
-        connection = Connection(db)
-        self._run = connection.arun
-        self._values = Values(connection.db / "key-value")
+        self._connection = Connection(db)
+        self._connection.open()
+        self._run = self._connection.arun
         super().__init__(default_collection=default_collection, stable_api=True)
+
+    @property
+    def _values(self) -> Values:
+        return self._connection.values("key-value")
 
     def _entry(self, found: bytes | None) -> ManagedEntry | None:
         return None if found is None else self._serialization_adapter.load_json(found.decode())

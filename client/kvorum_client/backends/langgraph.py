@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any
 
 from kvorum_client.backends.connection import Connection, Source
 from kvorum_client.backends.extras import extra
-from kvorum_client.backends.values import Values
 from kvorum_client.inline import next_of
 from kvorum_client.recipes.bridge import on_loop
 
@@ -36,12 +35,13 @@ if TYPE_CHECKING:
         SerializerProtocol,
     )
 
+    from kvorum_client.backends.values import Values
     from kvorum_client.database import AsyncLock
     from kvorum_client.database.given import Seconds
 
 __all__ = ["KvorumSaver"]
 
-_held: ContextVar[Mapping[tuple[Values, str], AsyncLock]] = ContextVar("held")
+_held: ContextVar[Mapping[tuple[Connection, str], AsyncLock]] = ContextVar("held")
 """The locks around this run, by saver and thread. LangGraph copies the context to where it saves."""
 
 
@@ -72,14 +72,18 @@ class KvorumSaver(BaseCheckpointSaver[str]):
 
     def __init__(self, db: Source = None, *, serde: SerializerProtocol | None = None) -> None:
         super().__init__(serde=serde)
-        connection = Connection(db)
+        self._connection = connection = Connection(db)
+        connection.open()
         self._run, self._arun = connection.run, connection.arun
-        self._values = Values(connection.db / "langgraph")
+
+    @property
+    def _values(self) -> Values:
+        return self._connection.values("langgraph")
 
     @property
     def _logic(self) -> Checkpoints:
         """Made for each call: LangGraph copies a saver to give it another ``serde``."""
-        locks = {thread: lock for (values, thread), lock in _held.get({}).items() if values is self._values}
+        locks = {thread: lock for (of, thread), lock in _held.get({}).items() if of is self._connection}
         return Checkpoints(self._values, self.serde, locks)
 
     def get_next_version(self, current: str | int | None, channel: None = None) -> str:  # noqa: ARG002 - deprecated
@@ -121,7 +125,7 @@ class KvorumSaver(BaseCheckpointSaver[str]):
     def _noted(self, thread: str, timeout: Seconds | None, ttl: Seconds) -> Iterator[AsyncLock]:
         lock = self._values.db.lock(thread, timeout=timeout, ttl=ttl)
         before = _held.get({})
-        _held.set({**before, (self._values, thread): lock})
+        _held.set({**before, (self._connection, thread): lock})
         try:
             yield lock
         finally:

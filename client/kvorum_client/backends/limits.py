@@ -7,9 +7,9 @@ A URI is a URL of `connect`; write ``kvorum+`` before ``file:`` and ``memory:``,
 
 from __future__ import annotations
 
-from functools import cached_property
-from typing import Any, Final, cast
+from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
 
+from kvorum_client.backends.breaker import guarded
 from kvorum_client.backends.connection import Connection
 from kvorum_client.backends.extras import extra
 from kvorum_client.backends.windows import Windows
@@ -21,6 +21,11 @@ with extra("limits"):
     from limits.aio import storage as aio
     from limits.errors import ConfigurationError
     from limits.storage.base import TimestampedSlidingWindow
+
+if TYPE_CHECKING:
+    from collections.abc import Coroutine
+
+T = TypeVar("T")
 
 SCHEMES: Final = ("kvorum", "kvorums", "kvorum+file", "kvorum+memory", "kvorum+env")
 
@@ -35,21 +40,27 @@ class _Opened(TimestampedSlidingWindow):
             msg = f"kvorum takes no storage options ({', '.join(options)}): put them into the URI, as in ?timeout=2"
             raise ConfigurationError(msg)
         url = uri.removeprefix("async+").removeprefix("kvorum+")
-        self._url = None if url.rstrip("/") == "env:" else url
-        parse(self._url)
+        source = None if url.rstrip("/") == "env:" else url
+        parse(source)
+        self._connection = Connection(source)
         cast("Any", super()).__init__(uri, wrap_exceptions=wrap_exceptions)  # that of the storage
 
-    @cached_property
-    def _connection(self) -> Connection:
-        return Connection(self._url)
-
-    @cached_property
+    @property
     def _windows(self) -> Windows:
         return Windows(self._connection.db / "limits")
 
+    def _guarded(self, work: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
+        return guarded(self._connection.db.client, work)
+
+    def _run(self, work: Coroutine[Any, Any, T]) -> T:
+        return self._connection.run(self._guarded(work))
+
+    async def _arun(self, work: Coroutine[Any, Any, T]) -> T:
+        return await self._connection.arun(self._guarded(work))
+
     async def _answers(self) -> bool:
         try:
-            await self._windows.fixed("")  # unlike a ping, this needs the right to read
+            await self._guarded(self._windows.fixed(""))  # unlike a ping, this needs the right to read
         except KvorumError:
             return False
         return True
@@ -62,31 +73,31 @@ class KvorumStorage(_Opened, storage.Storage, storage.MovingWindowSupport, stora
 
     def incr(self, key: str, expiry: int, amount: int = 1) -> int:
         """Count in a fixed window, and return the count."""
-        return self._connection.run(self._windows.incr(key, expiry, amount))
+        return self._run(self._windows.incr(key, expiry, amount))
 
     def get(self, key: str) -> int:
         """The count of a fixed window."""
-        return self._connection.run(self._windows.fixed(key))[0]
+        return self._run(self._windows.fixed(key))[0]
 
     def get_expiry(self, key: str) -> float:
         """When a fixed window ends."""
-        return self._connection.run(self._windows.fixed(key))[1]
+        return self._run(self._windows.fixed(key))[1]
 
     def acquire_entry(self, key: str, limit: int, expiry: int, amount: int = 1) -> bool:
         """Count in a moving window, if there is room."""
-        return self._connection.run(self._windows.acquire_entry(key, limit, expiry, amount))
+        return self._run(self._windows.acquire_entry(key, limit, expiry, amount))
 
     def get_moving_window(self, key: str, limit: int, expiry: int) -> tuple[float, int]:  # noqa: ARG002 - as in limits
         """The time of its oldest hit, and its count."""
-        return self._connection.run(self._windows.moving(key, expiry))
+        return self._run(self._windows.moving(key, expiry))
 
     def acquire_sliding_window_entry(self, key: str, limit: int, expiry: int, amount: int = 1) -> bool:
         """Count in a sliding window, if there is room."""
-        return self._connection.run(self._windows.acquire_sliding(key, limit, expiry, amount))
+        return self._run(self._windows.acquire_sliding(key, limit, expiry, amount))
 
     def get_sliding_window(self, key: str, expiry: int) -> tuple[int, float, int, float]:
         """Count and time left of the previous window, and of the present one."""
-        return self._connection.run(self._windows.sliding(key, expiry))
+        return self._run(self._windows.sliding(key, expiry))
 
     def clear_sliding_window(self, key: str, expiry: int) -> None:  # noqa: ARG002 - as in limits
         """Forget a limit."""
@@ -94,11 +105,11 @@ class KvorumStorage(_Opened, storage.Storage, storage.MovingWindowSupport, stora
 
     def clear(self, key: str) -> None:
         """Forget a limit."""
-        self._connection.run(self._windows.clear(key))
+        self._run(self._windows.clear(key))
 
     def reset(self) -> None:
         """Forget all limits."""
-        self._connection.run(self._windows.reset())
+        self._run(self._windows.reset())
 
     def check(self) -> bool:
         """Whether the database answers."""
@@ -112,31 +123,31 @@ class AsyncKvorumStorage(_Opened, aio.Storage, aio.MovingWindowSupport, aio.Slid
 
     async def incr(self, key: str, expiry: int, amount: int = 1) -> int:
         """Count in a fixed window, and return the count."""
-        return await self._connection.arun(self._windows.incr(key, expiry, amount))
+        return await self._arun(self._windows.incr(key, expiry, amount))
 
     async def get(self, key: str) -> int:
         """The count of a fixed window."""
-        return (await self._connection.arun(self._windows.fixed(key)))[0]
+        return (await self._arun(self._windows.fixed(key)))[0]
 
     async def get_expiry(self, key: str) -> float:
         """When a fixed window ends."""
-        return (await self._connection.arun(self._windows.fixed(key)))[1]
+        return (await self._arun(self._windows.fixed(key)))[1]
 
     async def acquire_entry(self, key: str, limit: int, expiry: int, amount: int = 1) -> bool:
         """Count in a moving window, if there is room."""
-        return await self._connection.arun(self._windows.acquire_entry(key, limit, expiry, amount))
+        return await self._arun(self._windows.acquire_entry(key, limit, expiry, amount))
 
     async def get_moving_window(self, key: str, limit: int, expiry: int) -> tuple[float, int]:  # noqa: ARG002 - as in limits
         """The time of its oldest hit, and its count."""
-        return await self._connection.arun(self._windows.moving(key, expiry))
+        return await self._arun(self._windows.moving(key, expiry))
 
     async def acquire_sliding_window_entry(self, key: str, limit: int, expiry: int, amount: int = 1) -> bool:
         """Count in a sliding window, if there is room."""
-        return await self._connection.arun(self._windows.acquire_sliding(key, limit, expiry, amount))
+        return await self._arun(self._windows.acquire_sliding(key, limit, expiry, amount))
 
     async def get_sliding_window(self, key: str, expiry: int) -> tuple[int, float, int, float]:
         """Count and time left of the previous window, and of the present one."""
-        return await self._connection.arun(self._windows.sliding(key, expiry))
+        return await self._arun(self._windows.sliding(key, expiry))
 
     async def clear_sliding_window(self, key: str, expiry: int) -> None:  # noqa: ARG002 - as in limits
         """Forget a limit."""
@@ -144,11 +155,11 @@ class AsyncKvorumStorage(_Opened, aio.Storage, aio.MovingWindowSupport, aio.Slid
 
     async def clear(self, key: str) -> None:
         """Forget a limit."""
-        await self._connection.arun(self._windows.clear(key))
+        await self._arun(self._windows.clear(key))
 
     async def reset(self) -> None:
         """Forget all limits."""
-        await self._connection.arun(self._windows.reset())
+        await self._arun(self._windows.reset())
 
     async def check(self) -> bool:
         """Whether the database answers."""

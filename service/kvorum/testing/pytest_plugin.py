@@ -15,9 +15,9 @@ from kvorum.testing.cluster import LocalCluster, LocalNode
 from kvorum.testing.process import START_S
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Iterator
+    from collections.abc import AsyncIterator, Callable, Iterator
 
-__all__ = ["START_S", "ClusterOfTest", "kvorum_async_db", "kvorum_cluster", "kvorum_db"]
+__all__ = ["START_S", "ClusterOfTest", "kvorum_async_db", "kvorum_backends", "kvorum_cluster", "kvorum_db"]
 
 
 class ClusterOfTest:
@@ -50,6 +50,15 @@ def kvorum_db() -> Iterator[kvorum.Database]:
     """A `kvorum.Database` in memory that is empty."""
     with kvorum.connect("memory:") as db:
         yield db
+
+
+@pytest.fixture
+def kvorum_backends() -> Iterator[Callable[[str | None], kvorum.Database]]:
+    """Each URL of a framework's back end leads to an empty database in memory; this function gives that of a URL."""
+    from kvorum_client.backends.connection import in_memory, shared_database  # noqa: PLC0415 - loads the client
+
+    with in_memory():
+        yield shared_database
 
 
 try:
