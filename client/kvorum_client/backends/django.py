@@ -130,7 +130,8 @@ class KvorumCache(BaseCache):
     def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
         """The keys that are there, with their values of one moment."""
         keys = [*keys]
-        found = self._run(self._values.get_many([self._key(key, version) for key in keys]), [None] * len(keys))
+        missing: list[bytes | None] = [None] * len(keys)
+        found = self._run(self._values.get_many([self._key(key, version) for key in keys]), missing)
         return {key: _unpickled(value) for key, value in zip(keys, found, strict=True) if value is not None}
 
     def has_key(self, key: Any, version: int | None = None) -> bool:

@@ -70,7 +70,8 @@ class ClusterViews:
             await self._source.session(visitor)
         except (RefusedError, KvorumError):
             return await self._public.current()
-        view = self._views[visitor] = self._views.pop(visitor, None) or ClusterView(self._source, visitor)
+        view = self._views.pop(visitor) if visitor in self._views else ClusterView(self._source, visitor)
+        self._views[visitor] = view
         current = await view.current()
         if len(self._views) > VIEWS_MAX:
             await self._views.pop(next(iter(self._views))).close()
