@@ -56,7 +56,7 @@ function tiles(view) {
 }
 
 const hidden = (view) =>
-  h("p.muted", "This cluster is closed. Its sizes and traffic need a login", view.login ? "." : ": put a token into the URL of kvorum console.");
+  h("p.muted", "Sizes and traffic need a login", view.login ? "." : ": put a token into the URL of kvorum console.");
 
 function charts(view, pointer) {
   const missing = view.members.filter((member) => member.stale || member.withholds).map((member) => `node ${member.id}`);

@@ -51,4 +51,5 @@ def test_console_tells_of_a_lost_leader_and_a_lost_quorum(open_tab, nodes, root,
     expect(cluster.rows.locator(".preview")).to_have_text(["7", "6", "5"])
     expect(search.cell("price", "Value")).to_have_text("7")
     cluster.follow("Cluster")
+    expect(cluster.main.locator(".chart")).to_have_count(3)
     expect(cluster.row("healthy")).to_have_count(3)

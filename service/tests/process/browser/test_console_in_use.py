@@ -28,6 +28,7 @@ def test_login_lasts_for_the_tab_until_logout(visitor, root, open_tab):
     (root / "private").set("plan", 1)
     expect(visitor.row("healthy")).to_have_count(3)
     expect(visitor.row("leader")).to_have_count(1)
+    visitor.shows("Sizes and traffic need a login")
     visitor.inspect("cluster")
     visitor.follow("Keys")
     visitor.send_token("0" * 64)

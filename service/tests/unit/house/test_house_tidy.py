@@ -35,6 +35,8 @@ MAY_CREATE_TASKS: frozenset[str] = frozenset(
         # `drive` takes the result of its task; a taker keeps its errands, and ends them in `close`.
         "client/kvorum_client/recipes/bridge.py",
         "client/kvorum_client/recipes/taker.py",
+        # A probe is kept until the cluster answers, or its client is closed.
+        "client/kvorum_client/backends/breaker.py",
         # The history waits for its schedules.
         "service/kvorum_sim/programs/workers.py",
         # The task that starts a node tells everybody who waits for the node how it went.
