@@ -86,7 +86,7 @@ def counts_the_traffic_of_another_pod(release: Release, console: str, token: str
         release.kubectl("exec", pod, "-c", "kvorum", "--", "kvorum", "leader", "move", pod.rpartition("-")[2])
 
     def requests() -> float:
-        view = ask(console, "cluster")
+        view = ask(console, "cluster", token)
         return float(sum(sample[1] for sample in view["traffic"] if sample) * view["step_s"])
 
     before = requests()

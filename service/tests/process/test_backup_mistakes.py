@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 
@@ -12,6 +13,7 @@ import kvorum
 from kvorum.backup.folders import PlaceError
 from kvorum.backup.source import find_backup
 from kvorum.cli.commands import app
+from kvorum.cli.imports import Import
 from tests.process.harness import kvorum as command
 
 
@@ -28,21 +30,25 @@ def test_replace_spares_the_neighbours_if_the_subspace_is_forgotten(tmp_path):
         assert dict(db.items()) == before | {("sho", "a"): 1}
 
 
-def test_import_that_fails_says_what_it_has_deleted(tmp_path):
-    """Nothing, if the cluster refuses the first write, as it does this key, and all at its quota."""
+def test_import_that_fails_says_what_it_has_deleted(tmp_path, monkeypatch):
+    """Nothing, if the cluster refuses a line. Everything, if it has taken that line at first, as another node may."""
     file, url, bad = tmp_path / "export", f"file:{tmp_path}/db", json.dumps({"key": "k" * 20_000, "value": 1})
     nothing = '{"kvorum_export": 1, "time": "2030-01-01"}\n{"kvorum_end": 0}'
     with kvorum.connect(url) as db:
         db.set("old", 1)
-        for text, code, left, told in (
-            (bad, 1, {"old": 1}, False),
-            ('{"key": "new", "value": 2}\n' + bad, 1, {"new": 2}, True),
-            (nothing, 1, {"new": 2}, False),  # as after a mistyped subspace
-            ('{"key": "ran out", "value": 3, "ttl": 0}', 0, {}, False),
+        for text, code, left in (
+            (bad, 1, {"old": 1}),
+            ('{"key": "new", "value": 2}\n' + bad, 1, {"old": 1}),
+            (nothing, 1, {"old": 1}),  # as after a mistyped subspace
+            ('{"key": "ran out", "value": 3, "ttl": 0}', 0, {}),
         ):
             file.write_text(text)
             ended = command("import", str(file), "--url", url, "--replace")
-            assert (ended.returncode, dict(db.items()), "old keys are deleted" in ended.stderr) == (code, left, told)
+            assert (ended.returncode, dict(db.items()), "old keys are deleted" in ended.stderr) == (code, left, False)
+        file.write_text('{"key": "new", "value": 2}\n' + bad)
+        monkeypatch.setattr(Import, "_rehearse", lambda *_: asyncio.sleep(0))
+        ended = CliRunner().invoke(app, ["import", str(file), "--url", url, "--replace"])
+        assert (ended.exit_code, dict(db.items()), "old keys are deleted" in ended.output) == (1, {"new": 2}, True)
 
 
 def test_import_of_an_empty_pipe_fails(tmp_path):
