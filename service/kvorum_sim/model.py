@@ -16,7 +16,15 @@ from kvorum.core.cluster_version import DOWNTIME, decode_version
 from kvorum.core.codec import TAG_BYTES, decode_operation, identity_of
 from kvorum.core.entries import HEADER_BYTES, EntryKind
 from kvorum.core.expiry import CLOCK_STEP_MS, Expiry
-from kvorum.core.operations import AccessChange, AtomicCommit, GrantLease, Mutation, MutationKind, RevokeLease
+from kvorum.core.operations import (
+    LOOKUP_KINDS,
+    AccessChange,
+    AtomicCommit,
+    GrantLease,
+    Mutation,
+    MutationKind,
+    RevokeLease,
+)
 from kvorum.statemachine.expiry import SLICE_ROWS, unbound
 from kvorum_client.tuples import pack
 from kvorum_sim.linearizability import Outcome
@@ -61,6 +69,20 @@ class Ended(NamedTuple):
     """Keys with a time to live, by the version of the write."""
 
 
+class Lookup(NamedTuple):
+    """A commit that looks at one key: a condition with its write, or one such operation alone."""
+
+    version: Index
+    key: bytes
+    kinds: tuple[int, ...]
+    operand: bytes
+    """Of its last operation."""
+    answer: int
+    """The sum of an increment, whether the condition held, or whether the key existed."""
+    is_timed: bool
+    """Whether the key has a time to live afterwards."""
+
+
 class Reference:
     """All versions of all keys, computed from the log."""
 
@@ -77,6 +99,7 @@ class Reference:
         self.stamped = 0
         """How many versionstamped keys there must be."""
         self.ended = Ended({}, {})
+        self.lookups: list[Lookup] = []
         self._leases: dict[Index, dict[bytes, Index]] = {}
         """The keys of each lease, with the version that attached them."""
         self._clock_ms = self._clock_at_ms = self._time_ms = 0
@@ -130,13 +153,19 @@ class Reference:
                     if wanted.begin <= key < wanted.end and self._changed(key) > read_version:
                         return False
             mutations = operation.mutations  # type: ignore[assignment]
-        bindings = [unbound(mutation.kind, mutation.value) for mutation in mutations]  # type: ignore[union-attr]
+        bindings = [_unbound(mutation) for mutation in mutations]  # type: ignore[arg-type]
         if any(
             binding.kind == MutationKind.LEASED and binding.number not in self._leases for _, _, binding in bindings
         ):
             return False
+        if bindings and bindings[0][0] in LOOKUP_KINDS and len({each.key for each in mutations}) == 1:  # type: ignore[union-attr]
+            self._look_up(index, mutations[0].key, bindings)  # type: ignore[union-attr]
+            return True
         stamps = 0
-        for mutation, (_, bound_value, binding) in zip(mutations, bindings, strict=True):
+        for mutation, (kind, bound_value, binding) in zip(mutations, bindings, strict=True):
+            if kind == MutationKind.INCREMENT:
+                self._look_up(index, mutation.key, [(kind, bound_value, binding)])  # type: ignore[union-attr]
+                continue
             if binding.kind:
                 assert isinstance(mutation, Mutation)
                 self._bind(index, mutation.key, binding)
@@ -146,12 +175,44 @@ class Reference:
                 key = key[:-10] + index.to_bytes(8, "big") + stamps.to_bytes(2, "big")
                 stamps += 1
             value = None if mutation.kind == MutationKind.DELETE else mutation.value  # type: ignore[union-attr]
-            rows = self._versions.setdefault(key, [])
-            if rows and rows[-1][0] == index:
-                rows.pop()
-            rows.append((index, value))
+            self._write(index, key, value)
         self.stamped += stamps
         return True
+
+    def _write(self, index: Index, key: bytes, value: bytes | None) -> None:
+        rows = self._versions.setdefault(key, [])
+        if rows and rows[-1][0] == index:
+            rows.pop()
+        rows.append((index, value))
+
+    def _is_timed(self, key: bytes) -> bool:
+        return key in self._deadlines and self._deadlines[key][1] == self._changed(key)
+
+    def _look_up(self, index: Index, key: bytes, operations: list[tuple[int, bytes, Binding]]) -> None:
+        """Follow the contract (3.5), for keys without a lease and counters far from their limits."""
+        found, was_timed = self.value_at(key, index), self._is_timed(key)
+        kind, operand, binding = operations[-1]
+        value, answer = operand, int(found is not None)
+        if len(operations) > 1:
+            condition, expected, _ = operations[0]
+            answer = found == (expected if condition == MutationKind.IF_EQUAL else None)
+        elif kind == MutationKind.INCREMENT:
+            answer = sum(int.from_bytes(each or b"", "little", signed=True) for each in (found, operand))
+            value = answer.to_bytes(8, "little", signed=True)
+        if kind == MutationKind.EXPIRE:
+            if answer and binding.kind:
+                self._bind(self._changed(key), key, binding)
+            elif was_timed:
+                del self._deadlines[key]
+        elif answer or kind == MutationKind.INCREMENT:
+            self._write(index, key, None if kind == MutationKind.REMOVE else value)
+            if found is not None and kind in (MutationKind.INCREMENT, MutationKind.SET_KEEP_TTL):
+                if was_timed:
+                    self._deadlines[key] = (self._deadlines[key][0], index)
+            elif binding.kind:
+                self._bind(index, key, binding)
+        kinds = tuple(each[0] for each in operations)
+        self.lookups.append(Lookup(index, key, kinds, operand, answer, self._is_timed(key)))
 
     def _bind(self, index: Index, key: bytes, binding: Binding) -> None:
         if binding.kind == MutationKind.LEASED:
@@ -221,6 +282,11 @@ class Reference:
     def final(self) -> dict[bytes, bytes | None]:
         """Every key that was ever written, with its present value."""
         return {key: rows[-1][1] for key, rows in self._versions.items()}
+
+
+def _unbound(mutation: Mutation) -> tuple[int, bytes, Binding]:
+    kind, value, binding = unbound(mutation.kind, mutation.value)
+    return kind, value if binding.kind else mutation.value, binding
 
 
 def judge(reference: Reference, commits: Iterable[Commit], reads: Iterable[SnapshotRead]) -> str | None:

@@ -15,6 +15,7 @@ from kvorum_sim.linearizability import Outcome
 from kvorum_sim.model import Reference
 from kvorum_sim.probes import Probe
 from kvorum_sim.programs.copies import Copies
+from kvorum_sim.programs.counters import Counters
 from kvorum_sim.programs.holders import Holders
 from kvorum_sim.programs.sessions import ENDED_S, Sessions
 from kvorum_sim.programs.workers import Workers
@@ -51,6 +52,7 @@ class Story:
         self._holders = Holders(world)
         self._sessions = Sessions(world)
         self._copies = Copies(world)
+        self._counters = Counters(world)
         self._workers = Workers(world)
         self._outages: list[tuple[float, float]] = []
         self._calm_since = 0.0
@@ -74,7 +76,7 @@ class Story:
             patch.object(leases, "holder_name", lambda: "a simulated program"),
             patch.object(logging.getLogger("kvorum"), "disabled", new=True),
         ):
-            programs = self._holders, self._sessions, self._copies, self._workers
+            programs = self._holders, self._sessions, self._copies, self._counters, self._workers
             await asyncio.gather(*(each.run() for each in programs), self._direct())
         await world.until(world.converged, within_s=ENDED_S, what="all nodes to agree")
         world.check_equal_states()
@@ -83,6 +85,7 @@ class Story:
         self._holders.judge(reference, self._outages)
         self._sessions.judge(reference)
         self._copies.judge(reference)
+        self._counters.judge(reference)
         self._workers.judge(reference)
         missing = [kind for kind in self._kinds if not world.faults[kind]]
         return f"not all planned faults took effect: {', '.join(missing)}" if missing else ""
@@ -90,13 +93,16 @@ class Story:
     async def _direct(self) -> None:
         world = self._world
         await asyncio.gather(self._in_turn(), *(self._meanwhile(kind) for kind in self._kinds if kind in MEANWHILE))
-        self._sessions.stopping = True
+        self._sessions.stopping = self._counters.stopping = True
         await asyncio.gather(self._holders.finish(), self._workers.finish())
 
         def ended() -> bool:
             return not any(each.executor.lifetimes.leases or each.executor.lifetimes.deadlines for each in world.alive)
 
-        await world.until(ended, within_s=ENDED_S, what="the end of all leases and of all keys with a time to live")
+        # A grant whose reply was lost may have left the long lease of a job's later attempt behind.
+        ttls_ms = [lease.ttl_ms for each in world.alive for lease in each.executor.lifetimes.leases.values()]
+        within_s = ENDED_S + max(ttls_ms, default=0) / 1000
+        await world.until(ended, within_s=within_s, what="the end of all leases and of all keys with a time to live")
         await self._copies.finish()
 
     async def _strike(self, kind: str) -> None:

@@ -1,7 +1,8 @@
 """
-Programs that put jobs, work on them, fail, and are taken for dead; and replicas of one schedule.
+Programs that put jobs and work on them; and replicas of one schedule.
 
-The log says what became of each job: its effect must be there once.
+Handlers raise, hang, outlive outages, and are taken for dead. No worker may end because of that, and no finished work
+may be thrown away. The log says what became of each job: its effect must be there once.
 """
 
 from __future__ import annotations
@@ -17,19 +18,30 @@ from kvorum_client import KvorumError
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.queue import AsyncQueue
 from kvorum_client.recipes.schedule import AsyncSchedule
-from kvorum_sim.programs.databases import CODEC, NEVER, SPACE, TIMEOUT_S, open_database
+from kvorum_sim.programs.databases import CODEC, NEVER, SPACE, TIMEOUT_S, open_database, versions
 
 if TYPE_CHECKING:
     from kvorum_client.database.aio import AsyncTransaction
     from kvorum_sim.model import Reference
     from kvorum_sim.world import World
 
-WORKERS: Final = 2
+JOB_TIMEOUTS_S: Final = (None, 2.0)
+"""One for each worker."""
+WORKERS: Final = len(JOB_TIMEOUTS_S)
 REPLICAS: Final = 2
 TTL_S: Final = 1.0
 EVERY_S: Final = 3
 EPOCH: Final = 1_800_000_000
 DRAIN_S: Final = 40.0
+OUTAGE_WAIT_S: Final = 2.0
+DECLINED: Final = "declined in attempt "
+
+
+class _Interrupt(BaseException):
+    """Like the timeout of gevent."""
+
+
+RAISED: Final = (KeyError, asyncio.CancelledError, _Interrupt)
 
 
 class Workers:
@@ -47,6 +59,12 @@ class Workers:
         self._schedules: list[AsyncSchedule] = []
         self._ticking: list[asyncio.Task[None]] = []
         self._accepted: set[int] = set()
+        self._returned: dict[tuple[str, int], jobs.Job] = {}
+        """By id and attempt: jobs whose handlers have run to their end."""
+        self._ahead: set[tuple[str, int]] = set()
+        self._wasted: list[jobs.Job] = []
+        self._declined: set[tuple[str, int]] = set()
+        """Attempts that are known to have failed together with a write."""
 
     def _open(self, place: str) -> AsyncQueue:
         return AsyncQueue(open_database(self._world, place), "jobs", attempts=1000, backoff=0.01, ttl=TTL_S)
@@ -80,27 +98,68 @@ class Workers:
             await asyncio.sleep(self._chance.uniform(0.3, 2.0))
 
     async def _work(self, number: int) -> None:
-        async def handle(tr: AsyncTransaction, job: jobs.Job) -> None:
-            tr.set(("effect", round(job.due_at) if job.value == "due" else job.value), job.attempt)
-            luck = 1.0 if self._stopping else self._chance.random()
-            if luck < 0.1:
-                raise KeyError(job.id)
-            if luck < 0.2:  # it stands still for so long that others take it for dead
-                await self._cut_off(f"worker {number}", self._chance.uniform(0.5, 3) * TTL_S)
+        world, queue, job_timeout = self._world, self._workers[number], JOB_TIMEOUTS_S[number]
 
-        with contextlib.suppress(KvorumError):  # once it is stopped, it does not wait for the cluster
-            await self._workers[number].work(handle)
+        async def handle(tr: AsyncTransaction, job: jobs.Job) -> None:
+            self._note_run(queue, job)
+            luck = 1.0 if self._stopping else self._chance.random()
+            if luck < 0.05:
+                tr.set(("declined", job.id, job.attempt), True)
+                await queue.fail(job, f"{DECLINED}{job.attempt}", tr=tr)
+                return
+            tr.set(("effect", round(job.due_at) if job.value == "due" else job.value), job.attempt)
+            tr.increment("finished")
+            if luck < 0.17:
+                raise self._chance.choice(RAISED)(job.id)
+            if luck < 0.25:  # it stands still for so long that others take it for dead
+                await self._cut_off(f"worker {number}", self._chance.uniform(0.5, 3) * TTL_S)
+            elif luck < 0.35 and job_timeout:
+                await asyncio.Future()
+            elif luck < 0.55 and not job_timeout:
+                await self._meet_outage(outlive=luck < 0.35)
+            self._returned.setdefault((job.id, job.attempt), job)
+
+        try:
+            await queue.work(handle, job_timeout=job_timeout)
+        except (KvorumError, *RAISED) as problem:
+            task = asyncio.current_task()
+            if task is not None and task.cancelling():  # the history is over
+                raise
+            if not (self._stopping and isinstance(problem, KvorumError)):  # once stopped, it waits for no cluster
+                world.violated(f"worker {number} gives up with {problem!r}")
         if not self._stopping:
-            self._world.violated(f"worker {number} gives up")
+            world.violated(f"worker {number} gives up")
+
+    def _note_run(self, queue: AsyncQueue, job: jobs.Job) -> None:
+        """The same `Job` comes again after a conflict. The attempt of one that was claimed ahead may not count."""
+        is_ahead = queue._jobs.claim_of(job).record["ahead"]  # noqa: SLF001 - no program can tell
+        first = self._returned.get((job.id, job.attempt), job)
+        if first is not job and (job.id, job.attempt) not in self._ahead:
+            self._wasted.append(job)
+        if is_ahead:
+            self._ahead.add((job.id, job.attempt))
+        if job.error is not None and job.error.startswith(DECLINED):
+            self._declined.add((job.id, int(job.error.removeprefix(DECLINED))))
+
+    async def _meet_outage(self, *, outlive: bool) -> None:
+        """Wait a while for the cluster to lose its leader; then perhaps until it has one again."""
+        world = self._world
+        end = world.now() + OUTAGE_WAIT_S
+        while world.leader() is not None and world.now() < end:  # noqa: ASYNC110 - the world has no event for it
+            await asyncio.sleep(0.05)
+        while outlive and world.leader() is None:  # noqa: ASYNC110 - the same
+            await asyncio.sleep(0.25)
 
     async def _cut_off(self, place: str, seconds: float) -> None:
         assert self._world.clients is not None
         sockets = self._world.clients.sockets
         for node_id in self._world.node_ids:
             sockets.cut(place, node_id)
-        await asyncio.sleep(seconds)
-        for node_id in self._world.node_ids:
-            sockets.heal(place, node_id)
+        try:
+            await asyncio.sleep(seconds)
+        finally:
+            for node_id in self._world.node_ids:
+                sockets.heal(place, node_id)
 
     async def finish(self) -> None:
         """Check, after the last fault, that the queue becomes empty; then stop the workers."""
@@ -139,3 +198,10 @@ class Workers:
                     self._world.violated(f"{what} {each} took effect {count} times")
         if strangers := {*effects} - {*orders, *due}:
             self._world.violated(f"jobs {strangers} took effect, and were never put")
+        if (finished := CODEC.decode(reference.final().get(SPACE.pack("finished")) or bytes(8))) != len(effects):
+            self._world.violated(f"{len(effects)} jobs took effect, and their handlers have counted {finished}")
+        for declined in sorted(self._declined):
+            if len(versions(reference, ("declined", *declined))) != 1:
+                self._world.violated(f"job and attempt {declined} failed without their writes")
+        if self._wasted:
+            self._world.violated(f"the work of {self._wasted} was thrown away, though their workers lived")

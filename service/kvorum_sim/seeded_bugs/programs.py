@@ -1,4 +1,4 @@
-"""Bugs in locks, in watches and in how time is counted, which the histories of `kvorum_sim.programs` notice."""
+"""Bugs in locks, in watches, in counters and in how time is counted, which `kvorum_sim.programs` notices."""
 
 from __future__ import annotations
 
@@ -94,5 +94,12 @@ BUGS: Final = (
         "After a watch has begun, a node that lags answers a local read: a change is in neither.",
         (Edit("kvorum_client.starts:Starts.may_lag", (("connection.applied_index >= self._version", "True"),)),),
         kinds=("slow syncs",),
+    ),
+    Bug(
+        "increment drops the time to live",
+        0,
+        "A key that exists loses its deadline with an increment, or with a write that is to keep it.",
+        (edit("statemachine.lookups:Lookups.stage", ("self._binding(at, clears))", "None)")),),
+        kinds=("downtime",),
     ),
 )

@@ -7,6 +7,7 @@ from typing import Final
 from kvorum_sim.seeded_bugs.mutation import Bug, Edit
 
 _JOBS: Final = "kvorum_client.recipes.jobs:Jobs"
+_WORKER: Final = "kvorum_client.recipes.worker:Worker"
 
 BUGS: Final = (
     Bug(
@@ -25,6 +26,27 @@ BUGS: Final = (
         0,
         "A claim does not depend on the job that it takes.",
         (Edit(f"{_JOBS}.claim", (("tr.add_read_conflict_key(place)", "pass"),)),),
+        kinds=("downtime",),
+    ),
+    Bug(
+        "one job ends its worker",
+        0,
+        "What a handler raises outside of Exception is taken for the end of the worker.",
+        (Edit(f"{_WORKER}._handle", (("except BaseException as problem", "except Exception as problem"),)),),
+        kinds=("downtime",),
+    ),
+    Bug(
+        "job goes back in an outage",
+        0,
+        "A job whose commit meets an outage is given back, and its handler runs again.",
+        (Edit(f"{_WORKER}._wait_out", (("if not _is_trouble(problem) or claim.failed:", "if True:"),)),),
+        kinds=("downtime",),
+    ),
+    Bug(
+        "job fails without its writes",
+        0,
+        "A failure that was given a transaction commits alone.",
+        (Edit("kvorum_client.recipes.queue:AsyncQueue.fail", (("handled = claim", "tr, handled = None, claim"),)),),
         kinds=("downtime",),
     ),
     Bug(

@@ -20,6 +20,7 @@ monkey.patch_all()
 import sys
 
 import gevent
+import gevent.queue
 
 import kvorum
 
@@ -60,6 +61,22 @@ with kvorum.connect(sys.argv[1]) as db:
     waiting.kill()
     with db.lock("report", timeout=60):
         print("locked")
+
+    def handle(tr, job):
+        if job.value == "exit":
+            raise gevent.GreenletExit
+        with gevent.Timeout(0.01 if job.value == "timeout" else None):
+            began.put(job.value)
+            gevent.sleep(600)
+
+    queue, began = kvorum.Queue(db, "jobs", attempts=1), gevent.queue.Queue()
+    for value in ("exit", "timeout", "killed"):
+        queue.put(value)
+    worker = gevent.spawn(queue.work, handle)
+    while began.get() != "killed":
+        pass
+    worker.kill()
+    print(*[job.value for job in queue.dead()], queue.stats().oldest.value)
 try:
     kvorum.connect("memory:")
 except kvorum.KvorumError as problem:
@@ -68,7 +85,7 @@ except kvorum.KvorumError as problem:
 
 
 async def test_greenlets_share_a_database(make_cluster: Callable[..., Cluster]) -> None:
-    """Transactions, changes and locks, with a host that has to be looked up, and a wait that is given up."""
+    """Transactions, changes, locks and jobs, with a host that has to be looked up, and a wait that is given up."""
     cluster = make_cluster(1)
     cluster.start()
     await cluster.ready()
@@ -77,4 +94,4 @@ async def test_greenlets_share_a_database(make_cluster: Callable[..., Cluster]) 
         subprocess.run, [sys.executable, "-c", PROGRAM, url], capture_output=True, text=True, timeout=200, check=False
     )
     assert ended.returncode == 0, ended.stderr
-    assert ended.stdout.split("\n") == ["50 -50 50", "1 True", "locked", "True", ""]
+    assert ended.stdout.split("\n") == ["50 -50 50", "1 True", "locked", "exit timeout killed", "True", ""]

@@ -22,6 +22,7 @@ FINDINGS = {
     "one permit for two waiters": "but did not hold it",
     "waiter gives up in an outage": "gives up waiting",
     "served before the downtime is counted": "ran out during an outage",
+    "increment drops the time to live": "got a wrong answer",
 }
 """The bugs that show soonest; `make teeth` tries all."""
 

@@ -11,6 +11,8 @@ from kvorum_sim.seeded_bugs.queues import BUGS
 
 FINDINGS = {
     "lost job is finished": r"took effect \d times|jobs are left",
+    "one job ends its worker": r"worker \d gives up with",
+    "job goes back in an outage": r"was thrown away",
     "each replica puts the due job": r"due time \d+ took effect 2 times",
 }
 """`make teeth` tries all."""
