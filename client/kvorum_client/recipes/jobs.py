@@ -14,7 +14,7 @@ import secrets
 import time
 import traceback
 from dataclasses import dataclass
-from functools import cached_property
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, cast
 
 from kvorum_client.batches import PAGE_KEYS, look_up
@@ -38,8 +38,8 @@ BACKOFF_S_MAX: Final = 3600.0
 LEASE_GROWTH: Final = 4
 LEASE_S_MAX: Final = 3600.0
 """Each time that a job's worker is taken for dead, its next lease is so many times longer, up to this."""
-TELLS_LIFETIMES: Final = 7
-"""The cluster version from which a node says what a key ends with."""
+KEYS_ALONE: Final = 7
+"""The cluster version from which nodes give keys without their values, and say what they end with."""
 LAPSED: Final = "its worker died, or lost the cluster"
 BLOCKED: Final = "or was blocked for longer than the queue's ttl, as by one long call into C: then raise ttl"
 
@@ -389,9 +389,8 @@ class Jobs:
         if await tr.get(self.space.pack(("count", "excess"))) is not None:
             return None
         counted = _number(await tr.snapshot.get(self.space.pack(("count", "dead"))))
-        begin, end = self.space.range("dead")
-        letters = await tr._get_range(begin, end, None, None, reverse=False, conflict=False, keys_only=True)  # noqa: SLF001 - of this package
-        return counted - len(letters)
+        read = partial(tr._get_range, reverse=False, conflict=False, keys_only=_has_keys_alone(tr))  # noqa: SLF001 - of this package
+        return counted - len(await read(*self.space.range("dead"), None, None))
 
     async def _recount(self, tr: Transaction) -> None:
         if (excess := await self._excess(tr)) is not None:
@@ -428,9 +427,13 @@ def lease_s(record: Record, ttl: float) -> float:
     return min(longer, max(LEASE_S_MAX, ttl))
 
 
+def _has_keys_alone(tr: Transaction) -> bool:
+    return (tr._caller.nodes.cluster_version or 0) >= KEYS_ALONE  # noqa: SLF001 - of this package
+
+
 async def _permanent(tr: Transaction, keys: list[bytes]) -> set[bytes]:
     """Those of the keys that are stored now without a lease or a time to live, if the cluster can tell."""
-    if (tr._caller.nodes.cluster_version or 0) < TELLS_LIFETIMES:  # noqa: SLF001 - of this package
+    if not _has_keys_alone(tr):
         return set()
     fields = {"keys_only": True, "with_ttl": True, "consistency": "read_index"}
     permanent = set()
