@@ -233,7 +233,7 @@ class Jobs:
         for state, name in (("waiting", record["place"]), ("dead", record["id"])):
             key = self.space.pack((state, name))
             found = json.loads(await tr.get(key) or "{}")
-            if found.get("attempts") == record["attempts"] and found.get("error", "").startswith(LAPSED):
+            if found.get("attempts") == record["attempts"] and found.get("error") == LAPSED:
                 return state, key
         raise _lost(record)
 
@@ -295,7 +295,7 @@ class Jobs:
         tr.delete(key)
         rested = _at_rest(record)
         if tried:
-            rested |= {"error": f"{LAPSED}, {BLOCKED}", "lapses": record.get("lapses", 0) + 1}
+            rested |= {"error": LAPSED, "lapses": record.get("lapses", 0) + 1}
         else:
             rested["attempts"] -= 1
         if tried and record["attempts"] >= self._attempts:

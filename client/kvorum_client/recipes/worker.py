@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 from kvorum_client.database.renewal import PAUSE_S
 from kvorum_client.errors import KvorumError
 from kvorum_client.recipes.bridge import monotonic, on_loop
-from kvorum_client.recipes.jobs import BLOCKED, JobLostError
+from kvorum_client.recipes.jobs import BLOCKED, LAPSED, JobLostError
 from kvorum_client.recipes.stop import outlasted, watch_task
 from kvorum_client.recipes.taker import log
 
@@ -112,6 +112,8 @@ class Worker:
     async def _handle(self, job: Job, handler: Handler) -> bool:
         claim, is_cancelled = self._jobs.claim_of(job), watch_task()
         self._waits, self._in_doubt = 0, False
+        if job.error == LAPSED:
+            log.warning("queue %r: job %s runs again: %s, %s", self._name, job.id, LAPSED, BLOCKED)
         try:
             await self._db.run(partial(self._attempt, handler, job, claim))
         except BaseException as problem:  # whatever a handler raises fails its job

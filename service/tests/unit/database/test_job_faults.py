@@ -171,7 +171,7 @@ def blocked(site, place, runs, seconds, *, reads=False):
 )
 @pytest.mark.usefixtures("clock")
 @simulated
-async def test_job_that_blocks_its_worker_is_finished(site, attempts, seconds, reads, expected):
+async def test_job_that_blocks_its_worker_is_finished(site, caplog, attempts, seconds, reads, expected):
     """Each attempt gets a longer lease, and the last worker finishes it although it has become a dead letter."""
     queues, runs = {place: queue_of(site, place, ttl=1, attempts=attempts) for place in "abc"}, []
     await queues["a"].put(1)
@@ -180,6 +180,7 @@ async def test_job_that_blocks_its_worker_is_finished(site, attempts, seconds, r
     db = queues["a"].db
     assert (runs, await db.get(("effect", 1)), await queues["a"].stats()) == (expected, 1, (0, 0, 0, 0, 1, 0, None))
     assert await db.client.list_leases() == []
+    assert attempts == 1 or "runs again: its worker died, or lost the cluster, or was blocked" in caplog.text
 
 
 def test_subscription_that_keeps_the_interpreter_lock_gets_on():
