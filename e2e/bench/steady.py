@@ -199,7 +199,7 @@ def add_options(parser: Parser) -> None:
     parser.number("--gb", 0.5, "light: how much is loaded")
     parser.number("--rate", 2000, "paced: writes a second")
     parser.number("--space", 100_000, "paced and peak: number of keys")
-    parser.number("--jobs", 200, "queue: jobs a second")
+    parser.number("--jobs", 120, "queue: jobs a second")
     parser.flag("--operations", "after light, time restarts, the rebuild of a follower and a backup")
     parser.etcd()
     parser.flag("--no-kvorum", "etcd alone; with --no-etcd too, only judge the files of --compare")
