@@ -61,13 +61,20 @@ def combined(kind: str, found: bytes | None, operand: bytes) -> bytes | None:
 class Pending:
     """Atomic operations on a value that this transaction has not read."""
 
-    __slots__ = ("operations",)
+    __slots__ = ("_count", "_operations")
 
-    def __init__(self, *operations: tuple[str, bytes]) -> None:
-        self.operations = operations
+    def __init__(self, operations: list[tuple[str, bytes]]) -> None:
+        self._operations = operations
+        """Shared with later ones, which append to it."""
+        self._count = len(operations)
+
+    def then(self, kind: str, operand: bytes) -> Pending:
+        """The newest of a key with one more operation; a read that is under way keeps what it has."""
+        self._operations.append((kind, operand))
+        return Pending(self._operations)
 
     def over(self, found: bytes | None) -> bytes | None:
         """The value that they make of the one that the server shows."""
-        for kind, operand in self.operations:
+        for kind, operand in self._operations[: self._count]:
             found = combined(kind, found, operand)
         return found

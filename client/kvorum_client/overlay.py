@@ -7,7 +7,8 @@ Pure: no I/O, no clock. `Overlay` holds the writes, `RangeRead` merges one range
 
 from __future__ import annotations
 
-from bisect import bisect_left, insort
+from bisect import bisect_left, bisect_right, insort
+from operator import itemgetter
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum_client.atomic import Pending, combined
@@ -25,6 +26,11 @@ DEFAULT_FAMILY: Final = "default"
 
 DEFAULT_END: Final = b"\xff"
 """Upper bound of a range that names none, as everywhere in the contract."""
+
+_SORT_SHARE: Final = 64
+"""With fewer new keys than one for so many old ones, inserting each is quicker than sorting."""
+
+_begin: Final = itemgetter(0)
 
 
 class Undecided:
@@ -56,33 +62,56 @@ class Overlay:
     def __init__(self) -> None:
         self._written: dict[str, dict[bytes, Written]] = {}
         self._order: dict[str, list[bytes]] = {}
-        self._stamped: dict[str, list[tuple[bytes, bytes]]] = {}
+        self._unordered: dict[str, list[bytes]] = {}
+        """New keys; they are sorted in only when a range needs them."""
+        self._stamped: dict[str, set[bytes]] = {}
+        """What stands before the stamp in versionstamped keys."""
         self._cleared: dict[str, list[Span]] = {}
+        """Ascending, apart from each other."""
 
     def write(self, family: str, key: bytes, value: Written) -> None:
         """Remember the newest write of a key."""
         written = self._written.setdefault(family, {})
         if key not in written:
-            insort(self._order.setdefault(family, []), key)
+            self._unordered.setdefault(family, []).append(key)
         written[key] = value
+
+    def _ordered(self, family: str) -> list[bytes]:
+        order, new = self._order.setdefault(family, []), self._unordered.pop(family, [])
+        if len(new) * _SORT_SHARE < len(order):
+            for key in new:
+                insort(order, key)
+        else:
+            order += new
+            order.sort()
+        return order
 
     def operate(self, family: str, key: bytes, kind: str, operand: bytes) -> None:
         """Remember an atomic operation on the newest value of a key."""
         written = self._written.get(family, {})
-        before = written[key] if key in written else None if self._hides(family, key) else Pending()
+        before = written[key] if key in written else None if self._hides(family, key) else Pending([])
         if isinstance(before, Pending):
-            self.write(family, key, Pending(*before.operations, (kind, operand)))
+            self.write(family, key, before.then(kind, operand))
         elif not isinstance(before, Undecided):
             self.write(family, key, combined(kind, before, operand))
 
     def clear(self, family: str, begin: bytes, end: bytes | None) -> None:
         """Forget what was written to a range, and hide what the server has there."""
-        order = self._order.get(family, [])
+        order = self._ordered(family)
         first, last = bisect_left(order, begin), len(order) if end is None else bisect_left(order, end)
         for key in order[first:last]:
             del self._written[family][key]
         del order[first:last]
-        self._cleared.setdefault(family, []).append((begin, end))
+        spans = self._cleared.setdefault(family, [])
+        first = bisect_right(spans, begin, key=_begin)
+        last = len(spans) if end is None else bisect_right(spans, end, key=_begin)
+        if self._hides(family, begin):
+            first -= 1
+            begin = spans[first][0]
+        if first < last and end is not None:
+            high = spans[last - 1][1]
+            end = None if high is None else max(end, high)
+        spans[first:last] = [(begin, end)]
 
     def cleared(self, family: str, begin: bytes, end: bytes) -> list[tuple[bytes, bytes]]:
         """The parts of begin <= key < end that were cleared: ascending, apart from each other."""
@@ -93,8 +122,7 @@ class Overlay:
 
     def write_stamped_key(self, family: str, buffer: bytes) -> None:
         """Remember that some key of this form will exist; which one, only the commit knows."""
-        prefix = buffer[:-STAMP_BYTES]
-        self._stamped.setdefault(family, []).append((prefix + bytes(STAMP_BYTES), prefix + b"\xff" * STAMP_BYTES))
+        self._stamped.setdefault(family, set()).add(buffer[:-STAMP_BYTES])
 
     def lookup(self, family: str, key: bytes) -> tuple[bool, bytes | None]:
         """
@@ -103,10 +131,9 @@ class Overlay:
         Raises:
             UnreadableError: The value, or whether the key exists, is known at commit only.
         """
-        for low, high in self._stamped.get(family, ()):
-            if low <= key <= high and len(key) == len(low):
-                text = "this key may be the one that a versionstamped write of this transaction creates"
-                raise UnreadableError(text)
+        if self._stamped and len(key) >= STAMP_BYTES and key[:-STAMP_BYTES] in self._stamped.get(family, ()):
+            text = "this key may be the one that a versionstamped write of this transaction creates"
+            raise UnreadableError(text)
         written = self._written.get(family)
         if written is None or key not in written:
             return self._hides(family, key), None
@@ -120,7 +147,11 @@ class Overlay:
 
     def _hides(self, family: str, key: bytes) -> bool:
         """Whether what the server has of this key was cleared."""
-        return any(begin <= key and (end is None or key < end) for begin, end in self._cleared.get(family, ()))
+        spans = self._cleared.get(family)
+        if not spans or not (after := bisect_right(spans, key, key=_begin)):
+            return False
+        end = spans[after - 1][1]
+        return end is None or key < end
 
     def needs_values(self, family: str, begin: bytes, end: bytes) -> bool:
         """Whether own operations in begin <= key < end make something of the values that the server has."""
@@ -138,11 +169,11 @@ class Overlay:
         Raises:
             UnreadableError: A versionstamped key may fall inside.
         """
-        for low, high in self._stamped.get(family, ()):
-            if low < end and begin <= high:
+        for prefix in self._stamped.get(family, ()):
+            if prefix + bytes(STAMP_BYTES) < end and begin <= prefix + b"\xff" * STAMP_BYTES:
                 text = "this range may hold a key that a versionstamped write of this transaction creates"
                 raise UnreadableError(text)
-        order = self._order.get(family)
+        order = self._ordered(family)
         if not order or begin >= end:
             return []
         written = self._written[family]

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import tracemalloc
 from itertools import pairwise
 
 import pytest
@@ -176,3 +177,44 @@ def test_stamp_buffer_shorter_than_a_stamp_is_refused_before_sending():
     must_be_stampable(bytes(10))
     with pytest.raises(InvalidRequestError, match="at least 10 bytes"):
         must_be_stampable(bytes(9))
+
+
+def test_a_write_costs_no_more_after_thousands_of_others():
+    """Else a transaction beyond the limits would take minutes to be refused. Comparisons and memory stand for time."""
+    compared = []
+
+    class Key(bytes):
+        __hash__ = bytes.__hash__
+
+        def __lt__(self, other):
+            compared.append(1)
+            return bytes.__lt__(self, other)
+
+        def __ge__(self, other):
+            return not self < other
+
+    overlay = Overlay()
+    for number in range(4000):
+        overlay.clear("default", b"c%05d" % number, b"c%05d!" % number)
+        overlay.write_stamped_key("default", b"s%05d" % number + bytes(10))
+    for number in range(4000):
+        overlay.write("default", Key(b"k%05d" % -number), None)
+        overlay.operate("default", b"sum", "ADD", b"\x01\x00")
+    assert not compared
+    assert overlay.lookup("default", Key(b"new")) == (False, None)
+    assert len(compared) < 30
+
+    tracemalloc.start()
+    overlay.operate("default", b"sum", "ADD", b"\x01\x00")
+    _, peak = tracemalloc.get_traced_memory()
+    tracemalloc.stop()
+    assert peak < 4000
+    assert overlay.over("default", b"sum", None) == (4001).to_bytes(2, "little")
+
+
+def test_read_under_way_misses_later_operations():
+    overlay = Overlay()
+    overlay.operate("default", b"sum", "ADD", b"\x01")
+    ((_, pending),) = overlay.between("default", b"", b"\xff")
+    overlay.operate("default", b"sum", "ADD", b"\x01")
+    assert (pending.over(None), overlay.over("default", b"sum", None)) == (b"\x01", b"\x02")
