@@ -373,6 +373,8 @@ class NodePool:
                     await self._changed.wait()
         except TimeoutError:
             text = f"all connections to {self.endpoint} are full"
+            if not self.connections:  # it has waited for the dials of other calls
+                text = f"cannot connect to {self.endpoint}: no answer in time"
             raise UnavailableError(text, endpoint=self.endpoint) from None
         finally:
             self.lines.wanted -= 1

@@ -81,12 +81,12 @@ def connect_tls(tls: Tls) -> Connector:
         try:
             return await connect_tcp(protocol_factory, host, port, context)
         except (ssl.SSLError, ConnectionResetError, ConnectionAbortedError) as problem:
-            raise OSError(explain(problem, host)) from problem
+            raise OSError(explain(problem, host, tls.ca_file)) from problem
 
     return connect
 
 
-def explain(problem: OSError, host: str) -> str:
+def explain(problem: OSError, host: str, ca_file: str | None = None) -> str:
     """Say in words why a TLS connection to a host could not be opened."""
     if isinstance(problem, ssl.SSLCertVerificationError):
         said = problem.verify_message.rstrip(".")
@@ -94,10 +94,10 @@ def explain(problem: OSError, host: str) -> str:
             return f"its certificate is not valid for {host}; call the node by a name in its certificate"
         if "expired" in said or "not yet valid" in said:
             return f"the certificate of {host} is not valid now: {said}"
-        return (
-            f"the certificate of {host} is not signed by a CA that this client trusts ({said}); "
-            "name its CA file, in a URL with ?ca_file=FILE"
-        )
+        advice = "name its CA file, in a URL with ?ca_file=FILE"
+        if ca_file is not None:
+            advice = f"{ca_file} does not hold its CA: if the cluster has a new one, copy that there"
+        return f"the certificate of {host} is not signed by a CA that this client trusts ({said}); {advice}"
     if isinstance(problem, ssl.SSLError) and problem.reason != "WRONG_VERSION_NUMBER":
         return f"the TLS handshake failed: {(problem.reason or str(problem)).lower().replace('_', ' ')}"
     return "it does not speak TLS, or has too many callers: it ended the TLS handshake without an answer"

@@ -64,7 +64,7 @@ class Watch:
     collector. While no node serves, it waits and tries again. It holds at most two replies, however slowly it is read.
 
     Raises (from the iteration):
-        HistoryGoneError: The first changes that are wanted are not kept any more.
+        HistoryGoneError: The first changes that are wanted are not kept any more, or the cluster was restored.
         UnavailableError: It could not start: the cluster was out of reach for the client's time for one call.
         FutureVersionError: ``from_version`` is above what every node has; is it of another cluster?
         InvalidRequestError: The ranges cannot be watched.
@@ -272,7 +272,11 @@ def _is_final(problem: KvorumError) -> bool:
 def _final(problem: KvorumError) -> KvorumError:
     """The error that the caller sees."""
     if isinstance(problem, TransactionTooOldError):
-        return HistoryGoneError(str(problem), code=problem.code, endpoint=problem.endpoint)
+        text = f"{problem} (the watch fell behind the history that is kept, or the cluster was restored from a backup)"
+        return HistoryGoneError(text, code=problem.code, endpoint=problem.endpoint)
+    if isinstance(problem, FutureVersionError):
+        text = f"{problem} (the version is of another cluster, or this one was restored from a backup)"
+        return FutureVersionError(text, code=problem.code, endpoint=problem.endpoint)
     if type(problem) is KvorumError or not problem.outcome_known:
         return UnavailableError(str(problem), code=problem.code, endpoint=problem.endpoint)
     return problem

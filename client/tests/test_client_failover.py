@@ -22,6 +22,7 @@ from kvorum_client import (
     UnavailableError,
     WrongPortError,
 )
+from kvorum_client.retry import Deadline
 
 OK = {"success": True}
 FOUND = {"value": b"v", "found": True}
@@ -652,3 +653,16 @@ def test_client_on_another_event_loop_works_as_well(make_node):
 
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         assert runner.run(work()) == b"v"
+
+
+async def test_call_that_waits_for_the_dials_of_others_does_not_speak_of_full_connections():
+    async def silent(*_):
+        await asyncio.Event().wait()
+
+    async with KvorumClient(["node:1"], connector=silent, connections_max=1) as client:
+        (pool,) = client._caller.nodes.pools.values()
+        dialling = asyncio.create_task(pool.acquire(Deadline(60)))
+        await asyncio.sleep(0)
+        with pytest.raises(UnavailableError, match="cannot connect to node:1"):
+            await pool.acquire(Deadline(0))
+        dialling.cancel()

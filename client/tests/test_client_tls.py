@@ -51,6 +51,7 @@ async def test_each_reason_has_its_sentence(tmp_path: Path) -> None:
     assert "does not speak TLS" in await reason(tls, None)
     assert "not valid for 127.0.0.1" in await reason(tls, good, "127.0.0.1")
     assert "not signed by a CA" in await reason(tls, trustme.CA().issue_cert("localhost"))
+    assert "ca.crt does not hold its CA" in await reason(tls, trustme.CA().issue_cert("localhost"))
     assert "expired" in await reason(tls, old)
     assert "missing.crt" in await reason(Tls(ca_file=str(tmp_path / "missing.crt")), good)
     (tmp_path / "ca.crt").write_text(authority.cert_pem.bytes().decode(), encoding="utf-16")  # as PowerShell does

@@ -158,7 +158,7 @@ async def test_watch_that_no_node_can_serve_says_why(nodes, everybody, code: str
     for node in nodes:
         node.on("watch", refusal(code))
 
-    with pytest.raises(error):
+    with pytest.raises(error, match=None if code == "TOO_LARGE" else "restored from a backup"):
         await anext(everybody.watch(from_version=5))
 
 
