@@ -154,6 +154,14 @@ class Standing:
         return self._state.applied_index >= machine.term_start
 
     @property
+    def only_reads(self) -> bool:
+        """A cluster of one that would serve but for its full disk: nobody else can have written anything newer."""
+        machine = self.machine
+        if self.has_peers or machine is None or not self._silenced_by or not self._silenced_by <= SPACE:
+            return False
+        return machine.role == Role.LEADER and machine.may_serve and self._state.applied_index >= machine.term_start
+
+    @property
     def alone(self) -> bool:
         """A cluster of one that serves: its own state is linearizable as it stands."""
         return not self.has_peers and self.may_serve
@@ -263,6 +271,8 @@ class Standing:
         hint = self.leader_hint()
         if self.log_hangs:
             why = "the disk of this node does not answer; use another node"
+        if not self.has_space and not self.has_peers:
+            return Refusal(ErrorCode.UNAVAILABLE, "the disk is full; free space")
         if not self.has_space:
             why = "the disk of this node is full; free space or use another node"
         if hint is None:

@@ -166,6 +166,21 @@ class Timekeeper:
         passed_s = self._clock() - then
         return passed_s < PAUSE_S and abs(self._wall.machine_ms() - then_ms - passed_s * 1000) < STAMP_EARLY_MS
 
+    def shows_nothing_overdue(self, keys: tuple[bytes, Sequence[bytes]] | None) -> bool:
+        """Whether these keys of a family, or all if None, are within their TTL; a full disk lets none be deleted."""
+        state, wall_ms = self._state, max(self._wall.machine_ms(), self._state.entry_time_ms)
+        lifetimes, clock_ms = state.lifetimes, self._keys.now_ms()
+        if self._settings.count_downtime and lifetimes.clock_at_ms:
+            clock_ms = max(clock_ms, lifetimes.clock_ms + wall_ms - lifetimes.clock_at_ms)
+        if not state.keys_due(clock_ms):
+            return True
+        if keys is None:
+            return False
+        family, names = keys
+        ends = (state.time_left(family, key, wall_ms) for key in names if state.get(family, key) is not None)
+        uncounted_ms = max(0, clock_ms - lifetimes.clock_about(wall_ms))
+        return all(lease is not None or left_ms is None or left_ms > uncounted_ms for lease, left_ms in ends)
+
     def _take_over(self) -> bool:
         """Count the downtime, if it is known what time it is."""
         lifetimes, attested = self._state.lifetimes, self._wall.attested()

@@ -77,7 +77,7 @@ class CatchingUp:
     @property
     def is_over(self) -> bool:
         """Whether this node knows all that was committed before it last lost its leader."""
-        return self._contacts.caught_up or self._standing.may_serve
+        return self._contacts.caught_up or self._standing.may_serve or self._standing.only_reads
 
     def wait(
         self, received: float, deadline: float, ready: Callable[[], None], refused: Callable[[Refusal], None]

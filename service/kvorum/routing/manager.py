@@ -70,6 +70,7 @@ class RoutingManager:
         self._standing = consensus.standing
         self._reads = consensus.reads
         self._is_current = consensus.timekeeper.is_current
+        self._timekeeper = consensus.timekeeper
         self._renewals = consensus.renewals
         self._status = consensus.status
         self._state = state
@@ -122,13 +123,26 @@ class RoutingManager:
         if level == Consistency.READ_INDEX:
             if not self._standing.has_peers and self._is_current(received):
                 return True  # a cluster of one: its own state is linearizable as it stands
+            if self._standing.only_reads:
+                return self._read_on_full_disk(pending)
             self._reads.ask(pending, received, deadline)
             return False
         assert level == Consistency.LEADER, level
         return self._read_leader(pending, received, deadline)
 
+    def _read_on_full_disk(self, pending: PendingRead) -> bool:
+        if self._timekeeper.shows_nothing_overdue(getattr(pending, "keys_read", None)):
+            return True
+        text = (
+            "the disk is full, so keys whose time is over cannot be deleted, and this read might show one; free space"
+        )
+        pending.refused(Refusal(ErrorCode.UNAVAILABLE, text))
+        return False
+
     def _read_local(self, pending: PendingRead, received: float, deadline: float) -> bool:
         standing, settings = self._standing, self.settings
+        if standing.only_reads:
+            return self._read_on_full_disk(pending)
         if not standing.is_leader and not settings.allow_stale_reads:
             pending.refused(
                 Refusal(ErrorCode.STALE, "local reads on a follower are switched off (allow_stale_reads = false)")
@@ -157,6 +171,8 @@ class RoutingManager:
         standing = self._standing
         if self._is_current(received):
             return True
+        if standing.only_reads:
+            return self._read_on_full_disk(pending)
         if self._redirects and not standing.is_leader and standing.leader_hint() is not None:
             pending.refused(self._not_leader())
         else:

@@ -92,6 +92,11 @@ class GetManyCall(ReadCall):
                 check_key(key, edge.key_bytes_max, f"keys[{i}]")
         _ask_routing(self, fields, self.deadline)
 
+    @property
+    def keys_read(self) -> tuple[bytes, list[bytes]]:
+        """Its family and its keys, for routing on a full disk."""
+        return self.family, self.keys
+
     def read(self) -> None:
         """Look when it is this call's turn among the long ones."""
         self.used_s = 0.0

@@ -74,6 +74,11 @@ class GetCall(ReadCall):
         if routing.read(level, self, received, deadline):
             self.permitted()
 
+    @property
+    def keys_read(self) -> tuple[bytes, list[bytes]]:
+        """Its family and its key, for routing on a full disk."""
+        return self.family, [self.key]
+
     def read(self) -> None:
         """Look the key up."""
         state = self.connection.edge.state
