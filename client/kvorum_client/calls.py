@@ -173,6 +173,8 @@ class Caller:
         self._observer = observer
         self.news = 0
         """Grows with whatever this client learns of the data: see `moments.Moments`."""
+        self.join_in_doubt = False
+        """Whether the fate of a lock request that was given up is still unknown. A long outage must not add more."""
         self._starts = Starts()
         self._waiting = None if on_wait is None else Waiting(self.nodes.look, on_wait)
         self.diagnose: Callable[[], str | None] = lambda: None

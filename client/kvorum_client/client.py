@@ -26,6 +26,7 @@ from kvorum_client.counters import as_amount
 from kvorum_client.direct import DirectCaller
 from kvorum_client.errors import InvalidRequestError, KvorumError
 from kvorum_client.inquiries import Inquiries
+from kvorum_client.interrupts import pass_on
 from kvorum_client.leader import Strategy
 from kvorum_client.moments import Moments
 from kvorum_client.reads import PAGE_PAIRS, Reads, binary, checked_age
@@ -476,6 +477,7 @@ class KvorumClient(Reads, Inquiries):
                     result: T = await running
                     await transaction.finish()
                 except KvorumError as problem:
+                    pass_on(problem)
                     await tries.again(problem)
                 else:
                     return result

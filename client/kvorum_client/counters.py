@@ -10,6 +10,7 @@ import json
 from typing import Final
 
 from kvorum_client.errors import InvalidRequestError
+from kvorum_client.interrupts import pass_on
 
 _BYTES: Final = 8
 _LIMIT: Final = 1 << 63
@@ -70,6 +71,7 @@ def _is_json(value: bytes) -> bool:
         return False
     try:
         json.loads(value)
-    except ValueError:
+    except ValueError as error:
+        pass_on(error)
         return False
     return True

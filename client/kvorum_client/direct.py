@@ -6,18 +6,21 @@ Only a plain success ends there. Everything else goes on in `Caller`, with the s
 
 from __future__ import annotations
 
+import asyncio
 import math
 import time
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.calls import NOTHING_NEW, UNSEEN, Caller, Sent, is_plain_success, server_ms
-from kvorum_client.connection import LARGE_BYTES
+from kvorum_client.connection import LARGE_BYTES, look_at
+from kvorum_client.errors import OutcomeUnknownError
 from kvorum_client.inline import here
 from kvorum_client.line import PATIENCE_S
 from kvorum_client.retry import CallKind
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine
+    from collections.abc import Callable, Coroutine
 
     from kvorum_client.inline import Host
     from kvorum_client.line import Line
@@ -28,6 +31,14 @@ _ON_LOOP: Final = (CallKind.RENEWAL, CallKind.LOCAL)
 class DirectCaller(Caller):
     """A caller that also serves coroutines which run `inline`."""
 
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self._make_spare = partial(Caller, *arguments, **options | {"observer": None, "on_wait": None})
+        self._spare: Caller | None = None
+        """Makes the requests of finalizers that have interrupted the loop, on another one."""
+        self.holds_up_node: Callable[[], bool] | None = None
+        """Tells whether the node runs in this process and cannot answer while the calling thread waits."""
+
     def call(self, name: str, fields: dict[str, object], **options: Any) -> Coroutine[Any, Any, Any]:
         """See `Caller.call`."""
         if here.host is None:
@@ -37,6 +48,10 @@ class DirectCaller(Caller):
     async def _call_here(self, host: Host, name: str, fields: dict[str, object], options: dict[str, Any]) -> Any:
         self.check_process()
         method, kind = self._methods[name]
+        if self.holds_up_node is not None and self.holds_up_node():
+            raise self._refusal(host, name, fields, options)
+        if host.spare is not None:
+            return host.spare.call(self._call_on_spare(name, fields, options))
         now, timeout_s = time.monotonic(), options.get("timeout_s")
         if timeout_s is None:
             timeout_s = self.settings.timeout_s
@@ -66,9 +81,11 @@ class DirectCaller(Caller):
             else:
                 connection.heard_at = answered = time.monotonic()
                 pool.note_success(now, answered, read=kind is not CallKind.WRITE)
-                pool.lines.give_back(line)
+                done, line = line, None  # another thread may have it before this one is interrupted
+                pool.lines.give_back(done)
         except BaseException:
-            line.drop()
+            if line is not None:
+                line.drop()
             raise
         finally:
             if lane is not None and self.sessions:
@@ -76,6 +93,29 @@ class DirectCaller(Caller):
         if name not in NOTHING_NEW:
             self.news += 1
         return reply
+
+    def _refusal(self, host: Host, name: str, fields: dict[str, object], options: dict[str, Any]) -> Exception:
+        """The error for a finalizer in a thread of the node. A write is made all the same, but no lease taken."""
+        text = "the garbage collector runs this finalizer in a thread of the database, which cannot answer meanwhile"
+        if self._methods[name][1] is not CallKind.WRITE or name == "grantLease":
+            return RuntimeError(text)
+        write = super().call(name, fields, **options)
+        host.loop.call_soon_threadsafe(lambda: asyncio.create_task(write).add_done_callback(look_at))
+        return OutcomeUnknownError(f"{text}; the write goes on in the background")
+
+    async def _call_on_spare(self, name: str, fields: dict[str, object], options: dict[str, Any]) -> Any:
+        spare = self._spare = self._spare or self._make_spare()
+        if self._closed:
+            await spare.close()
+        try:
+            return await spare.call(name, fields, **options)
+        finally:
+            self.news += 1
+
+    def _abort(self) -> list[asyncio.Future[Any]]:
+        if self._spare is not None:
+            self._spare.abandon()
+        return super()._abort()
 
     async def _call_and_lend(
         self, host: Host, name: str, fields: dict[str, object], options: dict[str, Any], unfit: Line | None = None

@@ -2,7 +2,7 @@
 Coroutines of the client that run in the thread of a blocking caller, without an event loop.
 
 They never suspend: a call blocks on a `line.Line`, and whatever needs the loop is handed to its thread by `on_loop`.
-State that several callers share is changed only there, so an exception from a signal handler cannot leave it half done.
+What callers share is changed there, or here in single steps, so a signal handler never finds or leaves it half done.
 """
 
 from __future__ import annotations
@@ -25,6 +25,8 @@ class Host(Protocol):
     loop: asyncio.AbstractEventLoop
     selector: selectors.BaseSelector | None
     """That of the loop; None where it cannot lend sockets."""
+    spare: Host | None
+    """Makes the requests instead, if the caller is a finalizer that has interrupted the loop."""
 
     def call(self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine on the loop, and wait for its result."""

@@ -14,9 +14,11 @@ import select
 import socket
 import ssl
 import time
+import weakref
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.errors import KvorumError
+from kvorum_client.interrupts import pass_on
 from kvorum_client.wire import MessageScanner
 
 if TYPE_CHECKING:
@@ -50,7 +52,6 @@ class Line:
         on_end: Callable[[], None],
     ) -> None:
         """Take the socket of an idle connection away from the loop; raises OSError if there is no descriptor left."""
-        self._ended = True
         self.connection = connection
         self._selector = selector
         self.loop = loop
@@ -58,10 +59,10 @@ class Line:
         self._tls: Any = connection.extra_info("ssl_object")
         self._original = connection.extra_info("socket")
         # A descriptor of its own: the loop may close the other one at any time, and its number may be used again.
-        self._socket: socket.socket = self._original.dup()
+        self.socket = self._original.dup()
         self._watched = selector.unregister(self._original.fileno())
         poller = select.poll()
-        poller.register(self._socket, select.POLLIN)
+        poller.register(self.socket, select.POLLIN)
         self._poll = poller.poll
         self._scanner = MessageScanner()
         self._process = os.getpid()
@@ -80,7 +81,7 @@ class Line:
         until, left_s = time.monotonic() + PATIENCE_S, PATIENCE_S
         try:
             self._send(request)
-            while left_s > 0 and self._poll(left_s * 1000) and (data := self._socket.recv(_READ_BYTES)):
+            while left_s > 0 and self._poll(left_s * 1000) and (data := self.socket.recv(_READ_BYTES)):
                 if self._tls is not None:
                     data = self._decrypted(data)
                 if not self.received:
@@ -92,12 +93,10 @@ class Line:
                 if self.received and (end := self._scanner.find_end(self.received, 0)):
                     return method.decode(bytes(self.received), sequence) if end == len(self.received) else None
                 left_s = until - time.monotonic()
-        except (BlockingIOError, KvorumError, UnicodeError):
-            pass
+        except (BlockingIOError, KvorumError, UnicodeError) as problem:
+            pass_on(problem)
         except OSError as problem:
-            # The timeout of a signal handler is an OSError too, but of neither the system nor TLS.
-            if problem.errno is None:
-                raise
+            pass_on(problem)
             self._broken = True
         return None
 
@@ -106,12 +105,12 @@ class Line:
             self._tls.write(data)
             data = self._tls.outgoing.read()
         self._broken = True
-        sent = self._socket.send(data, _NO_SIGNAL)
+        sent = self.socket.send(data, _NO_SIGNAL)
         while sent < len(data):
             writable = select.poll()
-            writable.register(self._socket, select.POLLOUT)
+            writable.register(self.socket, select.POLLOUT)
             writable.poll(SEND_S * 1000)
-            sent += self._socket.send(data[sent:], _NO_SIGNAL)
+            sent += self.socket.send(data[sent:], _NO_SIGNAL)
         self._broken = False
 
     def _decrypted(self, data: bytes) -> bytes:
@@ -132,7 +131,7 @@ class Line:
         self._ended = True
         connection = self.connection
         broken = self._broken or connection.retired or self._original.fileno() < 0 or (idle and not self.is_quiet())
-        self._socket.close()
+        self.socket.close()
         connection.lent = False
         if broken:
             connection.abort()
@@ -149,9 +148,7 @@ class Line:
             with contextlib.suppress(RuntimeError):  # the loop is closed
                 self.loop.call_soon_threadsafe(self.end)
                 return
-        self._socket.close()
-
-    __del__ = drop
+        self.socket.close()
 
 
 class Lines:
@@ -162,14 +159,16 @@ class Lines:
         self.idle: list[Line] = []
         self.wanted = 0
         """Calls on the loop that wait for a connection; they come first."""
-        self._lent: list[Connection] = []
+        self._lent: dict[Connection, tuple[weakref.ref[Line], socket.socket]] = {}
+        """A thread that is interrupted may lose its line; a finalizer would swallow the next interrupt."""
         self._timer: asyncio.TimerHandle | None = None
 
     def take(self) -> Line | None:
         """An idle line, which the caller must give back, end or drop."""
         try:
             return None if self.wanted else self.idle.pop()
-        except IndexError:
+        except IndexError as error:
+            pass_on(error)
             return None
 
     def give_back(self, line: Line) -> None:
@@ -184,22 +183,31 @@ class Lines:
         if raw is None or raw.fileno() < 0 or raw.fileno() not in selector.get_map():
             return  # the loop has seen its end, and will tell it in a moment
         with contextlib.suppress(OSError):
-            # Not at once: the loop may have found the socket readable in this very turn.
-            loop.call_soon(self.give_back, Line(connection, selector, loop, self._wake))
-            self._lent.append(connection)
+            line = Line(connection, selector, loop, self._wake)
+            loop.call_soon(self.give_back, line)  # not at once: the loop may have found it readable in this very turn
+            self._lent[connection] = weakref.ref(line), line.socket
             self._timer = self._timer or loop.call_later(LEND_S, self._recall_all)
 
+    def _end_lost(self) -> bool:
+        """Give up the connections of lines that nobody has any more; False if there are none."""
+        lost = [connection for connection, (line, _) in self._lent.items() if connection.lent and line() is None]
+        for connection in lost:
+            self._lent[connection][1].close()
+            connection.lent = False
+            connection.abort()
+        self._lent = {connection: loan for connection, loan in self._lent.items() if connection.lent}
+        return bool(lost)
+
     def recall(self) -> bool:
-        """End one idle line; False if there is none."""
+        """End one idle line, or those that were lost; False if there is none."""
         try:
             line = self.idle.pop()
         except IndexError:
-            return False
+            return bool(self._lent) and self._end_lost()
         line.end(idle=True)
         return True
 
     def _recall_all(self) -> None:
         while self.recall():
             pass
-        self._lent = [connection for connection in dict.fromkeys(self._lent) if connection.lent]
         self._timer = asyncio.get_running_loop().call_later(LEND_S, self._recall_all) if self._lent else None

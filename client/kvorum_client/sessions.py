@@ -14,6 +14,7 @@ import secrets
 from typing import TYPE_CHECKING, Final
 
 from kvorum_client.errors import UnavailableError
+from kvorum_client.interrupts import pass_on
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -73,7 +74,8 @@ class Sessions:
         """A lane for one write of any thread, which has it alone until it gives it back."""
         try:
             return self._idle.pop()
-        except IndexError:
+        except IndexError as error:
+            pass_on(error)
             return Lane(self._new_id())
 
     async def acquire(self, deadline: Deadline) -> tuple[Lane, int]:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from typing import Any, Final
 
 from thriftpy2.protocol.cybin import TCyBinaryProtocol  # type: ignore[attr-defined]
@@ -11,6 +10,7 @@ from thriftpy2.transport.memory import TCyMemoryBuffer  # type: ignore[attr-defi
 
 import kvorum_idl
 from kvorum_client.errors import InvalidRequestError, NotOfferedError, ProtocolViolationError
+from kvorum_client.interrupts import pass_on
 from kvorum_client.results import KeyValue
 from kvorum_idl.readers import reader
 
@@ -44,7 +44,7 @@ class Codec:
             InvalidRequestError: A field cannot be written.
         """
         try:
-            return _encoder.encode(self.name, TMessageType.CALL, sequence, self._arguments(request))
+            return _encode(self.name, sequence, self._arguments(request))
         except TDecodeException as problem:
             text = f"the request cannot be written: {problem}"
             raise InvalidRequestError(text) from problem
@@ -98,30 +98,23 @@ def _made(struct: str, fields: list[str]) -> str:
     return f"new(Pair, ({values}))" if struct == "KeyValue" else f"idl.{struct}({values})"
 
 
-class _Encoder(threading.local):
-    """One reused output buffer for each thread: growing a fresh one costs more than the call itself."""
+_encoders: Final[list[tuple[Any, Any]]] = []
+"""Empty output buffers that nobody uses, with their protocols: growing a fresh one costs more than the call itself."""
 
-    def __init__(self) -> None:
-        self._renew()
 
-    def _renew(self) -> None:
-        self._buffer = TCyMemoryBuffer(b"", _ENCODER_BYTES)
-        self._protocol = TCyBinaryProtocol(self._buffer)
-
-    def encode(self, name: str, kind: int, sequence: int, body: object) -> bytes:
-        """Bytes of one message; nothing is left in the buffer, also after a failure."""
-        protocol, buffer = self._protocol, self._buffer
-        try:
-            protocol.write_message_begin(name, kind, sequence)
-            protocol.write_struct(body)
-            message: bytes = buffer.getvalue()
-        except BaseException:
-            self._renew()
-            raise
+def _encode(name: str, sequence: int, body: object) -> bytes:
+    """Bytes of one call. It has its buffer alone: a signal handler or a finalizer may encode another one meanwhile."""
+    try:
+        encoder = _encoders.pop()
+    except IndexError as error:
+        pass_on(error)
+        buffer = TCyMemoryBuffer(b"", _ENCODER_BYTES)
+        encoder = buffer, TCyBinaryProtocol(buffer)
+    buffer, protocol = encoder
+    protocol.write_message_begin(name, TMessageType.CALL, sequence)
+    protocol.write_struct(body)
+    message: bytes = buffer.getvalue()
+    if len(message) <= _ENCODER_BYTES_KEPT:
         buffer.clean()
-        if len(message) > _ENCODER_BYTES_KEPT:
-            self._renew()
-        return message
-
-
-_encoder: Final = _Encoder()
+        _encoders.append(encoder)
+    return message

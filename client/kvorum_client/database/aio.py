@@ -36,6 +36,7 @@ from kvorum_client.database.pending import must_have_begun
 from kvorum_client.database.swap import Swap
 from kvorum_client.database.url import parse
 from kvorum_client.errors import ConflictError
+from kvorum_client.interrupts import pass_on, sheltered
 from kvorum_client.subspace import Key, Subspace
 from kvorum_client.tokens import Token
 
@@ -71,8 +72,9 @@ def connect_async(
         try:
             address.tls.context()
         except OSError as problem:  # else every call would end as if the cluster were down
+            pass_on(problem)
             raise ValueError(str(problem)) from None
-    return open_database(address, codec=codec, observer=observer)
+    return sheltered(lambda: open_database(address, codec=codec, observer=observer))
 
 
 def open_database(

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import inspect
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
@@ -10,11 +11,13 @@ from kvorum_client.database.aio_transaction import AsyncTransaction
 from kvorum_client.database.blocking_leases import Lease, Lock
 from kvorum_client.database.blocking_transaction import OneAtATime, Transaction
 from kvorum_client.database.codecs import decode_page, encode_pairs, encode_value
+from kvorum_client.database.embedded import is_thread_of_node
 from kvorum_client.database.given import age_of, keys_of, lifetime, pairs_of, timeout_of
 from kvorum_client.database.loop_thread import loop_thread
 from kvorum_client.database.swap import Swap
 from kvorum_client.errors import ConflictError, KvorumError
 from kvorum_client.inline import next_of
+from kvorum_client.interrupts import pass_on
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine, Iterable, Iterator
@@ -46,7 +49,7 @@ def connect(url: str | None = None, *, codec: Codec | str | None = None, observe
     Args:
         url: Where it is; without, the environment variable KVORUM_URL says it.
             ``file:./app-data`` is a database in a directory, which several processes may open unless one adds
-            ``?exclusive=true``. ``memory:`` ends with the process.
+            ``?exclusive=true``; with ``?own=false`` this one serves nobody. ``memory:`` ends with the process.
             ``kvorum://host1,host2:9090/app`` is the part ``app`` of a cluster: name one node or more, the others are
             found. Options follow a question mark: ``values=json`` (or ``cbor``, ``str``, ``bytes``) is what values
             are, ``timeout=15`` how many seconds a call may take, ``strategy=nearest`` (or ``round_robin``, ``sticky``)
@@ -91,7 +94,11 @@ class Database:
 
     def close(self) -> None:
         """Close all connections; also those of the database of which this is a part."""
-        self._thread.call(self.db.close())
+        thread = self._thread
+        if thread.is_current or is_thread_of_node():  # a finalizer, which holds up what it would wait for
+            asyncio.run_coroutine_threadsafe(self.db.close(), thread.loop)
+        else:
+            thread.call(self.db.close())
 
     def ping(self) -> bool:
         """True once a leader and a majority have answered; else it raises what a read would."""
@@ -306,6 +313,7 @@ class Database:
                         raise TypeError(msg)
                     thread.run(finished())
                 except KvorumError as problem:
+                    pass_on(problem)
                     transaction = thread.run(begun_again(problem))
                 else:
                     return result

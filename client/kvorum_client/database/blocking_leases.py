@@ -11,6 +11,7 @@ from kvorum_client.database.blocking_transaction import Transaction
 from kvorum_client.database.leases import ENTERED_BEFORE, must_be_transaction
 from kvorum_client.database.renewal import Holding
 from kvorum_client.errors import KvorumError
+from kvorum_client.interrupts import is_interrupt
 
 if TYPE_CHECKING:
     from types import TracebackType
@@ -37,18 +38,22 @@ class _Held:
     def __enter__(self) -> Self:
         if not self._entered.acquire(blocking=False):
             raise RuntimeError(ENTERED_BEFORE)
-        self._begin(self._holding)
-        return self
+        try:
+            self._begin(self._holding)
+            return self  # noqa: TRY300 - an interrupt may come until then
+        except BaseException:
+            self._abandon(self._holding)
+            raise
 
     def _begin(self, holding: Holding) -> None:
         self._thread = self._thread.here()
-        try:
-            self._thread.run(holding.begin())
-        except BaseException:
-            # Ctrl-C or a gevent timeout may come when it is held already; it would be renewed for ever.
-            self._thread.loop.call_soon_threadsafe(holding.give_up)
+        self._thread.run(holding.begin())
+
+    def _abandon(self, holding: Holding) -> None:
+        """Ctrl-C or a gevent timeout may come when it is held already; it would be renewed for ever."""
+        self._thread.loop.call_soon_threadsafe(holding.give_up)
+        if self._thread.process == os.getpid() and not self._thread.is_current:
             self._thread.call(holding.given_up(leases.LEAVE_S))
-            raise
 
     def __exit__(
         self, kind: type[BaseException] | None, problem: BaseException | None, traceback: TracebackType | None
@@ -56,20 +61,21 @@ class _Held:
         """End it; raises LeaseLostError if it was lost before, unless the block failed for another reason."""
         try:
             self._finish(self._holding)
-        except KvorumError:
+        except BaseException as error:
+            if _is_unfinished(error):
+                self._thread.loop.call_soon_threadsafe(self._holding.give_up)
+                raise
             if problem is None:
                 raise
 
     def _finish(self, holding: Holding) -> None:
-        if self._thread.process != os.getpid():
-            return  # a forked child leaves the block; its parent still holds this
-        try:
+        if self._thread.process == os.getpid():  # else a forked child leaves the block; its parent still holds this
             self._thread.run(holding.finish())
-        except KvorumError:
-            raise
-        except BaseException:
-            self._thread.loop.call_soon_threadsafe(holding.give_up)  # the release was interrupted
-            raise
+
+
+def _is_unfinished(error: BaseException) -> bool:
+    """Whether a release was interrupted, and has to go on in the background."""
+    return not isinstance(error, KvorumError) or is_interrupt(error)
 
 
 class Lease(_Held):
@@ -104,15 +110,27 @@ class Lock(_Held):
 
     def acquire(self, blocking: bool = True, timeout: Seconds | None = None) -> bool:  # noqa: FBT001, FBT002 - as in threading
         """Take it until `release`; False if somebody else holds it for too long. See `AsyncLock.acquire`."""
-        taken = False
-        with self.lock._acquiring(blocking=blocking, timeout=timeout) as holding:  # noqa: SLF001 - one class in two faces
-            self._begin(holding)
-            taken = True
-        return taken  # noqa: RET504 - the context may end the block early
+        lock, holding = self.lock, None
+        try:
+            with lock._acquiring(blocking=blocking, timeout=timeout) as holding:  # noqa: SLF001 - one class in two faces
+                self._begin(holding)
+            return lock._acquired is holding  # noqa: SLF001, TRY300 - an interrupt may come until then
+        except BaseException:
+            if holding is not None:
+                self._abandon(holding)
+                if lock._acquired is holding:  # noqa: SLF001 - as above
+                    lock._let_go()  # noqa: SLF001 - as above
+            raise
 
     def release(self) -> None:
         """End what `acquire` began, from any thread; raises LeaseLostError if the lock was lost before."""
-        self._finish(self.lock._let_go())  # noqa: SLF001 - one class in two faces
+        holding = self.lock._acquired  # noqa: SLF001 - one class in two faces
+        try:
+            self._finish(self.lock._let_go())  # noqa: SLF001 - as above
+        except BaseException as error:
+            if holding is not None and _is_unfinished(error):
+                self._thread.loop.call_soon_threadsafe(holding.give_up)
+            raise
 
     def holder(self) -> LockHolder | None:
         """Who holds it now, this program or another one; None if it is free."""

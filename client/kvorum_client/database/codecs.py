@@ -9,6 +9,7 @@ import warnings
 from typing import TYPE_CHECKING, Any, Final, NoReturn, Protocol
 
 from kvorum_client.database.counters import COUNTER_BYTES, as_counter, is_counter
+from kvorum_client.interrupts import pass_on
 from kvorum_client.tuples import unpack
 
 if TYPE_CHECKING:
@@ -60,6 +61,7 @@ class JsonCodec:
         try:
             text = _to_json(value)
         except TypeError as error:
+            pass_on(error)
             msg = f"{error}: connect with values=cbor for more types, or with values=bytes to store bytes of your own"
             raise TypeError(msg) from None
         if type(value) is not str and _MAY_BE_NO_STRING.search(text):
@@ -75,11 +77,12 @@ class JsonCodec:
             found, end = _from_json(text, 0)
             if end == len(text):
                 return found
-        except (ValueError, StopIteration):
-            pass
+        except (ValueError, StopIteration) as error:
+            pass_on(error)
         try:
             return json.loads(value)  # others may have written it, with spaces around
-        except ValueError:
+        except ValueError as error:
+            pass_on(error)
             msg = (
                 f"the value {value[:40]!r} is not JSON: was it written with values=cbor or values=bytes, or by others?"
             )
@@ -180,6 +183,7 @@ def encode_value(codec: Codec, key: Key, value: Any) -> bytes:
     try:
         encoded: object = codec.encode(value)
     except Exception as error:
+        pass_on(error)
         if _name_key(codec, key, error):
             raise
         msg = f"key {key!r}: {type(codec).__name__} cannot encode the value: {error}"
@@ -199,6 +203,7 @@ def decode_value(codec: Codec, key: Key, value: bytes) -> Any:
 
 
 def _undecodable(codec: Codec, key: Key, error: Exception) -> NoReturn:
+    pass_on(error)
     if _name_key(codec, key, error):
         raise error
     msg = f"key {key!r}: {type(codec).__name__} cannot decode the value: {error}"

@@ -9,6 +9,8 @@ from __future__ import annotations
 import json
 from typing import Final
 
+from kvorum_client.interrupts import pass_on
+
 COUNTER_BYTES: Final = 8
 COUNTER_LIMIT: Final = 1 << 63
 """Integers from here on are no counters."""
@@ -30,6 +32,7 @@ def is_counter(value: bytes) -> bool:
         return True  # no text ends like this, and nearly every integer does
     try:
         json.loads(value)
-    except ValueError:
+    except ValueError as error:
+        pass_on(error)
         return True
     return False

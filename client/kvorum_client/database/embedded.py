@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import sys
+import threading
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, NoReturn, Protocol, cast
 
@@ -21,10 +22,16 @@ if TYPE_CHECKING:
     from kvorum_client.arguments import Data
     from kvorum_client.calls import Caller
     from kvorum_client.database.url import Address
+    from kvorum_client.direct import DirectCaller
     from kvorum_client.observer import Observer
 
 ENDPOINT = "embedded:1"
 """What the client calls the node; nothing listens there."""
+
+
+def is_thread_of_node() -> bool:
+    """Whether an embedded node needs the calling thread; a program's code gets there only as a finalizer."""
+    return threading.current_thread().name in {"kvorum", "kvorum-log", "kvorum standby"}
 
 
 class EmbeddedNode(Protocol):
@@ -53,7 +60,9 @@ def embedded_client(address: Address, observer: Observer | None) -> EmbeddedClie
     """The client of a ``file:`` or ``memory:`` URL; raises what `open_embedded` does."""
     if address.directory is None or address.exclusive:
         return EmbeddedClient(open_embedded(address.directory), timeout_s=address.timeout_s, observer=observer)
-    node = _open(address.directory, lambda service: service.SharedNode(address.directory, address.timeout_s))
+    node = _open(
+        address.directory, lambda service: service.SharedNode(address.directory, address.timeout_s)
+    )
     return _SharedClient(node, timeout_s=address.timeout_s, observer=observer)
 
 
@@ -107,6 +116,10 @@ class EmbeddedClient(OwnedClient):
         connector = functools.partial(_connect, node)
         super().__init__([ENDPOINT], timeout_s=timeout_s, connector=connector, token=Token(), observer=observer)
 
+    def _open(self) -> None:
+        super()._open()
+        cast("DirectCaller", self._caller).holds_up_node = is_thread_of_node
+
     async def get(self, key: Data, *, max_age_s: float | None = None, **options: Any) -> bytes | None:
         """See `KvorumClient.get`. Where the store is in this process, the caller reads it."""
         if max_age_s is None and not options and type(key) is bytes and not self._observed and self._caller.takes_calls:
@@ -114,8 +127,9 @@ class EmbeddedClient(OwnedClient):
                 await asyncio.sleep(0)  # a task that asks in a loop must not keep the others from running
             try:
                 value = self._node.read(key)
-            except LookupError:
-                pass
+            except LookupError as error:
+                if type(error) is not LookupError:  # that of a signal handler
+                    raise
             else:
                 self._caller.news += 1
                 return value

@@ -4,24 +4,20 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
-from weakref import WeakSet
+from typing import TYPE_CHECKING, Any
 
 from kvorum_client.arguments import milliseconds
 from kvorum_client.database.renewal import PAUSE_S, Renewal, the_loop
 from kvorum_client.errors import KvorumError
 from kvorum_client.inline import here
+from kvorum_client.interrupts import pass_on
 from kvorum_client.retry import Deadline
 from kvorum_client.transaction import takes_one_request
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from kvorum_client.calls import Caller
     from kvorum_client.client import KvorumClient
-
-_in_doubt: Final[WeakSet[Caller]] = WeakSet()
-"""Those that have given up such a request and do not know yet what became of it. A long outage must not add more."""
 
 
 class Joining:
@@ -47,7 +43,7 @@ class Joining:
     def is_possible(client: KvorumClient) -> bool:
         """Whether the cluster takes such a request, and this client can repeat one."""
         caller = client._caller  # noqa: SLF001 - of this package
-        return takes_one_request(caller) and caller.sessions is not None and caller not in _in_doubt
+        return takes_one_request(caller) and caller.sessions is not None and not caller.join_in_doubt
 
     async def send(self, timeout_s: float | None = None) -> tuple[Renewal, Any]:
         """The lease, and the reply; also `inline`. After an error, send it again or give up."""
@@ -57,6 +53,7 @@ class Joining:
         try:
             reply = await self._caller.call("grantLease", self._fields, timeout_s=timeout_s, retry_unknown=True)
         except KvorumError as problem:
+            pass_on(problem)
             self._may_be_done = before or not problem.outcome_known
             raise
         self._close()
@@ -80,7 +77,7 @@ class Joining:
         if not self._may_be_done:
             self._close()
             return None
-        _in_doubt.add(self._caller)
+        self._caller.join_in_doubt = True
         self._undoing = asyncio.create_task(self._undo())
         return self._undoing
 
@@ -96,7 +93,7 @@ class Joining:
                 await asyncio.sleep(PAUSE_S)
         finally:
             self._close()
-            _in_doubt.discard(self._caller)
+            self._caller.join_in_doubt = False
         await lease.give_up()
 
     def _close(self) -> None:

@@ -16,6 +16,7 @@ from kvorum_client.database.joining import Joining
 from kvorum_client.database.pending import MayBeAwaited
 from kvorum_client.database.renewal import PAUSE_S, Holding, Renewal, the_loop
 from kvorum_client.errors import KvorumError, LeaseLostError, LeaseNotFoundError, UnavailableError
+from kvorum_client.interrupts import pass_on
 from kvorum_client.results import WatchRange
 from kvorum_client.subspace import Subspace
 from kvorum_client.transaction import Transaction
@@ -213,6 +214,7 @@ class AsyncLock:
         try:
             lease, is_first = await self._join_at_once(ASK_S)
         except KvorumError as problem:
+            pass_on(problem)
             if not problem.transient:
                 raise
         else:
@@ -295,6 +297,7 @@ class AsyncLock:
             self._in_use.release()
             if not isinstance(problem, TimeoutError) or turn._obstacle != self._kind.taken:
                 raise
+            pass_on(problem)
         else:
             self._acquired, self._lease, self.token = holding, turn._lease, turn.token
 

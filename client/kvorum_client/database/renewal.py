@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import logging
+import math
 import os
 from typing import TYPE_CHECKING, Final, Self
 
 from kvorum_client.errors import ClientClosedError, KvorumError, LeaseLostError, LeaseNotFoundError
 from kvorum_client.inline import here, on_loop
+from kvorum_client.interrupts import pass_on
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -51,6 +54,10 @@ class KeptLease:
         """Renews or revokes it; most leases of locks end before they need one."""
         self._timer: asyncio.TimerHandle | None = None
         """Starts that task; afterwards it stands in for the alarm of a block that has none."""
+        self._due = math.inf
+        """When the next renewal is to be sent."""
+        self._stall = ""
+        """For errors: that this process has kept a renewal from being sent."""
         if here.host is None:
             self._renew_in_time()
 
@@ -69,9 +76,21 @@ class KeptLease:
     def _end(self) -> float:
         return self._sent + self._ttl * (1 - DRIFT)
 
-    @property
-    def _next_renewal(self) -> float:
-        return max(self._loop.time() + PAUSE_S, self._sent + self._ttl / RENEWALS)
+    def _plan_renewal(self) -> float:
+        self._due = max(self._loop.time() + PAUSE_S, self._sent + self._ttl / RENEWALS)
+        return self._due
+
+    def _notice_stall(self) -> None:
+        """Log it if a renewal is so late that the lease may have ended: nothing but this process can be the cause."""
+        now = self._loop.time()
+        if now >= self._end and now - self._due > self._ttl / RENEWALS and not self._stall:
+            text = (
+                f"this process could not renew a lease with a ttl of {self._ttl:g} s for {now - self._sent:.1f} s: "
+                "it was paused, one long call into C kept the interpreter lock, or its event loop was blocked; "
+                "raise the ttl"
+            )
+            self._stall = f"; {text}"
+            logging.getLogger("kvorum").warning("%s", text)
 
     def _soon(self, work: Callable[[], object]) -> None:
         """Do something on the loop, without waiting for its thread."""
@@ -87,7 +106,8 @@ class KeptLease:
             self._timer = self._loop.call_at(when, work)
 
     def _renew_in_time(self) -> None:
-        self._soon(lambda: self._set_timer(self._next_renewal, self._start))
+        due = self._plan_renewal()
+        self._soon(lambda: self._set_timer(due, self._start))
 
     def _start(self) -> None:
         self._task = asyncio.create_task(self._keep())
@@ -95,6 +115,8 @@ class KeptLease:
 
     def stop(self) -> None:
         """Let it run out."""
+        if not self._stopped:
+            self._notice_stall()
         self._stopped = True
         self._soon(self._cancel)
 
@@ -114,11 +136,12 @@ class KeptLease:
                 return
             except KvorumError:
                 pass  # the alarm ends the block if this lasts too long
-            await asyncio.sleep(self._next_renewal - self._loop.time())
+            await asyncio.sleep(self._plan_renewal() - self._loop.time())
 
     async def renew(self) -> None:
         """Give it its whole time again; raises LeaseNotFoundError if it has ended."""
-        sent, between_s = self._loop.time(), self._ttl / RENEWALS
+        self._notice_stall()
+        sent, between_s, self._due = self._loop.time(), self._ttl / RENEWALS, math.inf
         # Half of the time between two renewals for one node: another one takes over if the leader hangs.
         await self._client.renew_lease(self.id, timeout_s=self._ttl - between_s, attempt_s=between_s / 2)
         self._sent = max(self._sent, sent)
@@ -213,14 +236,16 @@ class Renewal(KeptLease):
         self.stop()
         if self._ran_out:
             msg = f"the lease was not renewed within {self._ttl:g} s: the cluster could not be reached, or has ended it"
-            raise _lost(msg) from problem
+            raise _lost(msg + self._stall) from problem
         try:
             await self._client.revoke_lease(self.id, timeout_s=self._ttl)
-        except LeaseNotFoundError:
+        except LeaseNotFoundError as error:
+            pass_on(error)
             if problem is None:
                 msg = "the lease had ended in the cluster before its block did"
-                raise _lost(msg) from None
-        except KvorumError:
+                raise _lost(msg + self._stall) from None
+        except KvorumError as error:
+            pass_on(error)
             self._soon(self.give_up)
             if problem is None:
                 raise

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import ctypes
+
 import pytest
 
 import kvorum
@@ -40,4 +42,17 @@ def test_interrupt_before_the_lease_is_known_leaves_no_place(db, monkeypatch):
     with pytest.raises(KeyboardInterrupt):
         db.lock("job", ttl=600).acquire()
     with db.lock("job", timeout=30):
+        pass
+
+
+def test_long_call_into_c_is_named_as_the_cause_of_a_lost_lock(db, caplog):
+    """The call keeps the interpreter lock, so that no renewal can be sent."""
+    with pytest.raises(kvorum.LeaseLostError, match="one long call into C"), db.lock("job", ttl=1):
+        hold_interpreter(db)
+    assert "one long call into C" in caplog.text
+
+
+def hold_interpreter(db):
+    ctypes.PyDLL(None).usleep(1_500_000)
+    with db.lock("job", timeout=60):  # until the cluster has noticed
         pass

@@ -1,0 +1,67 @@
+"""
+What keeps a call safe from signal handlers, which run between any two steps of the main thread.
+
+A handler may make calls itself, so a caller never holds a lock that another thread needs to answer one. It may raise
+anything, so an ``except`` in a caller's thread that does not raise the same error again begins with `pass_on`.
+"""
+
+from __future__ import annotations
+
+import _thread
+import inspect
+from typing import TYPE_CHECKING, Generic, TypeVar
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+T = TypeVar("T")
+
+
+def is_interrupt(error: BaseException) -> bool:
+    """Whether a signal handler has raised it: only such a function is given the frame below its own."""
+    step = error.__traceback__
+    while step is not None and (above := step.tb_next) is not None:
+        names, rest, _, values = inspect.getargvalues(above.tb_frame)
+        more = values.get(rest or "")
+        if any(given is step.tb_frame for given in (*map(values.get, names), *(more if type(more) is tuple else ()))):
+            return True
+        step = above
+    return False
+
+
+def pass_on(error: BaseException) -> None:
+    """Raise a caught error again if it is that of a signal handler."""
+    if is_interrupt(error):
+        raise error
+
+
+class Outcome(Generic[T]):
+    """The result of another thread's work. Unlike a future, it has no lock with which the waiter could block it."""
+
+    def __init__(self) -> None:
+        self._result: list[T] = []
+        self._error: list[BaseException] = []
+        self._open = _thread.allocate_lock()
+        self._open.acquire()
+
+    def settle(self, work: Callable[[], T]) -> None:
+        """Keep what a function returns or raises, and wake the waiter."""
+        try:
+            self._result.append(work())
+        except BaseException as error:  # noqa: BLE001 - belongs to whoever waits
+            self._error.append(error)
+        self._open.release()
+
+    def wait(self) -> T:
+        """Return or raise it, once."""
+        self._open.acquire()
+        if self._error:
+            raise self._error.pop()  # not kept: its traceback leads back here
+        return self._result.pop()
+
+
+def sheltered(work: Callable[[], T]) -> T:
+    """Run a function that takes locks or imports modules in a new thread, where no handler can interrupt it."""
+    outcome: Outcome[T] = Outcome()
+    _thread.start_new_thread(outcome.settle, (work,))  # `threading` takes locks of its own
+    return outcome.wait()

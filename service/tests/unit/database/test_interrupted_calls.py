@@ -1,0 +1,279 @@
+"""
+Every call is interrupted at each of its lines, as by a signal handler that calls or raises; and by finalizers.
+
+A trace function stands for the handler: it runs in the interrupted thread, and is given the interrupted frame.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import sys
+import threading
+from concurrent.futures import Future
+from functools import partial
+
+import pytest
+
+import kvorum
+from kvorum_client import line
+from kvorum_client.database.loop_thread import loop_thread
+
+pytestmark = pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
+
+
+class AlarmError(kvorum.UnavailableError, TimeoutError, IndexError, ValueError, TypeError):
+    """Of every kind that the client catches for reasons of its own."""
+
+
+def in_thread(work):
+    """The result of a function, or TimeoutError if it hangs."""
+    done = Future()
+
+    def run():
+        try:
+            done.set_result(work())
+        except BaseException as error:  # noqa: BLE001 - raised in the test
+            done.set_exception(error)
+
+    threading.Thread(target=run, daemon=True).start()
+    return done.result(60)
+
+
+def traced(call, handler):
+    """Make a call, with the handler before each line of all that it calls."""
+
+    def trace(frame, event, _):
+        if frame.f_code.co_filename == __file__:
+            return None
+        if event == "line":
+            handler(frame)
+        return trace
+
+    before = sys.gettrace()
+    sys.settrace(trace)
+    try:
+        return call()
+    finally:
+        sys.settrace(before)
+
+
+def watch(db):
+    with db.watch("fixed", initial=True) as changes:
+        return next(changes).value
+
+
+def transaction(db):
+    def body(tr):
+        tr.set("copy", tr.get(("fixed", 1)))
+        tr.add("sum")
+        return tr.get("copy"), tr.items("fixed")
+
+    return db.run(body)
+
+
+def lock(db):
+    with db.lock("job", ttl=600) as held:
+        return held.token > 0
+
+
+def acquire(db):
+    held = db.lock("job", ttl=600)
+    taken = held.acquire()
+    held.release()
+    return taken
+
+
+def lease(db):
+    with db.lease(600) as held:
+        db.set("leased", 1, lease=held)
+
+
+CALLS = {
+    "get": (lambda db: db.get(("fixed", 1)), "one"),
+    "get with max_age": (lambda db: db.get(("fixed", 1), max_age=5), "one"),
+    "get_many": (lambda db: db.get_many([("fixed", 1), "missing"]), ["one", None]),
+    "exists": (lambda db: db.exists("missing"), False),
+    "set": (lambda db: db.set("written", {"a": 1}, ttl=600), None),
+    "set_many": (lambda db: db.set_many({"a": 1, "b": 2}), None),
+    "set_if_absent": (lambda db: db.set_if_absent(("fixed", 1), 2), False),
+    "compare_and_set": (lambda db: db.compare_and_set(("fixed", 1), "one", "one"), True),
+    "increment": (lambda db: db.increment("zero", 0), 0),
+    "remove": (lambda db: db.remove("missing"), False),
+    "ttl": (lambda db: db.ttl("missing"), None),
+    "items": (lambda db: list(db.items("fixed")), [(("fixed", 1), "one")]),
+    "count": (lambda db: db.count("fixed"), 1),
+    "clear": (lambda db: db.clear("missing"), None),
+    "transaction": (transaction, ("one", [(("fixed", 1), "one")])),
+    "watch": (watch, "one"),
+    "lock": (lock, True),
+    "acquire": (acquire, True),
+    "lease": (lease, None),
+}
+
+
+@pytest.fixture(scope="module", params=["in the caller's thread", "finished by the loop", "on the loop"])
+def db(request):
+    observer = kvorum.Observer() if request.param == "on the loop" else None
+    with pytest.MonkeyPatch.context() as patch, kvorum.connect("memory:?timeout=60", observer=observer) as opened:
+        patch.setattr(line, "PATIENCE_S", 0 if request.param == "finished by the loop" else 30)
+        opened.set_many({("fixed", 1): "one", "other": "two"})
+        yield opened
+
+
+def is_new(frame, struck):
+    """True once for each line; many are shared by all calls."""
+    before = len(struck)
+    struck.add((frame.f_code, frame.f_lineno))
+    return len(struck) > before
+
+
+def test_call_inside_a_call_ends_with_its_own_answer(db):
+    start, answers, struck = db.increment("inner"), [], set()
+
+    def handler(frame):
+        if is_new(frame, struck):
+            answers.append((db.increment("inner") - start, db.get_many(["other"])))
+
+    for call, expected in CALLS.values():
+        assert in_thread(partial(traced, partial(call, db), handler)) == expected
+    assert len(answers) > 100
+    assert answers == [(number + 1, ["two"]) for number in range(len(answers))]
+
+
+def is_beyond_help(frame):
+    """Python drops what is raised in a finalizer, and cannot protect the first step of a release."""
+    code = frame.f_code
+    is_first = code.co_name in {"__exit__", "release"} and frame.f_lineno <= code.co_firstlineno + 4
+    return is_first or code.co_name in {"__del__", "_remove"}
+
+
+def raise_at_new_line(call, struck):
+    """Interrupt a call at the first line at which that has not happened yet; gives that line, or None."""
+    alarm, places = AlarmError("time is over"), []
+
+    def handler(frame):
+        if not is_beyond_help(frame) and is_new(frame, struck):
+            places.append(f"{frame.f_code.co_filename}:{frame.f_lineno}")
+            raise alarm
+
+    try:
+        outcome = traced(call, handler)
+    except AlarmError as error:
+        outcome = error.with_traceback(None)
+    if places:
+        assert (outcome, str(outcome)) == (alarm, "time is over"), places
+    return next(iter(places), None)
+
+
+def test_exception_at_any_line_is_raised_and_leaves_the_client_usable(db):
+    """No lock stays taken either."""
+    struck = set()
+    gc.disable()  # the finalizers of other tests' garbage would swallow the exception
+    try:
+        for call, expected in CALLS.values():
+            while place := in_thread(partial(raise_at_new_line, partial(call, db), struck)):
+                try:
+                    assert in_thread(partial(call, db)) == expected
+                except Exception as error:
+                    error.add_note(f"after an exception at {place}")
+                    raise
+    finally:
+        gc.enable()
+    assert len(struck) > 100
+
+
+def test_exception_ends_the_wait_for_a_lock_instead_of_passing_for_its_timeout(db):
+    alarm = TimeoutError()
+
+    def handler(frame):
+        if frame.f_code.co_name == "wait" and frame.f_back.f_back.f_code.co_name == "on_loop":
+            turn = frame.f_back.f_back.f_back.f_locals["self"]._take.__self__
+            while turn._obstacle != turn._kind.taken:
+                db.ping()
+            raise alarm
+
+    with db.lock("held"), pytest.raises(TimeoutError) as raised:
+        in_thread(lambda: traced(db.lock("held").acquire, handler))
+    assert raised.value is alarm
+
+
+def test_handler_may_close_the_database_at_any_line(tmp_path):
+    """As on SIGTERM. The interrupted call ends with its answer, or says that it has none."""
+    url, struck = f"file:{tmp_path}", set()
+
+    def close_at_new_line():
+        before = len(struck)
+
+        def handler(frame):
+            if len(struck) == before and "kvorum_client" in frame.f_code.co_filename and is_new(frame, struck):
+                db.close()
+
+        with kvorum.connect(url) as db:
+            db.ping()
+            with contextlib.suppress(kvorum.ClientClosedError, kvorum.OutcomeUnknownError):
+                assert traced(lambda: db.increment("zero", 0), handler) == 0
+        return len(struck) > before
+
+    with kvorum.connect(url):
+        while in_thread(close_at_new_line):
+            pass
+    assert len(struck) > 50
+
+
+def test_connect_inside_connect(tmp_path):
+    url, counts, struck = f"file:{tmp_path}", [], set()
+
+    def handler(frame):
+        if "kvorum_client" in frame.f_code.co_filename and is_new(frame, struck):
+            with kvorum.connect(url) as inner:
+                counts.append(inner.increment("n"))
+
+    with kvorum.connect(url):
+        in_thread(lambda: traced(lambda: kvorum.connect(url), handler)).close()
+    assert counts
+    assert counts == list(range(1, len(counts) + 1))
+
+
+def collected_on(loop, finalize):
+    """What a finalizer returns or raises that the garbage collector runs in the thread of an event loop."""
+    done = Future()
+
+    class Garbage:
+        def __del__(self):
+            try:
+                done.set_result(finalize())
+            except Exception as error:  # noqa: BLE001 - raised in the test
+                done.set_exception(error)
+
+    def collect():
+        garbage = Garbage()
+        garbage.cycle = garbage
+        del garbage
+        gc.collect(0)
+
+    loop.call_soon_threadsafe(collect)
+    return done.result(60)
+
+
+def test_finalizer_in_the_thread_of_the_client_makes_its_calls(db):
+    for name in sorted(CALLS.keys() - {"get with max_age", "watch", "lease"}):
+        call, expected = CALLS[name]
+        assert collected_on(loop_thread().loop, partial(call, db)) == expected
+
+
+def test_finalizer_in_the_thread_of_the_client_is_refused_what_needs_that_thread(db):
+    with pytest.raises(RuntimeError, match="in a finalizer"):
+        collected_on(loop_thread().loop, lambda: watch(db))
+
+
+def test_finalizer_in_the_thread_of_the_node_does_not_wait_for_it():
+    with kvorum.connect("memory:?timeout=600") as db, db.watch("left") as changes:
+        node = db.db.client._node
+        with pytest.raises(RuntimeError, match="cannot answer"):
+            collected_on(node._loop, db.count)
+        with pytest.raises(kvorum.OutcomeUnknownError, match="in the background"):
+            collected_on(node._loop, lambda: db.set("left", 1))
+        assert next(changes).value == 1
+        collected_on(node._loop, db.close)
+        node._ended.result(60)
