@@ -61,7 +61,7 @@ def embedded_client(address: Address, observer: Observer | None) -> EmbeddedClie
     if address.directory is None or address.exclusive:
         return EmbeddedClient(open_embedded(address.directory), timeout_s=address.timeout_s, observer=observer)
     node = _open(
-        address.directory, lambda service: service.SharedNode(address.directory, address.timeout_s)
+        address.directory, lambda service: service.SharedNode(address.directory, address.timeout_s, own=address.own)
     )
     return _SharedClient(node, timeout_s=address.timeout_s, observer=observer)
 

@@ -21,7 +21,7 @@ FORMS: Final = "kvorum://host1,host2/app, file:./app-data or memory:"
 LEVELS: Final = ("read_index", "leader", "local")
 FILES: Final = ("ca_file", "cert_file", "key_file")
 """Options for encrypted connections."""
-OPTIONS: Final = ("consistency", "max_age", "strategy", "timeout", "exclusive", "token_file", "values", *FILES)
+OPTIONS: Final = ("consistency", "max_age", "strategy", "timeout", "exclusive", "own", "token_file", "values", *FILES)
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,6 +45,8 @@ class Address:
     """Holds the token that says who the program is."""
     exclusive: bool = False
     """Whether other processes are kept out of the directory."""
+    own: bool = True
+    """Whether this process may be the one that serves the directory to the others."""
 
 
 def parse(url: str | None = None) -> Address:
@@ -82,8 +84,12 @@ def parse(url: str | None = None) -> Address:
         timeout_s=timeout_s,
         values=options.get("values", "json"),
         token_file=options.get("token_file"),
-        exclusive=_exclusive(url, parts.scheme, options.get("exclusive")),
+        exclusive=_switch(url, parts.scheme, "exclusive", options.get("exclusive"), default=False),
+        own=_switch(url, parts.scheme, "own", options.get("own"), default=True),
     )
+    if common.exclusive and not common.own:
+        msg = f"{url!r}: exclusive=true and own=false exclude each other"
+        raise ValueError(msg)
     files = {name: options[name] for name in FILES if name in options}
     if files and parts.scheme != "kvorums":
         msg = f"{url!r}: {next(iter(files))} is for encrypted connections; write kvorums:// for them"
@@ -178,14 +184,16 @@ def _path(text: str) -> tuple[str, ...]:
     return tuple(unquote(part) for part in text.split("/") if part)
 
 
-def _exclusive(url: str, scheme: str, text: str | None) -> bool:
-    if text is not None and scheme in ("kvorum", "kvorums"):
-        msg = f"{url!r}: exclusive is for file: URLs; in a cluster, take a lock"
+def _switch(url: str, scheme: str, name: str, text: str | None, *, default: bool) -> bool:
+    if text is None:
+        return default
+    if scheme in ("kvorum", "kvorums"):
+        msg = f"{url!r}: {name} is for file: URLs" + ("; in a cluster, take a lock" if name == "exclusive" else "")
         raise ValueError(msg)
-    if text is not None and text.lower() not in ("true", "false", "1", "0"):
-        msg = f"{url!r}: exclusive={text}; write true or false"
+    if text.lower() not in ("true", "false", "1", "0"):
+        msg = f"{url!r}: {name}={text}; write true or false"
         raise ValueError(msg)
-    return text is not None and text.lower() in ("true", "1")
+    return text.lower() in ("true", "1")
 
 
 def _seconds(url: str, name: str, text: str) -> float:

@@ -29,7 +29,7 @@ import uvloop
 
 from kvorum.app.descriptors import DESCRIPTORS_MAX
 from kvorum.app.node import Node
-from kvorum.app.owner_socket import Claim, Listener, close_inherited, no_fork
+from kvorum.app.owner_socket import Claim, Listener, close_inherited, is_served, no_fork
 from kvorum.config.settings import Database, Expiry, Settings, Wal
 from kvorum.config.sources import build_sections, read_environment
 from kvorum.core.errors import KvorumError, StartupError
@@ -398,6 +398,9 @@ def open_embedded(directory: str | None, claim: Callable[[Path], Claim | None] |
     with _lock:
         node = _nodes.get(path)
         if node is None or not node.join():
+            if claim is None and is_served(path / NODE):
+                msg = f"another process shares {path} with others"
+                raise DirectoryInUseError(msg, holder_of(path))
             node = EmbeddedNode(path, None if claim is None else claim(path / NODE), temporary=directory is None)
             _used = True
             node.start()
@@ -406,6 +409,14 @@ def open_embedded(directory: str | None, claim: Callable[[Path], Claim | None] |
             msg = f"this process shares {path} with others"
             raise DirectoryInUseError(msg, str(os.getpid()))
         return node
+
+
+def holder_of(directory: Path) -> str:
+    """The id of the process that has opened a directory last."""
+    try:
+        return (directory / NODE / "kvorum.lock").read_text().strip() or "unknown"
+    except OSError:
+        return "unknown"
 
 
 def refuse_data_directory(path: Path) -> None:

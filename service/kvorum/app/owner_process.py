@@ -1,8 +1,8 @@
 """
-A process that owns a shared directory for a forked child, which cannot run RocksDB.
+A process that owns a shared directory for a program that declines to, or for a forked child, which cannot run RocksDB.
 
-It is given the child's claim, says in one line whether it has opened the directory, and ends when its standard input
-does: when the child closes the database, ends, or is killed.
+It is given the program's claim, says in one line whether it has opened the directory, and ends when its standard input
+does: when the program closes the database, ends, or is killed. It also makes way for a new program that would own it.
 """
 
 from __future__ import annotations
@@ -11,19 +11,28 @@ import asyncio
 import contextlib
 import json
 import os
+import select
 import socket
 import subprocess
 import sys
 from pathlib import Path
+from typing import Final
 
 from kvorum.app.embedded import NODE, STOP_S, open_embedded, refuse_data_directory
-from kvorum.app.owner_socket import Claim, ClaimedError, no_fork, not_for_children
+from kvorum.app.owner_socket import Claim, ClaimedError, has_candidate, no_fork, not_for_children
 from kvorum.core.errors import KvorumError, StartupError
 from kvorum.storage.data_directory import DirectoryInUseError
 
+LOOK_S: Final = 0.1
+"""How often it looks for a program that would own the directory."""
+
+
+class UnsharedError(StartupError):
+    """No other process can serve the directory to this one."""
+
 
 class OwnerProcess:
-    """The child's end of it."""
+    """The program's end of it."""
 
     def __init__(self, directory: Path) -> None:
         """
@@ -31,6 +40,7 @@ class OwnerProcess:
 
         Raises:
             ClaimedError: Another process owns the directory.
+            UnsharedError: It cannot be shared.
             StartupError: It cannot be opened.
         """
         # Inside uWSGI or a frozen program, the executable is not an interpreter.
@@ -42,18 +52,19 @@ class OwnerProcess:
         with contextlib.ExitStack() as undo:
             undo.enter_context(self._line)
             with theirs, contextlib.closing(_claim(directory)) as claim:
+                locks = [claim.descriptor, claim.second.descriptor]
                 try:
                     self._process = subprocess.Popen(  # noqa: S603 - this module, in this Python
-                        [python, "-P", "-m", __name__, directory, str(claim.descriptor)],
+                        [python, "-P", "-m", __name__, directory, *map(str, locks)],
                         stdin=theirs.fileno(),
                         stdout=subprocess.DEVNULL,
-                        pass_fds=[claim.descriptor],
+                        pass_fds=[lock for lock in locks if lock >= 0],
                         env=os.environ | {"PYTHONPATH": os.pathsep.join(map(str, sys.path))},
                         start_new_session=True,  # Ctrl-C is for the program, which may have more to write
                     )
                 except OSError as error:
-                    msg = f"a forked process needs {python} to open {directory}, and cannot start it: {error}"
-                    raise StartupError(msg) from error
+                    msg = f"this process needs {python} to open {directory}, and cannot start it: {error}"
+                    raise UnsharedError(msg) from error
             undo.callback(self.stop)
             self._wait_until_open(directory)
             undo.pop_all()
@@ -65,11 +76,14 @@ class OwnerProcess:
         if not answer:
             if self._process.wait() < 0:
                 raise ClaimedError(str(directory))  # killed, as any owner may be: the next one is looked for
-            msg = f"the process that should open {directory} for this forked one has ended; see standard error"
+            msg = f"the process that should open {directory} for this one has ended; see standard error"
             raise StartupError(msg)
-        problem, holder = json.loads(answer)
+        problem, holder, is_shared = json.loads(answer)
         if problem:
             raise DirectoryInUseError(problem, holder) if holder else StartupError(problem)
+        if not is_shared:
+            msg = f"this process was forked and cannot open {directory}, which cannot hold a socket"
+            raise UnsharedError(msg)
 
     def stop(self) -> None:
         """Have it close the directory, and wait for that."""
@@ -86,24 +100,29 @@ def _claim(directory: Path) -> Claim:
     claim = Claim.take(directory / NODE)
     if claim is None:
         msg = f"this process was forked and cannot open {directory} itself, and that cannot be written or shared"
-        raise StartupError(msg)
+        raise UnsharedError(msg)
     return claim
 
 
-def _main(directory: str, descriptor: str) -> None:
-    def say(problem: str = "", holder: str = "") -> None:
-        with contextlib.suppress(OSError):  # the child has ended
-            os.write(0, json.dumps([problem, holder]).encode() + b"\n")
+def _main(directory: str, *locks: str) -> None:
+    def say(problem: str = "", holder: str = "", *, is_shared: bool = False) -> None:
+        with contextlib.suppress(OSError):  # the program has ended
+            os.write(0, json.dumps([problem, holder, is_shared]).encode() + b"\n")
 
     os.set_blocking(0, True)
+    path = Path(directory, NODE)
+    # One that is there already has had its chance, and may be stopped.
+    had_candidate = has_candidate(path)
     try:
-        node = open_embedded(directory, lambda _: Claim(int(descriptor)))
+        node = open_embedded(directory, lambda _: Claim(*map(int, locks)))
     except KvorumError as error:
         say(str(error), error.holder if isinstance(error, DirectoryInUseError) else "")
         return
-    say("" if node.is_shared else f"this process was forked and cannot open {directory}, which cannot hold a socket")
-    with contextlib.suppress(OSError):
-        os.read(0, 1)
+    say(is_shared=node.is_shared)
+    while not select.select([0], [], [], LOOK_S)[0]:
+        before, had_candidate = had_candidate, has_candidate(path)
+        if had_candidate and not before:
+            break
     asyncio.run(node.close())
 
 

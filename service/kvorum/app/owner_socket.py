@@ -2,7 +2,8 @@
 How the processes that share a data directory find its owner (docs/design.md#one-directory-several-processes).
 
 The owner has a `Claim`: a lock on the directory itself, from before it opens the files until it has closed them. While
-it serves, it listens on a Unix socket in there.
+it serves, it listens on a Unix socket in there. A process that would take over shows that by a shared lock on the
+directory of the log.
 """
 
 from __future__ import annotations
@@ -13,18 +14,21 @@ import os
 import socket
 import tempfile
 import threading
+import time
 import weakref
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.core.errors import StartupError
 from kvorum.storage.data_directory import sync_directory
+from kvorum.storage.kernel_lock import kernel_lock
 
 if TYPE_CHECKING:
     import asyncio
     from collections.abc import Callable, Iterator
 
 SOCKET: Final = "kvorum.sock"
+LOG: Final = "log"
 ADDRESS_BYTES_MAX: Final = 103
 """The longest path of a socket on macOS; Linux takes four bytes more."""
 DESCRIPTORS: Final = Path("/proc/self/fd")
@@ -35,7 +39,7 @@ ACCEPT_PAUSE_S: Final = 0.1
 
 no_fork: Final = threading.Lock()
 """Held from making a descriptor until it is in `not_for_children`."""
-not_for_children: Final[weakref.WeakSet[socket.socket | Claim]] = weakref.WeakSet()
+not_for_children: Final[weakref.WeakSet[socket.socket | Held]] = weakref.WeakSet()
 """If a forked child kept these open, the other processes would not notice the end of its parent."""
 
 
@@ -50,12 +54,55 @@ class ClaimedError(StartupError):
     """Another process owns the directory and shares it; it may still be opening it, or closing it."""
 
 
-class Claim:
-    """The right to own a shared data directory; it ends with `close`, or with the process."""
+class Held:
+    """A descriptor that holds a lock; that ends with `close`, or with the process."""
 
     def __init__(self, descriptor: int) -> None:
         self.descriptor = descriptor
         not_for_children.add(self)
+
+    def detach(self) -> int:
+        """Give up the descriptor without closing it; -1 if there is none any more."""
+        descriptor, self.descriptor = self.descriptor, -1
+        return descriptor
+
+    def close(self) -> None:
+        """Let another process have it."""
+        with no_fork:
+            if self.descriptor >= 0:
+                os.close(self.detach())
+
+
+def stand_for_owner(path: Path) -> Held:
+    """Show that this process would take a data directory over, until the result is closed."""
+    held = Held(-1)
+    with contextlib.suppress(OSError):
+        with no_fork:
+            held.descriptor = os.open(path / LOG, os.O_RDONLY | os.O_DIRECTORY)
+        for _ in range(100):  # `has_candidate` has the lock for a moment, unless its process is stopped
+            with contextlib.suppress(BlockingIOError):
+                fcntl.flock(held.descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
+                break
+            time.sleep(0.001)
+    return held
+
+
+def has_candidate(path: Path) -> bool:
+    """Whether a process does `stand_for_owner`."""
+    try:
+        with contextlib.closing(Held(os.open(path / LOG, os.O_RDONLY | os.O_DIRECTORY))) as held:
+            fcntl.flock(held.descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except OSError as error:
+        return isinstance(error, BlockingIOError)
+    return False
+
+
+class Claim(Held):
+    """The right to own a shared data directory: its file lock, and its `kernel_lock`."""
+
+    def __init__(self, descriptor: int, second: int = -1) -> None:
+        super().__init__(descriptor)
+        self.second = Held(second)
 
     @classmethod
     def take(cls, path: Path) -> Claim | None:
@@ -75,23 +122,23 @@ class Claim:
             return None
         try:
             fcntl.flock(claim.descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            with no_fork:
+                claim.second = Held(kernel_lock(claim.descriptor))
         except OSError as error:
             claim.close()
             if isinstance(error, BlockingIOError):
                 raise ClaimedError(str(path)) from None
             return None
+        # Safety: between containers, both locks may fail to exclude.
+        if is_served(path):
+            claim.close()
+            raise ClaimedError(str(path))
         return claim
-
-    def detach(self) -> int:
-        """Give up the descriptor without closing it; -1 if there is none any more."""
-        descriptor, self.descriptor = self.descriptor, -1
-        return descriptor
 
     def close(self) -> None:
         """Let another process have it."""
-        with no_fork:
-            if self.descriptor >= 0:
-                os.close(self.detach())
+        self.second.close()
+        super().close()
 
 
 class Listener:
@@ -196,6 +243,15 @@ def dial(path: Path) -> socket.socket | None:
             return None
         raise
     return connection
+
+
+def is_served(path: Path) -> bool:
+    """Whether the socket of a data directory takes a connection."""
+    with contextlib.suppress(OSError):
+        if (connection := dial(path)) is not None:
+            connection.close()
+            return True
+    return False
 
 
 @contextlib.contextmanager

@@ -18,8 +18,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 from kvorum.app import embedded
-from kvorum.app.embedded import NODE, STOP_S, EmbeddedNode, open_embedded
-from kvorum.app.owner_socket import SOCKET, Claim, ClaimedError, dial
+from kvorum.app.embedded import NODE, STOP_S, EmbeddedNode, holder_of, open_embedded
+from kvorum.app.owner_socket import SOCKET, Claim, ClaimedError, Held, dial, has_candidate, stand_for_owner
 from kvorum.core.errors import KvorumError, StartupError
 from kvorum.storage.data_directory import DataDirectory, DirectoryInUseError
 
@@ -36,13 +36,16 @@ POLL_S: Final = 0.01
 DYING_S: Final = 0.25
 """An owner that is killed loses its claim and the lock of its files one after the other, within this time."""
 
+DEFER_S: Final = 2.0
+"""How long a process that would need a helper leaves a free directory to one that would own it itself."""
+
 
 class SharedNode:
     """One user's way to the node of a directory, in whichever process that runs."""
 
-    def __init__(self, directory: str, timeout_s: float) -> None:
+    def __init__(self, directory: str, timeout_s: float, *, own: bool = True) -> None:
         """
-        Open the directory, or find its owner within the time.
+        Open the directory, or find its owner within the time; without ``own`` a helper process opens it.
 
         Raises:
             DirectoryInUseError: A process has it that does not share it with this one.
@@ -51,6 +54,7 @@ class SharedNode:
         self._directory = Path(directory).resolve()
         self._path = self._directory / NODE
         self._timeout_s = timeout_s
+        self._own = own
         self._left = False
         self._incarnation: int | None = None
         self._begin()
@@ -71,6 +75,7 @@ class SharedNode:
         self._node: EmbeddedNode | None = None
         """Set once this process is the owner."""
         self._helper: OwnerProcess | None = None
+        self._candidacy: Held | None = None
         self._line: socket.socket | None = None
         """A connection to the owner that carries nothing, and ends with it."""
         self._closing_line = threading.RLock()
@@ -94,8 +99,10 @@ class SharedNode:
             if not self._is_there():
                 msg = f"{self._directory} was deleted or moved while it was open"
                 raise StartupError(msg)
+            defers = not self._can_own() and time.monotonic() - began < DEFER_S and has_candidate(self._path)
             try:
-                self._take_over()
+                if not defers:
+                    self._take_over()
             except ClaimedError:
                 if time.monotonic() - began >= claimed_s:
                     raise StartupError(self.diagnose()) from None
@@ -106,21 +113,29 @@ class SharedNode:
                 return
             time.sleep(POLL_S)
 
-    def _take_over(self) -> None:
-        if not embedded.is_inherited():
-            self._node = open_embedded(str(self._directory), Claim.take)
-            return
-        from kvorum.app.owner_process import OwnerProcess  # noqa: PLC0415 - few programs need it
+    def _can_own(self) -> bool:
+        return self._own and not embedded.is_inherited()
 
-        self._let_go()
-        self._helper = OwnerProcess(self._directory)
+    def _take_over(self) -> None:
+        if not self._can_own():
+            from kvorum.app.owner_process import OwnerProcess, UnsharedError  # noqa: PLC0415 - few programs need it
+
+            self._let_go()
+            try:
+                self._helper = OwnerProcess(self._directory)
+            except UnsharedError:
+                if embedded.is_inherited():
+                    raise
+            else:
+                return
+        self._node = open_embedded(str(self._directory), Claim.take)
 
     def _dial_line(self) -> bool:
         try:
             self._line = dial(self._path)
         except PermissionError:
             msg = f"{self._directory} is open in a process of another user"
-            raise DirectoryInUseError(msg, self._holder()) from None
+            raise DirectoryInUseError(msg, holder_of(self._directory)) from None
         except OSError as error:
             msg = f"cannot connect to {self._path / SOCKET}: {error}"
             raise StartupError(msg) from error
@@ -133,17 +148,14 @@ class SharedNode:
         identity = DataDirectory.look(self._path)
         return identity is not None and identity.incarnation == self._incarnation
 
-    def _holder(self) -> str:
-        try:
-            return (self._path / "kvorum.lock").read_text().strip() or "unknown"
-        except OSError:
-            return "unknown"
-
     def diagnose(self) -> str | None:
         """What to tell a program whose call has run out of time; None if this process is the owner."""
         if self._node is not None:
             return None
-        return f"process {self._holder()} owns {self._directory} and does not answer: is it stopped, or does it hang?"
+        return (
+            f"process {holder_of(self._directory)} owns {self._directory} and does not answer: is it stopped, or does "
+            "it hang? A program that makes long calls into C should connect with ?own=false"
+        )
 
     # --- standing by ------------------------------------------------------------------------------------------------
 
@@ -155,6 +167,8 @@ class SharedNode:
 
     def _stand_by(self, ended: Future[None]) -> None:
         try:
+            if self._can_own():
+                self._candidacy = stand_for_owner(self._path)
             while not self._left and self._node is None:
                 if self._line is None:
                     self._find_owner(self._timeout_s, float("inf"))
@@ -166,6 +180,8 @@ class SharedNode:
         except Exception as error:  # noqa: BLE001 - every later call fails with the reason
             self._failure = str(error)
         finally:
+            if self._candidacy is not None:
+                self._candidacy.close()
             self._let_go()
             ended.set_result(None)
 

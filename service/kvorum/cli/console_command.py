@@ -53,7 +53,7 @@ def console(
                 who.check()
             if (files := tls()) is not None:
                 files.context()
-            source = LocalSource(replace(address, tls=files))
+            source = LocalSource(replace(address, tls=files, own=False))
         except (KvorumError, OSError) as problem:
             fail(str(problem))
         asyncio.run(serve(source, listener, started))

@@ -59,7 +59,7 @@ def opened(url: str, subspace: str, *, must_exist: bool) -> Iterator[tuple[async
     if must_exist and address.directory is not None and not (Path(address.directory) / "node_0").is_dir():
         fail(f"there is no database in {address.directory}")
     with using(address):
-        address = replace(address, tls=tls(), values="bytes", path=(*address.path, *path_of(subspace)))
+        address = replace(address, tls=tls(), values="bytes", own=False, path=(*address.path, *path_of(subspace)))
     with client_errors(), asyncio.Runner() as runner:
         db = open_database(address, on_wait=say_waiting)
         try:

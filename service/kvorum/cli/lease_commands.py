@@ -14,12 +14,22 @@ lease = typer.Typer(
 )
 
 LeaseId = Annotated[int, typer.Argument(help="Its id, as kvorum lease grant printed it.", min=1)]
+Url = Annotated[
+    str | None,
+    typer.Option(
+        "--url",
+        "-u",
+        metavar="URL",
+        help="Instead of --endpoints: a cluster, or a file: directory. Its path does not count.",
+    ),
+]
 
 
 @lease.command()
 def grant(
     *,
     ttl: Annotated[float, typer.Argument(help="Seconds that it lives without being renewed; 1 to a year.", min=1)],
+    url: Url = None,
     endpoints: Endpoints = LOCALHOST,
     timeout: Timeout = 15.0,
     output: Output = OutputFormat.TEXT,
@@ -27,13 +37,14 @@ def grant(
     """Make a lease and print its id: for kvorum set --lease."""
     from kvorum.cli.leases import LeaseCommand
 
-    LeaseCommand(endpoints, timeout, output).grant(ttl)
+    LeaseCommand(url, endpoints, timeout, output).grant(ttl)
 
 
 @lease.command()
 def renew(
     *,
     lease_id: LeaseId,
+    url: Url = None,
     endpoints: Endpoints = LOCALHOST,
     timeout: Timeout = 15.0,
     output: Output = OutputFormat.TEXT,
@@ -41,13 +52,14 @@ def renew(
     """Give a lease its whole time again; exit code 3 if it has ended."""
     from kvorum.cli.leases import LeaseCommand
 
-    LeaseCommand(endpoints, timeout, output).renew(lease_id)
+    LeaseCommand(url, endpoints, timeout, output).renew(lease_id)
 
 
 @lease.command()
 def revoke(
     *,
     lease_id: LeaseId,
+    url: Url = None,
     endpoints: Endpoints = LOCALHOST,
     timeout: Timeout = 15.0,
     output: Output = OutputFormat.TEXT,
@@ -55,12 +67,13 @@ def revoke(
     """End a lease now, and delete its keys; exit code 3 if it has ended already."""
     from kvorum.cli.leases import LeaseCommand
 
-    LeaseCommand(endpoints, timeout, output).revoke(lease_id)
+    LeaseCommand(url, endpoints, timeout, output).revoke(lease_id)
 
 
 @lease.command("list")
 def list_leases(
     *,
+    url: Url = None,
     endpoints: Endpoints = LOCALHOST,
     timeout: Timeout = 15.0,
     output: Output = OutputFormat.TEXT,
@@ -68,4 +81,4 @@ def list_leases(
     """Show all leases, one a line: id, its whole time to live, its keys."""
     from kvorum.cli.leases import LeaseCommand
 
-    LeaseCommand(endpoints, timeout, output).list()
+    LeaseCommand(url, endpoints, timeout, output).list()

@@ -2,12 +2,26 @@
 
 from __future__ import annotations
 
+import warnings
+from dataclasses import replace
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 from kvorum.cli.encryption import tls, token
-from kvorum.cli.output import OutputFormat, print_json, read_endpoints, run_async, say_waiting
+from kvorum.cli.output import (
+    OutputFormat,
+    client_errors,
+    fail,
+    print_json,
+    read_endpoints,
+    run_async,
+    say_waiting,
+    usage_error,
+)
 from kvorum.core.exit_codes import ExitCode
 from kvorum_client import KvorumClient
+from kvorum_client.database.embedded import embedded_client
+from kvorum_client.database.url import parse
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -17,16 +31,30 @@ if TYPE_CHECKING:
 class LeaseCommand:
     """One command about leases: its options, and how it prints."""
 
-    def __init__(self, endpoints: str, timeout_s: float, output: OutputFormat) -> None:
-        self._endpoints = read_endpoints(endpoints)
+    def __init__(self, url: str | None, endpoints: str, timeout_s: float, output: OutputFormat) -> None:
+        self._url = url
+        self._endpoints = endpoints
         self._timeout_s = timeout_s
         self._json = output is OutputFormat.JSON
 
+    def _client(self) -> KvorumClient:
+        with warnings.catch_warnings(action="ignore"):  # `url_option` has shown them
+            address = None if self._url is None else parse(self._url)
+        if address is None or address.endpoints:
+            endpoints = read_endpoints(self._endpoints)
+            return KvorumClient(endpoints, timeout_s=self._timeout_s, on_wait=say_waiting, tls=tls(), token=token())
+        if address.directory is None:
+            usage_error("memory: has no leases, since each program gets a database of its own")
+        if not (Path(address.directory) / "node_0").is_dir():
+            fail(f"there is no database in {address.directory}")
+        return embedded_client(replace(address, timeout_s=self._timeout_s), None)
+
     def _run(self, work: Callable[[KvorumClient], Awaitable[None]]) -> NoReturn:
+        with client_errors():
+            client = self._client()
+
         async def connected() -> int:
-            async with KvorumClient(
-                self._endpoints, timeout_s=self._timeout_s, on_wait=say_waiting, tls=tls(), token=token()
-            ) as client:
+            async with client:
                 await work(client)
             return ExitCode.DONE
 

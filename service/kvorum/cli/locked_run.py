@@ -57,7 +57,7 @@ def run_locked(
     if not address.endpoints and address.directory is None:
         usage_error("a lock on memory: keeps nobody out, since each program gets a database of its own")
     with using(address):
-        address = replace(address, tls=tls(), values="bytes")
+        address = replace(address, tls=tls(), values="bytes", own=False)
 
     async def connected() -> int:
         async with open_database(address, on_wait=say_waiting) as db:

@@ -50,8 +50,12 @@ class ProgramKeyCommand:
         self._json = output is OutputFormat.JSON
         self._ending = ExitCode.DONE
 
-    def _run(self, work: Callable[[AsyncDatabase], Awaitable[int]], consistency: str | None = None) -> NoReturn:
-        address = replace(self._address, consistency=consistency or self._address.consistency)
+    def _run(
+        self, work: Callable[[AsyncDatabase], Awaitable[int]], consistency: str | None = None, *, lasts: bool = False
+    ) -> NoReturn:
+        """Do the work; one that ``lasts``, as behind a pager, must not serve a directory to programs meanwhile."""
+        own = self._address.own and not lasts
+        address = replace(self._address, consistency=consistency or self._address.consistency, own=own)
 
         async def connected() -> int:
             try:
@@ -212,7 +216,7 @@ class ProgramKeyCommand:
                 write_bytes(b"[]\n" if before.startswith("[") else b"\n]\n")
             return self._ending
 
-        self._run(work, consistency)
+        self._run(work, consistency, lasts=True)
 
     def watch(self, prefix_text: str, from_version: int | None) -> NoReturn:
         """Print changes as they come, each at once, until the caller has seen enough."""
@@ -229,7 +233,7 @@ class ProgramKeyCommand:
                 return ExitCode.INTERRUPTED  # Ctrl-C is how this command ends, and no reason for a message
             return ExitCode.DONE
 
-        self._run(work)
+        self._run(work, lasts=True)
 
     def _change(self, change: Change, version: int | None) -> bytes:
         kind = "clear" if change.cleared else "delete" if change.value is None else "set"

@@ -29,6 +29,7 @@ from kvorum.core.algorithms import DEFAULT
 from kvorum.core.engines import DEFAULT as DEFAULT_ENGINE
 from kvorum.core.errors import REBUILD, KvorumError, LocalError, OutOfSpaceError, StartupError, StorageFailedError
 from kvorum.core.snapshot import Manifest
+from kvorum.storage.kernel_lock import kernel_lock
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -96,7 +97,7 @@ class DataDirectory:
     def __init__(
         self,
         path: Path,
-        lock: int,
+        lock: list[int],
         incarnation: Incarnation,
         cluster_id: bytes | None,
         marks: frozenset[str] = frozenset(),
@@ -155,7 +156,7 @@ class DataDirectory:
             directory.remove_other_stores()
             sync_directory(path)
         except BaseException:
-            os.close(lock)
+            _unlock(lock)
             raise
         return directory
 
@@ -393,9 +394,7 @@ class DataDirectory:
 
     def close(self) -> None:
         """Release the lock; the object must not be used afterwards, except to close it again."""
-        lock, self._lock = self._lock, -1
-        if lock >= 0:
-            os.close(lock)
+        _unlock(self._lock)
 
 
 def refuse_algorithm(path: Path, recorded: str, wanted: str) -> None:
@@ -478,10 +477,17 @@ def _refuse_foreign(path: Path) -> None:
         raise StartupError(msg)
 
 
-def _locked(path: Path) -> int:
+def _unlock(lock: list[int]) -> None:
+    while lock:
+        if (descriptor := lock.pop()) >= 0:
+            os.close(descriptor)
+
+
+def _locked(path: Path) -> list[int]:
     descriptor = os.open(path / _LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        second = kernel_lock(descriptor)
     except BlockingIOError as error:
         holder = os.read(descriptor, 32).decode(errors="replace").strip() or "unknown"
         os.close(descriptor)
@@ -493,9 +499,14 @@ def _locked(path: Path) -> int:
     except OSError:
         os.close(descriptor)
         raise
-    os.ftruncate(descriptor, 0)
-    os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
-    return descriptor
+    lock = [descriptor, second]
+    try:
+        os.ftruncate(descriptor, 0)
+        os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)
+    except OSError:
+        _unlock(lock)
+        raise
+    return lock
 
 
 def _checksum(incarnation: str, cluster_id: str | None, marks: frozenset[str], algorithm: str) -> int:

@@ -20,6 +20,7 @@ import pytest
 
 import kvorum
 from kvorum.app import embedded, owner_socket
+from kvorum.consensus.standing import Silence
 from kvorum.testing import NodeProcess, find_free_ports
 
 PYTHON = [sys.executable, "-Wignore:This process:DeprecationWarning", "-c"]
@@ -396,3 +397,126 @@ except kvorum.DatabaseInUseError:
     with kvorum.connect(url := f"file:{tmp_path}?timeout=3600") as db:
         db.set("k", 1)
         assert run(program, url) == ["in use"]
+
+
+def holder(directory):
+    return int(embedded.holder_of(directory))
+
+
+NO_LOCKS = """
+import fcntl, sys, kvorum
+from kvorum.app import owner_socket
+from kvorum.storage import data_directory
+fcntl.flock = lambda *_: None
+if sys.argv[2] == "another container":
+    owner_socket.kernel_lock = data_directory.kernel_lock = lambda _: -1
+try:
+    with kvorum.connect(sys.argv[1]) as db:
+        print(db.increment("k"))
+except kvorum.KvorumError as error:
+    print(type(error).__name__, "does not answer" in str(error))
+"""
+
+
+@pytest.mark.parametrize("place", ["the same machine", "another container"])
+def test_owner_is_joined_where_file_locks_exclude_nobody(place, tmp_path):
+    url = f"file:{tmp_path}"
+    with kvorum.connect(url) as db:
+        assert run(NO_LOCKS, url, place) == ["1"]
+        assert run(NO_LOCKS, f"{url}?exclusive=true", place) == ["DatabaseInUseError False"]
+        assert (db.increment("k"), holder(tmp_path)) == (2, os.getpid())
+
+
+def test_owner_without_a_socket_is_respected_where_file_locks_exclude_nobody(tmp_path):
+    """One that is still opening, and one that does not share."""
+    with contextlib.closing(owner_socket.Claim.take(tmp_path / "node_0")):
+        assert run(NO_LOCKS, f"file:{tmp_path}?timeout=0.1", "the same machine") == ["KvorumError True"]
+    with kvorum.connect(f"file:{tmp_path}?exclusive=true"):
+        assert run(NO_LOCKS, f"file:{tmp_path}", "the same machine") == ["DatabaseInUseError False"]
+
+
+def test_program_that_declines_to_own_holds_nobody_up_and_makes_way(tmp_path):
+    """It is stopped all the time, which to others is the same as a long call into C."""
+    url = f"file:{tmp_path}?timeout=60"
+    with owner_of(f"{url}&own=false") as worker:
+        assert holder(tmp_path) != worker.pid
+        worker.send_signal(signal.SIGSTOP)
+        with kvorum.connect(url) as db:
+            assert db.increment("k") == 2
+            until(lambda: embedded.holder_of(tmp_path) == str(os.getpid()))
+            assert db.increment("k") == 3
+        worker.send_signal(signal.SIGCONT)
+        tell(worker, "print(db.get('k'), flush=True); input()")
+        assert worker.stdout.readline() == "3\n"
+        assert holder(tmp_path) != worker.pid
+
+
+@pytest.mark.parametrize(
+    "words", [["console", "--port", "0"], ["watch", "--from-version", "0", "--url"]], ids=["console", "watch"]
+)
+def test_command_that_lasts_is_not_the_owner(words, tmp_path):
+    with kvorum.connect(url := f"file:{tmp_path}") as db:
+        with db.watch() as changes:
+            words = [str(changes.version) if "--from-version" in words and word == "0" else word for word in words]
+        db.set("k", 1)
+    with subprocess.Popen([sys.executable, "-m", "kvorum", *words, url], stdout=subprocess.PIPE) as command:
+        try:
+            assert command.stdout.readline()
+            assert holder(tmp_path) not in (command.pid, os.getpid())
+        finally:
+            command.kill()
+    with kvorum.connect(url) as db:
+        assert db.get("k") == 1
+
+
+@pytest.mark.parametrize("url", ["file:data?own=no", "file:data?own=false&exclusive=true", "kvorum://a?own=false"])
+def test_own_is_true_or_false_and_for_shared_directories(url):
+    with pytest.raises(ValueError, match="own"):
+        kvorum.connect(url)
+
+
+def test_lock_on_a_directory_is_revoked_by_command(tmp_path):
+    def lease(*words):
+        command = [sys.executable, "-m", "kvorum", "lease", *words, "--url", f"file:{tmp_path}"]
+        ended = subprocess.run(command, capture_output=True, text=True, timeout=180, check=False)
+        return ended.returncode, ended.stdout
+
+    assert lease("list") == (1, "")
+    assert not list(tmp_path.iterdir())
+    with kvorum.connect(f"file:{tmp_path}") as db:
+        assert db.lock("stuck", ttl=600).acquire()
+        lease_id, rest = lease("list")[1].split("\t", 1)
+        assert rest == "600 s\t1 keys\n"
+        assert lease("revoke", lease_id) == (0, "OK\n")
+        assert not db.lock("stuck").locked()
+
+
+def test_reads_go_on_while_the_disk_is_full(tmp_path):
+    """But none shows a key whose time is over."""
+    with kvorum.connect(url := f"file:{tmp_path}?timeout=60") as db, kvorum.connect(f"{url[:-2]}0.5") as hasty:
+        db.set("k", 1)
+        db.set("long", 2, ttl=600)
+        node = db.db.client._node._node
+
+        def space(enough):
+            node._soon(lambda: node._node.consensus.manager.space_changed(Silence.LOG_FULL, enough))
+            until(lambda: node._node.consensus.standing.has_space == enough)
+
+        space(False)
+        assert db.count() == 2
+        assert db.run(lambda tr: (tr.get("k"), tr.items())) == (1, [("k", 1), ("long", 2)])
+        assert run("import kvorum, sys; print(kvorum.connect(sys.argv[1]).get('k'))", url) == ["1"]
+        with pytest.raises(kvorum.KvorumError, match="the disk is full; free space"):
+            hasty.set("refused", 1)
+        space(True)
+        db.set("short", 3, ttl=60)
+        space(False)
+        wall = node._node.consensus.wall_clocks
+        machine_ms = wall.machine_ms
+        wall.machine_ms = lambda: machine_ms() + 100_000
+        assert (db.get("k"), db.get_many(["long", "missing"])) == (1, [2, None])
+        for read in (lambda: hasty.get("short"), hasty.count):
+            with pytest.raises(kvorum.UnavailableError, match="whose time is over"):
+                read()
+        space(True)
+        assert db.get("short") is None
