@@ -13,7 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.calls import NOTHING_NEW, UNSEEN, Caller, Sent, is_plain_success, server_ms
-from kvorum_client.connection import LARGE_BYTES, look_at
+from kvorum_client.connection import LARGE_BYTES
 from kvorum_client.errors import OutcomeUnknownError
 from kvorum_client.inline import here
 from kvorum_client.line import PATIENCE_S
@@ -99,8 +99,7 @@ class DirectCaller(Caller):
         text = "the garbage collector runs this finalizer in a thread of the database, which cannot answer meanwhile"
         if self._methods[name][1] is not CallKind.WRITE or name == "grantLease":
             return RuntimeError(text)
-        write = super().call(name, fields, **options)
-        host.loop.call_soon_threadsafe(lambda: asyncio.create_task(write).add_done_callback(look_at))
+        asyncio.run_coroutine_threadsafe(super().call(name, fields, **options), host.loop)
         return OutcomeUnknownError(f"{text}; the write goes on in the background")
 
     async def _call_on_spare(self, name: str, fields: dict[str, object], options: dict[str, Any]) -> Any:

@@ -213,6 +213,7 @@ def test_a_write_costs_no_more_after_thousands_of_others():
 
 
 def test_read_under_way_misses_later_operations():
+    """It shows the transaction as it was when the read began."""
     overlay = Overlay()
     overlay.operate("default", b"sum", "ADD", b"\x01")
     ((_, pending),) = overlay.between("default", b"", b"\xff")

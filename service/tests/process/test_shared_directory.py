@@ -420,6 +420,7 @@ except kvorum.KvorumError as error:
 
 @pytest.mark.parametrize("place", ["the same machine", "another container"])
 def test_owner_is_joined_where_file_locks_exclude_nobody(place, tmp_path):
+    """Its socket answers, even where the kernel's lock does not reach."""
     url = f"file:{tmp_path}"
     with kvorum.connect(url) as db:
         assert run(NO_LOCKS, url, place) == ["1"]
@@ -455,6 +456,7 @@ def test_program_that_declines_to_own_holds_nobody_up_and_makes_way(tmp_path):
     "words", [["console", "--port", "0"], ["watch", "--from-version", "0", "--url"]], ids=["console", "watch"]
 )
 def test_command_that_lasts_is_not_the_owner(words, tmp_path):
+    """It may be suspended, or wait for its reader."""
     with kvorum.connect(url := f"file:{tmp_path}") as db:
         with db.watch() as changes:
             words = [str(changes.version) if "--from-version" in words and word == "0" else word for word in words]
@@ -471,11 +473,13 @@ def test_command_that_lasts_is_not_the_owner(words, tmp_path):
 
 @pytest.mark.parametrize("url", ["file:data?own=no", "file:data?own=false&exclusive=true", "kvorum://a?own=false"])
 def test_own_is_true_or_false_and_for_shared_directories(url):
+    """Any other use is a mistake."""
     with pytest.raises(ValueError, match="own"):
         kvorum.connect(url)
 
 
 def test_lock_on_a_directory_is_revoked_by_command(tmp_path):
+    """The commands make no database where there is none."""
     def lease(*words):
         command = [sys.executable, "-m", "kvorum", "lease", *words, "--url", f"file:{tmp_path}"]
         ended = subprocess.run(command, capture_output=True, text=True, timeout=180, check=False)

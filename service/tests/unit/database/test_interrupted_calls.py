@@ -129,6 +129,7 @@ def is_new(frame, struck):
 
 
 def test_call_inside_a_call_ends_with_its_own_answer(db):
+    """So does the interrupted one, and each inner write counts once."""
     start, answers, struck = db.increment("inner"), [], set()
 
     def handler(frame):
@@ -184,6 +185,7 @@ def test_exception_at_any_line_is_raised_and_leaves_the_client_usable(db):
 
 
 def test_exception_ends_the_wait_for_a_lock_instead_of_passing_for_its_timeout(db):
+    """`acquire` must not take a handler's TimeoutError for its own, and return False."""
     alarm = TimeoutError()
 
     def handler(frame):
@@ -222,6 +224,7 @@ def test_handler_may_close_the_database_at_any_line(tmp_path):
 
 
 def test_connect_inside_connect(tmp_path):
+    """Both open the same directory."""
     url, counts, struck = f"file:{tmp_path}", [], set()
 
     def handler(frame):
@@ -257,17 +260,20 @@ def collected_on(loop, finalize):
 
 
 def test_finalizer_in_the_thread_of_the_client_makes_its_calls(db):
+    """They go through another loop."""
     for name in sorted(CALLS.keys() - {"get with max_age", "watch", "lease"}):
         call, expected = CALLS[name]
         assert collected_on(loop_thread().loop, partial(call, db)) == expected
 
 
 def test_finalizer_in_the_thread_of_the_client_is_refused_what_needs_that_thread(db):
+    """At once, instead of waiting for ever."""
     with pytest.raises(RuntimeError, match="in a finalizer"):
         collected_on(loop_thread().loop, lambda: watch(db))
 
 
 def test_finalizer_in_the_thread_of_the_node_does_not_wait_for_it():
+    """Its write and its `close` go on in the background."""
     with kvorum.connect("memory:?timeout=600") as db, db.watch("left") as changes:
         node = db.db.client._node
         with pytest.raises(RuntimeError, match="cannot answer"):

@@ -29,6 +29,7 @@ MAY_CREATE_TASKS: frozenset[str] = frozenset(
         # A lease keeps the task that renews it, and ends it with its block; so does a block in another thread.
         "client/kvorum_client/database/blocking.py",
         "client/kvorum_client/database/joining.py",
+        "client/kvorum_client/database/loop_thread.py",
         "client/kvorum_client/database/renewal.py",
         # A greenlet waits for each, and takes what it returns or raises.
         "client/kvorum_client/database/beside_gevent.py",
