@@ -19,6 +19,7 @@ from tests.process.console_page import Page, command, key, names
 from tests.process.harness import eventually
 from tests.process.harness import kvorum as run
 from tests.process.test_console_rights import NEW, standalone, started, user
+from tests.process.test_shared_directory import owner_of
 from tests.process.wire import get, set_key
 from tests.unit.console.conftest import console
 
@@ -155,26 +156,24 @@ async def serving(process):
 
 
 async def test_command_shares_a_directory_and_outlives_its_owner(tmp_path) -> None:
-    """The owner is another console here. Ctrl-C ends one quietly."""
+    """The owner is a program that is paused, and then killed. Ctrl-C ends the console quietly."""
     url = f"file:{tmp_path}/data"
-    assert (await asyncio.to_thread(run, "set", "--url", url, "k", "1")).returncode == 0
-    owner, guest = (Process(KVORUM, ["console", url, "--port", "0"], tmp_path / name) for name in "ab")
-    try:
-        first, second = await serving(owner), await serving(guest)
-        await second.ask("create", **NEW)
-        assert names(await first.ask("keys")) == ["k", "new"]
-        await second.problems()
-        owner.pause()
-        await second.problems("KvorumInsufficientMembers")
-        owner.kill()
-        await second.problems()
-        assert names(await second.ask("keys")) == ["k", "new"]
-        guest.signal(signal.SIGINT)
-        assert await asyncio.to_thread(guest.wait, 60) == 0
-        assert "Traceback" not in guest.text
-    finally:
-        owner.kill()
-        guest.kill()
+    with owner_of(url) as owner:
+        guest = Process(KVORUM, ["console", url, "--port", "0"], tmp_path / "out")
+        try:
+            page = await serving(guest)
+            await page.ask("create", **NEW)
+            await page.problems()
+            owner.send_signal(signal.SIGSTOP)
+            await page.problems("KvorumInsufficientMembers")
+            owner.kill()
+            await page.problems()
+            assert names(await page.ask("keys")) == ["k", "new"]
+            guest.signal(signal.SIGINT)
+            assert await asyncio.to_thread(guest.wait, 60) == 0
+            assert "Traceback" not in guest.text
+        finally:
+            guest.kill()
 
 
 async def test_command_has_the_rights_and_the_subspace_of_its_url(make_cluster, tmp_path) -> None:
