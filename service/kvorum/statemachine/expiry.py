@@ -25,7 +25,8 @@ from __future__ import annotations
 import struct
 from bisect import bisect_right
 from itertools import islice
-from typing import TYPE_CHECKING, Final, NamedTuple
+from math import inf
+from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from kvorum.core.cluster_version import BASE, BOUNDED_KEY_BYTES, DOWNTIME, RESULTS
 from kvorum.core.errors import ErrorCode, Refusal
@@ -42,7 +43,6 @@ from kvorum.statemachine.layout import (
     KIND_EXPIRED,
     META,
     TOMBSTONE,
-    change_record,
     family_varint,
     pack_u32,
     pack_u64,
@@ -152,15 +152,8 @@ AT_DEADLINE: Final = 1
 ENDLESS: Final = Binding(0, 0)
 
 
-class _Ending(NamedTuple):
-    """A key whose lease or time has ended; it is deleted unless it was written since."""
-
-    row: bytes
-    """What said so; it goes in either case."""
-    key: bytes
-    """Family id and key."""
-    bound_at: bytes
-    """Version of the write that bound it."""
+_Ending: TypeAlias = tuple[bytes, bytes]
+"""Family id and key of one whose lease or time has ended, and the version that bound it; a later write spares it."""
 
 
 def unbound(kind: int, value: bytes) -> tuple[int, bytes, Binding]:
@@ -553,12 +546,20 @@ class StagedLifetimes:
             end = DEADLINE_PREFIX + pack_u64(self.clock_ms + 1)
             due = self._take_due(end)
             self._deadlines -= len(due)
-            ending += [_Ending(row, row[_DEADLINE_KEY_AT:], bound_at) for row, bound_at in due]
-            for _, key, _ in ending[len(ending) - len(due) :]:
-                self._rows.put(EXPIRES_PREFIX + key, None)
+            ending += [(row[_DEADLINE_KEY_AT:], bound_at) for row, bound_at in due]
+            self._retire_deadlines(due)
         yield from self._end_keys(ending, version)
         if expiry.tidy_from is not None:
             self._tidy(expiry.tidy_from)
+
+    def _retire_deadlines(self, due: Sequence[tuple[bytes, bytes]]) -> None:
+        """`_retire_row` for many deadlines, with the rows that lead to them."""
+        rows, keys = [row for row, _ in due], [EXPIRES_PREFIX + row[_DEADLINE_KEY_AT:] for row, _ in due]
+        self.ended_bytes += sum(map(len, rows))
+        self._rows.remove(rows + keys)
+        note, deadline_at = self._known.former.note, len(DEADLINE_PREFIX)
+        for key, (row, bound_at) in zip(keys, due, strict=True):
+            note(key, row[deadline_at:_DEADLINE_KEY_AT] + bound_at)
 
     def _tidy(self, begin: bytes) -> None:
         """Remove those of the next deadlines whose keys were deleted or written anew."""
@@ -573,11 +574,11 @@ class StagedLifetimes:
 
     def _take_due(self, end: bytes) -> list[tuple[bytes, bytes]]:
         """The rows of deadlines below ``end``, as many as one entry may end."""
-        due, size = [], 0
+        due, size, size_max = [], 0, DUE_BYTES_MAX if self.counts_bytes else inf
         for row, bound_at in self._rows.iterate(self._looked_to, end):
             due.append((row, bound_at))
             size += len(row)
-            if len(due) == DUE_KEYS_MAX or (self.counts_bytes and size >= DUE_BYTES_MAX):
+            if len(due) == DUE_KEYS_MAX or size >= size_max:
                 self._looked_to = row
                 return due
         self._looked_to = end
@@ -596,24 +597,28 @@ class StagedLifetimes:
             self._rows.put(OWNER_PREFIX + pack_u64(lease_id), None)
         prefix = LEASED_PREFIX + pack_u64(lease_id)
         for position, (row, bound_at) in enumerate(self._rows.iterate(prefix, _behind(prefix)), 1):
-            ending.append(_Ending(row, row[_LEASED_KEY_AT:], bound_at))
+            ending.append((row[_LEASED_KEY_AT:], bound_at))
+            self._retire_row(row, bound_at)
+            self.ended_bytes += len(row)
             if position % SLICE_ROWS == 0:
                 yield
 
     def _end_keys(self, ending: Sequence[_Ending], version: bytes) -> Generator[None, None, None]:
-        """Delete those keys that are still what the bound writes made of them, and the rows of all."""
+        """Delete those keys that are still what the bound writes made of them."""
+        put, note, tombstone, suffix = self._put, self._changes.append, TOMBSTONE + version[1:], version + KIND_DELETE
+        family = history = record = b""
         for start in range(0, len(ending), SLICE_ROWS):
-            some = ending[start : start + SLICE_ROWS]
-            for row, _, bound_at in some:
-                self._retire_row(row, bound_at)
-                self.ended_bytes += len(row)
-            for key in self._still_bound([(key, bound_at) for _, key, bound_at in some]):
-                family, name = key[:FAMILY_ID_BYTES], key[FAMILY_ID_BYTES:]
-                self._put(CURRENT + key, TOMBSTONE + version[1:])
-                self._put(HISTORY + family + pack_u32(len(name)) + name + version + KIND_DELETE, b"")
-                varint = family_varint(int.from_bytes(family, "big"))
-                self._changes.append(change_record(version, KIND_EXPIRED, varint, name))
-                self.keys_expired += 1
+            keys = self._still_bound(ending[start : start + SLICE_ROWS])
+            for key in keys:
+                if key[:FAMILY_ID_BYTES] != family:
+                    family = key[:FAMILY_ID_BYTES]
+                    history = HISTORY + family
+                    record = version + KIND_EXPIRED + family_varint(int.from_bytes(family, "big"))
+                sized_key = pack_u32(len(key) - FAMILY_ID_BYTES) + key[FAMILY_ID_BYTES:]
+                put(CURRENT + key, tombstone)
+                put(history + sized_key + suffix, b"")
+                note(record + sized_key)  # `layout.change_record`
+            self.keys_expired += len(keys)
             yield
 
     def _still_bound(self, keys: Sequence[tuple[bytes, bytes]]) -> dict[bytes, None]:

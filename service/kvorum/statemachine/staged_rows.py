@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left, insort
+from bisect import bisect_left
+from itertools import islice
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterable, Iterator
 
     from kvorum.core.ports import View, WriteBatch
 
@@ -22,7 +23,7 @@ class StagedRows:
         self._view = view
         self._changed: dict[bytes, bytes | None] = {}
         self._order: list[bytes] = []
-        """Keys of what was changed, ascending."""
+        """Keys of what was changed, ascending; `iterate` adds the latest ones."""
 
     def get(self, key: bytes) -> bytes | None:
         """Value of a row; None if there is none."""
@@ -32,13 +33,18 @@ class StagedRows:
 
     def put(self, key: bytes, value: bytes | None) -> None:
         """Set a row, or remove it."""
-        if key not in self._changed:
-            insort(self._order, key)
         self._changed[key] = value
 
+    def remove(self, keys: Iterable[bytes]) -> None:
+        """Remove many rows."""
+        self._changed.update(dict.fromkeys(keys))
+
     def iterate(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """Rows with begin <= key < end, ascending. Take what you need before you change anything."""
+        """Rows with begin <= key < end, ascending. While it runs, only rows that it has given may change."""
         changed, order = self._changed, self._order
+        if len(order) < len(changed):
+            order += islice(reversed(changed), len(changed) - len(order))
+            order.sort()
         at, stop = bisect_left(order, begin), bisect_left(order, end)
         for key, stored in self._view.iterate(begin, end):
             while at < stop and order[at] < key:
