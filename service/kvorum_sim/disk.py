@@ -302,10 +302,11 @@ class SimulatedLog(SegmentedLog):
         super().drop_before(index)
         self._wake()
 
-    def end_segment(self, index: Index) -> None:
+    def end_segment(self, index: Index) -> bool:
         """Go on in a new segment if the newest one holds an entry up to ``index``."""
-        super().end_segment(index)
+        ends = super().end_segment(index)
         self._wake()
+        return ends
 
     async def stop(self) -> None:
         """Write and sync what is queued unless the disk is full, then close the log."""

@@ -11,7 +11,7 @@ from bisect import bisect_left, insort
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from kvorum.core.errors import LocalError, OutOfSpaceError, WriteStalledError
-from kvorum.core.ports import EngineStatistics
+from kvorum.core.ports import EngineFiles, EngineStatistics
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -193,8 +193,16 @@ class MemoryEngine:
             self._flushed.apply(changes)
         del self._unflushed[:count]
 
-    def compact(self, *, urgent: bool = False) -> None:
+    def compact(self, kept_share: float = 1.0) -> None:
         """Deleted rows leave nothing behind here."""
+
+    def files(self) -> EngineFiles:
+        """There are none, so a sweep is always due."""
+        return EngineFiles(0, float("inf"))
+
+    def row_bytes(self) -> int:
+        """Bytes of all keys and values."""
+        return sum(map(len, self._map.keys)) + sum(map(len, self._map.values.values()))
 
     def go_on(self) -> None:
         """There is space again: take writes."""

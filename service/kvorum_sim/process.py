@@ -253,6 +253,7 @@ class Bounds:
     """Settings that make rare situations frequent."""
 
     retain_entries: int = 10_000
+    retain_bytes: int = 256 * 1024 * 1024
     flush_entries: int = 50_000
     algorithm: str = DEFAULT
     """The consensus algorithm of all nodes."""
@@ -310,6 +311,7 @@ class Process:
                 configuration=listed.members,
                 algorithm=bounds.algorithm,
                 retain_entries=bounds.retain_entries,
+                retain_bytes=bounds.retain_bytes,
                 flush_entries=bounds.flush_entries,
                 cluster_version_max=BASE if self.earlier else NEWEST,
             ),

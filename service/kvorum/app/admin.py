@@ -164,6 +164,8 @@ class Administration:
         refusal = self._outside()
         if refusal is not None:
             return refusal
+        if action == "reclaim":
+            return await self._reclaim(timeout_s)
         if action in ACTIONS:
             return await self._access.perform(action, arguments, timeout_s)
         if action == "backup-report":
@@ -221,6 +223,18 @@ class Administration:
             await asyncio.sleep(POLL_S)
         before, after = self._consensus.compact_log()
         return {"base_index_before": before, "base_index": after}
+
+    async def _reclaim(self, timeout_s: float) -> dict[str, Any] | Refusal:
+        """Sweep and compact this node's store, and wait for the end of that."""
+        consensus, upkeep = self._consensus, self._consensus.upkeep
+        before, end = upkeep.files().bytes, consensus.clock() + timeout_s
+        consensus.reclaim()
+        while upkeep.is_reclaiming:
+            if consensus.clock() >= end:
+                text = "waits for free space on the disk" if upkeep.files().lacks_space else "goes on by itself"
+                return Refusal(ErrorCode.TIMEOUT, f"the compaction has not ended within {timeout_s:g} s; it {text}")
+            await asyncio.sleep(POLL_S)
+        return {"bytes_before": before, "bytes": upkeep.files().bytes}
 
     async def snapshot(self, *, stale: bool) -> AsyncIterator[bytes] | Refusal:
         """See `observe.admin.AdminOperations.snapshot`."""

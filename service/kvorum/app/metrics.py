@@ -13,6 +13,7 @@ if TYPE_CHECKING:
 
     from kvorum.app.quota import StoreQuota
     from kvorum.consensus.consensus import Consensus
+    from kvorum.consensus.upkeep import Upkeep
     from kvorum.core.ids import Incarnation
     from kvorum.core.ports import StorageEngine
     from kvorum.peers.tcp import TcpPeerLinks
@@ -44,7 +45,9 @@ def log_metrics(log: SegmentedLog) -> Iterable[Metric]:
     yield gauge("kvorum_wal_first_index", "First entry the log holds.", figures["first_index"])
 
 
-def store_metrics(engine: StorageEngine, executor: KvStoreExecutor, quota: StoreQuota) -> Iterable[Metric]:
+def store_metrics(
+    engine: StorageEngine, executor: KvStoreExecutor, quota: StoreQuota, upkeep: Upkeep
+) -> Iterable[Metric]:
     """The store: RocksDB, and what the state machine keeps in it."""
     figures = engine.statistics()
     yield gauge("kvorum_backend_size_bytes", "Bytes of the store on disk.", figures.bytes_on_disk)
@@ -57,6 +60,14 @@ def store_metrics(engine: StorageEngine, executor: KvStoreExecutor, quota: Store
         "Bytes RocksDB still has to rewrite, estimated.",
         figures.compaction_pending_bytes,
     )
+    yield gauge("kvorum_backend_garbage_bytes", "Bytes on disk that nobody can read, estimated.", upkeep.garbage_bytes)
+    yield Metric(
+        "kvorum_backend_written_bytes_total",
+        "counter",
+        "Bytes that RocksDB has written to disk, by cause.",
+        [({"cause": "flush"}, figures.flushed_bytes), ({"cause": "compaction"}, figures.compacted_bytes)],
+    )
+    yield counter("kvorum_backend_sweeps_total", "Sweeps that began; a compaction follows each.", upkeep.sweeps_total)
     yield gauge("kvorum_backend_revision", "Version of the last write that took effect.", executor.last_commit_version)
     state = executor.statistics()
     yield gauge("kvorum_backend_compacted_revision", "Oldest readable version.", state.low_watermark)

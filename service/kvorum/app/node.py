@@ -238,7 +238,7 @@ class Node:
         return replace(figures, keys=self.executor.estimate_live_keys(figures.keys))
 
     def _sizes(self) -> dict[str, int]:
-        return {"bytes": self.engine.statistics().bytes_on_disk, "quota_bytes": self.quota.limit_bytes}
+        return {"bytes": self.engine.files().bytes, "quota_bytes": self.quota.limit_bytes}
 
     def _listed(self) -> Listed:
         if self.scaler is not None:
@@ -418,7 +418,7 @@ class Node:
 
     def _sweep_last(self) -> None:
         if self._embedded and not self.is_awaited and self.consensus.standing.may_serve:
-            self.consensus.retention.sweep_for(LAST_SWEEP_S)
+            self.consensus.upkeep.finish(LAST_SWEEP_S)
 
     def metrics(self) -> bytes:
         """What `GET /metrics` answers, in Prometheus text format (docs/operations/metrics.md)."""
@@ -429,7 +429,7 @@ class Node:
                 lambda: consensus_metrics(self.consensus),
                 self.cluster.metrics,
                 lambda: log_metrics(self.log),
-                lambda: store_metrics(self.engine, self.executor, self.quota),
+                lambda: store_metrics(self.engine, self.executor, self.quota, self.consensus.upkeep),
                 lambda: lease_metrics(self.executor.lifetimes, self.consensus.renewals.renewed_total),
                 lambda: volume_metrics(self.directory.path),
                 lambda: backup_metrics(self.executor, self.consensus.standing.cluster_id),
@@ -510,8 +510,10 @@ class Node:
         self.log.check_file()
         enough = self.space.look()
         self.consensus.manager.space_changed(Silence.RESERVE_USED, enough)
+        room_bytes = self.space.free_bytes - self.settings.database.reserve_bytes
         if self.quota.on:
-            self._watch_quota()
+            room_bytes = min(room_bytes, self._watch_quota())
+        self.consensus.upkeep.room_bytes = self.consensus.cutter.room_bytes = room_bytes
         self._overview.look()
         now = self._loop.time()
         if self.consensus.applier.has_space or not self.space.ample:
@@ -527,12 +529,12 @@ class Node:
             self._fail(StorageFailedError(msg))
         self._space_timer = self._loop.call_later(SPACE_LOOK_S, self._watch_space)
 
-    def _watch_quota(self) -> None:
-        """While the store has reached its quota, take only deletes, and remove expired versions sooner."""
-        before = self.quota.exceeded
+    def _watch_quota(self) -> int:
+        """While the store has reached its quota, take only deletes and sweep at once; returns what is left of it."""
+        before, store_bytes = self.quota.exceeded, self.engine.files().bytes
         log_bytes = int(self.log.statistics()["size_bytes"])
-        exceeded = self.quota.look(self.engine.statistics().bytes_on_disk, log_bytes, self.space.total_bytes)
-        self.consensus.proposals.over_quota = self.consensus.retention.urgent = exceeded
+        exceeded = self.quota.look(store_bytes, log_bytes, self.space.total_bytes)
+        self.consensus.proposals.over_quota = self.consensus.upkeep.urgent = exceeded
         if exceeded is not before:
             if exceeded:
                 self._logger.warning(
@@ -540,6 +542,7 @@ class Node:
                 )
             else:
                 self._logger.info("the store is below its quota again: all writes are taken")
+        return self.quota.limit_bytes - store_bytes
 
     def _defect(self, error: BaseException) -> None:
         """End the node after a disk failure or a broken invariant. Any other defect has only failed one request."""
@@ -566,7 +569,6 @@ def _tuning(settings: Settings) -> EngineTuning:
         write_buffer_size_mb=rocksdb.write_buffer_size_mb,
         max_write_buffer_number=rocksdb.max_write_buffer_number,
         block_cache_size_mb=rocksdb.block_cache_size_mb,
-        compaction_pause_s=settings.mvcc.retention_seconds,
     )
 
 
@@ -589,6 +591,7 @@ def _consensus_settings(settings: Settings, *, embedded: bool) -> ConsensusSetti
             retention_s=settings.mvcc.retention_seconds,
             session_idle_s=settings.sessions.idle_timeout_seconds,
             sessions_max=settings.sessions.max_sessions,
+            erase_after_s=settings.mvcc.erase_after_seconds,
         ),
         time=TimeSettings(count_downtime=counts_downtime, machine_clock=embedded and counts_downtime),
         retain_entries=settings.wal.retain_entries,

@@ -502,6 +502,20 @@ def compact_wal(
     compact_logs(endpoints, http_endpoints, timeout, output)
 
 
+@app.command()
+def reclaim(
+    *,
+    endpoints: Endpoints = LOCALHOST,
+    http_endpoints: HttpEndpoints = None,
+    timeout: Annotated[float, typer.Option("--timeout", help="Seconds for each node.", min=0.1, max=600.0)] = 600.0,
+    output: Output = OutputFormat.TEXT,
+) -> None:
+    """Remove what is past retention from the disks of the given nodes now; they also do this by themselves."""
+    from kvorum.cli.members import reclaim_space
+
+    reclaim_space(endpoints, http_endpoints, timeout, output)
+
+
 _EXIT_CODES = "\n".join(["Exit codes:", *(f"{code:>3}  {code.meaning}" for code in ExitCode)])
 for _group in (app, member, leader, snapshot, lease, queue, wal, access, user, role):
     _group.info.epilog = _EXIT_CODES

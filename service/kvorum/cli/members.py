@@ -151,12 +151,26 @@ class MemberCommand:
 
 def compact_logs(endpoints: str, https: str | None, timeout_s: float, output: OutputFormat) -> NoReturn:
     """Make every node cut its log; fails if one of them does not."""
+    text = "the log begins after index {:,}"
+    _ask_each(http_endpoints(endpoints, https), "/admin/log/compact", "base_index", text, timeout_s, output)
+
+
+def reclaim_space(endpoints: str, https: str | None, timeout_s: float, output: OutputFormat) -> NoReturn:
+    """Make one node after the other sweep and compact its store; fails if one of them does not."""
+    text = "the store has {:,} bytes"
+    _ask_each(http_endpoints(endpoints, https), "/admin/reclaim", "bytes", text, timeout_s, output)
+
+
+def _ask_each(
+    https: Sequence[str], path: str, field: str, text: str, timeout_s: float, output: OutputFormat
+) -> NoReturn:
+    """Post to each node, and print one number of its answer."""
     answers: dict[str, object] = {}
     refusals: list[str] = []
-    for http in http_endpoints(endpoints, https):
+    for http in https:
         try:
             client = AdminClient([http], timeout_s + ANSWER_MARGIN_S)
-            answers[http] = client.post("/admin/log/compact", {"timeout_s": timeout_s})["base_index"]
+            answers[http] = client.post(path, {"timeout_s": timeout_s})[field]
         except AdminError as problem:
             refusals.append(problem.code)
             answers[http] = str(problem)
@@ -164,7 +178,7 @@ def compact_logs(endpoints: str, https: str | None, timeout_s: float, output: Ou
         print_json(answers)
     else:
         for http, answer in answers.items():
-            print(f"{http}: the log begins after index {answer:,}" if isinstance(answer, int) else f"{http}: {answer}")
+            print(f"{http}: {text.format(answer) if isinstance(answer, int) else answer}")
     if refusals and len(refusals) == len(answers) and NO_CLUSTER.issuperset(refusals):
         raise SystemExit(ExitCode.NO_CLUSTER)
     raise SystemExit(ExitCode.FAILED if refusals else ExitCode.DONE)

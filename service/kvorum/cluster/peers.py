@@ -356,6 +356,7 @@ class Peers:
             recorded_incarnation=seat.incarnation if seat is not None else 0,
             leaving=self.leaving,
             doubted=standing.doubted,
+            has_backlog=consensus.status.has_backlog(),
         )
         consensus.manager.send(peer, frames.REPORT, frames.encode_report(report))
 

@@ -312,6 +312,8 @@ class Mvcc(Section):
     """History of old versions."""
 
     retention_seconds: Seconds = 300
+    erase_after_seconds: Seconds = 86_400
+    """How long a value that nobody can read any more may stay in the files of store and log."""
     future_version_wait_ms: Annotated[int, Field(ge=0, le=_DAY_MS)] = 2000
 
 

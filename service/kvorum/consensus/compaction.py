@@ -7,6 +7,7 @@ soon as every member has it, for entries hold the values that were deleted since
 
 from __future__ import annotations
 
+from math import inf
 from typing import TYPE_CHECKING, Final
 
 from kvorum.core.machine import LogCut, Role
@@ -26,7 +27,11 @@ FOLLOWER_MARGINS: Final = 2
 """A follower that can be reached keeps the entries it lacks within this many margins."""
 
 STREAM_BYTES_FACTOR: Final = 4
-"""Entries after a snapshot that is being sent are kept up to this many times the byte bound."""
+"""
+Entries after a snapshot that is being sent, or was just installed, are kept up to this many times the byte bound.
+
+Beyond that they are kept while there is as much room left: without them the follower would need the next snapshot.
+"""
 
 
 class LogCutter:
@@ -66,6 +71,10 @@ class LogCutter:
         self._retain_entries = retain_entries
         self._retain_bytes = retain_bytes
         self.cut_total = 0
+        self.room_bytes = 0.0
+        """By how much the node's files may still grow."""
+        self.segment_ended_at = -inf
+        """When `forget` has last begun a new segment."""
 
     def cut(self) -> Index:
         """Cut by the rules of the settings; returns the base of the log."""
@@ -73,12 +82,12 @@ class LogCutter:
         size = self._log.statistics().get("size_bytes", 0)
         bound = durable if size > self._retain_bytes else self._kept_for_followers(durable)
         streamed = self._snapshots.needed_index
-        if streamed is not None and size <= STREAM_BYTES_FACTOR * self._retain_bytes:
+        if streamed is not None and size <= max(STREAM_BYTES_FACTOR * self._retain_bytes, self.room_bytes):
             bound = min(bound, streamed)
         return self._cut_to(bound)
 
-    def forget(self, low_watermark: Index, last_commit_version: Index) -> None:
-        """Cut what is past retention, as far as no member needs it."""
+    def forget(self, low_watermark: Index, last_commit_version: Index, now: float, pause_s: float) -> None:
+        """Cut what is past retention, as far as no member needs it; end a segment for that once per ``pause_s``."""
         standing, reports = self._standing, self._contacts.reports
         if standing.machine is None or not standing.is_participating:
             return
@@ -88,7 +97,8 @@ class LogCutter:
             if member.node_id != standing.node_id:
                 bound = min(bound, reports[member.node_id].applied_index if member.node_id in reports else 0)
         if self._snapshots.needed_index is None:
-            self._log.end_segment(min(bound, low_watermark))
+            if now - self.segment_ended_at >= pause_s and self._log.end_segment(min(bound, low_watermark)):
+                self.segment_ended_at = now
             # Also if the base stays: its segment may have ended since.
             self._log.drop_before(self._cut_to(min(bound, self._applier.durable_index)) + 1)
 

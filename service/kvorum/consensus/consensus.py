@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 from functools import partial
+from math import inf
 from typing import TYPE_CHECKING, Final, cast
 
 from kvorum.consensus import frames
@@ -29,6 +30,7 @@ from kvorum.consensus.status import Status
 from kvorum.consensus.tasks import create_task
 from kvorum.consensus.ticker import TICK_S, Ticker
 from kvorum.consensus.timekeeper import Timekeeper
+from kvorum.consensus.upkeep import Upkeep
 from kvorum.consensus.wall_clocks import WallClocks
 from kvorum.core.codec import TAG
 from kvorum.core.errors import RemoteError
@@ -43,8 +45,14 @@ if TYPE_CHECKING:
     from kvorum.core.ids import Index, NodeId
     from kvorum.statemachine.executor import KvStoreExecutor
 
-EXPIRY_TICKS: Final = 5
+EXPIRY_S: Final = 4.5 * TICK_S
 """Deadlines are looked at every fifth tick, 100 ms: inside the slack of contract section 1.3."""
+
+REST_S: Final = 0.1
+"""A node that has nothing to do ticks once per heartbeat, but at least so often: waking up is most of its work."""
+
+REST_READS_MAX: Final = 2
+"""Reads in one tick that leave a node at rest: one in a closed cluster makes a few a second itself."""
 
 FORGET_S: Final = 1.0
 """How often the log is asked to drop what is past retention."""
@@ -85,7 +93,9 @@ class Consensus:
         manager.connect(self.applier, self.proposals, self.reads, self.snapshots.offer)
         self.entrance = Entrance(standing, manager, self.applier, dependencies)
         self.ticker = Ticker(dependencies.loop, self.clock, self._tick)
-        self._ticks = 0
+        self._expire_at = 0.0
+        self._seen = (0, 0)
+        """Applied index and reads, as of the last tick."""
         self._forget_at = 0.0
         self._stopped = False
         self.after_tick: Callable[[float], None] = lambda _: None
@@ -117,6 +127,7 @@ class Consensus:
             manager.propose_entry,
             partial(dependencies.loop.call_soon, self._serve_waiting),
         )
+        self.status.has_backlog = lambda: bool(store.lifetimes.deadlines) and self._leader_is_behind()
         self.stale_deadlines = StaleDeadlines(standing, store, self.timekeeper, self.clock)
         self.proposals = Proposals(
             standing,
@@ -165,12 +176,12 @@ class Consensus:
             self.standing,
             settings.retention,
             cast("RetainedState", dependencies.state),
-            self.clock,
             propose=self.manager.propose_entry,
-            flush=self.applier.flush_now,
             took_over_ms=lambda: self.timekeeper.took_over_ms,
             machine_clock=settings.time.machine_clock,
         )
+        early = head_start(settings.node_id)
+        self.upkeep = Upkeep(self._store, settings.retention, self.clock, self.applier.flush_now, early)
 
     # --- life ---
 
@@ -231,7 +242,8 @@ class Consensus:
                 self.manager.feed(PeerWaits(peer))
             self._takers[kind](peer, payload)
 
-    def _tick(self, now: float) -> None:
+    def _tick(self, now: float) -> float:
+        """Returns the time until the next one."""
         manager, standing = self.manager, self.standing
         manager.watch_log(now)
         if standing.machine is not None and standing.is_participating:
@@ -240,14 +252,31 @@ class Consensus:
             self.wall_clocks.tick()
             self.timekeeper.tick()
             self._serve_waiting()
-        self._ticks += 1
-        if self._ticks % EXPIRY_TICKS == 0:
+        if now >= self._expire_at:
+            self._expire_at = now + EXPIRY_S
             self.proposals.expire(now)
             self.reads.expire(now)
             self.renewals.expire(now)
             self.applier.tick(now)
             self.snapshots.tick(now)
             self.after_tick(now)
+        timings = self.settings.timings
+        if not self._is_at_rest(now, timings.heartbeat_s):
+            return TICK_S
+        # A timer may run out a millisecond early, and the heartbeat would then have to wait for another tick.
+        return max(TICK_S, min(REST_S, timings.heartbeat_s, timings.election_timeout_s / 10) + 0.001)
+
+    def _is_at_rest(self, now: float, heartbeat_s: float) -> bool:
+        """Whether nothing was written since the last tick, nothing is under way, and the leader is well."""
+        standing, machine = self.standing, self.standing.machine
+        (applied, reads), self._seen = self._seen, (standing.applied_index, self.reads.index_times.count)
+        if machine is None or not applied == standing.applied_index == machine.last_index:
+            return False
+        if self._seen[1] - reads > REST_READS_MAX or self.upkeep.working or self.proposals.pending_count:
+            return False
+        if standing.is_leader:
+            return not self.timekeeper.is_behind and machine.transferring_to is None
+        return standing.leader is not None and now - self.contacts.leader_heard < 2 * heartbeat_s
 
     def _serve_waiting(self) -> None:
         """Go on with all that waits for a leader which is current (`Timekeeper.is_current`)."""
@@ -257,11 +286,21 @@ class Consensus:
         self.proposals.flush()
         self.renewals.flush()
         self.reads.flush()
-        self.retention.tick(now, busy=self.applier.stalled or self.timekeeper.has_backlog)
-        self.stale_deadlines.tick(now, urgent=self.retention.urgent)
+        if not (self.applier.stalled or self.timekeeper.has_backlog):  # these would only add to the engine's work
+            self.retention.tick(now)
+            self.upkeep.tick(now)
+        self.stale_deadlines.tick(now, urgent=self.upkeep.urgent)
         if now >= self._forget_at:
             self._forget_at = now + FORGET_S
-            self.cutter.forget(self._store.low_watermark, self._store.last_commit_version)
+            store = self._store
+            self.cutter.forget(store.low_watermark, store.last_commit_version, now, self.upkeep.erase_pause_s())
+
+    def _leader_is_behind(self) -> bool:
+        """Whether the leader may still have to end keys that ran out during downtime, as far as this node knows."""
+        if self.standing.is_leader:
+            return self.timekeeper.is_behind
+        report = None if self.standing.leader is None else self.contacts.reports.get(self.standing.leader)
+        return report is None or report.has_backlog
 
     def _snapshot_installed(self, index: Index) -> None:
         """The state machine shows a snapshot: answer those who waited for it."""
@@ -272,6 +311,11 @@ class Consensus:
     def _flushed(self) -> None:
         if not self.entrance.flushed() and self.standing.machine is not None and not self._stopped:
             self.cutter.cut()
+
+    def reclaim(self) -> None:
+        """On demand: have what is past retention leave store and log now; `Upkeep.is_reclaiming` tells the end."""
+        self.upkeep.reclaim()
+        self.cutter.segment_ended_at = self._forget_at = -inf
 
     def compact_log(self) -> tuple[Index, Index]:
         """On demand: drop every entry that the store holds durably; the base of the log before and after."""

@@ -72,6 +72,7 @@ _HAS_DATA: Final = 1
 _MAY_SERVE: Final = 2
 _LEAVING: Final = 4
 _DOUBTED: Final = 8
+_BACKLOG: Final = 16
 
 GAP: Final = 1
 """Forward reply: an earlier position is missing; send everything undecided again from ``position``."""
@@ -150,6 +151,8 @@ class Report:
     """It asks the leader to remove it."""
     doubted: bool = False
     """It holds less than it has promised, and does not vote."""
+    has_backlog: bool = False
+    """As far as it knows, requests may have to wait until keys are ended that ran out during downtime."""
 
 
 def encode_forward(term: int, first: int, items: Sequence[ForwardItem], *, resync: bool) -> list[bytes]:
@@ -278,6 +281,7 @@ def encode_report(report: Report) -> list[bytes]:
     """Parts of a REPORT frame."""
     flags = (_HAS_DATA if report.has_data else 0) | (_MAY_SERVE if report.may_serve else 0)
     flags |= (_LEAVING if report.leaving else 0) | (_DOUBTED if report.doubted else 0)
+    flags |= _BACKLOG if report.has_backlog else 0
     leader = -1 if report.leader is None else report.leader
     return [
         _REPORT.pack(
@@ -315,6 +319,7 @@ def decode_report(payload: bytes) -> Report:
         recorded_incarnation=recorded,
         leaving=bool(flags & _LEAVING),
         doubted=bool(flags & _DOUBTED),
+        has_backlog=bool(flags & _BACKLOG),
     )
 
 

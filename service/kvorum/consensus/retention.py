@@ -1,5 +1,5 @@
 """
-Keeps history and sessions bounded: proposes what may be forgotten, and sweeps this node's store.
+Keeps history and sessions bounded: proposes what may be forgotten.
 
 What is forgotten is decided by log entries alone (`core.maintenance`). The leader proposes a new watermark from its own
 observations: the newest version of a moment that, by its own monotonic clock, lies the whole retention back; so a jump
@@ -7,17 +7,15 @@ of the wall clock moves nothing. The age of versions from before its leadership 
 (`statemachine.ages`). Idle sessions count from the start of the leadership, for their clients may outlast any downtime.
 A cluster in which nothing happens writes nothing: there is then nothing to forget.
 
-The sweep is local: each node removes from disk what its watermark covers, slice by slice.
+Each node then removes from its own disk what the watermark covers (`upkeep`).
 """
 
 from __future__ import annotations
 
-import contextlib
 from collections import deque
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol
 
 from kvorum.core.entries import EntryKind
-from kvorum.core.errors import OutOfSpaceError
 from kvorum.core.maintenance import Maintenance
 
 if TYPE_CHECKING:
@@ -36,9 +34,6 @@ SAMPLES_PER_WINDOW: Final = 30
 
 GRACE_S: Final = 10.0
 """After downtime, watches have this long to come back for old history; or a tenth of the retention, if that is less."""
-
-SWEEP_STEP_S: Final = 0.002
-"""Time for sweeping per tick of the manager; one slice may go beyond it."""
 
 
 class RetainedState(Protocol):
@@ -74,32 +69,6 @@ class RetainedState(Protocol):
     @property
     def oldest_session_ms(self) -> int | None:
         """Entry time of the last use of the least recently used session."""
-        ...
-
-    @property
-    def sweeper(self) -> Sweeper:
-        """Who removes what nobody can read any more."""
-        ...
-
-
-class Sweeper(Protocol):
-    """Removes rows from the store of this node (`statemachine.sweep.Sweeper`)."""
-
-    @property
-    def active(self) -> bool:
-        """Whether a pass is under way."""
-        ...
-
-    def due(self, *, urgent: bool = False) -> bool:
-        """Whether enough has become garbage for a pass; any is, if it is urgent."""
-        ...
-
-    def start(self) -> None:
-        """Begin a pass."""
-        ...
-
-    def step(self) -> bool:
-        """Sweep one slice; False when the pass is over."""
         ...
 
 
@@ -144,10 +113,8 @@ class Retention:
         standing: Standing,
         settings: RetentionSettings,
         state: RetainedState,
-        clock: Callable[[], float],
         *,
         propose: Callable[[int, bytes], None],
-        flush: Callable[[], bool],
         took_over_ms: Callable[[], int] = lambda: 0,
         machine_clock: bool = False,
     ) -> None:
@@ -158,81 +125,31 @@ class Retention:
             standing: Whether this node leads, and in which term.
             settings: The windows and bounds.
             state: The state machine of this node.
-            clock: Monotonic seconds.
             propose: Appends an entry of this kind as the leader.
-            flush: Asks for what was removed to reach the disk, so that its space can be given back; False if that
-                must be asked for again.
             took_over_ms: The attested time at which this leadership began; 0 if it is unknown, or does not count.
             machine_clock: Whether the clients of earlier leaderships have ended with them.
         """
         self._standing = standing
-        self._clock = clock
         self._propose = propose
         self._settings = settings
         self._state = state
-        self._flush = flush
         self._took_over_ms = took_over_ms
         self._machine_clock = machine_clock
         self._took_over = _Sample(0.0, 0)
         self._versions = _Window(settings.retention_s)
         self._times = _Window(settings.session_idle_s)
-        self._flush_due = False
         self._led_term: Term | None = None
         self._next_look = 0.0
         self._next_move = 0.0
-        self._low_watermark = 0
-        self.urgent = False
-        """The store has reached its quota: sweep whatever can be swept."""
-        self.sweeps_total = 0
 
-    def tick(self, now: float, *, busy: bool = False) -> None:
-        """
-        Do what is due; called often.
-
-        Args:
-            now: Monotonic seconds.
-            busy: The storage engine is behind, or clients wait for keys to end: sweeping would only add to it. Nothing
-                else keeps maintenance from being proposed: under a load that always fills the log it must go on.
-        """
-        if busy:
-            return
-        self._sweep()
+    def tick(self, now: float) -> None:
+        """Propose what is due; called often, with monotonic seconds."""
         if self._took_over.value != (took_over_ms := self._took_over_ms()):
             self._took_over = _Sample(now, took_over_ms)
             self._next_look = self._next_move = now  # a short program may not live to the next look
-        if now < self._next_look and self._state.low_watermark == self._low_watermark:
-            return
-        self._next_look, self._low_watermark = now + LOOK_S, self._state.low_watermark
-        sweeper = self._state.sweeper
-        if self._flush_due:
-            # Before the next pass: its iterators would have to step over everything that this one deleted.
-            self._flush_due = not self._flush()
-        elif not sweeper.active and sweeper.due(urgent=self.urgent):
-            sweeper.start()
-            self.sweeps_total += 1
-        self._look(now)
-
-    def sweep_for(self, seconds: float) -> None:
-        """Sweep what is due without a pause, up to a time: a node that lives for moments has no other chance."""
-        sweeper, end = self._state.sweeper, self._clock() + seconds
-        with contextlib.suppress(OutOfSpaceError):
-            while self._clock() < end and (sweeper.active or sweeper.due()):
-                if not sweeper.active:
-                    sweeper.start()
-                sweeper.step()
-
-    def _sweep(self) -> None:
-        sweeper = self._state.sweeper
-        if not sweeper.active:
-            return
-        clock = self._clock
-        end = clock() + SWEEP_STEP_S
-        # A full disk ends the pass; the flush then meets it too, and has this node wait for space.
-        with contextlib.suppress(OutOfSpaceError):
-            while sweeper.step():
-                if clock() >= end:
-                    return
-        self._flush_due = not self._flush()
+        if now >= self._next_look:
+            self._next_look = now + LOOK_S
+            self._look(now)
 
     def _ago_ms(self, now: float, seconds: float) -> int:
         """The attested time so many seconds ago, but none after this leadership began; 0 if it is unknown."""

@@ -33,6 +33,8 @@ class RetentionSettings:
     """How long a version stays readable after it stopped being the newest."""
     session_idle_s: float = 3600.0
     sessions_max: int = 100_000
+    erase_after_s: float = 86_400.0
+    """How long a value may stay in the files after it has become unreadable."""
 
 
 @dataclass(frozen=True, slots=True)

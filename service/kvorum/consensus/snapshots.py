@@ -51,6 +51,9 @@ OFFER_S: Final = 5.0
 INSTALL_S: Final = 60.0
 """From the end of the stream, the receiver has this long to install and say so; also how long a broken one is kept."""
 
+CAUGHT_UP_ENTRIES: Final = 1000
+"""After an install the log is kept for the follower until it is this close, or has made no progress for `INSTALL_S`."""
+
 RESUMES_MAX: Final = 5
 RETRY_S: Final = 1.0
 """A broken stream is gone on with this often, after this pause; a failed attempt is reported after the same pause."""
@@ -115,6 +118,8 @@ class Snapshots:
         self._base_time_ms = dependencies.log.recovered.base_time_ms
         self._offers: dict[NodeId, _Offer] = {}
         self._outgoing: dict[NodeId, _Outgoing] = {}
+        self._catching_up: dict[NodeId, tuple[Index, float]] = {}
+        """Followers that have installed a snapshot: how far their logs reach, and since when."""
         self._streams: set[object] = set()
         self._saves = 0
         self._receiving: asyncio.Task[None] | None = None
@@ -155,8 +160,9 @@ class Snapshots:
 
     @property
     def needed_index(self) -> Index | None:
-        """Lowest index after which receivers of open streams will want the log."""
-        return min((outgoing.export.manifest.index for outgoing in self._outgoing.values()), default=None)
+        """Lowest index after which receivers of snapshots want the log, or will."""
+        streamed = [outgoing.export.manifest.index for outgoing in self._outgoing.values()]
+        return min(streamed + [index for index, _ in self._catching_up.values()], default=None)
 
     def offer(self, peer: NodeId) -> None:
         """Carry out `SendSnapshot`."""
@@ -167,7 +173,9 @@ class Snapshots:
     def done_received(self, peer: NodeId, payload: bytes) -> None:
         """A receiver installed a snapshot, or (index 0) gave up."""
         self._outgoing.pop(peer, None)
-        self._settle_offer(peer, _unpack(_DONE, payload))
+        if index := _unpack(_DONE, payload):
+            self._catching_up[peer] = index, self._clock()
+        self._settle_offer(peer, index)
 
     def _settle_offer(self, peer: NodeId, index: Index) -> None:
         machine = self._standing.machine
@@ -262,6 +270,13 @@ class Snapshots:
         for peer, offer in list(self._offers.items()):
             if now >= offer.expires:
                 self._settle_offer(peer, 0)
+        machine = self._standing.machine
+        for peer, (index, since) in list(self._catching_up.items()):
+            match = machine.matches().get(peer) if machine is not None and machine.role == Role.LEADER else None
+            if match is None or match >= self._executor.applied_index - CAUGHT_UP_ENTRIES or now - since > INSTALL_S:
+                del self._catching_up[peer]
+            elif match > index:
+                self._catching_up[peer] = match, now
 
     # --- receiving ---
 

@@ -39,6 +39,8 @@ class Status:
         self._settings = settings
         self._clock = clock
         self._started = clock()
+        self.has_backlog: Callable[[], bool] = lambda: False
+        """Whether requests may have to wait until keys are ended that ran out during downtime."""
 
     @property
     def uptime_s(self) -> float:
@@ -125,7 +127,7 @@ class Status:
         return [
             ("member", machine is not None and not standing.removed and member is not None and member.voter),
             ("leader", self._knows_live_leader()),
-            ("caught_up", caught_up),
+            ("caught_up", caught_up and not self.has_backlog()),
             ("complete", machine is not None),  # the cluster has been formed
             ("disk_space", standing.has_space),
             ("log_writable", standing.is_participating),

@@ -1,4 +1,4 @@
-"""Tells the others of time, fifty times a second, and never before the messages that came in a pause were taken."""
+"""Tells the others of time, up to fifty times a second, but never before the messages of a pause were taken."""
 
 from __future__ import annotations
 
@@ -21,13 +21,14 @@ class Ticker:
     """One timer for a whole node."""
 
     def __init__(
-        self, loop: asyncio.AbstractEventLoop, clock: Callable[[], float], tick: Callable[[float], None]
+        self, loop: asyncio.AbstractEventLoop, clock: Callable[[], float], tick: Callable[[float], float]
     ) -> None:
-        """``tick`` is called with the monotonic time; nothing happens before `start`."""
+        """``tick`` is called with the monotonic time, and returns the pause before the next call."""
         self._loop = loop
         self._clock = clock
         self._tell = tick
         self._last = clock()
+        self._pause_s = TICK_S
         self._postponed = False
         self._stopped = False
         self.lag = LatencyHistogram(0.001, 14)
@@ -46,7 +47,7 @@ class Ticker:
         if self._stopped:
             return
         now = self._clock()
-        lag = now - self._last - TICK_S
+        lag = now - self._last - self._pause_s
         self._last = now
         self.lag.observe(max(0.0, lag))
         if lag > STALL_S and not self._postponed:
@@ -56,5 +57,5 @@ class Ticker:
             self._loop.call_later(0.001, self._tick)
             return
         self._postponed = False
-        self._tell(now)
-        self._loop.call_later(TICK_S, self._tick)
+        self._pause_s = self._tell(now)
+        self._loop.call_later(self._pause_s, self._tick)

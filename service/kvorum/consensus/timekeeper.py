@@ -46,7 +46,7 @@ WITNESS_S: Final = 1.0
 STAMP_EARLY_MS: Final = 50
 """The time of entries is set anew when it is this much before the attested one, or `AGREE_MS` after it."""
 
-BACKLOG_ENTRIES: Final = 4
+BACKLOG_ENTRIES: Final = 16
 """Entries at once while clients wait for a backlog of keys to end."""
 
 
@@ -159,6 +159,11 @@ class Timekeeper:
         else:
             self._current_at = now, self._wall.machine_ms()
         return True
+
+    @property
+    def is_behind(self) -> bool:
+        """Whether clients had to wait when `is_current` was last asked."""
+        return self._behind_ms is not None
 
     def is_still_current(self) -> bool:
         """Whether `is_current` was true a moment ago by both clocks of an embedded node. Any thread may ask."""

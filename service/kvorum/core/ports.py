@@ -7,7 +7,7 @@ Adapters are handed in by `app`; the simulator hands in its own. Fakes pass the 
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Protocol
+from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from kvorum.core.algorithms import DEFAULT
 from kvorum.core.cluster_version import BASE
@@ -71,6 +71,20 @@ class EngineStatistics:
     bytes_on_disk: int = 0
     cache_hit_rate_percent: int = 0
     compaction_pending_bytes: int = 0
+    flushed_bytes: int = 0
+    compacted_bytes: int = 0
+    """Written to disk by flushes, and by compactions, since the store was opened."""
+
+
+class EngineFiles(NamedTuple):
+    """The size of a store's files, and how it stands with `StorageEngine.compact`."""
+
+    bytes: int
+    rested_s: float
+    """Since the last compaction ended, in whichever process; 0 while the next one is under way or waits."""
+    compacting: bool = False
+    lacks_space: bool = False
+    """A compaction waits for free space on the disk."""
 
 
 class StorageEngine(View, Protocol):
@@ -105,8 +119,16 @@ class StorageEngine(View, Protocol):
         """
         ...
 
-    def compact(self, *, urgent: bool = False) -> None:
-        """Have what was deleted so far leave the disk, in the background; sooner if writes wait for the space."""
+    def compact(self, kept_share: float = 1.0) -> None:
+        """Have what was deleted so far leave the disk, in the background; about this share of the store will stay."""
+        ...
+
+    def files(self) -> EngineFiles:
+        """Costs a few microseconds."""
+        ...
+
+    def row_bytes(self) -> int:
+        """Bytes of all rows in memory and in files, before compression; deleted ones count until they are compacted."""
         ...
 
     def statistics(self) -> EngineStatistics:
@@ -205,8 +227,8 @@ class Log(Protocol):
         """Forget segments that hold only entries below ``index``."""
         ...
 
-    def end_segment(self, index: Index) -> None:
-        """Go on in a new segment if the newest one holds an entry up to ``index``, so that it can be dropped."""
+    def end_segment(self, index: Index) -> bool:
+        """Go on in a new segment if the newest one holds an entry up to ``index``; returns whether it does."""
         ...
 
     def start(self, on_durable: Callable[[Ticket], None], on_space: Callable[[bool], None]) -> None:

@@ -45,6 +45,7 @@ ACTIONS: Final = {
     "/admin/members/replace": "member-replace",
     "/admin/leader/move": "leader-move",
     "/admin/log/compact": "log-compact",
+    "/admin/reclaim": "reclaim",
     "/admin/backup": "backup-report",
     "/admin/access/close": "access-close",
     "/admin/access/open": "access-open",
@@ -133,7 +134,7 @@ class AdminRoutes:
 
     async def _answer_action(self, request: web.Request) -> web.Response:
         action = ACTIONS[request.path]
-        forbidden = await self._forbidden(request, stale=action == "log-compact")
+        forbidden = await self._forbidden(request, stale=action in {"log-compact", "reclaim"})
         if forbidden is not None:
             return _refused(forbidden)
         arguments = await _arguments(request)

@@ -385,7 +385,7 @@ class Replicator(Followers):
         """Heartbeats; and step down when no quorum was heard for an election timeout (catalogue bug 12)."""
         state = self._state
         self._pace.tick()
-        if state.clock - self._heartbeat_at >= state.settings.heartbeat_s:
+        if state.clock >= self._heartbeat_at + state.settings.heartbeat_s:
             self._heartbeat_at = state.clock
             self._release()
             self._ask(self._peers)

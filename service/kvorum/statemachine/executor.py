@@ -54,7 +54,7 @@ if TYPE_CHECKING:
     from kvorum.core.entries import Entry
     from kvorum.core.ids import Index
     from kvorum.core.operations import Applied
-    from kvorum.core.ports import StorageEngine, View
+    from kvorum.core.ports import EngineFiles, StorageEngine, View
     from kvorum.statemachine.expiry import Lease
     from kvorum.statemachine.journal import JournalBounds
 
@@ -106,7 +106,7 @@ class KvStoreExecutor:
         self.on_access_changed: Callable[[], None] = _nobody
         """Called when `access` has changed, before anything that was applied later can be read."""
         self._attach(engine)
-        self._gaps.survey(self.low_watermark, self.last_commit_version)
+        self._gaps.survey(min(self.low_watermark, self.sweeper.swept_to), self.last_commit_version)
         self._groups = 0
         self._entries = 0
         self._mutations = 0
@@ -263,7 +263,7 @@ class KvStoreExecutor:
         if group.new_families:
             self._families.adopt(group.new_families)
         self.entry_time_ms = entries[-1].time_ms
-        self.sweeper.note(self._state, len(entries), group.mutations)
+        self.sweeper.state = self._state
         self._gaps.note(group.changes)
         self._groups += 1
         self._entries += len(entries)
@@ -276,6 +276,10 @@ class KvStoreExecutor:
             self.on_access_changed()
 
     # --- retention ----------------------------------------------------------------------------------------------------
+
+    def files(self) -> EngineFiles:
+        """The size of the store on disk, and how it stands with compactions."""
+        return self._engine.files()
 
     @property
     def sessions_count(self) -> int:

@@ -192,12 +192,12 @@ class Gaps:
 
     # --- finding gaps -------------------------------------------------------------------------------------------------
 
-    def survey(self, low_watermark: Index, last_commit_version: Index) -> None:
+    def survey(self, swept_to: Index, last_commit_version: Index) -> None:
         """Find the long gaps of a store that was just opened, by samples of its change records."""
         assert self._store is not None
         position = b""
-        for sample in range(START_SAMPLES if last_commit_version > low_watermark else 0):
-            version = low_watermark + (last_commit_version - low_watermark) * sample // START_SAMPLES
+        for sample in range(START_SAMPLES if last_commit_version > swept_to else 0):
+            version = swept_to + (last_commit_version - swept_to) * sample // START_SAMPLES
             size = 0
             rows = self._store.iterate(max(position, changes_key(version)), CHANGES_END)
             for key, row in islice(rows, START_SAMPLE_ROWS):

@@ -6,7 +6,8 @@ tombstone: then it goes together with its `current` row, if that still is this v
 dropped otherwise, because a later blind overwrite relies on finding it there. Changes at or below the watermark go too.
 Reads below the watermark are refused by rule, so nobody ever looks for what is gone.
 
-A pass looks up the keys that those changes name. If it falls far behind, the next one walks over all keys instead.
+A sweep looks up the keys that those changes name, or walks over all keys if that is cheaper. A compaction follows it.
+`consensus.upkeep` decides when one begins.
 
 What a clear of a range has hidden (`clears`) is garbage as soon as the clear is at or below the watermark. Another pass
 removes it, which looks at that range alone.
@@ -14,12 +15,11 @@ removes it, which looks at that range alone.
 
 from __future__ import annotations
 
-from bisect import bisect_right
-from itertools import islice
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from kvorum.core.errors import WriteStalledError
+from kvorum.core.errors import OutOfSpaceError, WriteStalledError
 from kvorum.statemachine.clears import hides, history_stretch, key_lengths, read_clears
+from kvorum.statemachine.garbage import Garbage
 from kvorum.statemachine.layout import (
     CHANGES,
     CHANGES_END,
@@ -51,11 +51,14 @@ SLICE_ROWS: Final = 1000
 STEP_ROWS: Final = 400
 """The same for a pass that goes on beside the writes of clients: a little more than one millisecond."""
 
-KEY_ROWS: Final = 4
+KEY_ROWS: Final = 16
 """What it costs to look up the rows of one key, in rows that are walked."""
 
-FOLLOWED_KEYS_MAX: Final = 50_000
-"""Keys of a pass along the changes, about a second. If more are waiting, a pass over all keys may be cheaper."""
+BYTES_PER_ROW: Final = 4096
+"""Bytes of a value that take as long as another row."""
+
+FOLLOWED_KEYS_MAX: Final = 5_000
+"""Keys that a process looks up before it may walk over all keys: a walk is lost if the process ends."""
 
 MANY_ROWS: Final = 32
 BEGINS_BYTES_MAX: Final = 256 * 1024
@@ -67,9 +70,6 @@ After so many slices of a cleared range in which nothing was left, what follows 
 
 RocksDB has to look through all such deletions again after each new one, so there must be few of them.
 """
-
-TRAIL_BYTES_MAX: Final = 4 * 1024 * 1024
-"""Most bytes of the marks in a trail; beyond it every other one goes, and later ones are twice as far apart."""
 
 
 class _Slice(NamedTuple):
@@ -83,128 +83,110 @@ class _Slice(NamedTuple):
     """Newest row so far, at or below the watermark, of the key in which the slice ended; the next one decides on it."""
 
 
-class Trail:
-    """
-    Marks where the last pass removed rows.
-
-    Until RocksDB has compacted removed rows away, an iterator steps over all that lie between two live ones inside a
-    single call: a hundred milliseconds and more for a key that was overwritten very often. So a pass leaves a mark
-    after each slice's worth of removed rows, and a slice of the next pass ends at the next mark at the latest.
-    """
-
-    def __init__(self) -> None:
-        self._marks: list[bytes] = []
-        self._fresh: list[bytes] = []
-        self._fresh_bytes = 0
-        self._spacing = 0
-        self._unmarked = 0
-
-    def begin(self, slice_rows: int) -> None:
-        """A pass begins; one that was given up halfway leaves marks only for what it did."""
-        self._marks, self._fresh = self._fresh, []
-        self._fresh_bytes = self._unmarked = 0
-        self._spacing = slice_rows
-
-    def end_of_slice(self, position: bytes) -> bytes:
-        """How far a slice that begins here may go at most."""
-        following = bisect_right(self._marks, position)
-        return self._marks[following] if following < len(self._marks) else CHANGES
-
-    def note(self, done: _Slice) -> None:
-        """Take in a slice that was written."""
-        self._unmarked += done.removed
-        if self._unmarked < self._spacing or done.following is None:
-            return
-        self._unmarked = 0
-        self._fresh.append(done.following)
-        self._fresh_bytes += len(done.following)
-        if self._fresh_bytes > TRAIL_BYTES_MAX:
-            self._fresh = self._fresh[::2]
-            self._fresh_bytes = sum(map(len, self._fresh))
-            self._spacing *= 2
-
-
 class Sweeper:
-    """Chooses the kind of pass, and carries it out slice by slice, beside the writes of clients."""
+    """Carries out a sweep slice by slice, beside the writes of clients, and knows what the next one would free."""
 
     def __init__(self, engine: StorageEngine, state: StateRow, clears: Clears) -> None:
         """Find out from the store what was swept before."""
         self._engine = engine
         self._clears = clears
-        self._state = state
+        self.state = state
+        """Where the store stands; set after each group."""
         self._follower = ChangeFollower(engine, state.applied_index)
-        self._behind = False
-        """Whether the last pass along the changes had to end before it reached the watermark."""
-        self._entries = 0
-        self._rows = 0
+        self.garbage = Garbage(engine, clears, self.swept_to)
+        self._may_walk = False
+        self._span = (0, 0)
+        """The versions that the sweep under way is about."""
         self._begun_at: Index = 0
-        """Applied index when the last pass began."""
-        self._urgent = False
+        """Applied index when the last sweep began."""
+        self._clears_seen: Index = 0
         self._steps: Iterator[int] | None = None
-        self._removed = 0
-        self._trail = Trail()
         self.removed_total = 0
         """Rows removed by this process."""
 
     @property
     def active(self) -> bool:
-        """Whether a pass is under way."""
+        """Whether a sweep is under way."""
         return self._steps is not None
 
-    def note(self, state: StateRow, entries: int, rows: int) -> None:
-        """Take in a group that was applied: its entries, and the versions it wrote."""
-        self._state = state
-        self._entries += entries
-        self._rows += rows
+    @property
+    def swept_to(self) -> Index:
+        """No change record at or below this version is left."""
+        return self._follower.swept_to
+
+    @property
+    def lag(self) -> float:
+        """How far the watermark has moved during the sweep under way, as a share of what that one is about."""
+        begin, end = self._span
+        return (self.state.low_watermark - end) / max(1, end - begin)
+
+    @property
+    def clears_due(self) -> int:
+        """Large clears at or below the watermark."""
+        return len(self._clears.up_to(self.state.low_watermark))
+
+    def garbage_share(self) -> float:
+        """What a sweep and a compaction would take off the store, from 0 to 1, as far as it is counted."""
+        return self.garbage.bytes and min(1.0, self.garbage.bytes / max(1, self._engine.row_bytes()))
+
+    def take_new_clears(self) -> bool:
+        """Whether there are new large clears. Until a flush, RocksDB steps over each row that they have deleted."""
+        new = self._clears.above(self._clears_seen)
+        if new:
+            self._clears_seen = new[-1].version
+        return bool(new)
 
     def due(self, *, urgent: bool = False) -> bool:
         """
-        Whether there is something to do for a pass, or for the flush and the compaction that follow it.
+        Whether there is something to do for a sweep, or for the compaction that follows it.
 
         Args:
             urgent: Writes are refused until space comes back: whatever any entry has deleted is worth a compaction.
         """
-        self._urgent = urgent
-        state, clears = self._state, self._clears
-        if state.low_watermark > self._follower.swept_to or (urgent and state.applied_index > self._begun_at):
+        state = self.state
+        if urgent and state.applied_index > self._begun_at:
             return True
-        # Until a flush, RocksDB steps over each row that a new clear has deleted in its memory.
-        return bool(clears and (clears.up_to(state.low_watermark) or clears.above(self._begun_at)))
+        return state.low_watermark > self.swept_to or self.clears_due > 0
 
     def start(self) -> None:
-        """Begin a pass at the present watermark, instead of one that is under way; cleared ranges come first."""
-        low_watermark = self._state.low_watermark
-        self._begun_at, self._removed = self._state.applied_index, 0
+        """Begin a sweep at the present watermark, instead of one that is under way."""
+        self._begun_at, self._span = self.state.applied_index, (self.swept_to, self.state.low_watermark)
+        self._steps = self._sweep(self.state.low_watermark)
+
+    def _sweep(self, low_watermark: Index) -> Iterator[int]:
+        engine, follower = self._engine, self._follower
+        kept_share = 1 - self.garbage_share()
         if self._clears.up_to(low_watermark):
-            self._steps = sweep_clears(self._engine, self._clears, low_watermark, STEP_ROWS)
-            return
-        versions = (low_watermark - self._follower.swept_to) * max(1, self._rows // max(1, self._entries))
-        # A pass over all keys is lost if the process ends, so the first one never is of that kind.
-        whole = self._behind and versions * KEY_ROWS >= self._engine.statistics().keys // 2
-        self._steps = self._whole(low_watermark) if whole else self._along_changes(low_watermark)
-
-    def _whole(self, low_watermark: Index) -> Iterator[int]:
-        yield from sweep(self._engine, low_watermark, STEP_ROWS, self._trail)
-        self._follower.reached(low_watermark)
-        self._behind = False
-
-    def _along_changes(self, low_watermark: Index) -> Iterator[int]:
-        yield from self._follower.sweep(low_watermark, STEP_ROWS)
-        self._behind = self._follower.swept_to < low_watermark
+            yield from sweep_clears(engine, self._clears, low_watermark, STEP_ROWS)
+        # A key has a row in `current`, and about one in `history`.
+        walks = max(self.garbage.records, low_watermark - self.swept_to) * KEY_ROWS >= engine.statistics().keys // 2
+        while self.swept_to < low_watermark:
+            if walks and self._may_walk:
+                yield from sweep(engine, low_watermark, STEP_ROWS)
+                follower.reached(low_watermark)
+            else:
+                yield from follower.sweep(low_watermark, STEP_ROWS)
+                self._may_walk |= self.swept_to < low_watermark
+        self.garbage = Garbage(engine, self._clears, self.swept_to)
+        engine.compact(kept_share)
 
     def step(self) -> bool:
-        """Sweep one slice of the pass under way, a millisecond or two; False when there is nothing more to do."""
-        if self._steps is None:
+        """
+        Sweep one slice, a millisecond or two; False when there is nothing more to do.
+
+        Raises:
+            OutOfSpaceError: The disk is full; this sweep is over, and the next one is due.
+        """
+        try:
+            removed = None if self._steps is None else next(self._steps, None)
+        except OutOfSpaceError:
+            self._steps = None
+            raise
+        if removed is None:
+            self._steps = None
             return False
-        removed = next(self._steps, None)
-        if removed is not None:
-            self._removed += removed
-            self.removed_total += removed
-            return True
-        self._steps = None
-        if self._removed or self._urgent:
-            self._engine.compact(urgent=self._urgent)
-        return False
+        self.removed_total += removed
+        return True
 
 
 class ChangeFollower:
@@ -262,15 +244,21 @@ class ChangeFollower:
         left, work, removed = len(prefixes), 0, 0
         while left and work < slice_rows:
             prefix = prefixes[left - 1]
-            found = engine.iterate(self._begins.get(prefix, prefix), prefix + above)
-            rows = [key for key, _ in islice(found, slice_rows + 1)]
-            work += KEY_ROWS + len(rows)
+            rows: list[bytes] = []
+            is_done = True
+            work += KEY_ROWS
+            for key, value in engine.iterate(self._begins.get(prefix, prefix), prefix + above):
+                rows.append(key)
+                work += 1 + len(value) // BYTES_PER_ROW
+                if work > slice_rows + KEY_ROWS and len(rows) > 1:
+                    is_done = False
+                    break
             for row in rows[:-1]:
                 batch.delete(row)
                 removed += 1
-            if rows and (len(rows) > MANY_ROWS or prefix in self._begins):
+            if rows and (len(rows) > MANY_ROWS or prefix in self._begins or not is_done):
                 begins[prefix] = rows[-1]
-            if len(rows) <= slice_rows:
+            if is_done:
                 left -= 1
                 removed += _settle(engine, batch, rows[-1], garbage) if rows else 0
         if removed and not _written(engine, batch):
@@ -288,9 +276,7 @@ def _changes_version(key: bytes) -> Index:
     return int.from_bytes(key[1:9], "big")
 
 
-def sweep(
-    engine: StorageEngine, low_watermark: Index, slice_rows: int = SLICE_ROWS, trail: Trail | None = None
-) -> Iterator[int]:
+def sweep(engine: StorageEngine, low_watermark: Index, slice_rows: int = SLICE_ROWS) -> Iterator[int]:
     """
     One pass over the whole store, in key order.
 
@@ -301,7 +287,6 @@ def sweep(
         engine: The store.
         low_watermark: Must be at or below the watermark stored there; nothing that it does not cover is touched.
         slice_rows: Rows after which a slice ends.
-        trail: What the last pass with it left behind, and where this one leaves its own.
 
     Yields:
         Rows removed by each slice.
@@ -309,20 +294,16 @@ def sweep(
     if slice_rows < 1:
         msg = f"a slice of {slice_rows} rows would never get on"
         raise AssertionError(msg)
-    trail = trail or Trail()
-    trail.begin(slice_rows)
     garbage = _garbage(engine, low_watermark)
     position: bytes | None = HISTORY
     kept: bytes | None = None
     while position is not None:
         batch = engine.batch()
-        end = trail.end_of_slice(position)
-        done = _sweep_slice(engine, batch, (position, end, CHANGES), kept, garbage, slice_rows)
+        done = _sweep_slice(engine, batch, (position, CHANGES), kept, garbage, slice_rows)
         if done.removed and not _written(engine, batch):
             yield 0
             continue
         position, kept = done.following, done.kept
-        trail.note(done)
         yield done.removed
     while True:
         batch = engine.batch()
@@ -356,7 +337,7 @@ def sweep_clears(engine: StorageEngine, clears: Clears, low_watermark: Index, sl
                     batch.delete_range(position, end)
                     done = _Slice(1, 1 + (_settle(engine, batch, kept, garbage) if kept else 0), end, None)
                 else:
-                    done = _sweep_slice(engine, batch, (position, last, last), kept, garbage, slice_rows)
+                    done = _sweep_slice(engine, batch, (position, last), kept, garbage, slice_rows)
                     emptied = emptied + 1 if done.removed >= done.examined - 1 else 0
                 if done.removed and not _written(engine, batch):
                     yield 0
@@ -421,23 +402,19 @@ def _written(engine: StorageEngine, batch: WriteBatch) -> bool:
 def _sweep_slice(
     engine: StorageEngine,
     batch: WriteBatch,
-    stretch: tuple[bytes, bytes, bytes],
+    stretch: tuple[bytes, bytes],
     kept: bytes | None,
     garbage: _Garbage,
     slice_rows: int,
 ) -> _Slice:
-    """
-    Stage the rows of a stretch, but at most ``slice_rows``; ``kept`` as in `_Slice`.
-
-    The stretch is given by where it begins and ends, and by the end of the pass, which must not divide a key.
-    """
-    position, end, last = stretch
+    """Stage the rows between two keys, but at most ``slice_rows``; ``kept`` as in `_Slice`."""
     watermark = pack_u64(garbage.low_watermark)
-    removed = examined = 0
-    for key, _ in engine.iterate(position, end):
-        if examined == slice_rows:
+    removed = examined = work = 0
+    for key, value in engine.iterate(*stretch):
+        if work >= slice_rows:
             return _Slice(examined, removed, key, kept)
         examined += 1
+        work += 1 + len(value) // BYTES_PER_ROW
         if kept is not None and kept[:-HISTORY_SUFFIX_BYTES] != key[:-HISTORY_SUFFIX_BYTES]:
             removed += _settle(engine, batch, kept, garbage)
             kept = None
@@ -450,8 +427,6 @@ def _sweep_slice(
             batch.delete(kept)
             removed += 1
         kept = key
-    if end < last:
-        return _Slice(examined, removed, end, kept)
     if kept is not None:
         removed += _settle(engine, batch, kept, garbage)
     return _Slice(examined, removed, None, None)

@@ -16,12 +16,11 @@ from aiorocksdb.db_native import FlushOptions, Options, ReadOptions, Status, Wri
 from aiorocksdb.db_api import RBatch, RColumnFamily, RDb, RIterator  # isort: skip
 
 from kvorum.core.errors import WriteStalledError
-from kvorum.core.ports import EngineStatistics
 from kvorum.storage.rocksdb import (
     COMPACTION_BYTES_MAX,
-    DELETIONS_SHARE,
     DELETIONS_TRIGGER,
     DELETIONS_WINDOW,
+    FILE_BYTES,
     INFO_LOG_BYTES_MAX,
     INFO_LOG_FILES_MAX,
     MEBIBYTE,
@@ -31,6 +30,8 @@ from kvorum.storage.rocksdb import (
     meaning,
     misuse,
     opened,
+    row_bytes,
+    statistics,
 )
 from kvorum.storage.rocksdb_compactor import Compactor
 
@@ -38,13 +39,10 @@ if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
     from pathlib import Path
 
-    from kvorum.core.ports import View, WriteBatch
+    from kvorum.core.ports import EngineFiles, EngineStatistics, View, WriteBatch
 
 _NOT_FOUND: Final = 1
 """RocksDB's status code of a missing key."""
-_CACHE_MISSES: Final = 0
-_CACHE_HITS: Final = 1
-"""Numbers of RocksDB's counters."""
 _COPIED_ROWS: Final = 1000
 
 
@@ -73,7 +71,7 @@ def _options(tuning: EngineTuning) -> Options:
     }
     options = Options()
     text = ";".join(f"{name}={value}" for name, value in wanted.items())
-    _check(set_options(options, text, DELETIONS_WINDOW, DELETIONS_TRIGGER, DELETIONS_SHARE))
+    _check(set_options(options, text, DELETIONS_WINDOW, DELETIONS_TRIGGER, 0))
     return options
 
 
@@ -120,6 +118,26 @@ class _Cursor:
         self._native.close()
 
 
+class _Tables:
+    """`rocksdb_compactor.Tables` of an open database, and its texts. A build by an earlier release lacks some calls."""
+
+    def __init__(self, native: RDb) -> None:
+        self._native = native
+        self.file_ends = getattr(native, "file_ends", list)
+        self.cancel_compaction = getattr(native, "cancel_compaction", lambda: None)
+        self.text = getattr(native, "text", lambda _: "")
+        self.counters = getattr(native, "counters", str)
+
+    def file_bytes(self) -> int:
+        return int(self._native.property(FILE_BYTES))
+
+    def compact_range(self, first: bytes, last: bytes | None) -> None:
+        if hasattr(self._native, "compact_range"):
+            self._native.compact_range(first, last or b"")
+        elif hasattr(self._native, "compact"):
+            self._native.compact()
+
+
 class _Batch(RBatch):  # type: ignore[misc]
     """A batch that knows whether it was written."""
 
@@ -140,9 +158,8 @@ class AiorocksdbEngine:
         # The package spells this name with a space at its end.
         setattr(self._write_options, "disableWAL ", True)
         self._write_options.no_slowdown = True
-        # A build by an earlier release cannot compact on request; `make aiorocksdb` replaces it.
-        compact, cancel = (getattr(database.native, name, lambda: None) for name in ("compact", "cancel_compaction"))
-        self._compactor = Compactor(path, compact, cancel, tuning)
+        self._tables = _Tables(database.native)
+        self._compactor = Compactor(path, self._tables, tuning.is_awaited)
 
     @classmethod
     def open(cls, path: Path, tuning: EngineTuning | None = None) -> AiorocksdbEngine:
@@ -212,9 +229,19 @@ class AiorocksdbEngine:
         database = self._database
         self._settle(database.native.flush(FlushOptions(), [database.family]))
 
-    def compact(self, *, urgent: bool = False) -> None:
+    def compact(self, kept_share: float = 1.0) -> None:
         """Have deleted rows removed from the files, in the background (`rocksdb_compactor`)."""
-        self._compactor.request(urgent=urgent)
+        self._compactor.request(kept_share)
+
+    def files(self) -> EngineFiles:
+        """The size of the files, and how it stands with compactions."""
+        if self._open is None:
+            self._refuse()
+        return self._compactor.files()
+
+    def row_bytes(self) -> int:
+        """Bytes of all rows before compression."""
+        return row_bytes(self._database.native.property, self._tables.text)
 
     def copy_to(self, path: Path) -> None:
         """
@@ -251,14 +278,7 @@ class AiorocksdbEngine:
 
     def statistics(self) -> EngineStatistics:
         """Estimates for status and metrics; cheap, without a scan."""
-        native = self._database.native
-        hits, misses = native.ticker(_CACHE_HITS), native.ticker(_CACHE_MISSES)
-        return EngineStatistics(
-            keys=native.property("rocksdb.estimate-num-keys"),
-            bytes_on_disk=native.property("rocksdb.total-sst-files-size"),
-            cache_hit_rate_percent=100 * hits // (hits + misses) if hits + misses else 0,
-            compaction_pending_bytes=native.property("rocksdb.estimate-pending-compaction-bytes"),
-        )
+        return statistics(self._database.native.property, self._tables.counters())
 
     def close(self) -> None:
         """Flush, which shortens the next replay of the log, and close RocksDB once the last iterator is gone."""

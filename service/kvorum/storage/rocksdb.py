@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import sys
 import threading
 from concurrent.futures import Future
@@ -15,6 +16,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 from kvorum.core.errors import REBUILD, KvorumError, LocalError, OutOfSpaceError, StorageFailedError, WriteStalledError
+from kvorum.core.ports import EngineStatistics
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -33,17 +35,14 @@ An insert searches a skip list. In one that fits the processor's cache it takes 
 MEMTABLE_BLOOM_RATIO: Final = 0.01
 """Share of a memtable's memory for its bloom filter: 14 bits a row of 60 bytes; a larger filter misses the cache."""
 
-DELETIONS_WINDOW: Final = 10_000
-DELETIONS_TRIGGER: Final = 2_500
+DELETIONS_WINDOW: Final = 50_000
+DELETIONS_TRIGGER: Final = 45_000
 """
-A file is compacted if it has this many deletions within that many entries.
+A file is compacted if it has this many deletions within that many entries: a step over them takes some milliseconds.
 
-A higher number would do while writes go on. But after the last writes, the disk space of expired versions would not be
-reclaimed: with 7,500 it was not.
+This is for deadlines and the journal of sessions, which delete rows without a sweep. Such a compaction rewrites up to
+`COMPACTION_BYTES_MAX` of other rows too, so it must be rare.
 """
-
-DELETIONS_SHARE: Final = 0.5
-"""A file with this share of deletions is also compacted, because even a few deletions may free much space."""
 
 COMPACTION_BYTES_MAX: Final = 256 * MEBIBYTE
 """Input of one step of a compaction: it needs as much free space, and other compactions may have to wait for it."""
@@ -58,6 +57,11 @@ RocksDB's texts for ENOSPC and EDQUOT.
 After such an error, RocksDB keeps the data that it could not flush, and refuses all writes. After ENOSPC it checks
 every five seconds whether there is space for a memtable, and resumes by itself. After EDQUOT it must be opened again.
 """
+
+FILE_BYTES: Final = "rocksdb.total-sst-files-size"
+_RAW_SIZES: Final = re.compile(r"raw (?:key|value) size=(\d+)")
+_COUNTED: Final = ("block.cache.hit", "block.cache.miss", "flush.write.bytes", "compact.write.bytes")
+_COUNTERS: Final = re.compile(rf"rocksdb\.({'|'.join(_COUNTED)}) COUNT : (\d+)")
 
 INFO_LOG_FILES_MAX: Final = 2
 INFO_LOG_BYTES_MAX: Final = 4 * MEBIBYTE
@@ -78,10 +82,8 @@ class EngineTuning:
     """Threads for flush and compaction together."""
     compression: bool = True
     """LZ4: 3 % of a put and 7 % of a cached get with data that does not compress; saves disk with data that does."""
-    compaction_pause_s: float = 0.0
-    """Least time between two compactions that remove deleted rows (`rocksdb_compactor`)."""
     is_awaited: Callable[[], bool] = lambda: False
-    """Whether another process waits to open the store; then closing leaves such a compaction to it."""
+    """Whether another process waits to open the store; then closing leaves a compaction to it."""
 
     @property
     def memtables(self) -> int:
@@ -145,6 +147,26 @@ def meaning(text: str, path: Path) -> KvorumError:
 def misuse(path: Path, what: str) -> LocalError:
     """A defect of the caller, not of the disk."""
     return LocalError(f"storage engine in {path} used wrongly: {what}")
+
+
+def statistics(figure: Callable[[str], int | None], counters: str) -> EngineStatistics:
+    """Figures for status and metrics, out of RocksDB's numeric properties and the text of its counters."""
+    counted = dict(_COUNTERS.findall(counters))
+    hits, misses, flushed, compacted = (int(counted.get(name, 0)) for name in _COUNTED)
+    return EngineStatistics(
+        keys=figure("rocksdb.estimate-num-keys") or 0,
+        bytes_on_disk=figure(FILE_BYTES) or 0,
+        cache_hit_rate_percent=100 * hits // (hits + misses) if hits + misses else 0,
+        compaction_pending_bytes=figure("rocksdb.estimate-pending-compaction-bytes") or 0,
+        flushed_bytes=flushed,
+        compacted_bytes=compacted,
+    )
+
+
+def row_bytes(figure: Callable[[str], int | None], text: Callable[[str], str | None]) -> int:
+    """Bytes of all rows before compression, out of RocksDB's properties."""
+    in_files = sum(map(int, _RAW_SIZES.findall(text("rocksdb.aggregated-table-properties") or "")))
+    return (in_files or figure(FILE_BYTES) or 0) + (figure("rocksdb.cur-size-all-mem-tables") or 0)
 
 
 def be_nice() -> None:

@@ -1,8 +1,9 @@
 """
 Removes deleted rows from RocksDB's files, also where RocksDB would never see a reason to: a few among many that live.
 
-Every flushed file spans all key spaces, so such a compaction rewrites the whole store. Pauses between them bound that
-work. Two empty files in the store's directory carry over to the next process what is due, and since when it rests.
+Every flushed file spans all key spaces, so such a compaction rewrites the whole store, one stretch of keys after the
+other. Two files in the store's directory carry over to the next process: `compaction-due` holds the key from which to
+go on, and `compaction-done` has the time at which the last compaction ended.
 """
 
 from __future__ import annotations
@@ -11,62 +12,89 @@ import contextlib
 import shutil
 import threading
 import time
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
+from kvorum.core.ports import EngineFiles
 from kvorum.storage.rocksdb import COMPACTION_BYTES_MAX, MEBIBYTE, be_nice
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from kvorum.storage.rocksdb import EngineTuning
-
-BYTES_PER_S: Final = 4 * MEBIBYTE
-"""What these compactions may rewrite on average: a store of 10 GiB rests for 43 minutes after one."""
-
-URGENT_BYTES_PER_S: Final = 10 * BYTES_PER_S
-"""The same while writes are refused for lack of space."""
+STRETCH_BYTES: Final = 512 * MEBIBYTE
+"""What a restart may lose of a compaction. Each stretch also merges the newest files, so shorter ones cost more."""
 
 CLOSE_WAIT_S: Final = 5.0
 """How long closing waits for a compaction that is due. Programs that end at once would never finish one otherwise."""
 
 SPACE_RETRY_S: Final = 10.0
 
+KEPT_SHARE_MIN: Final = 0.25
+"""A compaction needs space for at least this share of its input: what it keeps is only estimated."""
+
+
+class Tables(Protocol):
+    """What a binding offers for compactions."""
+
+    def file_bytes(self) -> int:
+        """Size of all table files."""
+        ...
+
+    def file_ends(self) -> list[tuple[bytes, int]]:
+        """Last key and size of each table file."""
+        ...
+
+    def compact_range(self, first: bytes, last: bytes | None) -> None:
+        """Flush, and compact from a key to another one or to the end; it blocks, without the interpreter lock."""
+        ...
+
+    def cancel_compaction(self) -> None:
+        """Make that return soon; the store can only be closed afterwards."""
+        ...
+
 
 class Compactor:
     """Compacts one store on request, in a thread that exists only while there is a request."""
 
-    def __init__(
-        self, path: Path, compact: Callable[[], None], cancel: Callable[[], None], tuning: EngineTuning
-    ) -> None:
+    def __init__(self, path: Path, tables: Tables, is_awaited: Callable[[], bool]) -> None:
         """
         Go on with what the last process left undone.
 
         Args:
             path: Directory of the store.
-            compact: Flushes and compacts everything; it blocks, without the interpreter lock.
-            cancel: Makes that return soon; the store can only be closed afterwards.
-            tuning: Has the least time between two compactions, unless one is urgent.
+            tables: Its engine.
+            is_awaited: Whether another process waits to open the store; then closing leaves the compaction to it.
         """
         self._path = path
         self._due_file, self._done_file = path / "compaction-due", path / "compaction-done"
-        self._compact = compact
-        self._cancel = cancel
-        self._pause_s = tuning.compaction_pause_s
-        self._is_awaited = tuning.is_awaited
+        self._tables = tables
+        self._is_awaited = is_awaited
         self._changed = threading.Condition()
         self._thread: threading.Thread | None = None
-        self._wanted = self._urgent = self._closing = False
+        self._wanted: bytes | None = None
+        """The key from which the thread is to begin anew."""
+        self._kept_share = 1.0
+        self._closing = self._lacks_space = False
         self.cancelled = False
         """Whether closing had to cancel a compaction."""
-        if self._due_file.exists():
-            self.request()
+        try:
+            self._done_at = self._done_file.stat().st_mtime
+        except FileNotFoundError:
+            self._note_done()
+        with contextlib.suppress(FileNotFoundError):
+            self.request(first=self._due_file.read_bytes())
 
-    def request(self, *, urgent: bool = False) -> None:
+    def files(self) -> EngineFiles:
+        """See `core.ports.StorageEngine.files`."""
+        compacting = self._thread is not None and not self._lacks_space
+        # The clock may have been set back.
+        rested_s = abs(time.time() - self._done_at) if self._thread is None else 0.0
+        return EngineFiles(self._tables.file_bytes(), rested_s, compacting, self._lacks_space)
+
+    def request(self, kept_share: float = 1.0, first: bytes = b"") -> None:
         """Have everything that was deleted so far removed from the files; returns at once."""
         with self._changed:
-            self._wanted = True
-            self._urgent |= urgent
+            self._wanted, self._kept_share = first, max(KEPT_SHARE_MIN, kept_share)
             self._changed.notify()
             if self._thread is None and not self._closing:
                 thread = threading.Thread(target=self._run, name="rocksdb-compact", daemon=True)
@@ -84,54 +112,65 @@ class Compactor:
             thread.join(0 if self._is_awaited() else CLOSE_WAIT_S)
             if thread.is_alive():
                 self.cancelled = True
-                self._cancel()
+                self._tables.cancel_compaction()
                 thread.join()
-        elif self._wanted:
-            _touch(self._due_file)
+        if self._wanted is not None:
+            self._note_due(self._wanted)
 
     def _run(self) -> None:
         be_nice()
-        while self._wait_for_turn():
-            self._compact()
-            _touch(self._done_file)
-            if not self.cancelled:
-                with contextlib.suppress(OSError):
-                    self._due_file.unlink()
-
-    def _wait_for_turn(self) -> bool:
-        """Wait until a compaction is wanted and may begin; False if the thread is to end instead."""
-        while True:
+        first: bytes | None = None
+        while (first := self._next(first)) is not None:
             # Not under the lock: the event loop must not wait for the disk.
-            urgent, wanted = self._urgent, self._wanted
-            if wanted:
-                _touch(self._due_file)
-            wait_s = self._rest_s(urgent=urgent) if wanted else 0.0
-            with self._changed:
-                if (urgent, wanted) != (self._urgent, self._wanted):
-                    continue
-                if not wanted or self.cancelled or (self._closing and wait_s > 0):
-                    self._thread = None
-                    return False
-                if wait_s <= 0:
-                    self._wanted = self._urgent = False
-                    return True
-                self._changed.wait(wait_s)
+            self._note_due(first)
+            if self._has_space():
+                first = self._compact_stretch(first)
 
-    def _rest_s(self, *, urgent: bool) -> float:
-        """How long the next compaction has to wait."""
-        try:
-            size = sum(file.stat().st_size for file in self._path.glob("*.sst"))
-            # A compaction that fills the disk would stop all writes.
-            if shutil.disk_usage(self._path).free < 2 * min(size, COMPACTION_BYTES_MAX):
-                return SPACE_RETRY_S
-            if not self._done_file.exists():
-                return 0.0
-            rested_s = abs(time.time() - self._done_file.stat().st_mtime)  # the clock may have been set back
-        except OSError:  # RocksDB has just removed a file
-            return 0.1
-        return (size / URGENT_BYTES_PER_S if urgent else max(self._pause_s, size / BYTES_PER_S)) - rested_s
+    def _next(self, first: bytes | None) -> bytes | None:
+        """Where to go on, after a pause if space is lacking; None if the thread is to end."""
+        with self._changed:
+            if self._lacks_space and self._wanted is None and not self._closing:
+                self._changed.wait(SPACE_RETRY_S)
+            if self.cancelled or (self._closing and self._lacks_space):
+                first = None
+            elif self._wanted is not None:
+                first, self._wanted = self._wanted, None
+            if first is None:
+                self._thread = None
+            return first
 
+    def _has_space(self) -> bool:
+        """A compaction that fills the disk would stop all writes."""
+        needed = 2 * min(self._tables.file_bytes() * self._kept_share, COMPACTION_BYTES_MAX)
+        with contextlib.suppress(OSError):  # a directory that is gone ends the node
+            self._lacks_space = shutil.disk_usage(self._path).free < needed
+        return not self._lacks_space
 
-def _touch(file: Path) -> None:
-    with contextlib.suppress(OSError):  # on a full disk; these files only decide when to compact
-        file.touch()
+    def _compact_stretch(self, first: bytes) -> bytes | None:
+        """Returns where the next stretch begins; None after the last one."""
+        last, size = None, 0
+        for end, file_bytes in sorted(each for each in self._tables.file_ends() if each[0] >= first)[:-1]:
+            size += file_bytes
+            if size >= STRETCH_BYTES:
+                last = end
+                break
+        self._tables.compact_range(first, last)
+        if last is not None:
+            return last + b"\0"
+        if not self.cancelled:
+            self._note_done()
+            with contextlib.suppress(OSError):
+                self._due_file.unlink()
+        return None
+
+    # Both may fail on a full disk; these files only decide when and where to compact.
+
+    def _note_due(self, first: bytes) -> None:
+        """A key that is cut short by a crash lies before the right one, which is safe."""
+        with contextlib.suppress(OSError):
+            self._due_file.write_bytes(first)
+
+    def _note_done(self) -> None:
+        self._done_at = time.time()
+        with contextlib.suppress(OSError):
+            self._done_file.touch()

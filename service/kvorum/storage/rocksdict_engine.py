@@ -7,9 +7,7 @@ rocksdict raises bare ``Exception`` for every error; this module turns their tex
 
 from __future__ import annotations
 
-import re
-from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
 from rocksdict import (
     BlockBasedOptions,
@@ -26,12 +24,11 @@ from rocksdict import (
 )
 from rocksdict import WriteBatch as RocksdictBatch
 
-from kvorum.core.ports import EngineStatistics
 from kvorum.storage.rocksdb import (
     COMPACTION_BYTES_MAX,
-    DELETIONS_SHARE,
     DELETIONS_TRIGGER,
     DELETIONS_WINDOW,
+    FILE_BYTES,
     INFO_LOG_BYTES_MAX,
     INFO_LOG_FILES_MAX,
     MEBIBYTE,
@@ -42,6 +39,8 @@ from kvorum.storage.rocksdb import (
     misuse,
     must_be_healthy,
     opened,
+    row_bytes,
+    statistics,
 )
 from kvorum.storage.rocksdb_compactor import Compactor
 
@@ -51,10 +50,7 @@ if TYPE_CHECKING:
 
     from rocksdict import RdictIter
 
-    from kvorum.core.ports import View, WriteBatch
-
-_CACHE_HITS: Final = re.compile(r"^rocksdb\.block\.cache\.hit COUNT : (\d+)", re.MULTILINE)
-_CACHE_MISSES: Final = re.compile(r"^rocksdb\.block\.cache\.miss COUNT : (\d+)", re.MULTILINE)
+    from kvorum.core.ports import EngineFiles, EngineStatistics, View, WriteBatch
 
 
 def _options(tuning: EngineTuning) -> Options:
@@ -76,8 +72,7 @@ def _options(tuning: EngineTuning) -> Options:
     # Bloom filters for memtables: a get skips those without its key (3.6 instead of 4.6 us per get).
     options.set_memtable_whole_key_filtering(True)
     options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_RATIO)
-    # Compact files with many deletions soon: this reclaims their space, and iterators have fewer tombstones to skip.
-    options.add_compact_on_deletion_collector_factory(DELETIONS_WINDOW, DELETIONS_TRIGGER, DELETIONS_SHARE)
+    options.add_compact_on_deletion_collector_factory(DELETIONS_WINDOW, DELETIONS_TRIGGER, 0)
     options.set_max_compaction_bytes(COMPACTION_BYTES_MAX)
     # Write to disk in small steps in the background, so that the log's fdatasync does not wait for a whole flush.
     options.set_bytes_per_sync(MEBIBYTE)
@@ -88,12 +83,27 @@ def _options(tuning: EngineTuning) -> Options:
     return options
 
 
-def _compact(database: Rdict) -> None:
-    options = CompactOptions()
-    options.set_exclusive_manual_compaction(False)
-    # A file that is only moved to the last level would keep its deletions.
-    options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
-    database.compact_range(None, None, options)
+class _Tables:
+    """`rocksdb_compactor.Tables` of an open database."""
+
+    def __init__(self, database: Rdict) -> None:
+        self._database = database
+
+    def file_bytes(self) -> int:
+        return self._database.property_int_value(FILE_BYTES) or 0
+
+    def file_ends(self) -> list[tuple[bytes, int]]:
+        return [(file["end_key"], file["size"]) for file in self._database.live_files() if file["end_key"]]
+
+    def compact_range(self, first: bytes, last: bytes | None) -> None:
+        options = CompactOptions()
+        options.set_exclusive_manual_compaction(False)
+        # A file that is only moved to the last level would keep its deletions.
+        options.set_bottommost_level_compaction(BottommostLevelCompaction.force_optimized())
+        self._database.compact_range(first or None, last, options)
+
+    def cancel_compaction(self) -> None:
+        self._database.cancel_all_background(wait=False)
 
 
 class RocksdictEngine:
@@ -104,8 +114,7 @@ class RocksdictEngine:
         self._options = options
         self._path = path
         self._write = database.write
-        cancel = partial(database.cancel_all_background, wait=False)
-        self._compactor = Compactor(path, partial(_compact, database), cancel, tuning)
+        self._compactor = Compactor(path, _Tables(database), tuning.is_awaited)
         # For speed, reads call the C methods directly, without a Python frame. So an I/O error in a read is rocksdict's
         # bare Exception; callers treat any exception as a failed read.
         self.get = database.get  # type: ignore[method-assign]
@@ -218,9 +227,17 @@ class RocksdictEngine:
         except Exception as error:
             raise self._translated(error) from error
 
-    def compact(self, *, urgent: bool = False) -> None:
+    def compact(self, kept_share: float = 1.0) -> None:
         """Have deleted rows removed from the files, in the background (`rocksdb_compactor`)."""
-        self._compactor.request(urgent=urgent)
+        self._compactor.request(kept_share)
+
+    def files(self) -> EngineFiles:
+        """The size of the files, and how it stands with compactions."""
+        return self._compactor.files()
+
+    def row_bytes(self) -> int:
+        """Bytes of all rows before compression."""
+        return row_bytes(self._database.property_int_value, self._database.property_value)
 
     def copy_to(self, path: Path) -> None:
         """
@@ -237,18 +254,7 @@ class RocksdictEngine:
 
     def statistics(self) -> EngineStatistics:
         """Estimates for status and metrics; cheap, without a scan."""
-        figure = self._database.property_int_value
-        counters = self._options.get_statistics() or ""
-        hits, misses = (
-            int(found.group(1)) if (found := pattern.search(counters)) else 0
-            for pattern in (_CACHE_HITS, _CACHE_MISSES)
-        )
-        return EngineStatistics(
-            keys=figure("rocksdb.estimate-num-keys") or 0,
-            bytes_on_disk=figure("rocksdb.total-sst-files-size") or 0,
-            cache_hit_rate_percent=100 * hits // (hits + misses) if hits + misses else 0,
-            compaction_pending_bytes=figure("rocksdb.estimate-pending-compaction-bytes") or 0,
-        )
+        return statistics(self._database.property_int_value, self._options.get_statistics() or "")
 
     def close(self) -> None:
         """Close RocksDB. It flushes its memory first, which shortens the next replay of the log."""

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import json
 import os
 from typing import TYPE_CHECKING
 
-from tests.process.harness import eventually
+from tests.process.harness import eventually, kvorum
 from tests.process.wire import get_read_version, get_status, set_key, snapshot_get
 
 if TYPE_CHECKING:
@@ -60,3 +62,44 @@ async def test_overwritten_versions_leave_the_disk_of_every_node(make_cluster: C
         assert (await node.call(snapshot_get(b"key-0", early))).fields[20] == b"TRANSACTION_TOO_OLD"
         assert (await node.call(get_status())).ok
     await cluster.same_state()
+
+
+async def test_reclaim_removes_a_deleted_value_from_the_files_of_every_node(make_cluster) -> None:
+    """Store and log; the command ends when the stores are done."""
+    cluster = make_cluster(settings="[mvcc]\nretention_seconds = 1\n")
+    cluster.start()
+    leader = await cluster.ready()
+    secret = os.urandom(64)
+    for value in (secret, b"other"):
+        assert (await leader.call(set_key(b"key", value))).ok
+
+    async def past_retention() -> bool:
+        figures = [node.metrics() for node in cluster.nodes]
+        newest = max(each["kvorum_backend_revision"] for each in figures)
+        return all(each["kvorum_backend_compacted_revision"] >= newest for each in figures)
+
+    await eventually(past_retention, "the watermark has passed the writes")
+    sweeps = [node.metrics()["kvorum_backend_sweeps_total"] for node in cluster.nodes]
+    endpoints = ",".join(node.endpoint for node in cluster.nodes)
+    done = await asyncio.to_thread(kvorum, "reclaim", "-e", endpoints, "-o", "json")
+
+    assert done.returncode == 0, done.stderr
+    assert [size > 0 for size in json.loads(done.stdout).values()] == [True] * 3
+    for number, node in enumerate(cluster.nodes):
+        figures = node.metrics()
+        assert figures["kvorum_backend_sweeps_total"] > sweeps[number]
+        assert figures['kvorum_backend_written_bytes_total{cause="compaction"}'] > 0
+        assert not _holds(cluster, number, "*.sst", secret)
+
+    async def logs_have_forgotten() -> bool:
+        return not any(_holds(cluster, number, "log/*", secret) for number in range(3))
+
+    await eventually(logs_have_forgotten, "the logs have dropped the value")
+
+
+def _holds(cluster: Cluster, number: int, pattern: str, value: bytes) -> bool:
+    for file in cluster.data_directory(number).rglob(pattern):
+        with contextlib.suppress(FileNotFoundError), file.open("rb") as opened:
+            if value in opened.read(1 << 20):
+                return True
+    return False

@@ -108,6 +108,7 @@ PAGES: list[tuple[str, str, set[str]]] = [
     ("GET", "/admin/accounts", ADMINISTRATORS),
     ("GET", "/snapshot", ADMINISTRATORS),
     ("POST", "/admin/log/compact", ADMINISTRATORS),
+    ("POST", "/admin/reclaim", ADMINISTRATORS),
     ("POST", "/admin/members/remove", ADMINISTRATORS),
     ("POST", "/admin/leader/move", ADMINISTRATORS),
     ("POST", "/admin/grants/add", ADMINISTRATORS),

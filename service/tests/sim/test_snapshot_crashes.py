@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+from kvorum.consensus import snapshots
 from kvorum_sim.process import Bounds
 from kvorum_sim.world import World
 
@@ -88,6 +89,27 @@ def test_follower_behind_the_log_installs_a_snapshot_and_goes_on(seed: int) -> N
         await fill(world, 60)
         await world.until(world.converged, within_s=60, what="all nodes are level")
         world.check_equal_states()
+
+    world.run(story())
+
+
+@pytest.mark.parametrize("seed", range(710, 713))
+def test_follower_that_returns_under_load_needs_one_snapshot(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Although many times the bound of the log is written during its transfer, and while it catches up."""
+    monkeypatch.setattr(snapshots, "PAUSE_S", 0.5)
+    monkeypatch.setattr(snapshots, "CAUGHT_UP_ENTRIES", 20)
+    world = World(seed, bounds=Bounds(retain_entries=20, retain_bytes=1000, flush_entries=10))
+
+    async def story() -> None:
+        follower = await a_follower_behind(world)
+        world.leader().consensus.cutter.room_bytes = 10**9
+        process = world.start(follower)
+        load = asyncio.create_task(fill(world, 10**6))
+        await world.until(lambda: installed(process) > 0, within_s=60, what="the snapshot is installed")
+        await world.until(lambda: world.leader().consensus.snapshots.needed_index is None, within_s=30, what="its end")
+        load.cancel()
+        await world.until(world.converged, within_s=60, what="all nodes are level")
+        assert installed(process) == 1
 
     world.run(story())
 

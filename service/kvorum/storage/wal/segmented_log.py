@@ -216,12 +216,13 @@ class SegmentedLog:
         if dropped:
             self._queue.put(dropped)
 
-    def end_segment(self, index: Index) -> None:
-        """Go on in a new segment if the newest one holds an entry up to ``index``, so that it can be dropped."""
+    def end_segment(self, index: Index) -> bool:
+        """Go on in a new segment if the newest one holds an entry up to ``index``; returns whether it does."""
         *older, newest = self._index.segments
         first = max(self._index.first_index, older[-1].index_max + 1 if older else 0)
-        if first <= min(index, newest.index_max):
+        if ends := first <= min(index, newest.index_max):
             self._queue.put(newest)
+        return ends
 
     async def stop(self) -> None:
         """Write and sync what is queued, then close. On a full disk what is queued stays unwritten, and unreported."""

@@ -81,6 +81,14 @@ def test_cut_of_a_log_that_is_too_long_goes_to_the_durable_index() -> None:
     assert full.cutter.cut() == 1000
 
 
+def test_log_is_kept_for_a_snapshot_while_there_is_as_much_room_left() -> None:
+    """However long the transfer takes: else the follower would need the next snapshot, and the next."""
+    for room, base in ((100 * BYTES, 400), (100 * BYTES - 1, 1000)):
+        host = Host(1000, {1: 3}, size=100 * BYTES)
+        host.snapshots.needed_index, host.cutter.room_bytes = 400, room
+        assert host.cutter.cut() == base
+
+
 def test_cut_on_demand_keeps_nothing_that_is_durable_elsewhere() -> None:
     """Asked by an operator, margin and followers do not count; what is not durable stays."""
     assert Host(1000, {1: 3}).cutter.cut_all() == 1000

@@ -5,10 +5,20 @@ from __future__ import annotations
 from tests.unit.consensus.test_downtime import Node, put
 
 
-def test_leader_stays_ready_while_it_ends_a_backlog():
-    """Otherwise a rollout could replace the one pod that all others wait for."""
+def test_leader_is_not_ready_until_it_has_ended_a_backlog():
+    """At no moment does it say ready while a read would have to wait."""
     node = Node()
     node.commit(*(put(b"k%04d" % number, ttl_ms=60_000) for number in range(9000)))
+    assert failing(node) == []
     node.down_for(90)
     node.run_until(lambda: node.subject.timekeeper.has_backlog)
-    assert [name for name, holds in node.subject.status.readiness() if not holds] == []
+    assert failing(node) == ["caught_up"]
+
+    node.run_until(lambda: not failing(node))
+
+    assert node.state.lifetimes.deadlines == 0
+    assert node.subject.timekeeper.is_current(node.loop.now)
+
+
+def failing(node):
+    return [name for name, holds in node.subject.status.readiness() if not holds]

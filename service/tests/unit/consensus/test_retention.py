@@ -25,16 +25,8 @@ class Leader:
         self.term = 1
         self.may_serve = True
         self.proposals = []
-        self.flushes = 0
         self.state = KvStoreExecutor(MemoryEngine())
-        self.subject = Retention(self, settings, self.state, self.clock, propose=self.propose_entry, flush=self.flushed)
-
-    def flushed(self):
-        self.flushes += 1
-        return self.flushes > 1
-
-    def clock(self):
-        return self.now
+        self.subject = Retention(self, settings, self.state, propose=self.propose_entry)
 
     def propose_entry(self, kind, payload):
         self.proposals.append(Maintenance.decode(payload))
@@ -171,33 +163,3 @@ def test_more_sessions_than_the_settings_allow_are_forgotten():
 
     assert 3 == leader.state.sessions_count == leader.state.sessions_max
     assert 1 == len(leader.proposals)
-
-
-def test_sweep_begins_when_the_watermark_moves_and_is_flushed_at_its_end():
-    """However few versions it has passed; a flush that cannot begin is asked for again."""
-    leader = Leader()
-    leader.sleep(1)
-    for _ in range(3):
-        leader.write()
-
-    leader.sleep(2 * WINDOW_S)
-
-    assert 2 == leader.state.statistics().rows_swept
-    assert (2, 1) == (leader.flushes, leader.subject.sweeps_total)
-
-
-def test_sweep_pauses_while_the_engine_is_behind():
-    """It would only add to what the engine has to do."""
-    leader = Leader()
-    leader.sleep(1)
-    for _ in range(40):
-        leader.write()
-    while not leader.state.sweeper.active:
-        leader.sleep(0.5)
-    for _ in range(10):
-        leader.subject.tick(leader.now, busy=True)
-    assert 0 == leader.state.statistics().rows_swept
-
-    leader.subject.tick(leader.now)
-
-    assert 39 == leader.state.statistics().rows_swept

@@ -163,10 +163,10 @@ def test_sweep_that_meets_a_full_disk_goes_on_when_there_is_space(closing):
     engine, sweeper = node.state._engine, node.state.sweeper
     node.write(put(b"k"))
     node.write(put(b"k"))
-    node.run_until(lambda: sweeper.active)
+    node.run_until(lambda: node.state.low_watermark)
     engine.refusing = True
     if closing:
-        node.subject.retention.sweep_for(1)
+        node.subject.upkeep.finish(1)
     node.run(3)
     engine.refusing = False
 

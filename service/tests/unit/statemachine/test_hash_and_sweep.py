@@ -9,9 +9,8 @@ import pytest
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.maintenance import Maintenance
 from kvorum.core.operations import KeyRange
-from kvorum.statemachine import sweep as sweep_module
 from kvorum.statemachine.layout import CHANGES, CHANGES_END, HISTORY, STATE_KEY, history_version
-from kvorum.statemachine.sweep import STEP_ROWS, Trail, sweep
+from kvorum.statemachine.sweep import STEP_ROWS, sweep
 from kvorum_sim.memory_engine import MemoryEngine
 
 
@@ -205,50 +204,25 @@ class UncompactedEngine(MemoryEngine):
         self.stepped_over += bisect_left(self.removed, end) - bisect_left(self.removed, begin)
 
 
-@pytest.mark.parametrize("whole", [True, False])
-def test_no_slice_steps_over_more_removed_rows_than_about_two_slices(make_store, whole):
-    """A key of which the last pass removed 8,000 rows does not make one long call of the next pass."""
+def test_no_slice_steps_over_more_removed_rows_than_about_two_slices(make_store):
+    """A key that has lost 4,500 rows does not make one long call, though no compaction has removed them yet."""
     store = make_store(UncompactedEngine())
     sweeper = store.executor.sweeper
-
-    def one_pass():
-        index = store.executor.applied_index
-        maintenance = Maintenance(low_watermark=index, idle_before_ms=0, sessions_max=1000).encode()
-        store.executor.apply_group([Entry.create(index + 1, 1, EntryKind.MAINTENANCE, 1, maintenance)])
-        sweeper._behind = whole
-        sweeper.start()
-        stepped_over, removed_before, going_on = [], sweeper.removed_total, True
-        while going_on:
-            store.engine.stepped_over = 0
-            going_on = sweeper.step()
-            stepped_over.append(store.engine.stepped_over)
-        return stepped_over, sweeper.removed_total - removed_before
-
     store.one(store.set(b"before", b"v"))
-    for _ in range(16):
+    for _ in range(9):
         store.group(*[store.set(b"busy", b"v")] * 500)
-    assert 7999 == one_pass()[1]
     store.group(store.set(b"busy", b"w"), store.set(b"next", b"v"))
+    index = store.executor.applied_index
+    maintenance = Maintenance(low_watermark=index, idle_before_ms=0, sessions_max=1000).encode()
+    store.executor.apply_group([Entry.create(index + 1, 1, EntryKind.MAINTENANCE, 1, maintenance)])
 
-    stepped_over, removed = one_pass()
+    sweeper.start()
+    stepped_over, going_on = [], True
+    while going_on:
+        store.engine.stepped_over = 0
+        going_on = sweeper.step()
+        stepped_over.append(store.engine.stepped_over)
 
-    assert 1 == removed
-    assert (7999 <= sum(stepped_over)) is whole
+    assert 4500 == sweeper.removed_total
     assert max(stepped_over) <= 2 * STEP_ROWS
     assert [b"busy", b"next", b"before"] == [key for key, _ in history(store)]
-
-
-def test_a_trail_needs_bounded_memory_and_marks_further_apart_then(store, monkeypatch):
-    """Beyond its bound every other mark goes; a sweep along what is left does the same as one without."""
-    monkeypatch.setattr(sweep_module, "TRAIL_BYTES_MAX", 200)
-    trail = Trail()
-    for _ in range(3):
-        for first in range(0, 300, 100):
-            store.group(*[store.set(b"%04d" % n, b"v") for n in range(first, first + 100)])
-        store.raise_watermark(store.executor.applied_index)
-        before = store.hash()
-        list(sweep(store.engine, store.executor.low_watermark, 4, trail))
-
-        assert sum(map(len, trail._fresh)) <= 200
-        assert before == store.hash()
-        assert 300 == len(history(store))

@@ -90,7 +90,7 @@ def read(store, version=None, **query):
 @pytest.mark.parametrize("alive", [[], [0], [JOBS - 1], [2000, 4000]])
 def test_first_read_steps_over_no_deleted_keys(rocks, monkeypatch, alive, then):
     """Wherever they lie, in both directions, also when only RocksDB still has them, and in the ranges beside them."""
-    monkeypatch.setattr(rocks.engine, "compact", lambda **_: None)
+    monkeypatch.setattr(rocks.engine, "compact", lambda _: None)
     keys = [job(number) for number in alive]
     commit_all(rocks, [rocks.set(key, b"v") for key in [b"a", *keys, b"z"]])
     work_off(rocks, [job(number) for number in range(JOBS) if number not in alive])
@@ -150,7 +150,7 @@ def test_busy_queue_is_cheap_for_readers_some_commits_behind(rocks, priorities):
 @pytest.mark.parametrize("before", ["alive", "deleted", "swept"])
 def test_clears_and_reads_step_over_nothing_that_is_gone(rocks, monkeypatch, before):
     """Neither over what a large clear has left in RocksDB's memory, nor over what the sweep has."""
-    monkeypatch.setattr(rocks.engine, "compact", lambda **_: None)
+    monkeypatch.setattr(rocks.engine, "compact", lambda _: None)
     clear = rocks.commit(0, Mutation(MutationKind.CLEAR_RANGE, b"", b"q/", b"q0"))
     commit_all(rocks, [rocks.set(key, b"v") for key in [b"a", *map(job, range(JOBS))]])
     if before != "alive":
@@ -171,14 +171,13 @@ def test_clears_and_reads_step_over_nothing_that_is_gone(rocks, monkeypatch, bef
         assert read(rocks, begin=b"a", end=b"b") == [b"a"]
 
 
-def test_large_clear_asks_for_a_pass_whose_flush_makes_reads_and_clears_cheap(rocks):
+def test_large_clear_asks_for_a_flush_that_makes_reads_and_clears_cheap(rocks):
     """Until then RocksDB steps over what it has deleted in memory."""
     clear = rocks.commit(0, Mutation(MutationKind.CLEAR_RANGE, b"", b"q/", b"q0"))
     work_off(rocks, [job(number) for number in range(JOBS)])
-    assert not rocks.executor.sweeper.due()
+    assert not rocks.executor.sweeper.take_new_clears()
     rocks.one(clear)
-    assert rocks.executor.sweeper.due()
-    sweep(rocks)
+    assert [True, False] == [rocks.executor.sweeper.take_new_clears() for _ in range(2)]
     rocks.engine.flush()
     before = steps(rocks)
     rocks.one(clear)
@@ -234,7 +233,7 @@ def test_short_runs_finish_a_sweep_together(rocks, tmp_path):
     assert on_disk(tmp_path, [value])
 
     for _ in range(8):
-        sweep(rocks, slices=6)
+        sweep(rocks, slices=12)
         restart(rocks)
 
     assert list(rocks.engine.iterate(CHANGES, CHANGES_END)) == []
@@ -244,7 +243,7 @@ def test_short_runs_finish_a_sweep_together(rocks, tmp_path):
 def test_store_at_its_quota_is_compacted_after_any_entry(rocks, monkeypatch):
     """Rows of deadlines and sessions go without the sweep; but an idle store is left alone."""
     asked = []
-    monkeypatch.setattr(rocks.engine, "compact", lambda *, urgent: asked.append(urgent))
+    monkeypatch.setattr(rocks.engine, "compact", asked.append)
     sweeper = rocks.executor.sweeper
     for _ in range(2):
         rocks.one(rocks.NOOP)
@@ -255,7 +254,7 @@ def test_store_at_its_quota_is_compacted_after_any_entry(rocks, monkeypatch):
             pass
         assert not sweeper.due(urgent=True)
 
-    assert asked == [True, True]
+    assert len(asked) == 2
 
 
 def test_snapshot_holds_nothing_that_the_watermark_has_passed(store, monkeypatch):

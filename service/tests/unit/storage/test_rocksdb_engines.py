@@ -7,6 +7,7 @@ import re
 import shutil
 import subprocess
 import sys
+import threading
 import time
 from types import SimpleNamespace
 from typing import TYPE_CHECKING
@@ -17,7 +18,7 @@ from kvorum.core.engines import ENGINES
 from kvorum.core.errors import LocalError, StartupError, StorageFailedError, WriteStalledError
 from kvorum.storage import rocksdb_compactor
 from kvorum.storage.engines import open_engine
-from kvorum.storage.rocksdb import EngineTuning
+from kvorum.storage.rocksdb import DELETIONS_TRIGGER, DELETIONS_WINDOW, EngineTuning
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -107,28 +108,29 @@ def test_rocksdb_engine_full_memtables_stall_instead_of_waiting(name: str, tmp_p
     engine.close()
 
 
-def test_rocksdb_engine_gives_back_the_space_of_a_few_large_values(name: str, tmp_path: Path) -> None:
-    """Few deletions are worth a compaction if a file holds little else: what they delete may be most of the store."""
+def test_rocksdb_engine_compacts_by_itself_only_for_a_long_run_of_deletions(name: str, tmp_path: Path) -> None:
+    """Reads would have to step over them; a few are not worth rewriting other rows."""
     engine = open_engine(name, tmp_path)
-    keys = [b"%d" % number for number in range(8)]
-    for key in keys:
+    for deletions in (DELETIONS_TRIGGER // 10, DELETIONS_WINDOW):
+        assert engine.statistics().compacted_bytes == 0
         batch = engine.batch()
-        batch.put(key, os.urandom(500_000))
+        batch.put(b"a", os.urandom(1000))
+        for number in range(deletions):
+            batch.delete(b"k%06d" % number)
         engine.write(batch)
-    engine.flush()
-    full = engine.statistics().bytes_on_disk
-    batch = engine.batch()
-    for key in keys:
-        batch.delete(key)
-    engine.write(batch)
-    engine.flush()
-    end = time.monotonic() + 60
-    while engine.statistics().bytes_on_disk > full / 10 and time.monotonic() < end:
-        time.sleep(0.01)
+        engine.flush()
+    _wait_until(lambda: engine.files().bytes < 10_000)
 
-    assert full > 4_000_000
-    assert engine.statistics().bytes_on_disk < full / 10
+    figures = engine.statistics()
+    assert figures.flushed_bytes > 100_000
     engine.close()
+
+
+def _wait_until(condition) -> None:
+    end = time.monotonic() + 50
+    while not condition():
+        assert time.monotonic() < end
+        time.sleep(0.01)
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has a niceness per thread")
@@ -246,21 +248,77 @@ def _holds(folder: Path, value: bytes) -> bool:
     return any(value in file.read_bytes() for file in folder.glob("*.sst"))
 
 
-def test_rocksdb_engine_compacts_on_request_and_rests_afterwards(name: str, tmp_path: Path) -> None:
-    """Closing waits for a compaction that is due; one that has to wait is left to a later process."""
-    tuning = EngineTuning(compression=False, compaction_pause_s=1000)
-    for resting in (False, True):
-        engine = open_engine(name, tmp_path, tuning)
-        value = _delete_one_of_many(engine)
-        engine.compact()
-        engine.close()
-        assert _holds(tmp_path, value) is resting
-
-    os.utime(tmp_path / "compaction-done", (0, time.time() - 1001))
-    open_engine(name, tmp_path, tuning).close()
-
+def test_rocksdb_engine_compacts_on_request_and_knows_since_when_it_rests(name: str, tmp_path: Path) -> None:
+    """Closing waits for the compaction, and the next process knows when that was."""
+    engine = open_engine(name, tmp_path, EngineTuning(compression=False))
+    value = _delete_one_of_many(engine)
+    engine.compact()
+    engine.close()
     assert not _holds(tmp_path, value)
     assert not (tmp_path / "compaction-due").exists()
+
+    os.utime(tmp_path / "compaction-done", (0, time.time() - 1000))
+    engine = open_engine(name, tmp_path)
+    assert engine.files().rested_s >= 1000
+    engine.compact()
+    _wait_until(lambda: not engine.files().compacting)
+    assert engine.files().rested_s < 1000
+    engine.close()
+
+
+def test_rocksdb_engine_knows_its_rows_before_compression(name: str, tmp_path: Path) -> None:
+    """Garbage is counted so too."""
+    engine = open_engine(name, tmp_path)
+    for number in range(1000):
+        batch = engine.batch()
+        batch.put(b"%04d" % number, bytes(10_000))
+        engine.write(batch)
+    assert 10e6 < engine.row_bytes() < 13e6
+    engine.flush()
+
+    assert 10e6 < engine.row_bytes() < 13e6
+    assert engine.files().bytes < 1e6
+    engine.close()
+
+
+def test_rocksdb_engine_goes_on_with_the_stretch_where_it_stopped(name: str, tmp_path: Path, monkeypatch) -> None:
+    """The stretches before it are not compacted again, and together they leave nothing that was deleted."""
+    monkeypatch.setattr(rocksdb_compactor, "STRETCH_BYTES", 1)
+    monkeypatch.setattr(rocksdb_compactor, "CLOSE_WAIT_S", 0)
+    engine = open_engine(name, tmp_path, EngineTuning(compression=False))
+    values = [os.urandom(100) for _ in range(3)]
+    for number, value in enumerate(values):
+        batch = engine.batch()
+        batch.put(b"%d/gone" % number, value)
+        batch.put(b"%d/kept" % number, b"")
+        engine.write(batch)
+        engine.flush()
+    batch = engine.batch()
+    for number in range(3):
+        batch.delete(b"%d/gone" % number)
+    engine.write(batch)
+    tables, begun, stopped = type(engine._compactor._tables), [], threading.Event()
+    compact_range = tables.compact_range
+
+    def noted(self, first, last):
+        begun.append(first)
+        if len(begun) == 2:
+            stopped.set()
+            _wait_until(lambda: engine._compactor.cancelled)
+        else:
+            compact_range(self, first, last)
+
+    monkeypatch.setattr(tables, "compact_range", noted)
+    engine.compact()
+    assert stopped.wait(50)
+    engine.close()
+    engine = open_engine(name, tmp_path, EngineTuning(compression=False))
+    _wait_until(lambda: not engine.files().compacting)
+
+    assert begun[:3] == [b"", b"0/kept\0", b"0/kept\0"]
+    assert [key for key, _ in engine.iterate(b"", b"\xff")] == [b"0/kept", b"1/kept", b"2/kept"]
+    engine.close()
+    assert not any(_holds(tmp_path, value) for value in values)
 
 
 def test_rocksdb_engine_does_not_compact_on_a_disk_that_is_nearly_full(name: str, tmp_path: Path, monkeypatch) -> None:
@@ -268,7 +326,8 @@ def test_rocksdb_engine_does_not_compact_on_a_disk_that_is_nearly_full(name: str
     monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=100_000))
     engine = open_engine(name, tmp_path, EngineTuning(compression=False))
     value = _delete_one_of_many(engine)
-    engine.compact(urgent=True)
+    engine.compact()
+    _wait_until(lambda: engine.files().lacks_space)
     engine.close()
 
     assert _holds(tmp_path, value)

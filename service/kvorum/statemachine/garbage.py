@@ -1,0 +1,127 @@
+"""
+Estimates how many bytes a sweep would free, without the work of one.
+
+Writes are blind, so nobody knows what they have replaced. This reads each change record that the watermark has passed,
+and looks up the replaced row for a few of them, which stand for the others. Cleared ranges are walked.
+"""
+
+from __future__ import annotations
+
+from itertools import islice
+from typing import TYPE_CHECKING, Final
+
+from kvorum.statemachine.clears import history_stretch, key_lengths
+from kvorum.statemachine.layout import (
+    CURRENT_KEY_OFFSET,
+    HISTORY_SUFFIX_BYTES,
+    INLINE_VALUE_BYTES_MAX,
+    KIND_SET,
+    changes_key,
+    history_prefix_of_current,
+    history_version,
+    pack_u64,
+    read_changes,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Iterator
+
+    from kvorum.core.ids import Index
+    from kvorum.core.ports import View
+    from kvorum.statemachine.clears import Clear, Clears
+
+SLICE_RECORDS: Final = 400
+"""Change records, or rows of a cleared range, in one slice: about a millisecond."""
+
+SLICE_BYTES: Final = 2 * 1024 * 1024
+"""The same in bytes of values."""
+
+PROBES: Final = 8
+"""Records of a slice whose keys are looked up."""
+
+_GOLDEN_RATIO: Final = (5**0.5 - 1) / 2
+"""Moves the probes from slice to slice, so that no rhythm of a program hides its large values."""
+
+
+class Garbage:
+    """The estimate for one store, from the version up to which it was swept."""
+
+    def __init__(self, store: View, clears: Clears, swept_to: Index) -> None:
+        self._store = store
+        self._clears = clears
+        self._position = changes_key(swept_to + 1)
+        self._offset = 0.0
+        self._steps: Iterator[None] | None = None
+        self._cleared_to: Index = 0
+        self._counted_to = swept_to
+        self.bytes = 0
+        """Keys and values, before compression."""
+        self.records = 0
+        """Change records that were counted."""
+
+    def count(self, low_watermark: Index) -> bool:
+        """Count one more slice; False if everything up to the watermark is counted."""
+        if self._steps is None:
+            if low_watermark <= self._counted_to:
+                return False
+            self._steps = self._count_to(low_watermark)
+        if next(self._steps, True):
+            self._steps = None
+        return True
+
+    def _count_to(self, low_watermark: Index) -> Iterator[None]:
+        for clear in self._clears.up_to(low_watermark):
+            if clear.version > self._cleared_to:
+                yield from self._count_cleared(clear)
+        self._cleared_to = low_watermark
+        while changes := self._next_changes(low_watermark):
+            self.records += len(changes)
+            self._offset = (self._offset + _GOLDEN_RATIO) % 1
+            probes = min(PROBES, len(changes))
+            weight = len(changes) / probes
+            for probe in range(probes):
+                self.bytes += int(weight * self._replaced_bytes(*changes[int((probe + self._offset) * weight)]))
+            yield None
+        self._counted_to = low_watermark
+
+    def _next_changes(self, low_watermark: Index) -> list[tuple[Index, bytes]]:
+        """Version and key of the next records, whose own rows are garbage too."""
+        changes: list[tuple[Index, bytes]] = []
+        for key, row in self._store.iterate(self._position, changes_key(low_watermark + 1)):
+            self._position = key + b"\0"
+            self.bytes += len(key) + len(row)
+            versions, keys, _ = read_changes(row)
+            changes += zip(versions, keys, strict=True)
+            if len(changes) >= SLICE_RECORDS:
+                break
+        return changes
+
+    def _replaced_bytes(self, version: Index, key: bytes) -> int:
+        """What a change has made garbage of: the value before it, and its own rows if it is a delete."""
+        prefix = history_prefix_of_current(key)
+        rows = self._store.iterate(prefix, prefix + pack_u64(version + 1), reverse=True)
+        size = 0
+        for row, value in islice(rows, 2):
+            if (history_version(row) == version) != (row[-1:] == KIND_SET):
+                size += _stored_bytes(row, value)
+        return size
+
+    def _count_cleared(self, clear: Clear) -> Iterator[None]:
+        for length in key_lengths(self._store, clear.begin[1:CURRENT_KEY_OFFSET]):
+            position, end = history_stretch(length, clear.begin, clear.end)
+            while position < end:
+                rows, position, limit = self._store.iterate(position, end), end, self.bytes + SLICE_BYTES
+                for count, (row, value) in enumerate(rows, 1):
+                    if history_version(row) < clear.version:
+                        self.bytes += _stored_bytes(row, value)
+                    if count == SLICE_RECORDS or self.bytes > limit:
+                        position = row + b"\0"
+                        break
+                del rows  # an iterator keeps the files of its moment
+                yield None
+
+
+def _stored_bytes(history_key: bytes, value: bytes) -> int:
+    """Of a version: its row in `history`, and the one that it had in `current`."""
+    copies = 2 if len(value) <= INLINE_VALUE_BYTES_MAX else 1
+    return 2 * len(history_key) + HISTORY_SUFFIX_BYTES + copies * len(value)

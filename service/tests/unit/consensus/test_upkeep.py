@@ -1,0 +1,193 @@
+"""When a store on RocksDB is swept and compacted: by garbage, by time, for lack of space, and on demand."""
+
+from __future__ import annotations
+
+import random
+import time
+
+import pytest
+
+from kvorum.consensus import upkeep
+from kvorum.consensus.settings import RetentionSettings
+from kvorum.consensus.upkeep import Upkeep
+from kvorum.core.entries import Entry, EntryKind
+from kvorum.core.maintenance import Maintenance
+from kvorum.core.operations import Mutation, MutationKind
+from kvorum.storage.rocksdict_engine import RocksdictEngine
+from tests.unit.statemachine.conftest import Store
+
+KEYS = 8000
+HOUR_S = 3600
+
+
+class Node(Store):
+    """A store of 16 MB that counts as large, whose watermark passes each write at once."""
+
+    def __init__(self, path, value_bytes=1000):
+        super().__init__(RocksdictEngine.open(path))
+        self.path, self.chance, self.now, self.flushes = path, random.Random(1), 0.0, 0
+        self.reopen()
+        self.one(self.RISE)
+        self.overwrite(range(KEYS), value_bytes)
+        self.upkeep.reclaim()
+        self.settle()
+
+    def reopen(self):
+        super().reopen()
+        self.upkeep = Upkeep(self.executor, RetentionSettings(), lambda: self.now, self.flush)
+
+    def restart(self):
+        self.engine.close()
+        self.engine = RocksdictEngine.open(self.path)
+        self.reopen()
+
+    def flush(self):
+        self.flushes += 1
+        self.engine.flush()
+        return True
+
+    def overwrite(self, numbers, size=1000):
+        self.write([self.set(b"k%05d" % number, self.chance.randbytes(size)) for number in numbers])
+
+    def write(self, mutations):
+        for first in range(0, len(mutations), 500):
+            assert self.code(self.commit(0, *mutations[first : first + 500])) is None
+        index = self.executor.applied_index
+        entry = Entry.create(index + 1, 1, EntryKind.MAINTENANCE, 1, Maintenance(index, 0, 9).encode())
+        self.executor.apply_group([entry])
+
+    def settle(self):
+        """Let upkeep do all that is due; returns how many sweeps that were."""
+        before, end, quiet = self.upkeep.sweeps_total, time.monotonic() + 50, 0
+        while quiet < 2:
+            assert time.monotonic() < end
+            self.now += upkeep.LOOK_S
+            self.upkeep.tick(self.now)
+            quiet = 0 if self.upkeep.working or self.upkeep.is_reclaiming else quiet + 1
+            if self.engine.files().compacting:
+                time.sleep(0.005)
+        return self.upkeep.sweeps_total - before
+
+    def rest(self, seconds):
+        self.engine._compactor._done_at -= seconds
+
+    def holds(self, value):
+        return any(value[100:164] in file.read_bytes() for file in self.path.glob("*.sst"))
+
+
+@pytest.fixture
+def node(tmp_path, monkeypatch):
+    monkeypatch.setattr(upkeep, "SMALL_BYTES", 1_000_000)
+    made = Node(tmp_path)
+    yield made
+    made.engine.close()
+
+
+def test_one_changing_value_has_nothing_rewritten_for_hours_and_is_erased_within_a_day(node):
+    """Afterwards a store without garbage is left alone."""
+    value = node.executor.get(b"", b"k00007")
+    compacted = node.engine.statistics().compacted_bytes
+    for _ in range(23):
+        node.overwrite([7])
+        node.rest(HOUR_S)
+        assert node.settle() == 0
+    assert node.engine.statistics().compacted_bytes == compacted
+    assert node.holds(value)
+
+    node.rest(HOUR_S)
+
+    assert node.settle() == 1
+    assert not node.holds(value)
+    node.rest(100 * HOUR_S)
+    assert node.settle() == 0
+
+
+def test_small_store_is_erased_once_per_retention(node, monkeypatch):
+    monkeypatch.setattr(upkeep, "SMALL_BYTES", 64_000_000)
+    value = node.executor.get(b"", b"k00007")
+    node.write([node.delete(b"k00007")])
+    assert node.settle() == 0
+    node.rest(300)
+
+    assert node.settle() == 1
+    assert not node.holds(value)
+
+
+def test_new_keys_are_no_garbage(node):
+    for first in range(KEYS, 3 * KEYS, 2000):
+        node.overwrite(range(first, first + 2000))
+        assert node.settle() == 0
+    assert node.upkeep.garbage_bytes < 0.03 * node.engine.files().bytes
+
+
+def test_overwrites_keep_the_store_within_its_bound_and_cost_by_what_was_written(node):
+    """Also in processes that each live for a fraction of a round."""
+    compact, largest, sweeps = node.engine.files().bytes, 0, 0
+    for _ in range(30):
+        node.overwrite(node.chance.sample(range(KEYS), 400))
+        node.restart()
+        largest = max(largest, node.engine.files().bytes)
+        sweeps += node.settle()
+
+    assert largest <= 1.5 * compact
+    assert 3 <= sweeps <= 6  # one and a half times the store was written
+
+
+@pytest.mark.parametrize("how", ["deletes", "clear", "a few large values"])
+def test_space_of_what_was_deleted_comes_back_at_once(node, how):
+    if how == "a few large values":
+        node.overwrite(range(5), 4_000_000)
+        node.settle()
+    node.engine.flush()
+    full = node.engine.files().bytes
+    if how == "clear":
+        node.write([Mutation(MutationKind.CLEAR_RANGE, b"", b"k", b"k05000")])
+    else:
+        node.write([node.delete(b"k%05d" % number) for number in range(5000 if how == "deletes" else 5)])
+
+    assert node.settle() == 1
+    assert node.engine.files().bytes < 0.5 * full
+    assert node.upkeep.garbage_bytes == 0
+
+
+def test_estimate_of_garbage_is_what_a_compaction_frees(node):
+    """For values that compress, too."""
+    node.write([node.set(b"k%05d" % number, node.chance.randbytes(250) + bytes(750)) for number in range(KEYS)])
+    node.settle()
+    node.write([node.delete(b"k%05d" % number) for number in range(0, KEYS, 7)])
+    node.engine.flush()
+    assert node.settle() == 0
+    before, estimate = node.engine.files().bytes, node.upkeep.garbage_bytes
+
+    node.upkeep.reclaim()
+    node.settle()
+
+    assert estimate == pytest.approx(before - node.engine.files().bytes, rel=0.25)
+
+
+def test_less_garbage_is_enough_when_room_is_short_and_any_at_the_quota(node):
+    node.overwrite(range(800))
+    assert node.settle() == 0
+    node.upkeep.room_bytes = 2_000_000
+    assert node.settle() == 1
+
+    node.overwrite([7])
+    node.rest(1)
+    assert node.settle() == 0
+    node.upkeep.urgent = True
+    assert node.settle() == 1
+
+
+def test_many_clears_do_not_wait_for_a_day(node, monkeypatch):
+    """Reads of the past look through them. Each is flushed at once."""
+    monkeypatch.setattr(upkeep, "CLEARS_MAX", 3)
+    swept = []
+    for _ in range(3):
+        node.write([node.set(b"c%04d" % number, b"") for number in range(1100)])
+        flushes = node.flushes
+        node.write([Mutation(MutationKind.CLEAR_RANGE, b"", b"c", b"d")])
+        swept.append(node.settle())
+        assert node.flushes > flushes
+
+    assert swept == [0, 0, 1]
+    assert node.executor.sweeper.clears_due == 0
