@@ -272,7 +272,7 @@ class Standing:
         if self.log_hangs:
             why = "the disk of this node does not answer; use another node"
         if not self.has_space and not self.has_peers:
-            return Refusal(ErrorCode.UNAVAILABLE, "the disk is full; free space")
+            return Refusal(ErrorCode.UNAVAILABLE, "the disk of this node is full; free space")
         if not self.has_space:
             why = "the disk of this node is full; free space or use another node"
         if hint is None:

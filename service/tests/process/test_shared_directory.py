@@ -510,7 +510,7 @@ def test_reads_go_on_while_the_disk_is_full(tmp_path):
         assert db.count() == 2
         assert db.run(lambda tr: (tr.get("k"), tr.items())) == (1, [("k", 1), ("long", 2)])
         assert run("import kvorum, sys; print(kvorum.connect(sys.argv[1]).get('k'))", url) == ["1"]
-        with pytest.raises(kvorum.KvorumError, match="the disk is full; free space"):
+        with pytest.raises(kvorum.KvorumError, match="the disk of this node is full; free space"):
             hasty.set("refused", 1)
         space(True)
         db.set("short", 3, ttl=60)
