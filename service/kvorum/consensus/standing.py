@@ -157,7 +157,9 @@ class Standing:
     def only_reads(self) -> bool:
         """A cluster of one that would serve but for its full disk: nobody else can have written anything newer."""
         machine = self.machine
-        if self.has_peers or machine is None or not self._silenced_by or not self._silenced_by <= SPACE:
+        if self.has_peers or machine is None or self.has_space:
+            return False
+        if self._silenced_by - SPACE - {Silence.SYNC_HANGS}:  # a log that waits for space also seems to hang
             return False
         return machine.role == Role.LEADER and machine.may_serve and self._state.applied_index >= machine.term_start
 

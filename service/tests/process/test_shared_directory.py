@@ -507,11 +507,14 @@ def test_reads_go_on_while_the_disk_is_full(tmp_path):
             until(lambda: node._node.consensus.standing.has_space == enough)
 
         space(False)
+        node._soon(lambda: node._node.consensus.standing.fall_silent(Silence.SYNC_HANGS))  # as a full log soon does
+        until(lambda: node._node.consensus.standing.log_hangs)
         assert db.count() == 2
         assert db.run(lambda tr: (tr.get("k"), tr.items())) == (1, [("k", 1), ("long", 2)])
         assert run("import kvorum, sys; print(kvorum.connect(sys.argv[1]).get('k'))", url) == ["1"]
         with pytest.raises(kvorum.KvorumError, match="the disk of this node is full; free space"):
             hasty.set("refused", 1)
+        node._soon(lambda: node._node.consensus.standing.end_silence(Silence.SYNC_HANGS))
         space(True)
         db.set("short", 3, ttl=60)
         space(False)
