@@ -657,6 +657,7 @@ def test_client_on_another_event_loop_works_as_well(make_node):
 
 async def test_call_that_waits_for_the_dials_of_others_does_not_speak_of_full_connections():
     """There are none: the node does not answer."""
+
     async def silent(*_):
         await asyncio.Event().wait()
 

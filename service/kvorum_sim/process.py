@@ -301,10 +301,9 @@ class Process:
         self.executor = _WatchedExecutor(disk.engine, self, witness)
         self.log = SimulatedLog.boot(disk.log, self.loop, lambda error: witness.failed(self, error), disk.installed)
         disk.installed = None
-        self.staging = MemoryStaging(disk.engine)
         self.links = network.links(node_id, [member.node_id for member in listed.members.members])
         self._watch_links(witness)
-        self.scheduler = Scheduler(self.clock, self.loop.call_soon)
+        self.staging, self.scheduler = MemoryStaging(disk.engine), Scheduler(self.clock, self.loop.call_soon)
         self.consensus, self.cluster, self.routing = connect_rooms(
             ConsensusSettings(
                 node_id=node_id,

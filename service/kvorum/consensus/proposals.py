@@ -145,7 +145,6 @@ class Proposals:
         self._call_soon = dependencies.loop.call_soon
         self._flush_booked = False
         self._grouping = Grouping(dependencies.loop, dependencies.clock, self.flush)
-        self._spacing = self._grouping.spacing
         self._prefix = tag_prefix
         self._leader_wait_s = settings.leader_wait_s
         self._outstanding_max = settings.outstanding_max
@@ -209,7 +208,7 @@ class Proposals:
         payload = self._prefix + _SEQUENCE.pack(sequence) + body
         self._queue.append(_Proposal(sequence, payload, pending, received, deadline))
         self._queue_bytes += len(payload)
-        if not self._flush_booked and not (self._spacing.timer and len(self._queue) < GROUP_FROM):
+        if not self._flush_booked and not (self._grouping.spacing.timer and len(self._queue) < GROUP_FROM):
             self._flush_booked = True
             self._call_soon(self.flush)
 

@@ -480,6 +480,7 @@ def test_own_is_true_or_false_and_for_shared_directories(url):
 
 def test_lock_on_a_directory_is_revoked_by_command(tmp_path):
     """The commands make no database where there is none."""
+
     def lease(*words):
         command = [sys.executable, "-m", "kvorum", "lease", *words, "--url", f"file:{tmp_path}"]
         ended = subprocess.run(command, capture_output=True, text=True, timeout=180, check=False)

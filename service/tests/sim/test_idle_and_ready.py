@@ -27,6 +27,7 @@ def is_ready(process):
 
 @pytest.mark.parametrize("seed", range(3))
 def test_idle_nodes_tick_once_per_heartbeat_and_keep_their_leader(seed):
+    """No heartbeat is missed for it."""
     world = World(seed)
 
     async def story():

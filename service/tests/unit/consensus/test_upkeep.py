@@ -103,6 +103,7 @@ def test_one_changing_value_has_nothing_rewritten_for_hours_and_is_erased_within
 
 
 def test_small_store_is_erased_once_per_retention(node, monkeypatch):
+    """That costs next to nothing."""
     monkeypatch.setattr(upkeep, "SMALL_BYTES", 64_000_000)
     value = node.executor.get(b"", b"k00007")
     node.write([node.delete(b"k00007")])
@@ -114,6 +115,7 @@ def test_small_store_is_erased_once_per_retention(node, monkeypatch):
 
 
 def test_new_keys_are_no_garbage(node):
+    """A bulk load is not rewritten."""
     for first in range(KEYS, 3 * KEYS, 2000):
         node.overwrite(range(first, first + 2000))
         assert node.settle() == 0
@@ -135,6 +137,7 @@ def test_overwrites_keep_the_store_within_its_bound_and_cost_by_what_was_written
 
 @pytest.mark.parametrize("how", ["deletes", "clear", "a few large values"])
 def test_space_of_what_was_deleted_comes_back_at_once(node, how):
+    """If it is a good share of the store, however few changes that were."""
     if how == "a few large values":
         node.overwrite(range(5), 4_000_000)
         node.settle()
@@ -166,6 +169,7 @@ def test_estimate_of_garbage_is_what_a_compaction_frees(node):
 
 
 def test_less_garbage_is_enough_when_room_is_short_and_any_at_the_quota(node):
+    """Garbage must not be what stops writes."""
     node.overwrite(range(800))
     assert node.settle() == 0
     node.upkeep.room_bytes = 2_000_000
