@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import _thread
 import inspect
+import sys
 from typing import TYPE_CHECKING, Generic, TypeVar
 
 if TYPE_CHECKING:
@@ -63,5 +64,11 @@ class Outcome(Generic[T]):
 def sheltered(work: Callable[[], T]) -> T:
     """Run a function that takes locks or imports modules in a new thread, where no handler can interrupt it."""
     outcome: Outcome[T] = Outcome()
-    _thread.start_new_thread(outcome.settle, (work,))  # `threading` takes locks of its own
+    if sys.is_finalizing():  # no other thread runs any more
+        return work()
+    try:
+        _thread.start_new_thread(outcome.settle, (work,))  # `threading` takes locks of its own
+    except RuntimeError as error:  # Python 3.12 starts none in an exit handler
+        pass_on(error)
+        outcome.settle(work)
     return outcome.wait()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import sys
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from kvorum_client.database.aio import AsyncDatabase, connect_async
@@ -94,6 +95,8 @@ class Database:
 
     def close(self) -> None:
         """Close all connections; also those of the database of which this is a part."""
+        if sys.is_finalizing():  # the threads have ended, and the connections end with the process
+            return
         thread = self._thread
         if thread.is_current or is_thread_of_node():  # a finalizer, which holds up what it would wait for
             asyncio.run_coroutine_threadsafe(self.db.close(), thread.loop)

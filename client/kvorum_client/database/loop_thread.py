@@ -8,6 +8,7 @@ import functools
 import os
 import select
 import selectors
+import sys
 import threading
 from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar
 
@@ -23,6 +24,7 @@ T = TypeVar("T")
 WAITS_FOR_ITSELF: Final = (
     "this would wait for itself: inside a coroutine, use connect_async; in a finalizer, make only simple calls"
 )
+HAS_ENDED: Final = "the program has ended, and the client's thread with it: make this call earlier, as with atexit"
 
 
 class _Loop(asyncio.SelectorEventLoop):
@@ -81,6 +83,8 @@ class LoopThread:
     spare: inline.Host | None = None
 
     def __init__(self) -> None:
+        if sys.is_finalizing():
+            raise RuntimeError(HAS_ENDED)
         self.process = os.getpid()
         self._beside_gevent = beside_gevent.is_patched()
         self.selector: selectors.BaseSelector | None = None
@@ -113,9 +117,9 @@ class LoopThread:
             work.close()
             msg = "this watch, transaction or iteration belongs to another process: begin a new one after the fork"
             raise RuntimeError(msg)
-        if self.is_current:
+        if self.is_current or sys.is_finalizing():
             work.close()
-            raise RuntimeError(WAITS_FOR_ITSELF)
+            raise RuntimeError(WAITS_FOR_ITSELF if self.is_current else HAS_ENDED)
         if self._beside_gevent:
             return beside_gevent.wait_for(self.loop, work)
         errand = _Errand(work)

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import gc
+import subprocess
 import sys
 import threading
 from concurrent.futures import Future
@@ -283,3 +284,31 @@ def test_finalizer_in_the_thread_of_the_node_does_not_wait_for_it():
         assert next(changes).value == 1
         collected_on(node._loop, db.close)
         node._ended.result(60)
+
+
+AT_THE_END = """
+import os, sys, kvorum
+
+class Owner:
+    def __init__(self):
+        self.db = kvorum.connect("memory:")
+        self.calls = [self.db.count, self.db.lock("job").acquire, self.db.close]
+        self.write = os.write
+
+    def __del__(self):
+        for call in self.calls:
+            try:
+                self.write(1, b"%r " % call())
+            except RuntimeError:
+                self.write(1, b"refused ")
+
+owner = Owner()
+if os.fork():
+    sys.exit(os.wait()[1])
+"""
+
+
+def test_finalizer_of_a_global_does_not_keep_the_program_from_ending():
+    """Python has stopped the client's thread by then; a forked child has never had one."""
+    ended = subprocess.run([sys.executable, "-c", AT_THE_END], capture_output=True, timeout=60, check=True)
+    assert ended.stdout.split() == [b"refused", b"refused", b"None"] * 2
