@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from kvorum_client.errors import KvorumError, QuotaExceededError
 from kvorum_client.inline import here
+from kvorum_client.interrupts import is_interrupt
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -15,7 +16,7 @@ if TYPE_CHECKING:
 
 def outlasted(problem: KvorumError) -> bool:
     """Whether to try again later: an outage ends, and the quota lifts, without a restart of the program."""
-    return problem.transient or isinstance(problem, QuotaExceededError)
+    return (problem.transient or isinstance(problem, QuotaExceededError)) and not is_interrupt(problem)
 
 
 def watch_task() -> Callable[[], bool]:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.database import leases
 from kvorum_client.database.renewal import PAUSE_S, KeptLease, the_loop
-from kvorum_client.errors import ConflictError, HistoryGoneError, KvorumError, LeaseNotFoundError
+from kvorum_client.errors import ConflictError, HistoryGoneError, KvorumError, LeaseNotFoundError, ReadTimeoutError
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.bridge import monotonic, on_loop, sleep
 from kvorum_client.recipes.stop import outlasted
@@ -96,7 +96,7 @@ class Taker:
     async def take(self, wait_s: float | None) -> jobs.Job | None:
         """The next job; None after that time, or once it is stopped. Until then, or for `work`, it outlasts outages."""
         end = math.inf if wait_s is None else monotonic() + wait_s
-        warned = False
+        warned = reached = False
         while not self._stop.is_set:
             try:
                 if (job := await self._next()) is not None or monotonic() >= end:
@@ -110,13 +110,19 @@ class Taker:
             except LeaseNotFoundError:
                 await on_loop(self._end_lease())
             except KvorumError as problem:
-                if not outlasted(problem) or (monotonic() >= end and not self._for_work):
+                reached |= self._has_reached_a_node(problem)
+                if not outlasted(problem) or (monotonic() >= end and not (self._for_work and reached)):
                     raise
                 if not warned:
                     warned = True  # else a wrong URL would look like an empty queue
                     log.warning("a worker waits for the cluster: %s", problem)
                 await sleep(PAUSE_S)
         return None
+
+    def _has_reached_a_node(self, problem: KvorumError) -> bool:
+        """If none has ever answered or taken a request, the URL is more likely wrong than the cluster down."""
+        has_answered = self._client._caller.nodes.cluster_version is not None  # noqa: SLF001 - of this package
+        return has_answered or not problem.outcome_known or isinstance(problem, ReadTimeoutError)
 
     async def _next(self) -> jobs.Job | None:
         if monotonic() > self._claimed_at + AHEAD_S:  # before the timer does, if the process was paused

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from kvorum_client.database.renewal import PAUSE_S
 from kvorum_client.errors import KvorumError
+from kvorum_client.interrupts import is_interrupt
 from kvorum_client.recipes.bridge import monotonic, on_loop
 from kvorum_client.recipes.jobs import BLOCKED, LAPSED, JobLostError
 from kvorum_client.recipes.stop import outlasted, watch_task
@@ -46,8 +47,8 @@ class Worker:
         try:
             while (job := await self._taker.take(idle_s)) is not None:
                 finished += await self._handle(job, handler)
-        except (SystemExit, BaseExceptionGroup):
-            died = self._in_handler  # else a job that calls sys.exit would end workers for ever
+        except BaseException as problem:
+            died = self._in_handler and _may_be_the_jobs(problem)  # else that job would end workers for ever
             raise
         finally:
             await on_loop(self._taker.close(died=died))
@@ -117,7 +118,9 @@ class Worker:
         try:
             await self._db.run(partial(self._attempt, handler, job, claim))
         except BaseException as problem:  # whatever a handler raises fails its job
-            if _ends_worker(problem, is_cancelled) or not (self._in_handler or isinstance(problem, Exception)):
+            if _ends_worker(problem, is_cancelled):
+                raise
+            if not self._in_handler and (is_interrupt(problem) or not isinstance(problem, Exception)):
                 raise
             raised, self._in_handler = self._in_handler, False
             if raised or not (isinstance(problem, JobLostError) or _is_trouble(problem)):
@@ -160,7 +163,14 @@ def _ends_worker(problem: BaseException, is_cancelled: Callable[[], bool]) -> bo
     if type(problem).__name__ == "GreenletExit":  # that of `kill` comes out of gevent, where the handler waited
         modules = [frame.f_globals.get("__name__", "") for frame, _ in traceback.walk_tb(problem.__traceback__)]
         return any(name.startswith("gevent.") for name in modules[-1:])
-    return isinstance(problem, KeyboardInterrupt | SystemExit)
+    is_signalled = is_interrupt(problem) and not isinstance(problem, Exception)
+    return is_signalled or isinstance(problem, KeyboardInterrupt | SystemExit)
+
+
+def _may_be_the_jobs(ending: BaseException) -> bool:
+    """Whether a handler may have brought about the end of its worker, as with sys.exit or an alarm."""
+    is_signalled = is_interrupt(ending) and not isinstance(ending, KeyboardInterrupt)
+    return is_signalled or isinstance(ending, SystemExit | BaseExceptionGroup)
 
 
 def _is_trouble(problem: BaseException) -> bool:

@@ -4,6 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
+import signal
+import socket
+from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
@@ -63,6 +66,67 @@ def test_exit_in_a_handler_costs_an_attempt(queue, ending):
         with pytest.raises(type(ending)):
             queue.work(handler, idle=0)
     assert queue.stats()[:4] == (0, 0, 0, 1)
+
+
+@pytest.fixture
+def interrupt():
+    """Gives a function that has a signal handler raise an exception."""
+    before = signal.getsignal(signal.SIGUSR1)
+
+    def send(problem):
+        def handler(number, frame):
+            raise problem
+
+        signal.signal(signal.SIGUSR1, handler)
+        signal.raise_signal(signal.SIGUSR1)
+
+    yield send
+    signal.signal(signal.SIGUSR1, before)
+
+
+@pytest.mark.parametrize(("ending", "attempt"), [(Odd, 2), (KeyboardInterrupt, 1)])
+def test_signal_ends_a_worker_inside_its_handler(queue, interrupt, ending, attempt):
+    """An ordinary exception fails the job instead, as that of an alarm should."""
+    queue.put(1)
+    assert queue.work(lambda tr, job: interrupt(TimeoutError()), idle=0) == 0
+    queue.put(2)
+    with pytest.raises(ending):
+        queue.work(lambda tr, job: interrupt(ending()), idle=0)
+    assert (queue.take(0).attempt, queue.stats().dead) == (attempt, 1)
+
+
+@pytest.mark.parametrize("step", ["finish", "tend"])
+@pytest.mark.parametrize("ending", [RuntimeError, kvorum.UnavailableError])
+def test_signal_ends_a_worker_outside_its_handler(interrupt, monkeypatch, step, ending):
+    """Its exception passes neither for the job's failure nor for an outage."""
+    real, alarms = getattr(jobs.Jobs, step), [ending("time to go")]
+
+    def interrupted(*arguments, **options):
+        if alarms:
+            interrupt(alarms.pop())
+        return real(*arguments, **options)
+
+    monkeypatch.setattr(jobs.Jobs, step, interrupted)
+    with kvorum.connect("memory:") as db, kvorum.Queue(db, "orders") as queue:
+        queue.put(1)
+        with pytest.raises(ending, match="time to go"):
+            queue.work(lambda tr, job: None, idle=0)
+        assert queue.take(0).attempt == 1
+
+
+def test_worker_with_idle_waits_only_for_a_node_that_it_has_reached(caplog):
+    """A script with a wrong URL ends; one that begins while its node hangs does not."""
+    with socket.socket() as unserved:
+        unserved.bind(("127.0.0.1", 0))
+        url = f"kvorum://127.0.0.1:{unserved.getsockname()[1]}?timeout=0.2"
+        with kvorum.connect(url) as db, pytest.raises(kvorum.UnavailableError):
+            kvorum.Queue(db, "orders").work(lambda tr, job: None, idle=0)
+        unserved.listen()
+        with kvorum.connect(url) as db, ThreadPoolExecutor() as pool, kvorum.Queue(db, "orders") as queue:
+            working = pool.submit(queue.work, lambda tr, job: None, idle=0)
+            while "waits for the cluster" not in caplog.text and not working.done():
+                wait([working], 0.01)
+        assert working.result() == 0
 
 
 @pytest.mark.parametrize("job_timeout", [None, 30])
@@ -138,7 +202,7 @@ async def test_job_that_meets_an_outage_runs_once(site, when):
             await tr.get("k")
         await count(tr, job)
 
-    await queue.put(1)
+    await other.put(1)
     working = asyncio.create_task(queue.work(handler, idle=1))
     await site.until(lambda: runs)
     waiting = asyncio.create_task(other.work(handler, idle=1))
