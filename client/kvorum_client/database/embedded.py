@@ -31,7 +31,11 @@ ENDPOINT = "embedded:1"
 
 def is_thread_of_node() -> bool:
     """Whether an embedded node needs the calling thread; a program's code gets there only as a finalizer."""
-    return threading.current_thread().name in {"kvorum", "kvorum-log", "kvorum standby"}
+    thread = threading.current_thread()
+    if thread.name not in {"kvorum", "kvorum-log", "kvorum standby"}:
+        return False
+    runs = getattr(thread, "_target", None)  # a program may give a thread of its own such a name
+    return str(getattr(runs, "__module__", "")).startswith("kvorum.")
 
 
 class EmbeddedNode(Protocol):

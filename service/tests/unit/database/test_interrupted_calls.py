@@ -286,6 +286,16 @@ def test_finalizer_in_the_thread_of_the_node_does_not_wait_for_it():
         node._ended.result(60)
 
 
+def test_thread_of_a_program_may_be_named_like_that_of_the_node():
+    """Its calls do not pass for those of a finalizer."""
+    with kvorum.connect("memory:") as db:
+        counts = []
+        thread = threading.Thread(target=lambda: counts.append(db.increment("n")), name="kvorum")
+        thread.start()
+        thread.join()
+        assert counts == [1]
+
+
 AT_THE_END = """
 import os, sys, kvorum
 
