@@ -85,6 +85,7 @@ class Peers:
         """Endpoints of members that were just removed, and until when they are still dialled."""
         self._dialled: dict[NodeId, str] = {}
         self._reported_at = float("-inf")
+        self._has_backlog = False
 
     # --- core.ports.PeerHandler ---
 
@@ -282,7 +283,8 @@ class Peers:
         self.promises.tick()
         in_haste = standing.leader is None or self.leaving
         interval_s = HASTY_REPORT_S if in_haste else consensus.settings.health_check_interval_s
-        if now - self._reported_at >= interval_s:
+        had_backlog, self._has_backlog = self._has_backlog, consensus.status.has_backlog()
+        if now - self._reported_at >= interval_s or had_backlog != self._has_backlog:
             self.tell_all()
         self._birth.consider()
         self._dial(now)

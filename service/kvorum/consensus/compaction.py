@@ -73,8 +73,8 @@ class LogCutter:
         self.cut_total = 0
         self.room_bytes = 0.0
         """By how much the node's files may still grow."""
-        self.segment_ended_at = -inf
-        """When `forget` has last begun a new segment."""
+        self._segment_ended_at = -inf
+        self._erased_to: Index = 0
 
     def cut(self) -> Index:
         """Cut by the rules of the settings; returns the base of the log."""
@@ -92,15 +92,20 @@ class LogCutter:
         if standing.machine is None or not standing.is_participating:
             return
         # No write follows the last commit, so a segment need not stay for what does.
-        bound = standing.applied_index if low_watermark >= last_commit_version else low_watermark
+        erases = self._log.statistics()["first_index"] <= self._erased_to
+        bound = standing.applied_index if erases or low_watermark >= last_commit_version else low_watermark
         for member in standing.members.members:
             if member.node_id != standing.node_id:
                 bound = min(bound, reports[member.node_id].applied_index if member.node_id in reports else 0)
         if self._snapshots.needed_index is None:
-            if now - self.segment_ended_at >= pause_s and self._log.end_segment(min(bound, low_watermark)):
-                self.segment_ended_at = now
+            if now - self._segment_ended_at >= pause_s and self._log.end_segment(min(bound, low_watermark)):
+                self._segment_ended_at = now
             # Also if the base stays: its segment may have ended since.
             self._log.drop_before(self._cut_to(min(bound, self._applier.durable_index)) + 1)
+
+    def erase(self, low_watermark: Index) -> None:
+        """On demand: have `forget` drop the entries up to here at once, with the newer ones that share their files."""
+        self._erased_to, self._segment_ended_at = low_watermark, -inf
 
     def cut_all(self) -> Index:
         """On demand: up to the durable index, whoever lags; returns the base of the log."""

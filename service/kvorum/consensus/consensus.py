@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 from dataclasses import replace
 from functools import partial
-from math import inf
 from typing import TYPE_CHECKING, Final, cast
 
 from kvorum.consensus import frames
@@ -315,7 +314,7 @@ class Consensus:
     def reclaim(self) -> None:
         """On demand: have what is past retention leave store and log now; `Upkeep.is_reclaiming` tells the end."""
         self.upkeep.reclaim()
-        self.cutter.segment_ended_at = self._forget_at = -inf
+        self.cutter.erase(self._store.low_watermark)
 
     def compact_log(self) -> tuple[Index, Index]:
         """On demand: drop every entry that the store holds durably; the base of the log before and after."""

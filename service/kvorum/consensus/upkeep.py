@@ -107,8 +107,11 @@ class Upkeep:
 
     def finish(self, seconds: float) -> None:
         """Sweep what is due without a pause, up to a time: a node that lives for moments has no other chance."""
+        state, end = self._state, self._clock() + seconds
+        while not state.sweeper.active and self._clock() < end and state.sweeper.garbage.count(state.low_watermark):
+            pass
         self._start_if_due()
-        self._sweep_for(seconds)
+        self._sweep_for(end - self._clock())
 
     def reclaim(self) -> None:
         """Sweep and compact now, whatever that frees."""
@@ -141,6 +144,7 @@ class Upkeep:
         files = self.files()
         if not files.compacting and (self._asked or self._is_worth_it(files)):
             self._asked, self._swept_share = False, sweeper.garbage_share()
+            self._flush_due = True  # else a crash could leave the compaction due, and lose all of its sweep
             self.sweeps_total += 1
             sweeper.start()
 
@@ -157,7 +161,7 @@ class Upkeep:
     def _sweep_for(self, seconds: float) -> bool:
         """Returns whether the sweep goes on."""
         sweeper, end = self._state.sweeper, self._clock() + seconds
-        # A full disk ends the sweep; the flush then meets it too, and has this node wait for space.
+        # A full disk halts the sweep; the flush then meets it too, and has this node wait for space.
         with contextlib.suppress(OutOfSpaceError):
             while sweeper.step():
                 if self._clock() >= end:

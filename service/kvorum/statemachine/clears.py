@@ -64,6 +64,10 @@ class Clear(NamedTuple):
     begin: bytes
     end: bytes
 
+    def covers(self, other: Clear) -> bool:
+        """Whether its range holds that of another one."""
+        return self.begin <= other.begin and other.end <= self.end
+
     def row(self, part: int) -> tuple[bytes, bytes]:
         """Its row in the store; ``part`` counts those of one commit."""
         key = CLEAR_PREFIX + pack_u64(self.version) + pack_u32(part)

@@ -3,16 +3,21 @@ Estimates how many bytes a sweep would free, without the work of one.
 
 Writes are blind, so nobody knows what they have replaced. This reads each change record that the watermark has passed,
 and looks up the replaced row for a few of them, which stand for the others. Cleared ranges are walked.
+A row of the store carries the count over to the next process.
 """
 
 from __future__ import annotations
 
+import contextlib
+import struct
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
+from kvorum.core.errors import OutOfSpaceError, WriteStalledError
 from kvorum.statemachine.clears import history_stretch, key_lengths
 from kvorum.statemachine.layout import (
     CURRENT_KEY_OFFSET,
+    GARBAGE_KEY,
     HISTORY_SUFFIX_BYTES,
     INLINE_VALUE_BYTES_MAX,
     KIND_SET,
@@ -27,7 +32,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from kvorum.core.ids import Index
-    from kvorum.core.ports import View
+    from kvorum.core.ports import StorageEngine
     from kvorum.statemachine.clears import Clear, Clears
 
 SLICE_RECORDS: Final = 400
@@ -42,11 +47,14 @@ PROBES: Final = 8
 _GOLDEN_RATIO: Final = (5**0.5 - 1) / 2
 """Moves the probes from slice to slice, so that no rhythm of a program hides its large values."""
 
+_COUNT: Final = struct.Struct(">QQQ")
+"""Bytes, records, and the version up to which clears are counted; the key of the next changes row follows."""
+
 
 class Garbage:
     """The estimate for one store, from the version up to which it was swept."""
 
-    def __init__(self, store: View, clears: Clears, swept_to: Index) -> None:
+    def __init__(self, store: StorageEngine, clears: Clears, swept_to: Index) -> None:
         self._store = store
         self._clears = clears
         self._position = changes_key(swept_to + 1)
@@ -58,6 +66,9 @@ class Garbage:
         """Keys and values, before compression."""
         self.records = 0
         """Change records that were counted."""
+        if (row := store.get(GARBAGE_KEY)) is not None:
+            self.bytes, self.records, self._cleared_to = _COUNT.unpack_from(row)
+            self._position = max(self._position, row[_COUNT.size :])
 
     def count(self, low_watermark: Index) -> bool:
         """Count one more slice; False if everything up to the watermark is counted."""
@@ -81,8 +92,15 @@ class Garbage:
             weight = len(changes) / probes
             for probe in range(probes):
                 self.bytes += int(weight * self._replaced_bytes(*changes[int((probe + self._offset) * weight)]))
+            self._save()
             yield None
         self._counted_to = low_watermark
+
+    def _save(self) -> None:
+        batch = self._store.batch()
+        batch.put(GARBAGE_KEY, _COUNT.pack(self.bytes, self.records, self._cleared_to) + self._position)
+        with contextlib.suppress(WriteStalledError, OutOfSpaceError):  # the next process counts a little more
+            self._store.write(batch)
 
     def _next_changes(self, low_watermark: Index) -> list[tuple[Index, bytes]]:
         """Version and key of the next records, whose own rows are garbage too."""
@@ -107,12 +125,14 @@ class Garbage:
         return size
 
     def _count_cleared(self, clear: Clear) -> Iterator[None]:
+        earlier = self._clears.up_to(clear.version - 1)
+        counted_to = max((each.version for each in earlier if each.covers(clear)), default=0)
         for length in key_lengths(self._store, clear.begin[1:CURRENT_KEY_OFFSET]):
             position, end = history_stretch(length, clear.begin, clear.end)
             while position < end:
                 rows, position, limit = self._store.iterate(position, end), end, self.bytes + SLICE_BYTES
                 for count, (row, value) in enumerate(rows, 1):
-                    if history_version(row) < clear.version:
+                    if counted_to <= history_version(row) < clear.version:
                         self.bytes += _stored_bytes(row, value)
                     if count == SLICE_RECORDS or self.bytes > limit:
                         position = row + b"\0"

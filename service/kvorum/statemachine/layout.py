@@ -1,7 +1,7 @@
 """
 The rows of the store, byte by byte; docs/formats/store.md is the same in prose.
 
-Writes are blind (DESIGN.md): a write puts its value into `current` and into `history` and reads nothing. Four
+Writes are blind (DESIGN.md): a write puts its value into `current` and into `history` and reads nothing. Five
 key spaces, told apart by the first byte::
 
     00  meta      00 "format"                                 -> format version u8
@@ -18,6 +18,7 @@ key spaces, told apart by the first byte::
     02  history   02 family id u32, key length u32, key,
                      version u64, kind u8                     -> value (empty for a delete)
     03  changes   03 version u64, part u32                    -> records of one applied group, see `change_record`
+    04  local     04 "garbage", 04 "sweep"                    -> progress of `garbage` and `sweep` on this node
 
 All integers are big-endian. Flag and version of a `current` row are together the eight bytes of the version, because a
 version is below 2**56: so an inline row begins with the very bytes that the log record holds as its index.
@@ -59,6 +60,9 @@ CURRENT: Final = b"\x01"
 HISTORY: Final = b"\x02"
 CHANGES: Final = b"\x03"
 CHANGES_END: Final = b"\x04"
+GARBAGE_KEY: Final = CHANGES_END + b"garbage"
+SWEEP_KEY: Final = CHANGES_END + b"sweep"
+"""How far this node has counted garbage, and its sweep under way. They are in neither hash nor snapshot."""
 
 ORIGIN_KEY: Final = META + b"\x00origin"
 """It sorts first, so that a backup can be named after its first chunk of rows."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from bisect import bisect_left
+from bisect import bisect_left, insort
 from itertools import islice
 from typing import TYPE_CHECKING
 
@@ -42,8 +42,12 @@ class StagedRows:
     def iterate(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
         """Rows with begin <= key < end, ascending. While it runs, only rows that it has given may change."""
         changed, order = self._changed, self._order
-        if len(order) < len(changed):
-            order += islice(reversed(changed), len(changed) - len(order))
+        latest = list(islice(reversed(changed), len(changed) - len(order)))
+        if len(latest) * 16 < len(order):  # a sort would look at them all
+            for key in latest:
+                insort(order, key)
+        else:
+            order += latest
             order.sort()
         at, stop = bisect_left(order, begin), bisect_left(order, end)
         for key, stored in self._view.iterate(begin, end):

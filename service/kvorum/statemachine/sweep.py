@@ -7,7 +7,7 @@ dropped otherwise, because a later blind overwrite relies on finding it there. C
 Reads below the watermark are refused by rule, so nobody ever looks for what is gone.
 
 A sweep looks up the keys that those changes name, or walks over all keys if that is cheaper. A compaction follows it.
-`consensus.upkeep` decides when one begins.
+`consensus.upkeep` decides when one begins; a row of the store lets the next process go on with it.
 
 What a clear of a range has hidden (`clears`) is garbage as soon as the clear is at or below the watermark. Another pass
 removes it, which looks at that range alone.
@@ -24,10 +24,12 @@ from kvorum.statemachine.layout import (
     CHANGES,
     CHANGES_END,
     CURRENT_KEY_OFFSET,
+    GARBAGE_KEY,
     HISTORY,
     HISTORY_SUFFIX_BYTES,
     KIND_DELETE,
     ROW_HEAD_BYTES,
+    SWEEP_KEY,
     TOMBSTONE,
     changes_key,
     current_key_of_history,
@@ -38,7 +40,7 @@ from kvorum.statemachine.layout import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Callable, Iterator, Sequence
 
     from kvorum.core.ids import Index
     from kvorum.core.ports import StorageEngine, WriteBatch
@@ -56,9 +58,6 @@ KEY_ROWS: Final = 16
 
 BYTES_PER_ROW: Final = 4096
 """Bytes of a value that take as long as another row."""
-
-FOLLOWED_KEYS_MAX: Final = 5_000
-"""Keys that a process looks up before it may walk over all keys: a walk is lost if the process ends."""
 
 MANY_ROWS: Final = 32
 BEGINS_BYTES_MAX: Final = 256 * 1024
@@ -94,7 +93,6 @@ class Sweeper:
         """Where the store stands; set after each group."""
         self._follower = ChangeFollower(engine, state.applied_index)
         self.garbage = Garbage(engine, clears, self.swept_to)
-        self._may_walk = False
         self._span = (0, 0)
         """The versions that the sweep under way is about."""
         self._begun_at: Index = 0
@@ -103,6 +101,8 @@ class Sweeper:
         self._steps: Iterator[int] | None = None
         self.removed_total = 0
         """Rows removed by this process."""
+        if (row := engine.get(SWEEP_KEY)) is not None:
+            self._begin(min(int.from_bytes(row[:8], "big"), state.low_watermark), row[8:])
 
     @property
     def active(self) -> bool:
@@ -150,37 +150,41 @@ class Sweeper:
 
     def start(self) -> None:
         """Begin a sweep at the present watermark, instead of one that is under way."""
-        self._begun_at, self._span = self.state.applied_index, (self.swept_to, self.state.low_watermark)
-        self._steps = self._sweep(self.state.low_watermark)
+        self._begun_at = self.state.applied_index
+        self._begin(self.state.low_watermark, b"")
 
-    def _sweep(self, low_watermark: Index) -> Iterator[int]:
-        engine, follower = self._engine, self._follower
-        kept_share = 1 - self.garbage_share()
+    def _begin(self, low_watermark: Index, walked_to: bytes) -> None:
+        self._span = self.swept_to, low_watermark
+        self._steps = self._sweep(low_watermark, walked_to)
+
+    def _sweep(self, low_watermark: Index, walked_to: bytes) -> Iterator[int]:
+        engine, kept_share = self._engine, 1 - self.garbage_share()
+        yield from _write(engine, lambda batch: batch.put(SWEEP_KEY, pack_u64(low_watermark) + walked_to))
         if self._clears.up_to(low_watermark):
             yield from sweep_clears(engine, self._clears, low_watermark, STEP_ROWS)
+        versions = max(self.garbage.records, low_watermark - self.swept_to)
         # A key has a row in `current`, and about one in `history`.
-        walks = max(self.garbage.records, low_watermark - self.swept_to) * KEY_ROWS >= engine.statistics().keys // 2
-        while self.swept_to < low_watermark:
-            if walks and self._may_walk:
-                yield from sweep(engine, low_watermark, STEP_ROWS)
-                follower.reached(low_watermark)
-            else:
-                yield from follower.sweep(low_watermark, STEP_ROWS)
-                self._may_walk |= self.swept_to < low_watermark
-        self.garbage = Garbage(engine, self._clears, self.swept_to)
+        if walked_to or versions * KEY_ROWS > engine.statistics().keys // 2:
+            yield from sweep(engine, low_watermark, STEP_ROWS, walked_to or HISTORY)
+            self._follower.reached(low_watermark)
+        else:
+            yield from self._follower.sweep(low_watermark, STEP_ROWS)
+        # Safety: with no pause between the two, for nothing else would tell the next process to compact.
+        yield from _write(engine, lambda batch: (batch.delete(GARBAGE_KEY), batch.delete(SWEEP_KEY)))
         engine.compact(kept_share)
+        self.garbage = Garbage(engine, self._clears, self.swept_to)
 
     def step(self) -> bool:
         """
         Sweep one slice, a millisecond or two; False when there is nothing more to do.
 
         Raises:
-            OutOfSpaceError: The disk is full; this sweep is over, and the next one is due.
+            OutOfSpaceError: The disk is full; this sweep begins anew with the next step.
         """
         try:
             removed = None if self._steps is None else next(self._steps, None)
         except OutOfSpaceError:
-            self._steps = None
+            self._begin(self._span[1], b"")
             raise
         if removed is None:
             self._steps = None
@@ -209,13 +213,11 @@ class ChangeFollower:
         """One pass, as `sweep` but for its cost: that hangs on what was written, not on what the store holds."""
         engine = self._engine
         garbage = _garbage(engine, low_watermark)
-        followed = 0
-        while followed < FOLLOWED_KEYS_MAX:
+        while True:
             rows, keys = self._next_changes(low_watermark, slice_rows)
             if not rows:
                 self.reached(low_watermark)
                 return
-            followed += len(keys)
             while keys:
                 yield self._sweep_keys(keys, garbage, slice_rows)
             batch = engine.batch()
@@ -276,7 +278,9 @@ def _changes_version(key: bytes) -> Index:
     return int.from_bytes(key[1:9], "big")
 
 
-def sweep(engine: StorageEngine, low_watermark: Index, slice_rows: int = SLICE_ROWS) -> Iterator[int]:
+def sweep(
+    engine: StorageEngine, low_watermark: Index, slice_rows: int = SLICE_ROWS, begin: bytes = b""
+) -> Iterator[int]:
     """
     One pass over the whole store, in key order.
 
@@ -287,6 +291,7 @@ def sweep(engine: StorageEngine, low_watermark: Index, slice_rows: int = SLICE_R
         engine: The store.
         low_watermark: Must be at or below the watermark stored there; nothing that it does not cover is touched.
         slice_rows: Rows after which a slice ends.
+        begin: The row of `history` at which to begin. If one is given, each slice notes in the store where to go on.
 
     Yields:
         Rows removed by each slice.
@@ -295,22 +300,19 @@ def sweep(engine: StorageEngine, low_watermark: Index, slice_rows: int = SLICE_R
         msg = f"a slice of {slice_rows} rows would never get on"
         raise AssertionError(msg)
     garbage = _garbage(engine, low_watermark)
-    position: bytes | None = HISTORY
+    position: bytes | None = begin or HISTORY
     kept: bytes | None = None
     while position is not None:
         batch = engine.batch()
         done = _sweep_slice(engine, batch, (position, CHANGES), kept, garbage, slice_rows)
-        if done.removed and not _written(engine, batch):
+        if begin:
+            batch.put(SWEEP_KEY, pack_u64(low_watermark) + (done.kept or done.following or CHANGES))
+        if (begin or done.removed) and not _written(engine, batch):
             yield 0
             continue
         position, kept = done.following, done.kept
         yield done.removed
-    while True:
-        batch = engine.batch()
-        batch.delete_range(CHANGES, changes_key(low_watermark + 1))
-        if _written(engine, batch):
-            return
-        yield 0
+    yield from _write(engine, lambda batch: batch.delete_range(CHANGES, changes_key(low_watermark + 1)))
 
 
 def sweep_clears(engine: StorageEngine, clears: Clears, low_watermark: Index, slice_rows: int) -> Iterator[int]:
@@ -320,9 +322,16 @@ def sweep_clears(engine: StorageEngine, clears: Clears, low_watermark: Index, sl
     Yields:
         Rows removed by each slice; those that went at once count as one.
     """
-    passed = list(clears.up_to(low_watermark))
-    garbage = _Garbage(low_watermark, passed)
+    passed: list[Clear] = []
+    for clear in reversed(clears.up_to(low_watermark)):
+        if not any(later.covers(clear) for later in passed):  # else that one hides all that this one does
+            passed.append(clear)
+        if len(passed) % MANY_ROWS == 0:
+            yield 0
     for clear in passed:
+        garbage = _Garbage(
+            low_watermark, [each for each in passed if each.begin < clear.end and clear.begin < each.end]
+        )
         for length in key_lengths(engine, clear.begin[1:CURRENT_KEY_OFFSET]):
             position, last = history_stretch(length, clear.begin, clear.end)
             kept: bytes | None = None
@@ -397,6 +406,15 @@ def _written(engine: StorageEngine, batch: WriteBatch) -> bool:
     except WriteStalledError:
         return False
     return True
+
+
+def _write(engine: StorageEngine, fill: Callable[[WriteBatch], object]) -> Iterator[int]:
+    """Write a batch, and yield for as long as the engine asks to wait."""
+    while True:
+        fill(batch := engine.batch())
+        if _written(engine, batch):
+            return
+        yield 0
 
 
 def _sweep_slice(

@@ -19,6 +19,7 @@ from kvorum.core.errors import RemoteError, WriteStalledError
 from kvorum.core.snapshot import CHUNK_BYTES_MAX, ChunkKind, Manifest, NewerFormatError, decode_chunk, encode_chunk
 from kvorum.statemachine.clears import CLEAR_PREFIX
 from kvorum.statemachine.layout import (
+    CHANGES_END,
     CLUSTER_VERSION_KEY,
     CURRENT,
     FORMAT_KEY,
@@ -140,7 +141,7 @@ def _carried(view: View, begin: bytes) -> Iterator[tuple[bytes, bytes] | None]:
     yield from view.iterate(begin, CLEAR_PREFIX)
     yield from view.iterate(max(begin, CLEAR_PREFIX + pack_u64(low_watermark + 1)), CURRENT)
     yield from retained_rows(view, low_watermark, begin)
-    yield from view.iterate(max(begin, changes_key(low_watermark + 1)), EVERYTHING[1])
+    yield from view.iterate(max(begin, changes_key(low_watermark + 1)), CHANGES_END)
 
 
 class StreamCheck:

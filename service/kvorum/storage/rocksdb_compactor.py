@@ -94,6 +94,8 @@ class Compactor:
     def request(self, kept_share: float = 1.0, first: bytes = b"") -> None:
         """Have everything that was deleted so far removed from the files; returns at once."""
         with self._changed:
+            if self._lacks_space:  # the garbage of the last request is still there
+                kept_share *= self._kept_share
             self._wanted, self._kept_share = first, max(KEPT_SHARE_MIN, kept_share)
             self._changed.notify()
             if self._thread is None and not self._closing:

@@ -64,3 +64,23 @@ def test_no_node_is_ready_while_keys_that_ran_out_in_downtime_are_being_ended(se
         await world.until(lambda: all(map(is_ready, nodes)), within_s=5, what="all are ready")
 
     world.run(story())
+
+
+@pytest.mark.parametrize("seed", range(4))
+def test_key_with_time_left_does_not_delay_readiness_after_a_failover(seed):
+    """The new leader says at once that it serves, not with its next report."""
+    world = World(seed)
+    key = bound(Mutation(MutationKind.SET, b"", b"k", b""), ttl_ms=3_600_000)
+
+    async def story():
+        nodes = await started(world)
+        await world.write(world.leader().node_id, "a key", encode_operation(AtomicCommit(0, (key,), (), ())))
+        await asyncio.sleep(2)
+        nodes.remove(old := world.leader())
+        world.crash(old.node_id)
+        await world.until(
+            lambda: any(node.consensus.standing.may_serve for node in nodes), within_s=10, what="a leader"
+        )
+        await world.until(lambda: all(map(is_ready, nodes)), within_s=0.4, what="both are ready")
+
+    world.run(story())

@@ -258,6 +258,25 @@ def test_log_forgets_deleted_values_with_the_store():
     assert [segment.number for segment in log._index.segments] == [newest]
 
 
+def test_reclaim_has_the_log_forget_deleted_values_while_writes_go_on():
+    """Their segment also holds entries that are within the retention."""
+    node = Node(retention=RetentionSettings(retention_s=100))
+    log = node.subject.cutter._log
+    node.subject.cutter._segment_ended_at = float("inf")  # as in a large store
+    version = node.write(put(b"k", b"secret"))
+    while node.state.low_watermark <= version:
+        node.write(put(b"k"))
+        node.run(5)
+    assert log.first_index <= version
+
+    node.subject.reclaim()
+    for _ in range(7):
+        node.write(put(b"k"))
+        node.run(5)
+
+    assert log.first_index > version
+
+
 @pytest.mark.parametrize("how", ["delete", "overwrite", "clear"])
 def test_deadlines_go_with_their_keys(how):
     """Those of the other keys stay, and hold."""

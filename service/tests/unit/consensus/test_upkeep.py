@@ -195,3 +195,44 @@ def test_many_clears_do_not_wait_for_a_day(node, monkeypatch):
 
     assert swept == [0, 0, 1]
     assert node.executor.sweeper.clears_due == 0
+
+
+def test_range_that_is_cleared_again_and_again_is_counted_once(node):
+    """Each clear adds what was written since the one before."""
+    counted = []
+    for _ in range(4):
+        node.write([node.set(b"c%04d" % number, b"") for number in range(1100)])
+        node.write([Mutation(MutationKind.CLEAR_RANGE, b"", b"c", b"d")])
+        assert node.settle() == 0
+        counted.append(node.executor.sweeper.garbage.bytes)
+
+    assert counted[3] - counted[2] == pytest.approx(counted[2] - counted[1], rel=0.1)
+
+
+def test_programs_that_live_for_one_slice_count_sweep_and_compact_together(node):
+    """Each goes on where the last one has stopped."""
+    full, value = node.engine.files().bytes, node.executor.get(b"", b"k00007")
+    node.write([node.delete(b"k%05d" % number) for number in range(3000)])
+    for _ in range(60):
+        if not node.executor.sweeper.step():
+            node.executor.sweeper.garbage.count(node.executor.low_watermark)
+            node.upkeep._start_if_due()
+            node.executor.sweeper.step()
+        node.restart()
+
+    assert node.engine.files().bytes < 0.7 * full
+    assert not node.holds(value)
+
+
+@pytest.mark.parametrize("steps", [1, 2])
+def test_sweep_that_is_stopped_at_any_step_ends_in_an_idle_store(node, steps):
+    """Also when it has deleted the last change record, and only the compaction is left."""
+    value = node.executor.get(b"", b"k00007")
+    node.write([node.delete(b"k00007")])
+    node.executor.sweeper.start()
+    assert all(node.executor.sweeper.step() for _ in range(steps))
+    node.restart()
+
+    node.settle()
+
+    assert not node.holds(value)

@@ -215,7 +215,7 @@ def lower_bounds(monkeypatch, chance):
         (clearing, "GARBAGE_PASSED_MAX", [0, 1000]),
         (sweep, "STEP_ROWS", [2, 40]),
         (sweep, "MANY_ROWS", [1]),
-        (sweep, "FOLLOWED_KEYS_MAX", [3, 1000]),
+        (sweep, "KEY_ROWS", [0, 16]),
         (sweep, "BEGINS_BYTES_MAX", [100, 100_000]),
         (transfer, "CHUNK_ROWS_MAX", [3, 1000]),
     ]:

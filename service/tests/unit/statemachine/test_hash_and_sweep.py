@@ -204,8 +204,10 @@ class UncompactedEngine(MemoryEngine):
         self.stepped_over += bisect_left(self.removed, end) - bisect_left(self.removed, begin)
 
 
-def test_no_slice_steps_over_more_removed_rows_than_about_two_slices(make_store):
+@pytest.mark.parametrize("key_rows", [0, 16], ids=["along the changes", "over all keys"])
+def test_no_slice_steps_over_more_removed_rows_than_about_two_slices(make_store, monkeypatch, key_rows):
     """A key that has lost 4,500 rows does not make one long call, though no compaction has removed them yet."""
+    monkeypatch.setattr("kvorum.statemachine.sweep.KEY_ROWS", key_rows)
     store = make_store(UncompactedEngine())
     sweeper = store.executor.sweeper
     store.one(store.set(b"before", b"v"))
