@@ -40,6 +40,8 @@ class Worker:
         """How often a call of the present job was repeated."""
         self._in_doubt = False
         """One of those calls was a commit that may have been done."""
+        self._stopped_waiting = False
+        """`stop` has ended such a wait: the error that the handler then raises is not the job's."""
 
     async def run(self, handler: Handler, idle_s: float | None) -> int:
         """Returns how many jobs were finished."""
@@ -108,11 +110,12 @@ class Worker:
             log.warning(text, self._name, job.id, problem)
         self._waits += 1
         self._in_doubt |= not problem.outcome_known
-        return await self._taker.pause(min(PAUSE_S * self._waits, PAUSE_S_MAX))
+        self._stopped_waiting = not await self._taker.pause(min(PAUSE_S * self._waits, PAUSE_S_MAX))
+        return not self._stopped_waiting
 
     async def _handle(self, job: Job, handler: Handler) -> bool:
         claim, is_cancelled = self._jobs.claim_of(job), watch_task()
-        self._waits, self._in_doubt = 0, False
+        self._waits, self._in_doubt, self._stopped_waiting = 0, False, False
         if job.error == LAPSED:
             log.warning("queue %r: job %s runs again: %s, %s", self._name, job.id, LAPSED, BLOCKED)
         try:
@@ -122,7 +125,8 @@ class Worker:
                 raise
             if not self._in_handler and (is_interrupt(problem) or not isinstance(problem, Exception)):
                 raise
-            raised, self._in_handler = self._in_handler, False
+            raised = self._in_handler and not (self._stopped_waiting and _is_trouble(problem))
+            self._in_handler = False
             if raised or not (isinstance(problem, JobLostError) or _is_trouble(problem)):
                 await self._fail(job, _from_the_handler(problem))
                 return False
@@ -150,8 +154,12 @@ class Worker:
             text = "queue %r: attempt %d of job %s failed; %s"
             log.warning(text, self._name, job.attempt, job.id, then, exc_info=problem)
             claim.failed = True
-        with contextlib.suppress(JobLostError):
+        try:
             await self._taker.persist(partial(self._jobs.fail, claim=claim, error=problem))
+        except KvorumError as refusal:
+            # After `stop` in an outage, the job comes back with the end of this worker.
+            if not (isinstance(refusal, JobLostError) or outlasted(refusal)):
+                raise
 
 
 def _ends_worker(problem: BaseException, is_cancelled: Callable[[], bool]) -> bool:

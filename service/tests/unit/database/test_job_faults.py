@@ -214,6 +214,31 @@ async def test_job_that_meets_an_outage_runs_once(site, when):
     assert (await working, await waiting, runs, await other.db.get(("effect", 1))) == (1, 0, [1], 1)
 
 
+@pytest.mark.parametrize("then", ["read", "commit", "raise"])
+@pytest.mark.usefixtures("clock")
+@simulated
+async def test_worker_that_is_stopped_in_an_outage_returns_and_its_job_comes_back(site, then, caplog):
+    """A read that gives up is no failure of the job."""
+    queue, runs = queue_of(site, "a", ttl=3), []
+
+    async def handler(tr, job):
+        runs.append(job.attempt)
+        if len(runs) == 1:
+            site.stop()
+            queue.stop()
+            if then == "raise":
+                raise ValueError
+        if then == "read":
+            await tr.get("k")
+        await count(tr, job)
+
+    await queue.put(1)
+    assert await queue.work(handler) == 0
+    assert ("failed" in caplog.text) is (then == "raise")
+    await site.start()
+    assert await queue_of(site, "b").work(handler, idle=30) == 1
+
+
 def blocked(site, place, runs, seconds, *, reads=False):
     """A handler whose worker sends nothing meanwhile, as in a long call into C."""
 
