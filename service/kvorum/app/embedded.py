@@ -30,7 +30,7 @@ import uvloop
 from kvorum.app.descriptors import DESCRIPTORS_MAX
 from kvorum.app.node import Node
 from kvorum.app.owner_socket import Claim, Listener, close_inherited, is_served, no_fork
-from kvorum.config.settings import Database, Expiry, Settings, Wal
+from kvorum.config.settings import Database, Expiry, Mvcc, Settings, Wal
 from kvorum.config.sources import build_sections, read_environment
 from kvorum.core.errors import KvorumError, StartupError
 from kvorum.core.limits import KEY_BYTES_MAX
@@ -73,14 +73,15 @@ _log: Final = structlog.wrap_logger(
 """Takes warnings and errors alone. The configuration of structlog belongs to the program."""
 
 
-def _expiry() -> Expiry:
-    """The one section that the environment may set here; its other variables may be meant for a server."""
-    variables = {name: text for name, text in os.environ.items() if name.startswith("KVORUM_EXPIRY__")}
+def _from_environment() -> tuple[Expiry, Mvcc]:
+    """What the environment may set here; its other variables may be meant for a server."""
+    heeded = ("KVORUM_EXPIRY__", "KVORUM_MVCC__ERASE_AFTER_SECONDS")
+    variables = {name: text for name, text in os.environ.items() if name.startswith(heeded)}
     warnings: list[str] = []
     sections = build_sections(read_environment(variables, warnings, {}), warnings)
     for warning in warnings:
         _log.warning(warning)
-    return cast("Expiry", sections["expiry"])
+    return cast("Expiry", sections["expiry"]), cast("Mvcc", sections["mvcc"])
 
 
 class _Executor(ThreadPoolExecutor):
@@ -178,10 +179,12 @@ class EmbeddedNode:
 
     def _serve(self) -> None:
         asyncio.set_event_loop(self._loop)
+        expiry, mvcc = _from_environment()
         settings = Settings(
             database=Database(base_path=str(self.directory), reserve_bytes=0),
             wal=Wal(segment_bytes=SEGMENT_BYTES),
-            expiry=_expiry(),
+            expiry=expiry,
+            mvcc=mvcc,
             data_directory=self.directory / NODE,
         )
         # The limit on open files is the program's, and all clients are trusted.

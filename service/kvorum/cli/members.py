@@ -152,22 +152,30 @@ class MemberCommand:
 def compact_logs(endpoints: str, https: str | None, timeout_s: float, output: OutputFormat) -> NoReturn:
     """Make every node cut its log; fails if one of them does not."""
     text = "the log begins after index {:,}"
-    _ask_each(http_endpoints(endpoints, https), "/admin/log/compact", "base_index", text, timeout_s, output)
+    refusals, all_refused = _ask_each(endpoints, https, "/admin/log/compact", "base_index", text, timeout_s, output)
+    if all_refused and NO_CLUSTER.issuperset(refusals):
+        raise SystemExit(ExitCode.NO_CLUSTER)
+    raise SystemExit(ExitCode.FAILED if refusals else ExitCode.DONE)
 
 
 def reclaim_space(endpoints: str, https: str | None, timeout_s: float, output: OutputFormat) -> NoReturn:
     """Make one node after the other sweep and compact its store; fails if one of them does not."""
-    text = "the store has {:,} bytes"
-    _ask_each(http_endpoints(endpoints, https), "/admin/reclaim", "bytes", text, timeout_s, output)
+    text = "the store has {:,} bytes; it keeps what was deleted within the retention"
+    refusals, all_refused = _ask_each(endpoints, https, "/admin/reclaim", "bytes", text, timeout_s, output)
+    if not NO_CLUSTER.issuperset(refusals):
+        raise SystemExit(ExitCode.FAILED)
+    if "TIMEOUT" in refusals:
+        raise SystemExit(ExitCode.UNKNOWN)
+    raise SystemExit(ExitCode.NO_CLUSTER if all_refused else ExitCode.INCOMPLETE if refusals else ExitCode.DONE)
 
 
 def _ask_each(
-    https: Sequence[str], path: str, field: str, text: str, timeout_s: float, output: OutputFormat
-) -> NoReturn:
-    """Post to each node, and print one number of its answer."""
+    endpoints: str, https: str | None, path: str, field: str, text: str, timeout_s: float, output: OutputFormat
+) -> tuple[list[str], bool]:
+    """Post to each node, and print one number of its answer; returns the codes of refusals, and whether all refused."""
     answers: dict[str, object] = {}
     refusals: list[str] = []
-    for http in https:
+    for http in http_endpoints(endpoints, https):
         try:
             client = AdminClient([http], timeout_s + ANSWER_MARGIN_S)
             answers[http] = client.post(path, {"timeout_s": timeout_s})[field]
@@ -179,9 +187,7 @@ def _ask_each(
     else:
         for http, answer in answers.items():
             print(f"{http}: {text.format(answer) if isinstance(answer, int) else answer}")
-    if refusals and len(refusals) == len(answers) and NO_CLUSTER.issuperset(refusals):
-        raise SystemExit(ExitCode.NO_CLUSTER)
-    raise SystemExit(ExitCode.FAILED if refusals else ExitCode.DONE)
+    return refusals, len(refusals) == len(answers)
 
 
 def _print_members(document: Mapping[str, Any]) -> None:

@@ -17,6 +17,7 @@ import pytest
 
 import kvorum
 from kvorum.app import embedded
+from kvorum.app.embedded import _from_environment
 from kvorum.testing import LocalCluster
 
 
@@ -339,3 +340,12 @@ with kvorum.connect(sys.argv[1], observer=Alarm()) as db, db.lock("standby", ttl
         with db.lock("standby"):
             assert run(program, server) == ([], "")
         assert enter(db.lock("standby", timeout=0))
+
+
+def test_environment_sets_the_time_for_erasure_and_no_other_history(monkeypatch):
+    """A retention in the environment may be meant for a server."""
+    monkeypatch.setenv("KVORUM_MVCC__RETENTION_SECONDS", "3")
+    monkeypatch.setenv("KVORUM_MVCC__ERASE_AFTER_SECONDS", "60")
+    mvcc = _from_environment()[1]
+
+    assert (mvcc.retention_seconds, mvcc.erase_after_seconds) == (300, 60)

@@ -95,6 +95,8 @@ async def test_reclaim_removes_a_deleted_value_from_the_files_of_every_node(make
         return not any(_holds(cluster, number, "log/*", secret) for number in range(3))
 
     await eventually(logs_have_forgotten, "the logs have dropped the value")
+    (await cluster.followers())[0].kill()
+    assert (await asyncio.to_thread(kvorum, "reclaim", "-e", endpoints)).returncode == 6
 
 
 def _holds(cluster: Cluster, number: int, pattern: str, value: bytes) -> bool:
