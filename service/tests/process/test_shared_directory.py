@@ -270,7 +270,8 @@ def test_owner_leaves_a_compaction_to_the_process_that_waits(tmp_path, monkeypat
     url, compacting, cancelled = f"file:{tmp_path}?timeout=60", threading.Event(), threading.Event()
     db = kvorum.connect(url)
     compactor = embedded._nodes[tmp_path]._node.engine._compactor
-    compactor._compact, compactor._cancel = lambda: (compacting.set(), cancelled.wait()), cancelled.set
+    compactor._tables.compact_range = lambda *_: (compacting.set(), cancelled.wait())
+    compactor._tables.cancel_compaction = cancelled.set
     compactor.request()
     with owner_of(url) as heir:
         assert compacting.wait(60)
