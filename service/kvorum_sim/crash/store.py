@@ -46,6 +46,8 @@ RETAINED: Final = 500
 TUNING: Final = EngineTuning(write_buffer_size_mb=1, block_cache_size_mb=1)
 """Small buffers, so that RocksDB also flushes by itself at random moments: only this can tear a group."""
 FLUSH_EVERY_ENTRIES: Final = 400
+SWEEP_CHANCE: Final = 0.03
+"""After each group. The compaction that follows a sweep flushes, and would hide a group that was torn before."""
 REPORTS_MAX: Final = 120
 """Kill a process after at most this many groups."""
 _REPORT: Final = struct.Struct(">cQ")
@@ -124,7 +126,7 @@ def _apply_for_ever(path: Path, reports: int, seed: int, cycle: int) -> NoReturn
         sweeper = executor.sweeper
         if sweeper.active:
             sweeper.step()
-        elif sweeper.due():
+        elif sweeper.due() and chance.random() < SWEEP_CHANCE:
             sweeper.start()
         busy = flushing is not None and flushing.is_alive()
         if asks and not busy and executor.applied_index - flushed > FLUSH_EVERY_ENTRIES * chance.random():

@@ -27,6 +27,8 @@ def torn(self, applied_index):
     put, held = self._put, []
     self._put = lambda key, row: held.append((key, row)) if key == STATE_KEY else put(key, row)
     state = finish(self, applied_index)
+    if applied_index % 7 == 0:
+        self._engine.flush()
     while True:
         second = self._engine.batch()
         second.put(*held[0])
@@ -72,7 +74,7 @@ def test_store_killed_anywhere_holds_the_log_applied_up_to_one_index(tmp_path: P
 @pytest.mark.slow
 @pytest.mark.timeout(600)
 def test_store_that_writes_its_applied_index_apart_is_found_out(tmp_path: Path) -> None:
-    """Two batches where there must be one: sooner or later a flush comes between them, and a kill behind it."""
+    """Two batches where there must be one: now and then a flush comes between them, and a kill behind it."""
     report = killed(tmp_path / "store", CYCLES, 7, ("-c", TORN))
 
     assert any("its rows are not those of the log" in problem for problem in report["problems"])

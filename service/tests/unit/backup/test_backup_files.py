@@ -62,7 +62,7 @@ def run(*arguments, **environment):
 
 @pytest.mark.parametrize("encrypt_to", [[], [RECIPIENT]], ids=["compressed", "encrypted"])
 def test_backup_cut_or_changed_gives_an_error_or_the_same_data(encrypt_to, chunks, key, tmp_path) -> None:
-    """Every cut is refused. zstd's header has bits that change nothing."""
+    """Every cut is refused. zstd has bits that change nothing, in its header and in the tables of a block."""
     saved = Destination(f"{tmp_path}/", encrypt_to=encrypt_to).write(chunks)
     whole, path = (tmp_path / saved.name).read_bytes(), tmp_path / "bad"
     assert list(find_backup(f"{tmp_path}/", identities=[key]).chunks()) == chunks
@@ -75,7 +75,7 @@ def test_backup_cut_or_changed_gives_an_error_or_the_same_data(encrypt_to, chunk
             read = list(find_backup(str(path), identities=[key]).chunks())
         except SnapshotFileError:
             continue
-        assert (encrypt_to, at < 6, read) == ([], True, chunks)
+        assert (encrypt_to, read) == ([], chunks)
 
 
 @pytest.mark.skipif(not (shutil.which("age") and shutil.which("zstd")), reason="Debian: apt install age zstd")
