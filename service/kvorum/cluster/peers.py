@@ -283,8 +283,9 @@ class Peers:
         self.promises.tick()
         in_haste = standing.leader is None or self.leaving
         interval_s = HASTY_REPORT_S if in_haste else consensus.settings.health_check_interval_s
-        had_backlog, self._has_backlog = self._has_backlog, consensus.status.has_backlog()
-        if now - self._reported_at >= interval_s or had_backlog != self._has_backlog:
+        if self._has_backlog != (has_backlog := consensus.status.has_backlog()):
+            self._has_backlog, interval_s = has_backlog, 0.0  # the readiness of others depends on it
+        if now - self._reported_at >= interval_s:
             self.tell_all()
         self._birth.consider()
         self._dial(now)
