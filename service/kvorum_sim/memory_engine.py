@@ -137,6 +137,10 @@ class MemoryEngine:
         self._map.watched = True
         return self._map.iterate(begin, end, reverse=reverse)
 
+    def iterate_once(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """There is no cache here."""
+        return self.iterate(begin, end)
+
     def batch(self) -> WriteBatch:
         """An empty batch for `write`."""
         return MemoryBatch()

@@ -29,7 +29,7 @@ RETURNING_SHARE: Final = 7 / 8
 LINGER_S: Final = 0.003
 """The longest wait of rule 2. It includes the time in which the replies are sent."""
 
-SPACING_S: Final = 0.004
+SPACING_S: Final = 0.005
 """The distance of rule 3."""
 
 STREAM_FROM: Final = 750
@@ -78,7 +78,7 @@ class Spacing:
         """Writes a second before the distance was kept; 0 while it is not."""
         self._clock = clock
         self._since = clock()
-        self._writes = self._overlapping = 0
+        self._groups = self._writes = self._overlapping = 0
 
     def holds_back(self, waiting: int, under_way: int) -> bool:
         """If not, the writes that wait count as appended."""
@@ -87,14 +87,15 @@ class Spacing:
                 return True
             self.timer.cancel()
             self.timer = None
+        self._groups += 1
         self._writes += waiting
         self._overlapping += waiting - (not under_way)
         seconds = self._clock() - self._since
         if self._free_rate:
             self._judge(seconds)
         elif seconds >= MEASURE_S:
-            is_stream = self._overlapping >= STREAM_FROM * seconds and not self._backoff.skips()
-            self._begin(self._writes / seconds if is_stream else 0.0)
+            is_stream = self._overlapping >= STREAM_FROM * seconds and self._writes < self._groups * GROUP_FROM
+            self._begin(self._writes / seconds if is_stream and not self._backoff.skips() else 0.0)
         if self._free_rate and waiting < GROUP_FROM:
             self.timer = self._loop.call_later(SPACING_S, self._release)
         return False
@@ -111,7 +112,7 @@ class Spacing:
 
     def _begin(self, free_rate: float) -> None:
         self._free_rate, self._since = free_rate, self._clock()
-        self._writes = self._overlapping = 0
+        self._groups = self._writes = self._overlapping = 0
 
     def _release(self) -> None:
         self.timer = None

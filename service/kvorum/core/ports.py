@@ -90,6 +90,10 @@ class EngineFiles(NamedTuple):
 class StorageEngine(View, Protocol):
     """The one storage port. A write is atomic; it is durable only after `flush` (the log replays the rest)."""
 
+    def iterate_once(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """As `iterate`, for rows that nobody will read again soon: they do not displace others from a cache."""
+        ...
+
     def batch(self) -> WriteBatch:
         """An empty batch for `write`."""
         ...

@@ -130,7 +130,7 @@ class Garbage:
         for length in key_lengths(self._store, clear.begin[1:CURRENT_KEY_OFFSET]):
             position, end = history_stretch(length, clear.begin, clear.end)
             while position < end:
-                rows, position, limit = self._store.iterate(position, end), end, self.bytes + SLICE_BYTES
+                rows, position, limit = self._store.iterate_once(position, end), end, self.bytes + SLICE_BYTES
                 for count, (row, value) in enumerate(rows, 1):
                     if counted_to <= history_version(row) < clear.version:
                         self.bytes += _stored_bytes(row, value)

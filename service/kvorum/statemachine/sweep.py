@@ -428,7 +428,7 @@ def _sweep_slice(
     """Stage the rows between two keys, but at most ``slice_rows``; ``kept`` as in `_Slice`."""
     watermark = pack_u64(garbage.low_watermark)
     removed = examined = work = 0
-    for key, value in engine.iterate(*stretch):
+    for key, value in engine.iterate_once(*stretch):
         if work >= slice_rows:
             return _Slice(examined, removed, key, kept)
         examined += 1

@@ -195,6 +195,10 @@ class AiorocksdbEngine:
         """Pairs with begin <= key < end, in order or from the upper end down, as of this moment."""
         return self.snapshot().iterate(begin, end, reverse=reverse)
 
+    def iterate_once(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """As `iterate`; these rows go through the cache too."""
+        return self.iterate(begin, end)
+
     def batch(self) -> WriteBatch:
         """An empty batch. It is the package's own object, which is faster to fill than a wrapper."""
         return _Batch()

@@ -168,6 +168,15 @@ class RocksdictEngine:
         cursor.seek(begin)
         return self._walk_up(cursor, bounds)
 
+    def iterate_once(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
+        """As `iterate`, for rows that nobody will read again soon: they do not displace others from a cache."""
+        bounds = ReadOptions()
+        bounds.fill_cache(False)  # type: ignore[call-arg]  # the type stub is wrong
+        bounds.set_iterate_upper_bound(end)
+        cursor = self._database.iter(bounds)
+        cursor.seek(begin)
+        return self._walk_up(cursor, bounds)
+
     # Safety: the options own the bytes of the upper bound, but rocksdict's iterator does not keep the options alive. If
     # they were freed, a scan could end anywhere. So the generators below hold them (conformance tests).
 

@@ -100,7 +100,7 @@ class Clients:
             timer.call()
 
 
-@pytest.mark.parametrize(("rate", "size_from", "size_to"), [(300, 1, 1), (2000, 5, 9)])
+@pytest.mark.parametrize(("rate", "size_from", "size_to"), [(300, 1, 1), (2000, 5, 11)])
 def test_steady_stream_of_writes_is_appended_in_groups(rate, size_from, size_to):
     """They come at random times. Few are not worth a wait."""
     clients, chance = Clients(), random.Random(1)
