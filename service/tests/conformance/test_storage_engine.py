@@ -156,6 +156,15 @@ def test_engine_iterator_shows_the_moment_it_was_made(engine: StorageEngine, *, 
     assert list(before) == (expected[::-1] if reverse else expected)
 
 
+def test_engine_iterates_once_as_it_iterates(engine: StorageEngine) -> None:
+    """Over files and memory, within the bounds."""
+    put(engine, a="1", b="2", d="4")
+    engine.flush()
+    put(engine, c="3")
+
+    assert list(engine.iterate_once(b"b", b"d")) == [(b"b", b"2"), (b"c", b"3")]
+
+
 def test_engine_iterator_dropped_half_way_is_harmless(engine: StorageEngine) -> None:
     """A reader may stop at its limit and leave the rest."""
     put(engine, a="1", b="2", c="3")
