@@ -170,7 +170,7 @@ class Sweeper:
         else:
             yield from self._follower.sweep(low_watermark, STEP_ROWS)
         # Safety: with no pause between the two, for nothing else would tell the next process to compact.
-        yield from _write(engine, lambda batch: (batch.delete(GARBAGE_KEY), batch.delete(SWEEP_KEY)))
+        yield from _write(engine, _forget_progress)
         engine.compact(kept_share)
         self.garbage = Garbage(engine, self._clears, self.swept_to)
 
@@ -406,6 +406,11 @@ def _written(engine: StorageEngine, batch: WriteBatch) -> bool:
     except WriteStalledError:
         return False
     return True
+
+
+def _forget_progress(batch: WriteBatch) -> None:
+    batch.delete(GARBAGE_KEY)
+    batch.delete(SWEEP_KEY)
 
 
 def _write(engine: StorageEngine, fill: Callable[[WriteBatch], object]) -> Iterator[int]:
