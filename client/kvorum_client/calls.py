@@ -612,9 +612,12 @@ def _final(
     elif isinstance(problem, ConnectionLostError):
         lost = ReadTimeoutError if kind is not CallKind.WRITE else OutcomeUnknownError
         problem = lost(str(problem), endpoint=problem.endpoint)
-    elif answer is not None and type(problem) is UnavailableError and problem.code is None:
-        # What a node answered says more than that another one could not be reached afterwards.
-        problem = answer if fault is not None else _retold(answer, f"{answer}; {problem}")
+    # What a node answered says more than a later attempt that reached nobody, or had too little time left.
+    if answer is not None and problem.code is None:
+        if type(problem) is UnavailableError:
+            problem = answer if fault is not None else _retold(answer, f"{answer}; {problem}")
+        elif type(problem) in _MAY_BE_THE_CLUSTER:
+            problem = _retold(problem, f"{answer}; {problem}")
     if fault is not None and type(problem) in _MAY_BE_THE_CLUSTER:
         problem = _retold(problem, f"{fault}; {problem}")
     return _as_unknown(problem) if unknown else problem

@@ -416,6 +416,21 @@ async def test_get_answer_of_a_node_is_told_although_none_can_be_reached_afterwa
             await call
 
 
+@pytest.mark.parametrize(("method", "error"), [("get", ReadTimeoutError), ("setKey", OutcomeUnknownError)])
+async def test_answer_of_a_node_is_told_although_the_last_attempt_gets_none(nodes, method, error):
+    """The last attempt may have only a moment left, and its timeout must not hide why the others were refused."""
+    refusals = [(read_refused if method == "get" else write_refused)("UNAVAILABLE")]
+
+    async def refuse_then_hang(_: object) -> dict[str, object]:
+        return refusals.pop() if refusals else await asyncio.Future()
+
+    for node in nodes:
+        node.on(method, refuse_then_hang)
+    async with KvorumClient([node.endpoint for node in nodes], timeout_s=2.0) as client:
+        with pytest.raises(error, match=r"UNAVAILABLE from .*: a reason; .* did not answer"):
+            await (client.get(b"k") if method == "get" else client.set(b"k", b"v"))
+
+
 async def test_get_reply_without_a_code_but_with_an_error_is_a_failure(nodes, client):
     """An error text alone is a failure too: the node is asked no further."""
     for node in nodes:

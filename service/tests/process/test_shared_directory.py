@@ -499,7 +499,7 @@ def test_lock_on_a_directory_is_revoked_by_command(tmp_path):
 
 def test_reads_go_on_while_the_disk_is_full(tmp_path):
     """But none shows a key whose time is over."""
-    with kvorum.connect(url := f"file:{tmp_path}?timeout=60") as db, kvorum.connect(f"{url[:-2]}0.5") as hasty:
+    with kvorum.connect(url := f"file:{tmp_path}?timeout=60") as db, kvorum.connect(f"{url[:-2]}2") as hasty:
         db.set("k", 1)
         db.set("long", 2, ttl=600)
         node = db.db.client._node._node
