@@ -103,6 +103,8 @@ class World:
         self.first_applied: dict[Index, float] = {}
         """When a node applied it for the first time."""
         self._inspectors: dict[bytes | None, Inspector] = {}
+        self._joined: dict[NodeId, Inspector] = {}
+        """By the cluster of a node's machine, which still hears of links while the node enters another one."""
         """One for each cluster that formed. Only one cluster may ever elect a leader."""
         self.loss = 0.0
         """Share of the messages between machines that are lost."""
@@ -500,12 +502,13 @@ class World:
 
     def joined(self, process: Process, machine: Machine) -> None:
         """A machine has started."""
-        self._inspector(process.consensus.standing.cluster_id).joined(process, machine)
+        inspector = self._joined[process.node_id] = self._inspector(process.consensus.standing.cluster_id)
+        inspector.joined(process, machine)
 
     def handled(self, process: Process, machine: Machine, event: Event, effects: list[Effect]) -> None:
         """Check everything after an event."""
         del effects
-        self._inspector(process.consensus.standing.cluster_id).handled(process, machine, event)
+        self._joined[process.node_id].handled(process, machine, event)
         if len(self._inspectors) > 1 and sum(inspector.has_led for inspector in self._inspectors.values()) > 1:
             self.violated(f"two clusters live side by side; {process!r} leads or follows the second one")
 

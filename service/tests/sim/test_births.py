@@ -10,6 +10,7 @@ import pytest
 from kvorum.core.machine import Role
 from kvorum_sim import births
 from kvorum_sim.calls import Violation
+from kvorum_sim.process import Bounds
 from kvorum_sim.scenario import examine
 from kvorum_sim.world import World
 
@@ -47,6 +48,25 @@ def test_node_in_a_cluster_without_a_majority_follows_its_founder_into_the_next(
         assert not world.disk(2).log.shadow.has_promised
         await world.until(world.converged, within_s=20, what="all nodes to agree")
         assert not waiting
+
+    world.run(story())
+
+
+@pytest.mark.parametrize("algorithm", ["raft", "paxos"])
+def test_link_that_comes_up_while_a_node_changes_clusters_does_no_harm(algorithm: str) -> None:
+    """The machine of the cluster that it leaves still hears of it; nothing that it does may reach disk or peers."""
+    world = World(1, bounds=Bounds(algorithm=algorithm))
+
+    async def story() -> None:
+        for node_id in world.node_ids:
+            world.start(node_id)
+        consensus = world.process(0).consensus
+        await world.until(lambda: consensus.standing.machine is not None, within_s=5, what="a cluster is formed")
+        cluster_id, members = consensus.standing.cluster_id, consensus.standing.members
+        consensus.entrance.enter(cluster_id, members)
+        assert consensus.entrance.entering
+        consensus.manager.link_changed(1, up=True)
+        await world.until(world.converged, within_s=20, what="all nodes to agree")
 
     world.run(story())
 
