@@ -1,8 +1,9 @@
 """
-The asyncio client of kvorum; this module is its only door.
+The byte-level asyncio client of kvorum. Most programs use `kvorum_client.database`, which is built on it.
 
 ``KvorumClient`` makes calls and fails over between nodes; ``Transaction`` is what its ``transaction`` and ``run`` hand
 out; every error is a ``KvorumError`` that says whether it may be retried and whether the outcome is known.
+DESIGN.md beside this file is a map of the package.
 """
 
 from __future__ import annotations

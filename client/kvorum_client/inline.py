@@ -2,7 +2,7 @@
 Coroutines of the client that run in the thread of a blocking caller, without an event loop.
 
 They never suspend: a call blocks on a `line.Line`, and whatever needs the loop is handed to its thread by `on_loop`.
-What callers share is changed there, or here in single steps, so a signal handler never finds or leaves it half done.
+They change shared state only in single steps, so a signal handler never finds or leaves it half done (DESIGN.md).
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""A part of the keys: everything whose tuple begins alike."""
+"""A subspace: all keys whose tuples begin alike."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class Subspace:
         """How all its keys begin."""
 
     def __truediv__(self, part: Element) -> Subspace:
-        """The part of this one whose keys go on with this."""
+        """The subspace of this one whose keys go on with this."""
         return Subspace(_items(part), self.prefix)
 
     def pack(self, key: Key) -> bytes:

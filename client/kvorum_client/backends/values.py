@@ -101,7 +101,7 @@ class _ChunksGoneError(Exception):
 
 
 class Values:
-    """The values in one part of a database. Methods that take a transaction need one of `db`."""
+    """The values in one subspace. Methods that take a transaction need one of `db`."""
 
     def __init__(self, db: AsyncDatabase) -> None:
         self.db = db.with_codec("bytes")

@@ -29,7 +29,7 @@ def _ttl(seconds: float) -> float:
 
 
 class Windows:
-    """The counts of all limits in one part of a database; the arguments are those of ``limits.storage``."""
+    """The counts of all limits in one subspace; the arguments are those of ``limits.storage``."""
 
     def __init__(self, db: AsyncDatabase) -> None:
         self._db = db.with_codec("json")

@@ -105,10 +105,11 @@ def open_database(
 
 class AsyncDatabase:
     """
-    Keys and values of one part of a cluster.
+    A database, or one subspace of it.
 
     A key is a string, a number, or a tuple of such things, and sorts as that: ``("user", 42)`` stands before
-    ``("user", 100)``. ``db / "user"`` is the part whose keys begin with ``"user"``; a program can be given that alone.
+    ``("user", 100)``. ``db / "user"`` is the subspace of keys that begin with ``"user"``; a program can be given
+    that alone.
 
     Args:
         client: Makes the calls, in bytes; use it for what is not here.
@@ -130,7 +131,7 @@ class AsyncDatabase:
         await self.close()
 
     async def close(self) -> None:
-        """Close all connections; also those of the database of which this is a part."""
+        """Close all connections; a database shares them with its subspaces."""
         await self.client.close()
 
     async def ping(self) -> bool:
@@ -139,7 +140,7 @@ class AsyncDatabase:
         return True
 
     def __truediv__(self, part: Key) -> AsyncDatabase:
-        """The part whose keys begin like this."""
+        """The subspace whose keys begin like this."""
         return AsyncDatabase(self.client, self.space / part, self.codec)
 
     def with_codec(self, codec: Codec | str) -> AsyncDatabase:
@@ -412,7 +413,7 @@ class AsyncDatabase:
     def name_conflict(self, problem: ConflictError) -> None:
         """Have the error name the key as the program does."""
         if isinstance(problem.key, bytes):
-            with contextlib.suppress(ValueError):  # a lock, or a key outside of this part
+            with contextlib.suppress(ValueError):  # a lock, or a key outside of this subspace
                 problem.key = self.space.unpack(problem.key)
 
     # --- what ends by itself ------------------------------------------------------------------------------------------

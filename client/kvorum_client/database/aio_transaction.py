@@ -86,7 +86,7 @@ class AsyncTransaction(AsyncReadTransaction):
         self._writes = [] if writes is None else writes
 
     def __truediv__(self, part: Key) -> AsyncTransaction:
-        """The same transaction for the part whose keys begin like this."""
+        """The same transaction for the subspace whose keys begin like this."""
         return AsyncTransaction(self.client, self.space / part, self.codec, self._counted, self._writes)
 
     def with_codec(self, codec: Codec | str) -> AsyncTransaction:

@@ -51,7 +51,7 @@ def connect(url: str | None = None, *, codec: Codec | str | None = None, observe
         url: Where it is; without, the environment variable KVORUM_URL says it.
             ``file:./app-data`` is a database in a directory, which several processes may open unless one adds
             ``?exclusive=true``; with ``?own=false`` this one serves nobody. ``memory:`` ends with the process.
-            ``kvorum://host1,host2:9090/app`` is the part ``app`` of a cluster: name one node or more, the others are
+            ``kvorum://host1,host2:9090/app`` is the subspace ``app`` of a cluster: name any nodes, the others are
             found. Options follow a question mark: ``values=json`` (or ``cbor``, ``str``, ``bytes``) is what values
             are, ``timeout=15`` how many seconds a call may take, ``strategy=nearest`` (or ``round_robin``, ``sticky``)
             which node answers reads, ``max_age=1`` has it answer alone, perhaps with what was right a second ago.
@@ -68,7 +68,7 @@ def connect(url: str | None = None, *, codec: Codec | str | None = None, observe
 
 class Database:
     """
-    Keys and values of one part of a cluster, for code without asyncio; each name means what it does in `AsyncDatabase`.
+    A database, or one subspace of it, for code without asyncio; each name means what it does in `AsyncDatabase`.
 
     A forked child may go on using the database of a cluster: it gets connections of its own.
     """
@@ -94,7 +94,7 @@ class Database:
         self.close()
 
     def close(self) -> None:
-        """Close all connections; also those of the database of which this is a part."""
+        """Close all connections; a database shares them with its subspaces."""
         if sys.is_finalizing():  # the threads have ended, and the connections end with the process
             return
         thread = self._thread
@@ -108,7 +108,7 @@ class Database:
         return self._run(self.db.ping())
 
     def __truediv__(self, part: Key) -> Database:
-        """The part whose keys begin like this."""
+        """The subspace whose keys begin like this."""
         return Database(self.db / part, self._thread)
 
     def with_codec(self, codec: Codec | str) -> Database:

@@ -67,7 +67,7 @@ class Transaction(ReadTransaction):
         self.transaction = transaction
 
     def __truediv__(self, part: Key) -> Transaction:
-        """The same transaction for the part whose keys begin like this."""
+        """The same transaction for the subspace whose keys begin like this."""
         return Transaction(self.transaction / part, self._thread)
 
     def with_codec(self, codec: Codec | str) -> Transaction:

@@ -23,7 +23,7 @@ class OwnedClient(KvorumClient):
     """
     Closes its connections when nothing refers to it any more, and makes its own in a forked child.
 
-    A database, its parts, and all that they hand out refer to it; connections and their tasks must not.
+    A database, its subspaces, and all that they hand out refer to it; connections and their tasks must not.
     """
 
     def __init__(self, endpoints: Sequence[str], **options: Any) -> None:

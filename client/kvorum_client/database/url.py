@@ -1,4 +1,4 @@
-"""What a URL says: where the database is, which part of it is meant, and how to read."""
+"""What a URL says: where the database is, which subspace is meant, and how to read."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ class Address:
     directory: str | None = None
     """Of a database in this process; None if it is kept in memory."""
     path: tuple[str, ...] = ()
-    """The part of the database that is meant."""
+    """The subspace."""
     consistency: str | None = None
     max_age_s: float | None = None
     strategy: str = "leader"
@@ -166,7 +166,7 @@ def _text(url: object) -> str:
 
 
 def _path(text: str) -> tuple[str, ...]:
-    """The parts of a path. A host or an option in the wrong place would name another, empty part of the database."""
+    """The parts of a path. A host or an option in the wrong place would name another, empty subspace."""
     for sign in ",&=":
         if sign in text:
             msg = (
