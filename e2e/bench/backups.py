@@ -25,7 +25,7 @@ from bench.verdicts import at_most
 from kvorum_client import KvorumClient
 
 sys.path.insert(0, str(ROOT / "service"))
-from tests.object_store import BUCKET, MISSING, WEED, Weed
+from tests.support.object_store import BUCKET, MISSING, WEED, Weed
 
 COMMIT_BYTES = 500_000
 CALLS_AT_ONCE = 16

@@ -18,7 +18,7 @@ import kvorum
 from cluster.commands import CommandError, Kubectl, not_yet, run, say, wait_until
 from cluster.release import CHART, CLIENT_PORT, FETCH, NAME, SELECTOR
 from kvorum.backup.source import find_backup
-from tests.object_store import BUCKET, Weed
+from tests.support.object_store import BUCKET, Weed
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -25,7 +25,7 @@ if "PYTEST_XDIST_WORKER" in os.environ:
     worker = int(os.environ["PYTEST_XDIST_WORKER"].removeprefix("gw"))
     ports.PORTS = [port for port in ports.PORTS if port % 1000 % workers == worker]
 
-from tests import fork_server
+from tests.support import fork_server
 
 # Examples are seeded, and a busy machine is no defect of a test; also for other folders in the same run.
 settings.register_profile("busy machine", derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow])

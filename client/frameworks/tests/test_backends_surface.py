@@ -19,8 +19,8 @@ from kvorum_client.backends.django import KvorumCache, SessionStore
 from kvorum_client.backends.key_value import KvorumStore
 from kvorum_client.backends.langgraph import KvorumSaver
 from kvorum_client.backends.limits import AsyncKvorumStorage, KvorumStorage
+from tests.releases.signatures import keeps
 from tests.releases.surface import described
-from tests.releases.test_surface import keeps
 
 SIGNATURES = {
     "django.KvorumCache.__init__": "(location, params)",

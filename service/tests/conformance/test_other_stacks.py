@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from tests.conformance.contract_cases import ABSENT, SOME, Saved, Step, Struct, steps
-from tests.process.harness import Cluster
+from tests.support.harness import Cluster
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

@@ -19,7 +19,7 @@ from kvorum.security.certificates import Credentials, Files
 from kvorum.security.handshakes import Handshakes
 from kvorum_sim.loop import VirtualLoop
 from kvorum_sim.network import SimulatedNetwork
-from tests.process.certificates import Authority
+from tests.support.certificates import Authority
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.process.harness import Cluster
+from tests.support.harness import Cluster
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator

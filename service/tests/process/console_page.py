@@ -9,7 +9,8 @@ import aiohttp
 
 from kvorum.console.web import HEADER
 from kvorum_client.tuples import pack
-from tests.process.harness import eventually, kvorum
+from tests.support.harness import kvorum
+from tests.support.waiting import eventually
 
 
 def key(*elements):
@@ -94,3 +95,28 @@ class Page:
 
 def _no_json(name):
     raise AssertionError(name)
+
+
+NEW = {"name": "new", "form": "json", "text": "1"}
+
+
+def standalone(make_cluster, settings):
+    """A node without a list of peers serves at once."""
+    cluster = make_cluster(1)
+    (node,) = cluster.nodes
+    cluster.config.write_text(settings)
+    node.arguments = ["--config", str(cluster.config), "--db-path", "data", "--port", str(node.port)]
+    node.environment["KVORUM_HTTP__ENABLED"] = "true"
+    return cluster
+
+
+async def started(make_cluster, settings="", nodes=1):
+    cluster = make_cluster(nodes, settings) if nodes > 1 else standalone(make_cluster, settings)
+    return cluster, await cluster.serve()
+
+
+async def user(node, name, *grants):
+    token = await command(node, "user", "add", name)
+    for grant in grants:
+        await command(node, "grant", name, *grant.split())
+    return token

@@ -10,7 +10,7 @@ import asyncio
 import struct
 from typing import TYPE_CHECKING, Self
 
-from tests.process.wire import BINARY, I32, I64, LIST, STRUCT, Call, Fields, Incomplete, Reader, Value, encode
+from tests.support.wire import BINARY, I32, I64, LIST, STRUCT, Call, Fields, Incomplete, Reader, Value, encode
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
-from tests.process.harness import PATIENT_CLUSTER, Cluster, Node, Writers, eventually
-from tests.process.wire import (
+from tests.support.harness import PATIENT_CLUSTER, Cluster, Node, Writers
+from tests.support.waiting import eventually
+from tests.support.wire import (
     atomic_set,
     encode,
     get,
@@ -29,8 +30,7 @@ async def test_parallel_writers_through_all_nodes_are_read_back_everywhere(
 ) -> None:
     """Nothing fails in a healthy cluster, and each node shows every acknowledged value."""
     cluster = make_cluster()
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
 
     async with Writers(cluster.nodes, clients=12) as writers:
         await writers.acknowledged(2000)
@@ -44,8 +44,7 @@ async def test_parallel_writers_through_all_nodes_are_read_back_everywhere(
 async def test_writer_reads_its_write_through_the_same_follower_at_once(make_cluster: Callable[..., Cluster]) -> None:
     """On the same and on another connection to that node, by get, range and snapshot, without asking the leader."""
     cluster = make_cluster()
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     follower, *_ = await cluster.followers()
 
     async with await follower.connect() as writer, await follower.connect() as reader:
@@ -63,8 +62,7 @@ async def test_writer_reads_its_write_through_the_same_follower_at_once(make_clu
 async def test_read_version_of_any_node_covers_every_acknowledged_commit(make_cluster: Callable[..., Cluster]) -> None:
     """A read version taken after an acknowledgement is not below that commit, whichever node is asked."""
     cluster = make_cluster()
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     connections = [await node.connect() for node in cluster.nodes]
     versions = []
     for number in range(150):
@@ -83,8 +81,7 @@ async def test_read_version_of_any_node_covers_every_acknowledged_commit(make_cl
 async def test_stale_conflict_key_is_refused_through_any_node(make_cluster: Callable[..., Cluster]) -> None:
     """A commit that read a key before another one wrote it fails with CONFLICT and changes nothing."""
     cluster = make_cluster()
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     for node in cluster.nodes:
         version = (await node.call(get_read_version())).number(1)
         assert (await node.call(set_key(b"read", b"changed"))).ok
@@ -98,8 +95,7 @@ async def test_counter_incremented_by_transactions_on_all_nodes_loses_none(
 ) -> None:
     """Six clients read, add one and commit with the key as conflict: the sum is the number of successes."""
     cluster = make_cluster()
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
 
     async def increment(node: Node, times: int) -> None:
         async with await node.connect() as connection:
@@ -119,8 +115,7 @@ async def test_counter_incremented_by_transactions_on_all_nodes_loses_none(
 async def test_idle_connection_continues_where_it_was(make_cluster: Callable[..., Cluster]) -> None:
     """After 8 s of silence, longer than thriftpy2's defaults, the next call is answered as if nothing had been."""
     cluster = make_cluster()
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     async with await leader.connect() as connection:
         assert (await connection.call(set_key(b"k", b"before"))).ok
         await asyncio.sleep(8)
@@ -130,8 +125,7 @@ async def test_idle_connection_continues_where_it_was(make_cluster: Callable[...
 async def test_slow_reader_delays_no_other_connection(make_cluster: Callable[..., Cluster]) -> None:
     """A client that asks for 200 MB and reads nothing does not keep another one waiting."""
     cluster = make_cluster()
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     assert (await leader.call(set_key(b"big", b"x" * 1_000_000))).ok
 
     async with raw_connection(leader.port) as (_, writer), await leader.connect() as other:
@@ -144,8 +138,7 @@ async def test_slow_reader_delays_no_other_connection(make_cluster: Callable[...
 async def test_replies_that_nobody_reads_take_bounded_memory(make_cluster: Callable[..., Cluster]) -> None:
     """12 KB of requests for 200 MB of replies, none of them read, cost the node less than 64 MB."""
     cluster = make_cluster()
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     assert (await leader.call(set_key(b"big", b"x" * 1_000_000))).ok
     before = leader.resident_mib()
 
@@ -161,8 +154,7 @@ async def test_health_reports_members_as_they_are(make_cluster: Callable[..., Cl
     """Followers, too, know who is healthy and who cannot be reached; the answers hold no negative number."""
     health = "[cluster]\nnode_timeout_ms = 1500\nhealth_check_interval_ms = 200\n"
     cluster = make_cluster(settings=PATIENT_CLUSTER + health)
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     follower, dead = await cluster.followers()
 
     async def shows(wanted: list[bytes]) -> bool:
@@ -186,8 +178,7 @@ async def test_health_reports_members_as_they_are(make_cluster: Callable[..., Cl
 async def test_seen_from_outside_a_node_is_live_ready_and_measured(make_cluster: Callable[..., Cluster]) -> None:
     """/livez, /readyz and /metrics of each node; without a quorum a node is live but not ready."""
     cluster = make_cluster()
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     for node in cluster.nodes:
         await node.call(ping(b"x"))
         assert node.http("/livez")[0] == 200

@@ -14,7 +14,7 @@ from kvorum.backup.folders import PlaceError
 from kvorum.backup.source import find_backup
 from kvorum.cli.commands import app
 from kvorum.cli.imports import Import
-from tests.process.harness import kvorum as command
+from tests.support.harness import kvorum as command
 
 
 def test_replace_spares_the_neighbours_if_the_subspace_is_forgotten(tmp_path):

@@ -29,8 +29,8 @@ from kvorum.backup.store_settings import store_settings
 from kvorum.observe import admin
 from kvorum.testing import Certificates, LocalCluster, Process
 from kvorum.testing.process import wait_for
-from tests.bad_link import Proxy, Relay, Weather
-from tests.object_store import BUCKET, MISSING, WEED, Weed
+from tests.support.bad_link import Proxy, Relay, Weather
+from tests.support.object_store import BUCKET, MISSING, WEED, Weed
 
 pytestmark = pytest.mark.skipif(WEED is None, reason=MISSING)
 

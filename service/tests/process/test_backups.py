@@ -23,9 +23,9 @@ import zstandard
 import kvorum as library
 from kvorum.testing import Certificates, LocalCluster, Process
 from kvorum.testing.process import wait_for
-from tests.object_store import BUCKET, MISSING, SECRET, WEED, Weed
-from tests.process.harness import kvorum
-from tests.process.test_local_administration import tunnel
+from tests.support.harness import kvorum
+from tests.support.object_store import BUCKET, MISSING, SECRET, WEED, Weed
+from tests.support.tunnel import tunnel
 
 pytestmark = pytest.mark.skipif(WEED is None, reason=MISSING)
 

@@ -18,7 +18,7 @@ import kvorum
 from kvorum_client import line
 from kvorum_client.database.loop_thread import loop_thread
 from kvorum_client.leader import LeaderTracker
-from tests.process.certificates import Authority
+from tests.support.certificates import Authority
 
 
 class Link:
@@ -81,8 +81,7 @@ async def served(request, make_cluster, tmp_path, monkeypatch):
     monkeypatch.setattr(LeaderTracker, "take_spares", lambda _: [])
     authority = Authority(tmp_path / "tls")
     cluster = make_cluster(nodes=1, settings=authority.settings("localhost", "127.0.0.1"))
-    cluster.start()
-    node = await cluster.ready()
+    node = await cluster.serve()
     with contextlib.closing(Link(node.port)) as link:
         options = f"?ca_file={authority.file}" if request.param == "kvorums" else ""
         yield link, f"{request.param}://{link.endpoint}/app{options}"

@@ -10,7 +10,7 @@ import pytest
 
 from kvorum_client import CounterOverflowError, InvalidRequestError, KvorumClient, NotACounterError
 from kvorum_client.errors import ConflictError
-from tests.process.harness import eventually
+from tests.support.waiting import eventually
 
 YEAR_S = 365 * 24 * 3600
 
@@ -19,8 +19,7 @@ YEAR_S = 365 * 24 * 3600
 async def client(make_cluster):
     """Of a single node."""
     cluster = make_cluster(1)
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     async with KvorumClient([cluster.nodes[0].endpoint]) as made:
         await made.delete("ready")  # written by the harness
         yield made
@@ -113,8 +112,7 @@ async def test_transaction_sees_its_own_writes_and_depends_on_what_it_read(clien
 async def test_answers_stay_exact_under_leader_kills(make_cluster):
     """Each number is returned once; a key that one worker alone sets and removes always answers yes."""
     cluster = make_cluster()
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     numbers, stopping = [], asyncio.Event()
 
     async def count(client):

@@ -8,7 +8,7 @@ import pytest
 
 import kvorum as library
 from kvorum.testing import LocalCluster, wait_for
-from tests.process.harness import kvorum
+from tests.support.harness import kvorum
 
 pytestmark = pytest.mark.process
 

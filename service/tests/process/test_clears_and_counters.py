@@ -13,13 +13,13 @@ from typing import TYPE_CHECKING
 import pytest
 
 from kvorum_client import ConflictError, KvorumClient, TransactionTooOldError
-from tests.process.harness import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from kvorum_client import Transaction
-    from tests.process.harness import Cluster
+    from tests.support.harness import Cluster
 
 WORKERS = 8
 ROUNDS = 3
@@ -30,8 +30,7 @@ KEYS = 2500
 async def test_counters_and_clears_are_exact_under_leader_kills(make_cluster: Callable[..., Cluster]) -> None:
     """A counter that eight clients add to, and a range that is filled and cleared again and again."""
     cluster = make_cluster(settings="[mvcc]\nretention_seconds = 2\n")
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     added = filled = refused = 0
     stopping = asyncio.Event()
 

@@ -17,7 +17,7 @@ import kvorum as kvorum_package
 from kvorum.cli.commands import app
 from kvorum.testing import LocalCluster, wait_for
 from kvorum_client import ConflictError, KvorumClient
-from tests.process.harness import kvorum
+from tests.support.harness import kvorum
 
 pytestmark = pytest.mark.process
 

@@ -8,8 +8,8 @@ import pytest
 from typer.testing import CliRunner
 
 from kvorum.cli.commands import app
-from tests.process.certificates import Authority
-from tests.process.harness import Cluster
+from tests.support.certificates import Authority
+from tests.support.harness import Cluster
 
 
 def run(*arguments, **environment):

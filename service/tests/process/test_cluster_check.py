@@ -12,7 +12,7 @@ import pytest
 
 from kvorum.testing import LocalCluster, wait_for
 from kvorum_client import KvorumClient
-from tests.process.harness import kvorum
+from tests.support.harness import kvorum
 
 pytestmark = pytest.mark.process
 

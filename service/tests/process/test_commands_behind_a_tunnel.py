@@ -6,7 +6,7 @@ import pytest
 
 from kvorum import connect
 from kvorum.testing import LocalCluster
-from tests.process.harness import kvorum
+from tests.support.harness import kvorum
 
 pytestmark = pytest.mark.process
 

@@ -14,13 +14,12 @@ from kvorum.console.local import LocalSource
 from kvorum.testing import Process
 from kvorum_client import KvorumClient
 from kvorum_client.inspection import Inspector
-from tests.fork_server import KVORUM
-from tests.process.console_page import Page, command, key, names
-from tests.process.harness import eventually
-from tests.process.harness import kvorum as run
-from tests.process.test_console_rights import NEW, standalone, started, user
-from tests.process.test_shared_directory import owner_of
-from tests.process.wire import get, set_key
+from tests.process.console_page import NEW, Page, command, key, names, standalone, started, user
+from tests.support.fork_server import KVORUM
+from tests.support.harness import kvorum as run
+from tests.support.programs import owner_of
+from tests.support.waiting import eventually
+from tests.support.wire import get, set_key
 from tests.unit.console.conftest import console
 
 DOWN = "KvorumMembersDown", "KvorumNoFaultTolerance"

@@ -14,36 +14,12 @@ from kvorum_client import KvorumClient, Token
 from kvorum_client.inspection import Inspector
 from kvorum_client.recipes.jobs import QUEUES
 from kvorum_client.recipes.queue import AsyncQueue
-from tests.process.certificates import Authority
-from tests.process.console_page import Page, command, folder, key, names
-from tests.process.harness import says
+from tests.process.console_page import NEW, Page, command, folder, key, names, started, user
+from tests.support.certificates import Authority
+from tests.support.harness import says
 from tests.unit.security import pod_tokens
 
 PROXIED, FOREIGN = {"X-Forwarded-For": "192.0.2.1"}, {"Host": "other.example"}
-NEW = {"name": "new", "form": "json", "text": "1"}
-
-
-def standalone(make_cluster, settings):
-    """A node without a list of peers serves at once."""
-    cluster = make_cluster(1)
-    (node,) = cluster.nodes
-    cluster.config.write_text(settings)
-    node.arguments = ["--config", str(cluster.config), "--db-path", "data", "--port", str(node.port)]
-    node.environment["KVORUM_HTTP__ENABLED"] = "true"
-    return cluster
-
-
-async def started(make_cluster, settings="", nodes=1):
-    cluster = make_cluster(nodes, settings) if nodes > 1 else standalone(make_cluster, settings)
-    cluster.start()
-    return cluster, await cluster.ready()
-
-
-async def user(node, name, *grants):
-    token = await command(node, "user", "add", name)
-    for grant in grants:
-        await command(node, "grant", name, *grant.split())
-    return token
 
 
 @pytest.mark.parametrize(

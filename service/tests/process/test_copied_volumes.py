@@ -10,23 +10,15 @@ import pytest
 
 from kvorum_client import KvorumError
 from kvorum_client.database import connect
-from tests.process.harness import (
-    eventually,
-    kvorum,
-    restore,
-    save,
-    says,
-    take_no_write,
-    waits_for,
-    write,
-)
-from tests.process.wire import get, set_key
+from tests.support.harness import kvorum, restore, save, says, take_no_write, waits_for, write
+from tests.support.waiting import eventually
+from tests.support.wire import get, set_key
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from tests.process.harness import Cluster
+    from tests.support.harness import Cluster
 
 
 async def test_copies_refuse_to_start_beside_the_originals_and_become_a_cluster_of_their_own(
@@ -34,8 +26,7 @@ async def test_copies_refuse_to_start_beside_the_originals_and_become_a_cluster_
 ) -> None:
     """Each says how; the originals hear nothing of it."""
     originals, copies = make_cluster(), make_cluster()
-    originals.start()
-    written = await write(await originals.ready(), 20)
+    written = await write(await originals.serve(), 20)
     originals.kill()
     shutil.copytree(originals.folder / "data", copies.folder / "data")
     originals.start()
@@ -72,8 +63,7 @@ async def test_directory_of_another_node_is_refused_and_keeps_its_seat(
 ) -> None:
     """Two directories are swapped, and one is started without the list of nodes: each start says whose data it has."""
     cluster = make_cluster()
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     await cluster.all_vote()
     written = await write(leader, 20)
     cluster.kill()
@@ -111,8 +101,7 @@ async def test_node_with_an_older_copy_of_its_volume_votes_only_once_it_is_up_to
     The third node lacks them as well: the two would be a majority, and elect nobody before the leader is back.
     """
     cluster = make_cluster()
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     restored, behind = await cluster.followers()
     written = await write(leader, 20, b"before")
     restored.kill()
@@ -151,8 +140,7 @@ async def test_restored_node_waits_while_the_old_cluster_calls_it(
 ) -> None:
     """Somebody forgot to empty the other two, and they are a majority: two clusters would serve the same clients."""
     cluster = make_cluster()
-    cluster.start()
-    written = await write(await cluster.ready(), 20)
+    written = await write(await cluster.serve(), 20)
     await cluster.all_vote()
     await save(tmp_path / "all.snapshot", "-e", cluster.nodes[0].endpoint)
     cluster.kill()

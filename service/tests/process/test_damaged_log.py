@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from kvorum.storage.wal.inspect import inspect_log
-from tests.process.harness import Cluster, kvorum, write
+from tests.support.harness import Cluster, kvorum, write
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -16,8 +16,7 @@ async def test_node_with_a_damaged_last_group_starts_only_once_it_was_given_up(
 ) -> None:
     """Nothing is dropped silently: the node ends and names the next step; afterwards it has all but that group."""
     cluster = make_cluster(nodes=1)
-    cluster.start()
-    node = await cluster.ready()
+    node = await cluster.serve()
     written = await write(node, 20)
     node.kill()
     log = cluster.data_directory(0) / "log"

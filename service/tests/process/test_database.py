@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-    from tests.process.harness import Cluster
+    from tests.support.harness import Cluster
 
 
 @pytest.fixture(params=["file", "cluster"])
@@ -29,8 +29,7 @@ def url(request: pytest.FixtureRequest, make_cluster: Callable[..., Cluster], tm
         yield f"file:{tmp_path}/data"
         return
     cluster = make_cluster()
-    cluster.start()
-    asyncio.run(cluster.ready())
+    asyncio.run(cluster.serve())
     yield f"kvorum://{','.join(node.endpoint for node in cluster.nodes)}/app?timeout=60"
 
 
@@ -209,8 +208,7 @@ def test_lock_is_lost_as_soon_as_its_time_is_over() -> None:
 async def test_transactions_never_read_old_data_where_nodes_read_locally(make_cluster: Callable[..., Cluster]) -> None:
     """A program that saw an old queue of a lock would take it while somebody else holds it."""
     cluster = make_cluster(settings='[reads]\nconsistency_level = "local"\nmax_staleness_ms = 60000')
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     leader = await cluster.leader()
     async with kvorum.connect_async(f"kvorum://{leader.endpoint}") as db:
         await db.set("x", 1)
@@ -289,8 +287,7 @@ def test_lock_that_is_entered_twice_stays_with_its_first_block() -> None:
 async def test_lease_whose_grant_had_to_wait_has_its_whole_time(make_cluster: Callable[..., Cluster]) -> None:
     """The cluster stands still for longer than the time to live, before the block begins."""
     cluster = make_cluster(1)
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     (node,) = cluster.nodes
     async with kvorum.connect_async(f"kvorum://{node.endpoint}?timeout=60") as db:
         await db.set("k", 0)
@@ -520,8 +517,7 @@ print(os.waitstatus_to_exitcode(os.wait()[1]), db.get("x"))
 def test_parent_and_child_that_push_the_same_push_twice(make_cluster: Callable[..., Cluster]) -> None:
     """The cluster takes equal calls of one client for one call, so the child must be another client."""
     cluster = make_cluster(1)
-    cluster.start()
-    asyncio.run(cluster.ready())
+    asyncio.run(cluster.serve())
     program = """
 import os, sys, kvorum
 db = kvorum.connect(sys.argv[1])

@@ -8,8 +8,9 @@ import json
 import pytest
 
 from kvorum import KvorumError, PermissionDeniedError, connect
-from tests.process.certificates import Authority
-from tests.process.harness import eventually, kvorum
+from tests.support.certificates import Authority
+from tests.support.harness import kvorum
+from tests.support.waiting import eventually
 from tests.unit.security.pod_tokens import FIRST_PUBLIC, token
 
 pytestmark = pytest.mark.process
@@ -59,8 +60,7 @@ async def test_open_cluster_is_declared_closed_and_loses_only_declared_users(mak
     (tmp_path / "shop.token").write_text(f"{TOKEN}\n")
     (tmp_path / "pod.token").write_text(token(iss="https://former"))
     cluster = make_cluster(3, "[cluster]\nform_closed = false")
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     node = cluster.nodes[1]
     assert (await run(node, "user", "add", "by-hand")).returncode == 0
     assert "access: open: everybody" in (await run(node, "check", "--access")).stdout
@@ -69,8 +69,7 @@ async def test_open_cluster_is_declared_closed_and_loses_only_declared_users(mak
     declare(file, SHOP)
     settings = f'true\n[access]\nfile = "{file}"\nissuers = ["https://former"]\nkey_sources = ["{keys}"]'
     cluster.config.write_text(cluster.config.read_text().replace("form_closed = false", f"form_closed = {settings}"))
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     await until_users(node, "by-hand", "shop")
     await until_access(node, closed=False, closed_wanted=True)
     assert "is OPEN although" in (await run(node, "status")).stdout
@@ -109,8 +108,7 @@ async def test_running_program_takes_a_new_ca(make_cluster, tmp_path):
     cluster = make_cluster(1, Authority(tmp_path / "ca").settings("localhost", "127.0.0.1"))
     mounted = tmp_path / "ca.crt"
     mounted.write_bytes((tmp_path / "ca" / "ca.crt").read_bytes())
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
 
     def read():
         try:

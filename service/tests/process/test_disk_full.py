@@ -10,14 +10,15 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.process.harness import Cluster, Writers, eventually
-from tests.process.wire import get, set_key
+from tests.support.harness import Cluster, Writers
+from tests.support.waiting import eventually
+from tests.support.wire import get, set_key
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
 
-    from tests.process.harness import Node
+    from tests.support.harness import Node
 
 VALUE = b"v" * 200_000
 
@@ -74,8 +75,7 @@ def fill(folder: Path) -> Path:
 async def test_full_disk_of_one_node_costs_that_node_only(small_disks: Callable[..., Cluster]) -> None:
     """First a follower's disk, then the leader's: writes go on, the full node says it is not ready, then catches up."""
     cluster = small_disks(LOG_MEETS_IT)
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     wanted: dict[bytes, bytes] = {}
     for role in ("follower", "leader"):
         full = await in_role(cluster, role)
@@ -103,8 +103,7 @@ async def test_full_disk_met_by_the_store_is_survived(
 ) -> None:
     """RocksDB cannot flush: the node steps aside, still reads, can even be killed, and has everything in the end."""
     cluster = small_disks(STORE_MEETS_IT)
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     full = await in_role(cluster, role)
     wanted = await write(cluster, full, b"before", 1)
     filler = fill(cluster.data_directory(cluster.nodes.index(full)))
@@ -147,8 +146,7 @@ async def still_looks(full: Node) -> None:
 async def test_full_node_stops_when_it_is_told_to(small_disks: Callable[..., Cluster]) -> None:
     """SIGTERM ends a node whose store cannot flush, and one that waits at its start, both cleanly; nothing is lost."""
     cluster = small_disks(STORE_MEETS_IT)
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     full = await in_role(cluster, "follower")
     filler = fill(cluster.data_directory(cluster.nodes.index(full)))
     wanted = await write(cluster, full, b"meanwhile", 20)
@@ -167,8 +165,7 @@ async def test_full_node_stops_when_it_is_told_to(small_disks: Callable[..., Clu
 async def test_all_disks_full_stop_the_cluster_and_space_brings_it_back(small_disks: Callable[..., Cluster]) -> None:
     """Writes are refused or of unknown outcome, no node ends, and with space the cluster serves as if nothing were."""
     cluster = small_disks(STORE_MEETS_IT)
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     async with Writers(cluster.nodes, 3, b"before") as writers:
         await writers.acknowledged(50)
     wanted = writers.outcomes.acknowledged
@@ -195,8 +192,7 @@ async def test_all_disks_full_stop_the_cluster_and_space_brings_it_back(small_di
 async def test_node_steps_aside_before_the_end_of_the_disk(small_disks: Callable[..., Cluster]) -> None:
     """The reserve is used up: not ready although a write would fit, and again ready only with twice the reserve."""
     cluster = small_disks(LOG_MEETS_IT, reserve=True)
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     full = await in_role(cluster, "leader")
     filler = fill(cluster.data_directory(cluster.nodes.index(full)))
     with filler.open("r+b") as file:

@@ -13,8 +13,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.process.harness import PATIENT_CLUSTER, Cluster, Node, eventually
-from tests.process.wire import get, set_key
+from tests.support.harness import PATIENT_CLUSTER, Cluster, Node
+from tests.support.waiting import eventually
+from tests.support.wire import get, set_key
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -28,15 +29,13 @@ async def test_write_survives_sigkill_of_all_nodes_right_after_its_acknowledgeme
     cluster = make_cluster()
     wanted: dict[bytes, bytes] = {}
     for number in range(5):
-        cluster.start()
-        await cluster.ready()
+        await cluster.serve()
         key, value = b"round%d" % number, b"x" * (1 + 5000 * number)
         reply = await cluster.nodes[number % 3].call(set_key(key, value))
         cluster.kill()
         assert reply.ok
         wanted[key] = value
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     await cluster.holds(wanted)
 
 
@@ -102,8 +101,7 @@ async def test_fdatasync_ends_on_a_quorum_before_every_acknowledgement(
     Both the calls and the client are timed by the same clock of this machine.
     """
     cluster = make_cluster(settings=PATIENT_CLUSTER)
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     follower, *_ = await cluster.followers()
     tracers = [Tracer(node, tmp_path / f"strace{number}") for number, node in enumerate(cluster.nodes)]
     try:

@@ -12,12 +12,12 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from kvorum_client import KvorumClient
-from tests.process.harness import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from tests.process.harness import Cluster
+    from tests.support.harness import Cluster
 
 COUNTER = b"counter"
 WORKERS = 4
@@ -27,8 +27,7 @@ STAMP = b"." * 10
 async def test_counter_and_appends_end_exact_under_leader_kills(make_cluster: Callable[..., Cluster]) -> None:
     """Three leaders are killed in turn; every increment and every append is there once, and none failed."""
     cluster = make_cluster()
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     increments = appends = 0
     stopping = asyncio.Event()
 
@@ -53,11 +52,11 @@ async def test_counter_and_appends_end_exact_under_leader_kills(make_cluster: Ca
         workers = [asyncio.create_task(work(client)) for work in [increment, append] * WORKERS]
         for _ in range(3):
             done = increments + appends
-            await eventually(_true_after(lambda done=done: increments + appends > done + 400), "progress")
+            await eventually(lambda done=done: increments + appends > done + 400, "progress")
             leader = await cluster.leader()
             leader.kill()
             done = increments + appends
-            await eventually(_true_after(lambda done=done: increments + appends > done + 100), "failover")
+            await eventually(lambda done=done: increments + appends > done + 100, "failover")
             leader.start()
             await eventually(leader.accepts, "the killed node listens again")
         stopping.set()
@@ -66,10 +65,3 @@ async def test_counter_and_appends_end_exact_under_leader_kills(make_cluster: Ca
         assert increments == int(await client.get(COUNTER) or b"0")
         assert appends == len(await client.get_range(b"append/", b"append0"))
     await cluster.same_state()
-
-
-def _true_after(condition):  # type: ignore[no-untyped-def]
-    async def check() -> bool:
-        return bool(condition())
-
-    return check

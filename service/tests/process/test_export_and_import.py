@@ -18,7 +18,7 @@ from kvorum.cli.export_lines import LineError, Reader, line_of
 from kvorum_client.database.codecs import JsonCodec
 from kvorum_client.past import UNKNOWN
 from kvorum_client.tuples import pack
-from tests.process.harness import kvorum as command
+from tests.support.harness import kvorum as command
 
 
 def read(data):
@@ -107,8 +107,7 @@ def test_bad_line_is_named(line, said):
 async def test_one_application_gets_its_keys_back(make_cluster, tmp_path):
     """From history and from a backup, with their times to live, while another one keeps what it wrote since."""
     cluster = make_cluster(nodes=1)
-    cluster.start()
-    url = f"kvorum://{(await cluster.ready()).endpoint}"
+    url = f"kvorum://{(await cluster.serve()).endpoint}"
     with kvorum.connect(url) as root, root.lease(100) as lease:
         shop, other = root / "shop", root / "shop2"
         fill(shop)
@@ -209,8 +208,7 @@ async def test_replace_deletes_nothing_if_the_file_is_above_a_limit_of_the_targe
     """Whichever limit, and however late in the file. What is just within them is imported."""
     limits = "max_key_bytes = 100\nmax_value_bytes = 1000\nmax_transaction_bytes = 1050\nmax_transaction_operations = 5"
     cluster = make_cluster(1, f"[limits]\n{limits}\n[quota]\nsoft_limit_bytes = 2_000_000")
-    cluster.start()
-    url, file = f"kvorum://{(await cluster.ready()).endpoint}/shop", tmp_path / "export"
+    url, file = f"kvorum://{(await cluster.serve()).endpoint}/shop", tmp_path / "export"
 
     def replace(*lines):
         file.write_text("".join(json.dumps(line) + "\n" for line in lines))

@@ -25,14 +25,15 @@ from kvorum.peers.frames import (
 )
 from kvorum.raft import codec
 from kvorum.raft.messages import AppendReply, AppendRequest, CommitNotice, Heartbeat, HeartbeatReply
-from tests.process.harness import Writers, eventually
-from tests.process.wire import raw_connection, set_key
+from tests.support.harness import Writers
+from tests.support.waiting import eventually
+from tests.support.wire import raw_connection, set_key
 
 if TYPE_CHECKING:
     from asyncio import StreamReader, StreamWriter
     from collections.abc import Callable, Sequence
 
-    from tests.process.harness import Cluster, Node
+    from tests.support.harness import Cluster, Node
 
 RANDOM = random.Random(20261217)
 DROPPED = "kvorum_peer_frames_dropped_total"
@@ -47,8 +48,7 @@ async def read_handshake(reader: StreamReader) -> tuple[int, bytes]:
 async def test_peer_that_says_a_node_was_removed_removes_nobody(make_cluster: Callable[..., Cluster]) -> None:
     """The leader is gone, and what listens in its place refuses everybody: two of three go on, and show it."""
     cluster = make_cluster()
-    cluster.start()
-    gone = await cluster.ready()
+    gone = await cluster.serve()
     number, cluster_id = str(cluster.nodes.index(gone)), gone.page()["cluster_id"]
     survivors = await cluster.followers()
     gone.kill()
@@ -119,8 +119,7 @@ async def greeting_of(member: Node) -> Greeting:
 async def test_strangers_without_end_are_refused_and_members_are_not(make_cluster: Callable[..., Cluster]) -> None:
     """Something is remembered of each node that calls: of no more than 256, whatever ids they say."""
     cluster = make_cluster()
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     await cluster.all_vote()
     stranger = replace(await greeting_of(leader), incarnation=1)
     answers = [await greet(leader, replace(stranger, node_id=1000 + number)) for number in range(300)]
@@ -143,8 +142,7 @@ async def forge(member: Node, receiver: Node, sent: Sequence[tuple[int, bytes]])
 async def test_second_process_on_a_copy_of_a_members_data_is_not_let_in(make_cluster: Callable[..., Cluster]) -> None:
     """A copy that is started on another host, with the list of nodes of the original, knows all but its process."""
     cluster = make_cluster()
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     await cluster.all_vote()
     for member in await cluster.followers():
         original = await greeting_of(member)
@@ -157,8 +155,7 @@ async def test_second_process_on_a_copy_of_a_members_data_is_not_let_in(make_clu
 async def test_forged_frames_of_a_member_are_dropped_and_counted(make_cluster: Callable[..., Cluster]) -> None:
     """Answers beyond the leader's log, a second leader of the same term, and bytes that are no frame of their kind."""
     cluster = make_cluster()
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     member, other = await cluster.followers()
     now = leader.page()
     term, commit = now["term"], now["commit_index"]

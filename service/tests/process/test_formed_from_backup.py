@@ -17,9 +17,9 @@ from types import SimpleNamespace
 import pytest
 from pyrage import x25519
 
-from tests.process.harness import Cluster, eventually, kvorum, says, take_no_write, write
-from tests.process.test_formed_closed import administer, refused_at_last
-from tests.process.wire import get, set_key
+from tests.support.harness import Cluster, administer, kvorum, refused_at_last, says, take_no_write, write
+from tests.support.waiting import eventually
+from tests.support.wire import get, set_key
 
 FIXTURES = Path(__file__).parents[1] / "fixtures"
 
@@ -227,8 +227,7 @@ async def test_restore_that_is_killed_or_stopped_begins_again(saved, store, make
 async def test_data_that_turns_up_ends_the_restore(store, make_cluster) -> None:
     """The peers' cluster comes back while the first node reads the backup: it joins that, and drops what it read."""
     cluster = make_cluster(3)
-    cluster.start()
-    wanted = await write(await cluster.ready(), 5)
+    wanted = await write(await cluster.serve(), 5)
     await cluster.all_vote()
     cluster.kill()
     data, aside = cluster.folder / "data", cluster.folder / "aside"

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from tests.process.harness import Cluster
+    from tests.support.harness import Cluster
 
 PROGRAM = """
 from gevent import monkey
@@ -87,8 +87,7 @@ except kvorum.KvorumError as problem:
 async def test_greenlets_share_a_database(make_cluster: Callable[..., Cluster]) -> None:
     """Transactions, changes, locks and jobs, with a host that has to be looked up, and a wait that is given up."""
     cluster = make_cluster(1)
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     url = f"kvorum://localhost:{cluster.nodes[0].endpoint.rpartition(':')[2]}/app?timeout=60"
     ended = await asyncio.to_thread(
         subprocess.run, [sys.executable, "-c", PROGRAM, url], capture_output=True, text=True, timeout=200, check=False

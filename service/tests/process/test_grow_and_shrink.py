@@ -3,63 +3,24 @@
 from __future__ import annotations
 
 import asyncio
-import json
 import shutil
-import urllib.request
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import pytest
 
-from kvorum.testing import find_free_ports
-from tests.process.harness import Cluster, Node, Writers, eventually, says, take_no_write, voters, write
-from tests.process.wire import set_key
+from tests.support.harness import Cluster, Node, Writers, ask, newcomers, says, take_no_write, voters, write
+from tests.support.waiting import eventually
+from tests.support.wire import set_key
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
 
-def post(node: Node, action: str, content: dict[str, object]) -> dict[str, Any]:
-    """Ask a node's admin page for a change."""
-    request = urllib.request.Request(
-        f"http://127.0.0.1:{node.port - 1000}/admin/{action}",
-        json.dumps(content).encode(),
-        {"Content-Type": "application/json"},
-        method="POST",
-    )
-    with urllib.request.urlopen(request, timeout=60) as response:
-        found: dict[str, Any] = json.load(response)
-    return found
-
-
-async def ask(node: Node, action: str, **content: object) -> dict[str, Any]:
-    """The same, beside the load."""
-    return await asyncio.to_thread(post, node, action, content)
-
-
-def newcomers(cluster: Cluster, count: int) -> list[Node]:
-    """Nodes whose file lists the running ones and themselves."""
-    ports = [node.port for node in cluster.nodes] + find_free_ports(count)
-    first = len(cluster.nodes)
-    endpoints = json.dumps([f"127.0.0.1:{port}" for port in ports])
-    config = cluster.folder / "grown.toml"
-    config.write_text(
-        f"[deployment]\nreplica_endpoints = {endpoints}\n\n"
-        f"[database]\nbase_path = {json.dumps(str(cluster.folder / 'data'))}\n"
-    )
-    nodes = []
-    for number, port in enumerate(ports[first:], first):
-        arguments = ["--config", str(config), "--node-id", str(number)]
-        nodes.append(Node(cluster.folder, port, [*arguments, "--log-dir", str(cluster.folder / f"logs{number}")]))
-    cluster.nodes += nodes
-    return nodes
-
-
 async def test_three_nodes_become_five_and_three_again_under_load(make_cluster: Callable[..., Cluster]) -> None:
     """Learners join and are promoted by themselves, the leader is removed too; no acknowledged write is lost."""
     cluster = make_cluster()
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     old = list(cluster.nodes)
     async with Writers(old[:1], 3) as writers:
         await writers.acknowledged(100)
@@ -94,8 +55,7 @@ async def test_older_copy_of_a_volume_from_when_its_node_was_alone_serves_nobody
 ) -> None:
     """Its log says that it needs nobody to lead. The others call it if it is a member, else it has to ask them."""
     cluster = make_cluster(1)
-    cluster.start()
-    first = await cluster.ready()
+    first = await cluster.serve()
     written = await write(first, 10, b"before")
     assert first.stop() == 0
     volume, older = cluster.data_directory(0), tmp_path / "older"
@@ -133,8 +93,7 @@ async def test_only_voter_that_led_on_an_older_copy_gives_up_when_the_others_are
 ) -> None:
     """They cannot be heard when it starts, so it takes writes that their cluster never sees. It says what to do."""
     cluster = make_cluster(1)
-    cluster.start()
-    first = await cluster.ready()
+    first = await cluster.serve()
     assert first.stop() == 0
     volume, older = cluster.data_directory(0), tmp_path / "older"
     shutil.copytree(volume, older)
@@ -168,8 +127,7 @@ async def test_only_voter_that_led_on_an_older_copy_gives_up_when_the_others_are
 async def test_cluster_of_one_takes_in_a_node_and_comes_back_alone(make_cluster: Callable[..., Cluster]) -> None:
     """A file that lists one node makes a cluster with a peer port; that it once had two members keeps nobody out."""
     cluster = make_cluster(1)
-    cluster.start()
-    first = await cluster.ready()
+    first = await cluster.serve()
     (second,) = newcomers(cluster, 1)
     second.start()
     await ask(first, "members/add", node_id=1, client_endpoint=second.endpoint)
@@ -192,8 +150,7 @@ async def _is(node: Node, standing: str) -> bool:
 async def test_two_disks_wiped_one_after_the_other_nothing_is_lost(make_cluster: Callable[..., Cluster]) -> None:
     """A node with an empty disk comes back by itself as a learner and becomes a voter; then the next one may."""
     cluster = make_cluster()
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     async with Writers(cluster.nodes[2:], 3) as writers:
         await writers.acknowledged(200)
         for number in (0, 1):
@@ -213,8 +170,7 @@ async def test_two_disks_wiped_one_after_the_other_nothing_is_lost(make_cluster:
 async def test_planned_stop_of_the_leader_under_load_fails_no_write(make_cluster: Callable[..., Cluster]) -> None:
     """Leadership moves first, so that writers on the other nodes hear of no failure and hardly of a pause."""
     cluster = make_cluster()
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     others = [node for node in cluster.nodes if node is not leader]
     async with Writers(others, 4) as writers, Writers([leader], 2, b"leader") as own:
         await writers.acknowledged(200)
@@ -237,8 +193,7 @@ async def test_newcomer_that_nobody_added_is_not_born_beside_the_cluster(
 ) -> None:
     """Three empty nodes with a longer file wait to be added, though they are a majority of their own file."""
     cluster = make_cluster(2)
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     nodes = newcomers(cluster, 3)
     for node in nodes:
         node.start()

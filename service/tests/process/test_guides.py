@@ -16,7 +16,7 @@ import kvorum
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from tests.process.harness import Cluster
+    from tests.support.harness import Cluster
 
 DOCS = Path(__file__).parents[3] / "docs"
 PROGRAM = re.compile(r"^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
@@ -31,8 +31,7 @@ async def test_programs_of_a_guide_run_as_they_stand(make_cluster: Callable[...,
     programs = PROGRAM.findall((DOCS / guide).read_text(encoding="utf-8"))
     assert programs
     cluster = make_cluster(1)
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     for program in programs:
         ended = await asyncio.to_thread(
             subprocess.run,

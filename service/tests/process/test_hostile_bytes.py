@@ -8,8 +8,9 @@ import random
 import struct
 from typing import TYPE_CHECKING
 
-from tests.process.harness import PATIENT_CLUSTER, Cluster, Node, Writers, eventually
-from tests.process.wire import encode, get_status, ping, raw_connection, set_key
+from tests.support.harness import PATIENT_CLUSTER, Cluster, Node, Writers
+from tests.support.waiting import eventually
+from tests.support.wire import encode, get_status, ping, raw_connection, set_key
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -56,8 +57,7 @@ async def throw_everything_at(port: int) -> None:
 async def test_bad_bytes_on_the_client_port_close_that_connection_only(make_cluster: Callable[..., Cluster]) -> None:
     """Every kind ends its own connection without a reply, while a good connection beside it is answered."""
     cluster = make_cluster(nodes=3)
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     before = leader.metrics()
 
     async with await leader.connect() as good:
@@ -75,8 +75,7 @@ async def test_bad_bytes_on_the_client_port_close_that_connection_only(make_clus
 async def test_good_requests_before_bad_bytes_are_answered(make_cluster: Callable[..., Cluster]) -> None:
     """Replies that are due leave before the connection is closed."""
     cluster = make_cluster()
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
 
     answer = await send_and_wait_for_the_end(leader.port, encode(set_key(b"k", b"v"), 1) + b"rubbish, 16 bytes")
 
@@ -86,8 +85,7 @@ async def test_good_requests_before_bad_bytes_are_answered(make_cluster: Callabl
 async def test_half_a_request_then_silence_disturbs_nobody(make_cluster: Callable[..., Cluster]) -> None:
     """A hundred connections that stop inside a message stay open and cost others nothing."""
     cluster = make_cluster()
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     half = encode(set_key(b"k", b"v" * 1000), 1)[:500]
     async with contextlib.AsyncExitStack() as stack:
         for _ in range(100):
@@ -102,8 +100,7 @@ async def test_bad_bytes_on_peer_and_http_ports_do_not_disturb_the_cluster(
 ) -> None:
     """No election, no lost write, while rubbish arrives where nodes talk to each other."""
     cluster = make_cluster(settings=PATIENT_CLUSTER)
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     before = await leader.call(get_status())
 
     async with Writers(cluster.nodes) as writers:
@@ -124,8 +121,7 @@ async def test_bad_bytes_on_peer_and_http_ports_do_not_disturb_the_cluster(
 async def test_stranger_of_another_cluster_is_kept_out(make_cluster: Callable[..., Cluster]) -> None:
     """A node whose file lists other members is refused by name, and neither cluster is disturbed."""
     cluster, other = make_cluster(), make_cluster()
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     # The other cluster's file, but its node 1 and 2 are the first cluster's.
     text = other.config.read_text()
     for number in (1, 2):

@@ -12,14 +12,15 @@ from typing import TYPE_CHECKING
 import pytest
 
 from kvorum_client import KvorumClient, UnavailableError
-from tests.process.harness import PATIENCE_S, Cluster, Writers, eventually
-from tests.process.wire import delete_key, get, get_cluster_health, get_read_version, get_status, ping, set_key
+from tests.support.harness import Cluster, Writers
+from tests.support.waiting import PATIENCE_S, eventually
+from tests.support.wire import delete_key, get, get_cluster_health, get_read_version, get_status, ping, set_key
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from tests.process.harness import Node
-    from tests.process.wire import Call
+    from tests.support.harness import Node
+    from tests.support.wire import Call
 
 LEADER_WAIT_S = 4.0
 PATIENT = "[reads]\nmax_staleness_ms = 60000\n"
@@ -28,8 +29,7 @@ PATIENT = "[reads]\nmax_staleness_ms = 60000\n"
 async def test_paused_follower_catches_up_without_an_election(make_cluster: Callable[..., Cluster]) -> None:
     """A follower stopped for longer than the election timeout gets what it missed and does not depose the leader."""
     cluster = make_cluster(settings="[consensus]\nelection_timeout_ms = 2000\n")
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     follower, other = await cluster.followers()
     before = await leader.status()
 
@@ -54,8 +54,7 @@ async def test_paused_leader_is_replaced_and_serves_nothing_stale_afterwards(
 ) -> None:
     """A leader that slept through its own deposition answers a linearizable read with what was written meanwhile."""
     cluster = make_cluster()
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     others = await cluster.followers()
     await leader.call(set_key(b"k", b"old"))
 
@@ -97,8 +96,7 @@ async def test_two_nodes_down_refuse_writes_and_serve_local_reads(
     back everything works again, refused writes are absent and unknown ones were decided equally everywhere.
     """
     cluster = make_cluster(settings=PATIENT)
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     last = leader if survivor == "leader" else (await cluster.followers())[0]
     await last.call(set_key(b"k", b"v"))
     down = [node for node in cluster.nodes if node is not last]
@@ -150,8 +148,7 @@ async def test_two_nodes_down_refuse_writes_and_serve_local_reads(
 async def test_local_read_without_contact_becomes_stale(make_cluster: Callable[..., Cluster]) -> None:
     """A follower that has heard of no leader for longer than max_staleness_ms refuses local reads with STALE."""
     cluster = make_cluster(settings="[reads]\nmax_staleness_ms = 3000\n")
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     last, *_ = await cluster.followers()
     await last.call(set_key(b"k", b"v"))
     for node in cluster.nodes:
@@ -176,8 +173,7 @@ async def test_short_deadline_is_kept_without_a_quorum(make_cluster: Callable[..
     """A request's own deadline_ms shortens every wait: those of the nodes would outlast the test."""
     endless = "[limits]\nrequest_timeout_ms = 600000\n[cluster]\nleader_discovery_timeout_ms = 600000\n"
     cluster = make_cluster(settings=endless)
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     for node in cluster.nodes:
         if node is not leader:
             node.pause()

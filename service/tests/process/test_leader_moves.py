@@ -10,8 +10,8 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from kvorum_client import KvorumClient
-from tests.process.harness import Cluster, Node, eventually
-from tests.process.test_grow_and_shrink import ask
+from tests.support.harness import Cluster, Node, ask
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -80,8 +80,7 @@ class Writers:
 async def test_no_client_notices_that_leadership_moves(make_cluster: Callable[..., Cluster]) -> None:
     """Six moves and one planned stop of the leader under ten clients: no failed call, exact counters, seven terms."""
     cluster = make_cluster(settings=SETTINGS)
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     first_term = leader.page()["term"]
     writers = Writers(cluster)
     writers.start()

@@ -11,10 +11,12 @@ from typing import TYPE_CHECKING
 import pytest
 
 from kvorum_client import KvorumClient, LeaseNotFoundError, UnavailableError
-from tests.process.harness import PATIENCE_S, Cluster, eventually
+from tests.support.waiting import PATIENCE_S, eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable
+
+    from tests.support.harness import Cluster
 
 pytestmark = pytest.mark.process
 
@@ -88,8 +90,7 @@ async def test_no_lease_ends_early_while_leaders_die_and_all_end_afterwards(
 ) -> None:
     """Sixteen clients renew through three kills of the leader; then they stop, and every key goes."""
     cluster = make_cluster()
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     stopping = asyncio.Event()
     holders = [Holder(cluster, number) for number in range(CLIENTS)]
     tasks = [asyncio.create_task(holder.hold(stopping)) for holder in holders]
@@ -139,8 +140,7 @@ async def test_ten_thousand_keys_end_at_one_version_and_those_written_since_stay
 ) -> None:
     """A watcher of the history sees all of them or none; keys that somebody has taken over are not touched."""
     cluster = make_cluster()
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     async with client_of(cluster) as client:
         lease = await client.grant_lease(120)
         for start in range(0, 10_000, 2000):
@@ -167,8 +167,7 @@ async def test_keys_with_a_time_of_their_own_survive_a_dead_leader_and_then_end(
 ) -> None:
     """Rewriting a key gives it its time again; the next leader goes on with the clock in the log."""
     cluster = make_cluster()
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     async with client_of(cluster) as client:
         for number in range(200):
             await client.set(b"session/%d" % number, b"v", ttl_s=6)

@@ -12,14 +12,15 @@ from typing import TYPE_CHECKING
 import pytest
 
 from kvorum_sim.linearizability import Kind, Operation, Outcome, check
-from tests.process.harness import CERTAINLY_NOT_APPLIED, Cluster, eventually
-from tests.process.wire import ConnectionLost, delete_key, get, set_key
+from tests.support.harness import CERTAINLY_NOT_APPLIED, Cluster
+from tests.support.waiting import eventually
+from tests.support.wire import ConnectionLost, delete_key, get, set_key
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from tests.process.harness import Node
-    from tests.process.wire import Connection, Reply
+    from tests.support.harness import Node
+    from tests.support.wire import Connection, Reply
 
 CLIENTS = 12
 KEYS = 60
@@ -100,8 +101,7 @@ async def test_history_through_all_nodes_across_leader_kills_is_linearizable(
 ) -> None:
     """20,000 operations of 12 clients and more, six leaders killed: the checker finds a legal order for each key."""
     cluster = make_cluster()
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     recorder = Recorder(cluster.nodes)
 
     async def enough() -> bool:

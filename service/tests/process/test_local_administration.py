@@ -4,11 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-import select
-import socket
-import socketserver
-import threading
-from contextlib import closing, contextmanager, suppress
+from contextlib import closing
 from http.client import HTTPConnection
 
 import pytest
@@ -16,8 +12,10 @@ from typer.testing import CliRunner
 
 from kvorum.cli.commands import app
 from kvorum.observe.admin import ACTIONS
-from tests.process.certificates import Authority
-from tests.process.harness import Cluster, eventually
+from tests.support.certificates import Authority
+from tests.support.harness import Cluster
+from tests.support.tunnel import tunnel
+from tests.support.waiting import eventually
 
 GUARDED = [
     ("GET", "/snapshot"),
@@ -38,29 +36,6 @@ def ask(port, method, path):
         response = connection.getresponse()
         response.read()
         return response.status
-
-
-@contextmanager
-def tunnel(port):
-    """Passes bytes on to a port, as a port-forward does; gives its own port, and all that callers have sent."""
-    heard = bytearray()
-
-    class Relay(socketserver.BaseRequestHandler):
-        def handle(self):
-            outer = self.request
-            with socket.create_connection(("127.0.0.1", port)) as inner, suppress(OSError):
-                while data := (side := select.select([outer, inner], [], [])[0][0]).recv(65536):
-                    heard.extend(data if side is outer else b"")
-                    (inner if side is outer else outer).sendall(data)
-
-    with socketserver.ThreadingTCPServer(("127.0.0.1", 0), Relay) as server:
-        thread = threading.Thread(target=server.serve_forever, args=(0.01,))
-        thread.start()
-        try:
-            yield server.server_address[1], heard
-        finally:
-            server.shutdown()
-            thread.join()
 
 
 @pytest.fixture(scope="module")

@@ -11,13 +11,13 @@ import pytest
 
 from kvorum.core.errors import StorageFailedError
 from kvorum_client.database import connect_async
-from tests.process.harness import kvorum, write
+from tests.support.harness import kvorum, write
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from tests.process.harness import Cluster
+    from tests.support.harness import Cluster
 
 
 async def test_node_stops_without_its_log_and_does_not_start_without_its_store(
@@ -25,8 +25,7 @@ async def test_node_stops_without_its_log_and_does_not_start_without_its_store(
 ) -> None:
     """With the files back in their place, nothing is lost."""
     cluster = make_cluster(nodes=1)
-    cluster.start()
-    node = await cluster.ready()
+    node = await cluster.serve()
     written = await write(node, 20)
     directory = cluster.data_directory(0)
 
@@ -50,8 +49,7 @@ async def test_node_stops_without_its_log_and_does_not_start_without_its_store(
 async def test_verify_says_that_a_store_is_damaged(make_cluster: Callable[..., Cluster]) -> None:
     """The node stops, as it does if a client reads that block."""
     cluster = make_cluster(nodes=1, settings="[http]\nenabled = true\n")
-    cluster.start()
-    node = await cluster.ready()
+    node = await cluster.serve()
     await write(node, 2000)
     node.stop()
     table = max(cluster.data_directory(0).glob("state/*.sst"), key=lambda path: path.stat().st_size)

@@ -7,13 +7,13 @@ import contextlib
 import socket
 from typing import TYPE_CHECKING
 
-from tests.process import harness
-from tests.process.wire import set_key
+from tests.support import harness
+from tests.support.wire import set_key
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from tests.process.harness import Cluster
+    from tests.support.harness import Cluster
 
 LIMITED = ["sh", "-c", 'ulimit -n 512 && exec "$@"', "sh", *harness.KVORUM]
 SMALL_FILES = "[wal]\nsegment_bytes = 1048576\n"
@@ -25,8 +25,7 @@ async def test_node_writes_new_files_while_connections_use_up_their_share(
     """With 350 connections to each port a client goes on writing, over segments of the log, and the page answers."""
     monkeypatch.setattr(harness, "KVORUM", LIMITED)
     cluster = make_cluster(nodes=1, settings=SMALL_FILES)
-    cluster.start()
-    node = await cluster.ready()
+    node = await cluster.serve()
     async with await node.connect() as client:
         with contextlib.ExitStack() as stack:
             for port in (node.port, node.port - 1000):

@@ -8,13 +8,14 @@ import shutil
 from typing import TYPE_CHECKING
 
 from kvorum.core.cluster_version import NEWEST
-from tests.process.harness import eventually, kvorum, says
+from tests.support.harness import kvorum, says
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from tests.process.harness import Cluster, Node
+    from tests.support.harness import Cluster, Node
 
 EARLIER = """
 from kvorum.peers import frames
@@ -46,8 +47,7 @@ async def test_version_waits_for_the_last_member_and_refuses_earlier_releases_af
     cluster = make_cluster()
     last = cluster.nodes[2]
     last.environment = of_earlier_release(tmp_path)
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     await _at_version(cluster.nodes[:2], 1)
     shown = await asyncio.to_thread(kvorum, "status", "--endpoints", ",".join(node.endpoint for node in cluster.nodes))
     assert "cluster version 1\nit is held back by node 2: it runs release" in shown.stdout

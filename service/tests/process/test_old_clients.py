@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from tests.process.old_client import OldClient, commit, get_range, keys, snapshot_get_range
-from tests.process.wire import get_read_version
+from tests.support.wire import get_read_version
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from tests.process.harness import Cluster
+    from tests.support.harness import Cluster
 
 
 async def test_old_client_reads_every_reply_to_versionstamped_commits_and_cut_ranges(
@@ -18,8 +18,7 @@ async def test_old_client_reads_every_reply_to_versionstamped_commits_and_cut_ra
 ) -> None:
     """No reply holds a binary field that it does not know: generated keys and values, or the key of the next page."""
     cluster = make_cluster(1)
-    cluster.start()
-    node = await cluster.ready()
+    node = await cluster.serve()
     operations = [
         (b"SET_VERSIONSTAMPED_KEY", b"\xfe" + bytes(10), b"v"),
         (b"SET_VERSIONSTAMPED_VALUE", b"\xffkey", b"\xfe" + bytes(10)),

@@ -12,8 +12,8 @@ import pytest
 
 from kvorum.cli.local_cluster import find_free_ports
 from kvorum_client import KvorumClient
-from tests.process.harness import Node
-from tests.process.wire import get_read_version, set_key, snapshot_get
+from tests.support.harness import Node
+from tests.support.wire import get_read_version, set_key, snapshot_get
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

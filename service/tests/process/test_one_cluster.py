@@ -5,13 +5,13 @@ from __future__ import annotations
 import shutil
 from typing import TYPE_CHECKING
 
-from tests.process.harness import Node, restore, save, take_no_write, voters, waits_for, write
+from tests.support.harness import Node, restore, save, take_no_write, voters, waits_for, write
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from tests.process.harness import Cluster
+    from tests.support.harness import Cluster
 
 
 async def restore_the_last(cluster: Cluster, survivor: int, folder: Path) -> None:
@@ -72,8 +72,7 @@ async def test_first_node_forms_no_second_cluster_when_it_has_lost_its_disk(
     """Two of three disks are lost. The two empty nodes wait for the third one, whatever the flag says of another."""
     cluster = make_cluster()
     first, second, third = cluster.nodes
-    cluster.start()
-    written = await write(await cluster.ready(), 20)
+    written = await write(await cluster.serve(), 20)
     cluster_id = first.page()["cluster_id"]
     cluster.kill()
     for number in (0, 1):
@@ -102,8 +101,7 @@ async def test_wiped_member_that_is_started_with_a_list_of_only_itself_forms_no_
     Clients share their calls out among all listed nodes: behind two clusters their writes would seem to be lost.
     """
     cluster = make_cluster()
-    cluster.start()
-    written = await write(await cluster.ready(), 20)
+    written = await write(await cluster.serve(), 20)
     cluster_id = cluster.nodes[0].page()["cluster_id"]
     for number in (1, 0):
         member = cluster.nodes[number]

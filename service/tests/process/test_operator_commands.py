@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import shutil
 import socket
-import time
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -14,15 +13,14 @@ from kvorum.backup.source import find_backup
 from kvorum.cli.output import OutputFormat
 from kvorum.cli.snapshots import restore
 from kvorum.testing import LocalCluster, LocalNode, find_free_ports
-from tests.process.harness import kvorum
+from tests.support.harness import kvorum
+from tests.support.waiting import until
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator
+    from collections.abc import Iterator
     from pathlib import Path
 
 pytestmark = pytest.mark.process
-
-WAIT_S = 120.0
 
 
 def done(*arguments: str) -> Any:
@@ -30,13 +28,6 @@ def done(*arguments: str) -> Any:
     found = kvorum(*arguments, "-o", "json")
     assert found.returncode == 0, found.stderr
     return json.loads(found.stdout)
-
-
-def until(condition: Callable[[], bool], what: str) -> None:
-    deadline = time.monotonic() + WAIT_S
-    while not condition():
-        assert time.monotonic() < deadline, what
-        time.sleep(0.1)
 
 
 def counted(cluster: LocalCluster, sample: str) -> float:

@@ -5,7 +5,8 @@ from __future__ import annotations
 import shutil
 from typing import TYPE_CHECKING
 
-from tests.process.harness import Cluster, Writers, eventually
+from tests.support.harness import Cluster, Writers
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -16,8 +17,7 @@ PAXOS = '[consensus]\nalgorithm = "paxos"\n'
 async def test_paxos_keeps_every_acknowledged_write_over_failovers(make_cluster: Callable[..., Cluster]) -> None:
     """A killed leader, a member that lost its disk, and a restart of all nodes cost no write that was acknowledged."""
     cluster = make_cluster(settings=PAXOS)
-    cluster.start()
-    first = await cluster.ready()
+    first = await cluster.serve()
     assert "paxos" == first.page()["algorithm"]
     async with Writers(cluster.nodes, 3) as writers:
         await writers.acknowledged(100)
@@ -39,8 +39,7 @@ async def test_paxos_keeps_every_acknowledged_write_over_failovers(make_cluster:
 async def test_cluster_keeps_its_algorithm(make_cluster: Callable[..., Cluster]) -> None:
     """A member with another setting does not start, and an empty node with another setting is not taken in."""
     cluster = make_cluster(settings=PAXOS)
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     await cluster.all_vote()
     other = (await cluster.followers())[0]
     assert 0 == other.stop()

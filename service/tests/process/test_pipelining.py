@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.process.harness import Cluster, eventually
-from tests.process.wire import (
+from tests.support.waiting import eventually
+from tests.support.wire import (
     ConnectionLost,
     delete_key,
     encode,
@@ -22,8 +22,8 @@ from tests.process.wire import (
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from tests.process.harness import Node
-    from tests.process.wire import Reply
+    from tests.support.harness import Cluster, Node
+    from tests.support.wire import Reply
 
 WRITES = 1000
 PATIENT_CALLS = "[cluster]\nleader_discovery_timeout_ms = 60000\n\n[limits]\nrequest_timeout_ms = 60000\n"
@@ -83,8 +83,7 @@ async def test_thousand_pipelined_writes_across_a_leader_kill_keep_order_and_tru
 ) -> None:
     """The history of the one key they all write shows each effect at its version: none out of order, none untrue."""
     cluster = make_cluster(settings=PATIENT_CALLS)
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     follower, *_ = await cluster.followers()
     first = (await leader.call(get_read_version())).number(1)
 
@@ -103,8 +102,7 @@ async def test_thousand_pipelined_writes_across_a_leader_kill_keep_order_and_tru
 async def test_each_request_sees_the_effects_of_those_before_it(make_cluster: Callable[..., Cluster]) -> None:
     """Write, read, delete, read, pipelined on one connection to a follower, at every level of consistency."""
     cluster = make_cluster()
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     follower, *_ = await cluster.followers()
 
     async with await follower.connect() as connection:
@@ -125,8 +123,7 @@ async def test_each_request_sees_the_effects_of_those_before_it(make_cluster: Ca
 async def test_thousands_of_pipelined_deletes_are_answered_in_order(make_cluster: Callable[..., Cluster]) -> None:
     """5,000 deletes sent before the first reply is read: no OVERLOADED because of the connection's own queue."""
     cluster = make_cluster()
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     follower, *_ = await cluster.followers()
 
     async with await follower.connect() as connection:
@@ -139,8 +136,7 @@ async def test_thousands_of_pipelined_deletes_are_answered_in_order(make_cluster
 async def test_every_byte_in_a_segment_of_its_own_is_understood(make_cluster: Callable[..., Cluster]) -> None:
     """Some clients send each primitive by itself; requests cut anywhere are put together again."""
     cluster = make_cluster()
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
 
     async with raw_connection(leader.port) as (reader, writer):
         for byte in encode(set_key(b"slow", b"bytes"), 7):

@@ -7,13 +7,13 @@ import threading
 from typing import TYPE_CHECKING, Any
 
 import kvorum
-from tests.process.harness import eventually, voters
-from tests.process.test_grow_and_shrink import ask, newcomers
+from tests.support.harness import ask, newcomers, voters
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from tests.process.harness import Cluster
+    from tests.support.harness import Cluster
 
 
 @kvorum.transactional
@@ -77,8 +77,7 @@ class Program:
 async def test_counters_are_exact_after_lost_leaders_a_pause_and_a_move(make_cluster: Callable[..., Cluster]) -> None:
     """Nothing is counted twice or lost, and no call fails; the program knows only addresses that are gone by then."""
     cluster = make_cluster()
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     old = list(cluster.nodes)
     program = Program(f"kvorum://{','.join(node.endpoint for node in old)}/app?timeout=120")
     try:

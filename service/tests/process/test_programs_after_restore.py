@@ -8,7 +8,7 @@ import pytest
 
 import kvorum
 from kvorum.testing import LocalCluster
-from tests.process.harness import kvorum as command
+from tests.support.harness import kvorum as command
 
 
 def test_restore_sets_jobs_and_locks_back_and_ends_watches(tmp_path):

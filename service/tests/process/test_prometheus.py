@@ -16,13 +16,14 @@ from typing import TYPE_CHECKING
 import pytest
 
 from cluster.prometheus import Prometheus, substituted
-from tests.process.harness import Writers, eventually
-from tests.process.wire import ConnectionLost, atomic_set, get, set_key
+from tests.support.harness import Writers
+from tests.support.waiting import eventually
+from tests.support.wire import ConnectionLost, atomic_set, get, set_key
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from tests.process.harness import Cluster, Node
+    from tests.support.harness import Cluster, Node
 
 FILES = Path(__file__).resolve().parents[3] / "helm/kvorum/files"
 VARIABLES = {"$namespace": "db", "$job": "kvorum", "$pod": ".+", "$__rate_interval": "10s"}
@@ -142,8 +143,7 @@ async def test_prometheus_fills_every_panel_and_sees_the_leader_change(
 ) -> None:
     """With load, and a killed leader: the alerts on it come, and every query of the dashboard has numbers."""
     cluster = make_cluster()
-    cluster.start()
-    killed = await cluster.ready()
+    killed = await cluster.serve()
     prometheus = look(cluster)
 
     async def scraped() -> bool:
@@ -189,8 +189,7 @@ async def test_prometheus_finds_the_values_of_the_dashboard_variables(
 ) -> None:
     """Namespace, cluster and pods can be chosen, and the annotations can be asked for."""
     cluster = make_cluster()
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     prometheus = look(cluster)
     dashboard = json.loads((FILES / "dashboard.json").read_text())
     found: dict[str, list[str]] = {}

@@ -5,13 +5,13 @@ from __future__ import annotations
 import os
 from typing import TYPE_CHECKING
 
-from tests.process.harness import eventually
-from tests.process.wire import delete_key, set_key
+from tests.support.waiting import eventually
+from tests.support.wire import delete_key, set_key
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from tests.process.harness import Cluster
+    from tests.support.harness import Cluster
 
 SETTINGS = """
 [quota]
@@ -27,8 +27,7 @@ VALUE_BYTES = 200_000
 async def test_full_quota_lets_deletes_pass_and_ends_by_itself(make_cluster: Callable[..., Cluster]) -> None:
     """Few large values: neither their number nor that of the deletes makes anybody clean up, only the quota does."""
     cluster = make_cluster(settings=SETTINGS)
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     follower, _ = await cluster.followers()
     keys: list[bytes] = []
 

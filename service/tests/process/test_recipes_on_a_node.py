@@ -10,7 +10,7 @@ import pytest
 
 import kvorum
 from kvorum.testing import LocalCluster
-from tests.process.harness import kvorum as command
+from tests.support.harness import kvorum as command
 
 ACCESS = """
 [users.shop]

@@ -7,7 +7,7 @@ import shutil
 
 import pytest
 
-from tests.process.harness import kvorum, says, take_no_write, write
+from tests.support.harness import kvorum, says, take_no_write, write
 
 
 def relocate(cluster, *flags):
@@ -19,8 +19,7 @@ async def test_cluster_starts_at_new_addresses_with_every_acknowledged_write(alg
     """One node lags, and only one other has the last writes. The refusal names the command; a second run is idle."""
     settings = f'[consensus]\nalgorithm = "{algorithm}"\n'
     old, new = make_cluster(settings=settings), make_cluster(settings=settings)
-    old.start()
-    leader = await old.ready()
+    leader = await old.serve()
     await old.all_vote()
     behind, _ = await old.followers()
     behind.kill()
@@ -52,8 +51,7 @@ async def test_cluster_starts_at_new_addresses_with_every_acknowledged_write(alg
 async def test_relocated_copy_takes_no_part_in_the_original_cluster(make_cluster) -> None:
     """It is refused while the original answers. Forced, with the other originals in its list, they turn it away."""
     originals, copies = make_cluster(), make_cluster()
-    originals.start()
-    leader = await originals.ready()
+    leader = await originals.serve()
     await originals.all_vote()
     original, _ = await originals.followers()
     number = originals.nodes.index(original)

@@ -8,13 +8,14 @@ import json
 import os
 from typing import TYPE_CHECKING
 
-from tests.process.harness import eventually, kvorum
-from tests.process.wire import get_read_version, get_status, set_key, snapshot_get
+from tests.support.harness import kvorum
+from tests.support.waiting import eventually
+from tests.support.wire import get_read_version, get_status, set_key, snapshot_get
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from tests.process.harness import Cluster, Node
+    from tests.support.harness import Cluster, Node
 
 RETENTION_S = 2
 KEYS = 500
@@ -40,8 +41,7 @@ def _store_mib(cluster: Cluster, number: int) -> float:
 async def test_overwritten_versions_leave_the_disk_of_every_node(make_cluster: Callable[..., Cluster]) -> None:
     """Thirty versions of each key were written; little more than the newest is left, on leader and followers alike."""
     cluster = make_cluster(settings=SETTINGS)
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     early = (await leader.call(get_read_version())).number(1)
     await _overwrite(leader, WRITES)
     # Both the newest-value space and the history hold a value of this size.
@@ -67,8 +67,7 @@ async def test_overwritten_versions_leave_the_disk_of_every_node(make_cluster: C
 async def test_reclaim_removes_a_deleted_value_from_the_files_of_every_node(make_cluster) -> None:
     """Store and log; the command ends when the stores are done."""
     cluster = make_cluster(settings="[mvcc]\nretention_seconds = 1\n")
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     secret = os.urandom(64)
     for value in (secret, b"other"):
         assert (await leader.call(set_key(b"key", value))).ok

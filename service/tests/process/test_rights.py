@@ -18,14 +18,14 @@ import kvorum
 import kvorum_idl
 from kvorum_client.subspace import Subspace
 from kvorum_idl import ConflictRange, Operation, WatchRange
-from tests.process.harness import Cluster
-from tests.process.harness import kvorum as command
+from tests.support.harness import Cluster
+from tests.support.harness import kvorum as command
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
-    from tests.process.harness import Node
+    from tests.support.harness import Node
 
 SERVICE = kvorum_idl.load().TransactionalKV
 APP = Subspace(("app",))
@@ -157,8 +157,7 @@ def closed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Closed]:
     folder = tmp_path_factory.mktemp("closed")
     cluster = Cluster(folder, 3, '[faults]\nenabled = true\n[http]\nadmin = "anyone"\n[reads]\nmax_staleness_ms = 1000')
     try:
-        cluster.start()
-        asyncio.run(cluster.ready())
+        asyncio.run(cluster.serve())
         yield Closed(cluster)
     finally:
         cluster.end()

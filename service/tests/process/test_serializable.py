@@ -26,8 +26,8 @@ from kvorum_sim.serializability import (
     replay,
     settle,
 )
-from tests.process.harness import PATIENCE_S, Cluster, eventually
-from tests.process.wire import (
+from tests.support.waiting import PATIENCE_S, eventually
+from tests.support.wire import (
     ConnectionLost,
     atomic_commit,
     get,
@@ -39,7 +39,8 @@ from tests.process.wire import (
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
-    from tests.process.wire import Call, Connection, Reply
+    from tests.support.harness import Cluster
+    from tests.support.wire import Call, Connection, Reply
 
 TRANSACTIONS = int(os.environ.get("KVORUM_TEST_TRANSACTIONS", "1000"))
 """How many must succeed. docs/testing.md has the command for a long run."""
@@ -359,8 +360,7 @@ def check(history: Sequence[Transaction]) -> str:
 async def test_transactions_are_strictly_serializable_while_leaders_die(make_cluster: Callable[..., Cluster]) -> None:
     """Every check accepts the history of 20 clients, whose transactions overlap and conflict all the time."""
     cluster = make_cluster()
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     recorder = Recorder(cluster)
 
     async def kill_leaders() -> None:
@@ -396,8 +396,7 @@ async def test_conflicts_that_nodes_miss_are_noticed(make_cluster: Callable[...,
     for node in cluster.nodes:
         node.program = [sys.executable, "-m", "kvorum_sim.seeded_bugs.command", "conflicts inside a group missed"]
         node.environment["PYTHONPATH"] = paths
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     recorder = Recorder(cluster)
     with pytest.raises(AnomalyError):
         check(await recorder.record(lambda: recorder.reach(1000)))

@@ -13,7 +13,6 @@ import stat
 import subprocess
 import sys
 import threading
-import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -22,16 +21,8 @@ import kvorum
 from kvorum.app import embedded, owner_socket
 from kvorum.consensus.standing import Silence
 from kvorum.testing import NodeProcess, find_free_ports
-
-PYTHON = [sys.executable, "-Wignore:This process:DeprecationWarning", "-c"]
-
-OWNER = """
-import os, sys, kvorum
-db = kvorum.connect(sys.argv[1])
-db.set("k", 1)
-print("open", flush=True)
-exec(sys.stdin.readline())
-"""
+from tests.support.programs import PYTHON, owner_of
+from tests.support.waiting import until
 
 
 def run(program, *arguments):
@@ -43,26 +34,8 @@ def run(program, *arguments):
     return ended.stdout.splitlines()
 
 
-@contextlib.contextmanager
-def owner_of(url):
-    """A process that has opened the directory, and does what `tell` says."""
-    with subprocess.Popen([*PYTHON, OWNER, url], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
-        try:
-            assert process.stdout.readline() == "open\n"
-            yield process
-        finally:
-            process.kill()
-
-
 def tell(process, statement):
     print(statement, file=process.stdin, flush=True)
-
-
-def until(condition):
-    end = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < end
-        time.sleep(0.01)
 
 
 def test_four_workers_count_exactly_while_the_owner_is_killed_twenty_times(tmp_path):

@@ -15,14 +15,15 @@ from typing import IO, TYPE_CHECKING, cast
 
 from kvorum.backup.chunks import read_chunks
 from kvorum.backup.destination import Destination
-from tests.process.harness import Cluster, Writers, eventually, kvorum, restore, save
-from tests.process.wire import atomic_set, get, get_read_version, set_key
+from tests.support.harness import Cluster, Writers, kvorum, restore, save
+from tests.support.waiting import eventually
+from tests.support.wire import atomic_set, get, get_read_version, set_key
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from tests.process.harness import Node
+    from tests.support.harness import Node
 
 ENTRIES = int(os.environ.get("KVORUM_TEST_BEHIND_ENTRIES", "60000"))
 """How far behind the follower falls."""
@@ -82,8 +83,7 @@ async def test_follower_far_behind_catches_up_by_snapshot_while_writes_go_on(
 ) -> None:
     """The leader's log no longer reaches back to it; its state becomes equal, and no write fails meanwhile."""
     cluster = make_cluster(settings=SHORT_LOG)
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     follower = (await cluster.followers())[0]
     last_before = (await asyncio.to_thread(follower.metrics))["kvorum_raft_last_index"]
     follower.kill()
@@ -111,7 +111,9 @@ async def test_follower_far_behind_catches_up_by_snapshot_while_writes_go_on(
         applied = figures["kvorum_raft_applied_index"]
         return applied > last_before + ENTRIES and behind["kvorum_raft_applied_index"] - applied < 1000
 
-    took = await eventually(caught_up, "the follower is level with the leader")
+    began = time.monotonic()
+    await eventually(caught_up, "the follower is level with the leader")
+    took = time.monotonic() - began
     busy.stop()
     await timing
     figures = await asyncio.to_thread(follower.metrics)
@@ -140,8 +142,7 @@ async def test_follower_far_behind_catches_up_by_snapshot_while_writes_go_on(
 async def test_wiped_logs_are_not_needed_to_restart_the_whole_cluster(make_cluster: Callable[..., Cluster]) -> None:
     """All nodes killed after their logs were cut: they come back with everything that was acknowledged."""
     cluster = make_cluster(settings=SHORT_LOG)
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     await fill(leader, 30_000)
 
     async def cut() -> bool:
@@ -153,8 +154,7 @@ async def test_wiped_logs_are_not_needed_to_restart_the_whole_cluster(make_clust
         await writers.acknowledged(200)
         cluster.kill()
         outcomes = await writers.finish()
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     await cluster.holds(outcomes.acknowledged)
 
 
@@ -163,8 +163,7 @@ async def test_snapshot_restored_twice_makes_clusters_that_refuse_each_others_tr
 ) -> None:
     """A transaction begun in one cannot commit in the other, over a write that it has not seen."""
     source = make_cluster(1)
-    source.start()
-    node = await source.ready()
+    node = await source.serve()
     await node.call(set_key(b"k", b"before"))
     file = tmp_path / "one.snapshot"
     await save(file, "-e", node.endpoint)
@@ -189,8 +188,7 @@ async def test_snapshot_of_a_follower_that_is_behind_waits_for_what_was_acknowle
 ) -> None:
     """A node that slept while others wrote finds the request before their writes, and still exports them."""
     cluster = make_cluster()
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     follower = (await cluster.followers())[0]
     follower.pause()
     async with Writers([leader]) as writers:
@@ -214,8 +212,7 @@ async def test_snapshot_of_a_node_without_a_quorum_is_refused_unless_a_stale_one
 ) -> None:
     """The last node does not pass off its state as that of the cluster; who asks for it by name gets it."""
     cluster = make_cluster()
-    cluster.start()
-    last = await cluster.ready()
+    last = await cluster.serve()
     assert (await last.call(set_key(b"k", b"v"))).ok
     for node in await cluster.followers():
         node.pause()
@@ -240,8 +237,7 @@ async def test_snapshot_of_the_directory_of_a_killed_node_holds_every_acknowledg
 ) -> None:
     """Most of them are in the log alone; the directory itself goes on as if nobody had looked."""
     cluster = make_cluster(1)
-    cluster.start()
-    node = await cluster.ready()
+    node = await cluster.serve()
     file = tmp_path / "left.snapshot"
     directory = str(cluster.data_directory(0))
     async with Writers([node]) as writers:
@@ -256,6 +252,5 @@ async def test_snapshot_of_the_directory_of_a_killed_node_holds_every_acknowledg
     restored = make_cluster(1)
     await restore(file, restored)
     await restored.holds(outcomes.acknowledged)
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     await cluster.holds(outcomes.acknowledged)

@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING
 import pytest
 
 from kvorum.testing import find_free_ports
-from tests.process.harness import Cluster, Node, eventually
-from tests.process.wire import ConnectionLost, get, get_cluster_health, get_read_version, ping, raw_connection, set_key
+from tests.support.harness import Cluster, Node
+from tests.support.waiting import eventually
+from tests.support.wire import ConnectionLost, get, get_cluster_health, get_read_version, ping, raw_connection, set_key
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -81,8 +82,7 @@ async def test_fresh_cluster_takes_its_first_write_without_an_election_timeout_t
 async def test_cluster_with_a_long_election_timeout_fails_over(make_cluster: Callable[..., Cluster]) -> None:
     """With the 5,000 ms of existing files; sim/test_time_bounds.py says how soon."""
     cluster = make_cluster(settings=FILE_OF_THE_PREDECESSOR)
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     await cluster.all_vote()
     survivor, _ = await cluster.followers()
     leader.kill()
@@ -175,23 +175,20 @@ async def test_localhost_works_in_both_address_families(alone: Callable[..., Nod
 async def test_sigterm_ends_every_node_cleanly(make_cluster: Callable[..., Cluster]) -> None:
     """Exit status 0 within the grace time, ports free at once, and a restart has everything."""
     cluster = make_cluster()
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     await leader.call(set_key(b"k", b"v"))
 
     for node in cluster.nodes:
         assert node.stop(GRACE_S) == 0, node.last_words
 
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     await cluster.holds({b"k": b"v"})
 
 
 async def test_sigterm_answers_what_is_in_flight_with_a_true_outcome(make_cluster: Callable[..., Cluster]) -> None:
     """500 writes are pipelined when SIGTERM arrives: each acknowledged one is there, each refused one is not."""
     cluster = make_cluster()
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     async with await leader.connect() as connection:
         futures = [connection.submit(set_key(b"k%03d" % number, b"v")) for number in range(500)]
         await futures[20]
@@ -215,8 +212,7 @@ async def test_sigterm_answers_what_is_in_flight_with_a_true_outcome(make_cluste
 async def test_sigkill_leaves_no_children_and_no_port(make_cluster: Callable[..., Cluster]) -> None:
     """One process per node: when it is gone everything of it is gone."""
     cluster = make_cluster()
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     children = [
         child
         for task in Path(f"/proc/{leader.pid}/task").iterdir()
@@ -253,8 +249,7 @@ async def test_second_server_on_a_running_nodes_port_is_refused(
 ) -> None:
     """No SO_REUSEPORT: the running node keeps its port and goes on."""
     cluster = make_cluster()
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     second = alone(leader.port, THRIFT_PORT=str(leader.port))
     second.start()
 
@@ -267,8 +262,7 @@ async def test_second_process_in_a_data_directory_is_refused(
 ) -> None:
     """The text names the directory and the process that has it."""
     cluster = make_cluster()
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     number = cluster.nodes.index(leader)
     (port,) = find_free_ports(1)
     second = alone(port, "--db-path", str(cluster.data_directory(number)), THRIFT_PORT=str(port))
@@ -282,8 +276,7 @@ async def test_second_process_in_a_data_directory_is_refused(
 async def test_same_node_id_twice_is_refused(make_cluster: Callable[..., Cluster], alone: Callable[..., Node]) -> None:
     """A second node 0, with its own data and client port, cannot take node 0's peer port."""
     cluster = make_cluster()
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     (port,) = find_free_ports(1)
     first = cluster.nodes[0]
     elsewhere = str(cluster.folder / "elsewhere")

@@ -10,7 +10,7 @@ import pytest
 from kvorum.cli import members, nodes, status
 from kvorum.cli.output import OutputFormat
 from kvorum_client import UnavailableError
-from tests.process.harness import eventually
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.process
 
@@ -18,8 +18,7 @@ pytestmark = pytest.mark.process
 async def test_members_that_a_follower_hears_are_not_called_unreachable(make_cluster, monkeypatch, capsys):
     """One that is really down is."""
     cluster = make_cluster(3)
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     near, far = await cluster.followers()
     forwarded, ask = f"localhost:{near.port}", nodes.ask
 

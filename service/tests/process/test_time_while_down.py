@@ -35,8 +35,7 @@ def test_file_has_lost_what_ran_out_while_it_was_closed(tmp_path):
 async def test_cluster_that_was_down_serves_no_expired_login(make_cluster, settings, kept):
     """Unless it keeps the old rule. A lease gets its time again."""
     cluster = make_cluster(3, settings)
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     url = "kvorum://" + ",".join(node.endpoint for node in cluster.nodes) + "?timeout=100&values=bytes"
     async with kvorum.connect_async(url) as db:
         await db.client.set(db.space.pack("leased"), b"", lease=await db.client.grant_lease(6))

@@ -16,16 +16,17 @@ import kvorum
 from kvorum.core.ports import Greeting
 from kvorum.peers.frames import HandshakeKind, encode_greeting, encode_handshake
 from kvorum_client import PermissionDeniedError
-from tests.process.certificates import Authority
-from tests.process.harness import eventually, says
-from tests.process.harness import kvorum as kvorum_command
-from tests.process.test_metrics_documented import PAGE, documented, exported
-from tests.process.wire import Connection, get, ping, set_key
+from tests.process.metrics_page import PAGE, documented, exported
+from tests.support.certificates import Authority
+from tests.support.harness import kvorum as kvorum_command
+from tests.support.harness import says
+from tests.support.waiting import eventually
+from tests.support.wire import Connection, get, ping, set_key
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from tests.process.harness import Cluster, Node
+    from tests.support.harness import Cluster, Node
 
 
 def serial_of(node: Node, authority: Authority) -> str:
@@ -43,8 +44,7 @@ async def test_certificates_change_under_open_connections(make_cluster: Callable
     """New connections see the new certificate, open ones go on; a file that is no certificate changes nothing."""
     authority = Authority(tmp_path / "tls")
     cluster = make_cluster(settings=authority.settings("localhost"))
-    cluster.start()
-    leader = await cluster.ready()
+    leader = await cluster.serve()
     async with await Connection.open(leader.endpoint, authority.trusted()) as secure:
         assert (await secure.call(set_key(b"k", b"v"))).ok
         first = serial_of(leader, authority)
@@ -71,8 +71,7 @@ async def test_metrics_of_tls_are_documented(make_cluster: Callable[..., Cluster
     """The part of the page about TLS and a node with a certificate agree; the expiry is that of the certificate."""
     authority = Authority(tmp_path / "tls")
     cluster = make_cluster(nodes=1, settings=authority.settings("localhost"))
-    cluster.start()
-    node = await cluster.ready()
+    node = await cluster.serve()
     async with await Connection.open(node.endpoint, authority.trusted()) as secure:
         assert (await secure.call(ping(b"1"))).fields[1] == b"1"
         shown = secure.writer.get_extra_info("peercert")
@@ -155,8 +154,7 @@ async def test_nodes_take_up_encryption_one_after_the_other(
     authority = Authority(tmp_path / "tls")
     cluster = make_cluster()
     plain = cluster.config.read_text()
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     written = 0
     stop = asyncio.Event()
 
@@ -220,8 +218,7 @@ async def test_hostile_openings_disturb_nobody(make_cluster: Callable[..., Clust
     """On all three ports at once, from many addresses; a client with TLS goes on, and nothing is left open."""
     authority = Authority(tmp_path / "tls")
     cluster = make_cluster(settings=authority.settings("localhost", "127.0.0.1", peers='"require"'))
-    cluster.start()
-    node = await cluster.ready()
+    node = await cluster.serve()
     before = len(list(Path(f"/proc/{node.pid}/fd").iterdir()))
 
     async def attack(number: int, opening: bytes) -> None:

@@ -8,14 +8,14 @@ from typing import TYPE_CHECKING
 import pytest
 
 from kvorum_client import HistoryGoneError, KvorumClient
-from tests.process.harness import kvorum, restore, save
-from tests.process.wire import get_read_version, watch
+from tests.support.harness import kvorum, restore, save
+from tests.support.wire import get_read_version, watch
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from pathlib import Path
 
-    from tests.process.harness import Cluster
+    from tests.support.harness import Cluster
 
 
 async def test_watch_ends_where_no_leader_is_heard_and_where_the_node_was_removed(
@@ -23,8 +23,7 @@ async def test_watch_ends_where_no_leader_is_heard_and_where_the_node_was_remove
 ) -> None:
     """Long before its own time is over; a node that stops does not wait for it either."""
     cluster = make_cluster(settings="[reads]\nmax_staleness_ms = 2000\n")
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     version = (await cluster.nodes[0].call(get_read_version())).number(1)
     follower = (await cluster.followers())[0]
     async with await follower.connect() as connection:
@@ -53,8 +52,7 @@ async def test_watch_from_a_version_of_the_cluster_before_a_restore_is_told_that
 ) -> None:
     """The versions of the new cluster are others; from its own on it can be watched."""
     cluster = make_cluster(nodes=1)
-    cluster.start()
-    node = await cluster.ready()
+    node = await cluster.serve()
     async with KvorumClient([node.endpoint]) as client:
         version = await client.get_read_version()
         await client.set(b"k", b"1")

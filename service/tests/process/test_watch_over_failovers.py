@@ -17,15 +17,15 @@ from typing import TYPE_CHECKING
 import pytest
 
 from kvorum_client import KvorumClient
-from tests.process.harness import eventually
-from tests.process.wire import encode, raw_connection
-from tests.process.wire import watch as call_watch
+from tests.support.waiting import eventually
+from tests.support.wire import encode, raw_connection
+from tests.support.wire import watch as call_watch
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from kvorum_client import Transaction, Watch
-    from tests.process.harness import Cluster
+    from tests.support.harness import Cluster
 
 WATCHERS = 100
 LEADER_KILLS = 4
@@ -90,8 +90,7 @@ async def test_every_watcher_has_the_exact_history_of_its_ranges(
 ) -> None:
     """One for each watched prefix, and one that sees everything; they go on at other nodes by themselves."""
     cluster = make_cluster()
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     prefixes = [b"%02d/" % number for number in range(WATCHERS)]
     endpoints = [node.endpoint for node in cluster.nodes]
     async with KvorumClient(endpoints, timeout_s=120.0) as client:
@@ -138,8 +137,7 @@ async def test_watchers_that_do_not_read_cost_bounded_memory_and_disturb_nobody(
 ) -> None:
     """Eighty clients ask for 40 MiB of history again and again, and take nothing; another one hears of each change."""
     cluster = make_cluster(nodes=1)
-    cluster.start()
-    node = await cluster.ready()
+    node = await cluster.serve()
     async with KvorumClient([node.endpoint], timeout_s=60.0) as client:
         begin = await client.get_read_version()
         for number in range(400):
@@ -161,8 +159,7 @@ async def test_watchers_that_do_not_read_cost_bounded_memory_and_disturb_nobody(
 async def test_watcher_can_keep_a_copy_through_clears_and_expiries(make_cluster: Callable[..., Cluster]) -> None:
     """A large range that is cleared is one event, a small one is a delete for each key; what ends by itself says so."""
     cluster = make_cluster(nodes=1)
-    cluster.start()
-    node = await cluster.ready()
+    node = await cluster.serve()
     async with KvorumClient([node.endpoint], timeout_s=60.0) as client, client.watch(b"w/") as watch:
 
         async def fill(prefix: bytes, count: int) -> None:

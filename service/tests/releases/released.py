@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 
 import kvorum
-from tests.process.harness import KVORUM
+from tests.support.harness import KVORUM
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[2]
@@ -111,3 +111,12 @@ SECOND = Release("0.2.0", "fff783d8b40dadbe8b7e3adea6b794319281b152", 5)
 THIRD = Release("0.3.0", "c43a29866b51cde0144fb3b49752e3dbf0aaa906", 8)
 EARLIER = (FIRST, SECOND, THIRD)
 TODAY = Release(kvorum.__version__, None, None)
+
+
+def alone(cluster, release):
+    """The URL of a standalone node of a release."""
+    (node,) = cluster.nodes
+    node.program = release.program
+    node.arguments = ["--db-path", str(cluster.data_directory(0)), "--port", str(node.port), "--log-dir", "logs"]
+    node.start()
+    return f"kvorum://{node.endpoint}"

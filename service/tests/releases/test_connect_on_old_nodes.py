@@ -7,8 +7,7 @@ from datetime import timedelta
 import pytest
 
 import kvorum
-from tests.releases.released import SECOND
-from tests.releases.test_side_by_side import alone
+from tests.releases.released import SECOND, alone
 
 
 def test_calls_made_of_old_requests_need_no_upgrade(make_cluster) -> None:

@@ -12,8 +12,7 @@ async def test_old_nodes_show_their_members_and_no_keys(make_cluster) -> None:
     cluster = make_cluster(2)
     old, new = cluster.nodes
     old.program = SECOND.program
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     async with console(f"kvorum://{old.endpoint}") as page:
         for each in (page, Page.of(new)):
             view = await each.problems("KvorumVersionSkew", "KvorumNoFaultTolerance")

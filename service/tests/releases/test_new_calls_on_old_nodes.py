@@ -7,8 +7,7 @@ import asyncio
 import pytest
 
 from kvorum_client import KvorumClient, KvorumError
-from tests.releases.released import FIRST, SECOND
-from tests.releases.test_side_by_side import alone
+from tests.releases.released import FIRST, SECOND, alone
 
 
 @pytest.mark.parametrize("release", [FIRST, SECOND], ids=str)

@@ -7,8 +7,8 @@ import shutil
 
 import pytest
 
+from tests.releases.old_data import command, has_its_users, is_whole, standalone
 from tests.releases.released import EARLIER, FIXTURES
-from tests.releases.test_old_data import command, has_its_users, is_whole, standalone
 
 pytestmark = pytest.mark.parametrize("release", [each for each in EARLIER if each.has_recipes], ids=str)
 

@@ -9,8 +9,8 @@ import pytest
 import kvorum
 from kvorum_client.recipes import jobs, rate_limiter
 from tests.releases import shop
+from tests.releases.old_data import command, keeping_ttls
 from tests.releases.released import EARLIER, FIXTURES
-from tests.releases.test_old_data import command, keeping_ttls
 
 pytestmark = pytest.mark.parametrize("release", [each for each in EARLIER if each.has_recipes], ids=str)
 

@@ -5,8 +5,7 @@ from __future__ import annotations
 import time
 
 import kvorum
-from tests.releases.released import SECOND, THIRD, TODAY, output
-from tests.releases.test_side_by_side import alone
+from tests.releases.released import SECOND, THIRD, TODAY, alone, output
 
 OLD = """
 import os, sys, kvorum

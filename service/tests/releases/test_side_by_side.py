@@ -10,10 +10,11 @@ import subprocess
 import pytest
 
 from kvorum.core.cluster_version import NEWEST
-from tests.process.harness import Writers, eventually
-from tests.process.wire import get
 from tests.releases import program, shop
-from tests.releases.released import EARLIER, SECOND, THIRD, TODAY, output
+from tests.releases.released import EARLIER, SECOND, THIRD, TODAY, alone, output
+from tests.support.harness import Writers
+from tests.support.waiting import eventually
+from tests.support.wire import get
 
 each_release = pytest.mark.parametrize("release", EARLIER, ids=str)
 REPORTED = {SECOND: "0.1.0"}
@@ -30,23 +31,13 @@ def running(command):
             process.kill()
 
 
-def alone(cluster, release):
-    """The URL of a standalone node of a release."""
-    (node,) = cluster.nodes
-    node.program = release.program
-    node.arguments = ["--db-path", str(cluster.data_directory(0)), "--port", str(node.port), "--log-dir", "logs"]
-    node.start()
-    return f"kvorum://{node.endpoint}"
-
-
 @each_release
 async def test_rolling_upgrade_under_load_loses_nothing(release, make_cluster) -> None:
     """The old client counts throughout. Mixed nodes agree on the data, and one goes back before the version rises."""
     cluster = make_cluster()
     for node in cluster.nodes:
         node.program = release.program
-    cluster.start()
-    await cluster.ready()
+    await cluster.serve()
     await cluster.all_vote()
     url = "kvorum://" + ",".join(node.endpoint for node in cluster.nodes)
 

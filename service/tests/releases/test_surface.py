@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ast
 import re
 
 import pytest
@@ -10,6 +9,7 @@ import yaml
 
 import kvorum
 from tests.releases.released import FIRST, ROOT, TODAY
+from tests.releases.signatures import keeps
 from tests.releases.write_surface import RELEASES, pinned, surface_of
 
 TAKEN = {
@@ -22,32 +22,6 @@ TAKEN = {
     "python kvorum_client.KvorumClient.run",
 }
 """Facts of 0.1.0 that contradict those of 0.2.0, which count. docs/operations/upgrade.md lists them for users."""
-
-
-def parameters(signature: str):
-    """The names by position, and the default of each name: None if it is required."""
-    found = ast.parse(f"def function{signature.removeprefix('async ')}: pass").body[0].args
-    positional = [each.arg for each in (*found.posonlyargs, *found.args)]
-    defaults = [*[None] * (len(positional) - len(found.defaults)), *found.defaults, *found.kw_defaults]
-    names = [*positional, *(each.arg for each in found.kwonlyargs)]
-    rest = {stars: "()" for stars, there in (("*", found.vararg), ("**", found.kwarg)) if there}
-    return positional, rest | {name: d and ast.unparse(d) for name, d in zip(names, defaults, strict=True)}
-
-
-def keeps(old: str, new: str | None) -> bool:
-    """Whether every call that fitted a signature still means the same; or every word of another fact is still there."""
-    if new is None:
-        return False
-    if not old.endswith(")"):
-        return set(old.split()) <= set(new.split())
-    if not new.endswith(")") or old.startswith("async") != new.startswith("async"):
-        return False
-    (old_order, old_defaults), (new_order, new_defaults) = parameters(old), parameters(new)
-    return (
-        new_order[: len(old_order)] == old_order
-        and all(name in new_defaults and was in (None, new_defaults[name]) for name, was in old_defaults.items())
-        and all(default is not None for name, default in new_defaults.items() if name not in old_defaults)
-    )
 
 
 async def test_surface_of_every_release_is_kept(tmp_path) -> None:

@@ -19,9 +19,9 @@ from pathlib import Path
 
 from pyrage import x25519
 
-from tests.process.harness import Cluster
-from tests.process.wire import get_read_version
 from tests.releases.released import EARLIER, FIRST, FIXTURES, HERE, ROOT, Release, output
+from tests.support.harness import Cluster
+from tests.support.wire import get_read_version
 
 SETTINGS = "[wal]\nsegment_bytes = 1048576\nretain_entries = 0\n"
 TWO_YEARS_AGO = """
@@ -83,14 +83,12 @@ async def write_nodes(release: Release, folder: Path, nodes: int) -> dict:
         return output([*release.program, *line.split()], KVORUM_ENDPOINTS=endpoints).strip()
 
     try:
-        cluster.start()
-        await cluster.ready()
+        await cluster.serve()
         begin(release, f"kvorum://{endpoints}")
         command("wal compact")
         for node in cluster.nodes:
             node.stop()
-        cluster.start()
-        await cluster.ready()
+        await cluster.serve()
         found = {"version_before_changes": (await first.call(get_read_version())).fields[1], "tokens": {}}
         if release is not FIRST:
             found["tokens"]["ana"] = command("user add ana")

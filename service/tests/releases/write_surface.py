@@ -8,8 +8,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.process.harness import PATIENT_CLUSTER, Cluster
 from tests.releases.released import EARLIER, FIXTURES, TODAY, Release, output
+from tests.support.harness import PATIENT_CLUSTER, Cluster
 
 RELEASES = (*EARLIER, TODAY)
 
@@ -26,8 +26,7 @@ async def surface_of(release: Release, folder: Path, names=()) -> dict[str, str]
     for node in cluster.nodes:
         node.program = release.program
     try:
-        cluster.start()
-        await cluster.ready()
+        await cluster.serve()
         await cluster.all_vote()
         python = [name.removeprefix("python ") for name in names if name.startswith("python ")]
         return json.loads(output(release.script("surface.py", release.tree, cluster.config, *python)))

@@ -24,10 +24,10 @@ def _pauses(what, seconds, longest):
     while True:
         waited = time.monotonic() - began
         assert waited < seconds, f"not within {seconds} s: {what}"
-        yield min(longest, 0.002 + waited / 4)
+        yield min(longest, 0.005 + waited / 3)
 
 
-def until(condition, what="the condition holds", seconds=PATIENCE_S, pause=0.05):
+def until(condition, what="the condition holds", seconds=PATIENCE_S, pause=0.1):
     """Block until a function returns something true, and return that."""
     pauses = _pauses(what, seconds, pause)
     while True:
@@ -37,7 +37,7 @@ def until(condition, what="the condition holds", seconds=PATIENCE_S, pause=0.05)
         time.sleep(next(pauses))
 
 
-async def eventually(condition, what="the condition holds", seconds=PATIENCE_S, pause=0.05):
+async def eventually(condition, what="the condition holds", seconds=PATIENCE_S, pause=0.1):
     """Wait until a function, plain or async, returns something true, and return that."""
     pauses = _pauses(what, seconds, pause)
     while True:

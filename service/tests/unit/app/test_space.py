@@ -14,7 +14,7 @@ from kvorum.app.space import open_node
 from kvorum.config.settings import Database, Settings
 from kvorum.core.errors import OutOfSpaceError, StorageFailedError
 from kvorum.storage.rocksdict_engine import RocksdictEngine
-from tests.process.harness import eventually
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import Iterator

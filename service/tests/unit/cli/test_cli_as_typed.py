@@ -19,7 +19,7 @@ from kvorum.cli.notation import read_json
 from kvorum.cli.output import read_endpoints
 from kvorum.core.errors import StartupError
 from kvorum.security.certificates import Credentials, Files
-from tests.process.certificates import Authority
+from tests.support.certificates import Authority
 
 
 def run(*arguments, stdin=None, **environment):

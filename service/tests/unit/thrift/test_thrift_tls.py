@@ -20,7 +20,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from kvorum.core.errors import ErrorCode
 from kvorum.security.certificates import Certificate, Credentials, Files
 from kvorum.security.handshakes import Handshakes
-from tests.process.wire import Connection, ConnectionLost, get, ping, set_key
+from tests.support.wire import Connection, ConnectionLost, get, ping, set_key
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable

@@ -10,7 +10,7 @@ import pytest
 from kvorum.core.errors import ErrorCode
 from kvorum.thrift import connection
 from tests.process.old_client import OldClient, get_range, keys, snapshot_get_range
-from tests.process.wire import encode
+from tests.support.wire import encode
 
 MIB = 1024 * 1024
 

@@ -13,7 +13,7 @@ from obstore.store import S3Store
 from kvorum.testing import Process, find_free_ports
 from kvorum.testing.process import wait_for
 
-WEED = shutil.which("weed") or shutil.which("weed", path=Path(__file__).parents[2] / "build/tools/bin")
+WEED = shutil.which("weed") or shutil.which("weed", path=Path(__file__).parents[3] / "build/tools/bin")
 MISSING = "SeaweedFS is not installed (micromamba create --prefix build/tools --channel conda-forge seaweedfs)"
 BUCKET = "backups"
 KEY, SECRET = "test-key", "test-secret-of-the-bucket"

@@ -3,33 +3,25 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import http.client
 import json
 import os
 import signal
 import subprocess
 import tempfile
-import time
+import urllib.request
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, Any, Self
 
-from kvorum.testing import LocalCluster, NodeProcess
-from tests.fork_server import KVORUM, spawn
-from tests.process.wire import Connection, ConnectionLost, get, get_status, set_key
+from kvorum.testing import LocalCluster, NodeProcess, find_free_ports
+from tests.support.fork_server import KVORUM, spawn
+from tests.support.waiting import PATIENCE_S, eventually
+from tests.support.wire import Connection, ConnectionLost, get, get_status, set_key
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Sequence
+    from collections.abc import Sequence
     from pathlib import Path
 
-    from tests.process.wire import Call, Reply
-
-PATIENCE_S = 120.0
-"""
-How long anything that must happen is waited for.
-
-It only ends what hangs: on a busy machine, or one whose disk answers late, everything may take many times as long.
-"""
+    from tests.support.wire import Call, Reply
 
 
 def kvorum(*arguments: str) -> subprocess.CompletedProcess[str]:
@@ -161,6 +153,11 @@ class Cluster(LocalCluster):
         """Nodes whose process exists."""
         return [node for node in self.nodes if node.running]
 
+    async def serve(self) -> Node:
+        """Start every node that does not run, and wait as `ready` does; the leader."""
+        self.start()
+        return await self.ready()
+
     async def ready(self) -> Node:
         """Wait until each running node serves a write; the leader."""
         for node in self.running:
@@ -287,19 +284,6 @@ async def take_no_write(nodes: Sequence[Node], seconds: float = 3.0) -> None:
         assert reply.code in {"UNAVAILABLE", "TIMEOUT"}, f"{node}: {reply}"
 
 
-async def eventually(
-    condition: Callable[[], Awaitable[bool]], what: str, seconds: float = PATIENCE_S, pause: float = 0.05
-) -> float:
-    """Wait until a condition holds; the seconds it took."""
-    began = time.monotonic()
-    while True:
-        with contextlib.suppress(OSError, http.client.HTTPException):
-            if await condition():
-                return time.monotonic() - began
-        assert time.monotonic() - began < seconds, f"not within {seconds} s: {what}"
-        await asyncio.sleep(pause)
-
-
 PATIENT_CLUSTER = "[consensus]\nelection_timeout_ms = 4000\n"
 """For tests that allow no election: a machine that stalls for a second must not look like a leader that is gone."""
 
@@ -354,14 +338,10 @@ class Writers:
         await asyncio.gather(*self._tasks)
         return self.outcomes
 
-    async def acknowledged(self, more: int) -> float:
-        """Wait for so many further acknowledgements; the seconds it took."""
+    async def acknowledged(self, more: int) -> None:
+        """Wait for so many further acknowledgements."""
         wanted = len(self) + more
-
-        async def enough() -> bool:
-            return len(self) >= wanted
-
-        return await eventually(enough, f"{more} more acknowledged writes", pause=0.005)
+        await eventually(lambda: len(self) >= wanted, f"{more} more acknowledged writes", pause=0.005)
 
     async def _write(self, client: int) -> None:
         connection: Connection | None = None
@@ -401,3 +381,64 @@ class Writers:
             assert reply.code == "TIMEOUT", f"unexpected outcome of {key!r}: {reply}"
             self.outcomes.unknown.add(key)
         return True
+
+
+def post(node: Node, action: str, content: dict[str, object]) -> dict[str, Any]:
+    """Ask a node's admin page for a change."""
+    request = urllib.request.Request(
+        f"http://127.0.0.1:{node.port - 1000}/admin/{action}",
+        json.dumps(content).encode(),
+        {"Content-Type": "application/json"},
+        method="POST",
+    )
+    with urllib.request.urlopen(request, timeout=60) as response:
+        found: dict[str, Any] = json.load(response)
+    return found
+
+
+async def ask(node: Node, action: str, **content: object) -> dict[str, Any]:
+    """The same, beside the load."""
+    return await asyncio.to_thread(post, node, action, content)
+
+
+def newcomers(cluster: Cluster, count: int) -> list[Node]:
+    """Nodes whose file lists the running ones and themselves."""
+    ports = [node.port for node in cluster.nodes] + find_free_ports(count)
+    first = len(cluster.nodes)
+    endpoints = json.dumps([f"127.0.0.1:{port}" for port in ports])
+    config = cluster.folder / "grown.toml"
+    config.write_text(
+        f"[deployment]\nreplica_endpoints = {endpoints}\n\n"
+        f"[database]\nbase_path = {json.dumps(str(cluster.folder / 'data'))}\n"
+    )
+    nodes = []
+    for number, port in enumerate(ports[first:], first):
+        arguments = ["--config", str(config), "--node-id", str(number)]
+        nodes.append(Node(cluster.folder, port, [*arguments, "--log-dir", str(cluster.folder / f"logs{number}")]))
+    cluster.nodes += nodes
+    return nodes
+
+
+DENIED = {"UNAUTHENTICATED", "PERMISSION_DENIED"}
+
+
+async def refused_at_last(node: Node) -> None:
+    """Write without a token, from before the node listens until it says that this is forbidden."""
+    heard: set[str | None] = set()
+
+    async def forbidden() -> bool:
+        try:
+            heard.add((await node.call(set_key(b"k", b"v", deadline_ms=500), 2.0)).code)
+        except (ConnectionLost, TimeoutError):
+            return False
+        return bool(heard & DENIED)
+
+    await eventually(forbidden, f"{node} refuses the write", pause=0.01)
+    assert None not in heard, "somebody without a token could write"
+
+
+async def administer(node: Node, *arguments: str) -> str:
+    """A command on the machine of a node."""
+    done = await asyncio.to_thread(kvorum, *arguments, "--endpoints", node.endpoint)
+    assert done.returncode == 0, done.stderr
+    return done.stdout

@@ -1,0 +1,79 @@
+"""Opening the data of an earlier release, and what it must show."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+import pytest
+
+import kvorum
+from kvorum_client import PermissionDeniedError
+from tests.releases import program, shop
+from tests.support import harness
+from tests.support.harness import eventually
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+    from tests.releases.released import Release
+    from tests.support.harness import Cluster, Node
+
+
+def keeping_ttls(release: Release) -> dict[str, str]:
+    """The data is years old, and from cluster version 6 on that time would end its TTLs and its history."""
+    return {"KVORUM_EXPIRY__COUNT_DOWNTIME": "false"} if release.cluster_version >= 6 else {}
+
+
+async def is_whole(url: str, release: Release, expected: dict) -> None:
+    """It shows what the release showed. TTLs, leases and the lock are still in force."""
+    async with program.opened(url, release.name) as (client, db):
+        assert await program.contents(client, db) == expected["contents"]
+        if release.has_recipes:
+            async with shop.opened(url) as root:
+                assert await shop.contents(root / "shop") == expected["shop"]
+        await client.set(b"\xf0later", b"write")
+        if db is None:
+            return
+
+        async def ended() -> bool:
+            return await client.get(b"\xf0brief") is None
+
+        await eventually(ended, "the key with a TTL of two seconds ends")
+        with pytest.raises(TimeoutError):
+            await db.lock(("report", 1), timeout=0).__aenter__()
+        assert await program.contents(client, db) == expected["contents"]
+        for lease in expected["contents"]["leases"]:
+            await client.revoke_lease(int(lease))
+        assert await client.get_range(b"leased/", b"leased0") == []
+        async with db.lock(("report", 1), timeout=0):
+            await db.add("visits")
+        assert await db.get("visits") == 43
+
+
+async def has_its_users(node: Node, expected: dict, monkeypatch) -> None:
+    """Ana reads her part through her role, and may do no more; without a token nothing works."""
+    if not expected["tokens"]:
+        return
+    with monkeypatch.context() as patch:
+        patch.setenv("KVORUM_TOKEN", expected["tokens"]["ana"])
+        async with kvorum.connect_async(f"kvorum://{node.endpoint}/app") as db:
+            assert await db.get("session") == "lasts a year"
+            with pytest.raises(PermissionDeniedError):
+                await db.set("session", "hers")
+        patch.delenv("KVORUM_TOKEN")
+        async with kvorum.connect_async(f"kvorum://{node.endpoint}/app") as db:
+            with pytest.raises(PermissionDeniedError):
+                await db.get("session")
+
+
+def command(*arguments: str) -> str:
+    done = harness.kvorum(*arguments)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def standalone(cluster: Cluster, directory: Path) -> Node:
+    (node,) = cluster.nodes
+    node.arguments = ["--db-path", str(directory), "--port", str(node.port), "--log-dir", "-"]
+    node.environment = {"KVORUM_HTTP__ENABLED": "true"}
+    return node
