@@ -21,11 +21,12 @@ from kvorum_client.errors import (
 from kvorum_client.leader import LeaderTracker, Strategy
 from kvorum_client.pool import NodePool, connect_tcp
 from kvorum_client.results import node_status
-from kvorum_client.retry import Backoff, CallKind, Deadline, Retry, error_of, rule_of
+from kvorum_client.retry import Backoff, Deadline, Retry, error_of, rule_of
 from kvorum_client.sessions import Sessions, random_client_id
 from kvorum_client.starts import Starts
 from kvorum_client.waiting import Waiting
 from kvorum_client.wire import Method
+from kvorum_idl.methods import METHODS, CallKind
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -61,29 +62,8 @@ UNSEEN: Final = object()
 
 _PAUSE: Final = Backoff(first_s=0.02, longest_s=1.0)
 
-_READ: Final = CallKind.READ
-_METHODS: Final = {
-    "getReadVersion": ("GetReadVersion", _READ),
-    "get": ("Get", _READ),
-    "getRange": ("GetRange", _READ),
-    "getMany": ("GetMany", _READ),
-    "getKeys": ("GetKeys", _READ),
-    "snapshotGet": ("SnapshotGet", CallKind.SNAPSHOT),
-    "snapshotGetRange": ("SnapshotGetRange", CallKind.SNAPSHOT),
-    "setKey": ("Set", CallKind.WRITE),
-    "deleteKey": ("Delete", CallKind.WRITE),
-    "atomicCommit": ("AtomicCommit", CallKind.WRITE),
-    "setVersionstampedKey": ("SetVersionstampedKey", CallKind.WRITE),
-    "setVersionstampedValue": ("SetVersionstampedValue", CallKind.WRITE),
-    "grantLease": ("GrantLease", CallKind.WRITE),
-    "renewLease": ("RenewLease", CallKind.RENEWAL),
-    "revokeLease": ("RevokeLease", CallKind.WRITE),
-    "listLeases": ("ListLeases", _READ),
-    "authenticate": ("Authenticate", CallKind.LOCAL),  # only to check a token: a connection shows its own by itself
-    "getClusterHealth": ("GetClusterHealth", CallKind.LOCAL),
-    "getStatus": ("GetStatus", CallKind.LOCAL),
-    "watch": ("Watch", CallKind.LOCAL),  # only for what has happened; whoever waits for changes takes a `watch.Watch`
-}
+_KINDS: Final = METHODS | {"watch": CallKind.LOCAL}
+"""A `Caller` asks one node for what has happened; whoever waits for changes takes a `watch.Watch`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -151,10 +131,8 @@ class Caller:
         self.random = random
         self._reads_at_leader = settings.strategy is Strategy.LEADER
         self._connector = connector or connect_tcp
-        self._methods = {name: (Method(name, stem), kind) for name, (stem, kind) in _METHODS.items()}
-        self._methods["getStatus"][0].request(
-            {}
-        )  # brings Thrift now: during the first call it would hold up the event loop
+        self._methods = {name: (Method(name), kind) for name, kind in _KINDS.items()}
+        self._methods["getStatus"][0].request({})  # loads Thrift now, and not on the event loop in the first call
         self._closed = False
         self._forks = _Forks.count
         self._loop: asyncio.AbstractEventLoop | None = None

@@ -44,9 +44,9 @@ UPLOAD_BYTES_PER_S: Final = 8 * 1024
 
 SHOW_AGAIN_S: Final = 20.0
 
-_AUTHENTICATE: Final = Method("authenticate", "Authenticate")
-_PING: Final = Method("ping", "Ping")
-_STATUS: Final = Method("getStatus", "GetStatus")
+_AUTHENTICATE: Final = Method("authenticate")
+_PING: Final = Method("ping")
+_STATUS: Final = Method("getStatus")
 _OWN: Final = 0
 """Sequence number of the calls that a connection makes for itself. Numbers need not rise, and no other has this one."""
 _SEQUENCE_MAX: Final = 2**31 - 1

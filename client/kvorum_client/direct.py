@@ -17,7 +17,7 @@ from kvorum_client.connection import LARGE_BYTES
 from kvorum_client.errors import OutcomeUnknownError
 from kvorum_client.inline import here
 from kvorum_client.line import PATIENCE_S
-from kvorum_client.retry import CallKind
+from kvorum_idl.methods import CallKind
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -68,9 +68,8 @@ class DirectCaller(Caller):
             if may_lag or not connection.is_known() or not line.is_quiet():
                 return host.call(self._call_and_lend(host, name, fields, options, line))
             if kind is CallKind.WRITE and self.sessions and "client_id" not in fields:
-                lane = self.sessions.borrow()
-                fields = fields | {"client_id": lane.client_id, "request_id": lane.next_id}
-                lane.next_id += 1
+                lane, request_id = self.sessions.borrow()
+                fields = fields | {"client_id": lane.client_id, "request_id": request_id}
             sequence, budget = connection.next_sequence(), min(timeout_s, self.settings.attempt_timeout_s)
             request = method.encode(method.request(fields | {"deadline_ms": server_ms(budget)}), sequence)
             is_large = len(request) > LARGE_BYTES  # the loop knows how long to wait for an upload

@@ -14,12 +14,10 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from kvorum_client.atomic import Pending, combined
 from kvorum_client.errors import InvalidRequestError, UnreadableError
 from kvorum_client.results import KeyValue
+from kvorum_idl.values import STAMP_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
-
-STAMP_BYTES: Final = 10
-"""Length of a versionstamp, which replaces the end of a buffer at commit."""
 
 DEFAULT_FAMILY: Final = "default"
 """The family meant by None and by the empty name."""

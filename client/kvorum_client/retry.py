@@ -27,24 +27,10 @@ from kvorum_client.errors import (
     UnavailableError,
 )
 from kvorum_client.inline import here
+from kvorum_idl.methods import CallKind
 
 if TYPE_CHECKING:
     from random import Random
-
-
-class CallKind(Enum):
-    """How a method may be routed and repeated."""
-
-    READ = "read"
-    """Reads the newest state; repeat freely, best asked at the leader unless the level is local."""
-    SNAPSHOT = "snapshot"
-    """Reads at a fixed version; any node gives the same answer."""
-    RENEWAL = "renewal"
-    """Like a read, but waits for no other call."""
-    WRITE = "write"
-    """Must not be repeated once it may have been done."""
-    LOCAL = "local"
-    """One node about itself; never sent elsewhere."""
 
 
 class Retry(Enum):

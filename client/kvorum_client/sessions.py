@@ -15,13 +15,13 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum_client.errors import UnavailableError
 from kvorum_client.interrupts import pass_on
+from kvorum_idl.values import CLIENT_ID_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from kvorum_client.retry import Deadline
 
-CLIENT_ID_BYTES: Final = 16
 OPEN_MAX: Final = 64
 SPREAD_MAX: Final = 96
 LANES_MAX: Final = 32
@@ -70,13 +70,15 @@ class Sessions:
         self._waiting: dict[asyncio.Future[tuple[Lane, int]], None] = {}
         """Who waits for room, in order of arrival; nobody does while there is any."""
 
-    def borrow(self) -> Lane:
-        """A lane for one write of any thread, which has it alone until it gives it back."""
+    def borrow(self) -> tuple[Lane, int]:
+        """Lane and request id for one write of any thread, which has the lane alone until it gives it back."""
         try:
-            return self._idle.pop()
+            lane = self._idle.pop()
         except IndexError as error:
             pass_on(error)
-            return Lane(self._new_id())
+            lane = Lane(self._new_id())
+        lane.next_id += 1
+        return lane, lane.next_id - 1
 
     async def acquire(self, deadline: Deadline) -> tuple[Lane, int]:
         """

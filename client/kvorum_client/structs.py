@@ -23,11 +23,11 @@ class Codec:
 
     __slots__ = ("_arguments", "_read", "_request", "_result", "name")
 
-    def __init__(self, name: str, stem: str) -> None:
+    def __init__(self, name: str) -> None:
         service = kvorum_idl.TransactionalKV
         self.name = name
-        self._request: Any = getattr(kvorum_idl, stem + "Request")
         self._arguments: Any = getattr(service, name + "_args")
+        self._request: Any = self._arguments.thrift_spec[1][2]
         self._result: Any = getattr(service, name + "_result")
         names = {"idl": kvorum_idl.load(), "new": tuple.__new__, "Pair": KeyValue}
         self._read = reader(name, self._result, _made, names)

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Final, TypeAlias
+from typing import TypeAlias
 
 from kvorum_client.tuples import Element, Versionstamp, pack, unpack
 from kvorum_client.watch import end_of_prefix
+from kvorum_idl.values import BEHIND_ALL as BEHIND_ALL  # noqa: PLC0414 - imported from here by the command line and console
 
 Key: TypeAlias = Element
 """A tuple, or one of what a tuple may hold, which stands for the tuple of that alone."""
-
-BEHIND_ALL: Final = b"\x34"
-"""Every element begins with a lower byte; keys that were not packed mostly with a higher one, such as a letter."""
 
 
 class Subspace:

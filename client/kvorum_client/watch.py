@@ -26,8 +26,9 @@ from kvorum_client.errors import (
     UnavailableError,
 )
 from kvorum_client.results import WatchEvent
-from kvorum_client.retry import Backoff, CallKind, Deadline, Retry, error_of, rule_of
+from kvorum_client.retry import Backoff, Deadline, Retry, error_of, rule_of
 from kvorum_client.wire import Method, new_struct
+from kvorum_idl.methods import CallKind
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -47,7 +48,7 @@ EVENTS_MAX: Final = 10_000
 """Events asked for at once; the server's size limit may cut earlier."""
 
 _PAUSE: Final = Backoff(first_s=0.02, longest_s=1.0)
-_METHOD: Final = Method("watch", "Watch")
+_METHOD: Final = Method("watch")
 
 
 def end_of_prefix(prefix: bytes) -> bytes | None:

@@ -59,7 +59,7 @@ class Method:
     that only imports kvorum should not wait for it.
     """
 
-    __slots__ = ("_stem", "decode", "encode", "name", "request", "take")
+    __slots__ = ("decode", "encode", "name", "request", "take")
 
     request: Callable[[dict[str, object]], Any]
     """Build the request struct."""
@@ -70,15 +70,14 @@ class Method:
     take: Callable[[bytes, int], Any]
     """The same for bytes that were not scanned; None unless they are exactly that reply, in its usual form."""
 
-    def __init__(self, name: str, stem: str) -> None:
+    def __init__(self, name: str) -> None:
         self.name = name
-        self._stem = stem
 
     def __getattr__(self, name: str) -> Any:
         """Only asked for what is not set yet."""
         if name not in {"decode", "encode", "request", "take"}:
             raise AttributeError(name)
-        codec = import_module("kvorum_client.structs").Codec(self.name, self._stem)
+        codec = import_module("kvorum_client.structs").Codec(self.name)
         self.request, self.encode, self.decode, self.take = codec.request, codec.encode, codec.decode, codec.take
         return getattr(self, name)
 

@@ -1,5 +1,5 @@
 """
-The public Thrift contract of kvorum: the IDL file and its loader, the one thing client and service share.
+The public Thrift contract of kvorum: the IDL, its `methods` and `values`; all that client and service share.
 
 Structs and the service are attributes of this package (``kvorum_idl.GetRequest``, ``kvorum_idl.TransactionalKV``), read
 from ``kvstore.thrift`` at first use.

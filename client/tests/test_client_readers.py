@@ -57,7 +57,7 @@ def test_reply_is_taken_as_thriftpy2_reads_it_and_a_damaged_one_never_otherwise(
     """Every whole reply is taken at once; cut, followed by more or changed, it is left alone or read the same."""
     result = getattr(SERVICE, name + "_result")
     response = result.thrift_spec[0][2]
-    method = Method(name, response.__name__.removesuffix("Response"))
+    method = Method(name)
     out = TCyMemoryBuffer()
     protocol = TCyBinaryProtocol(out)
     protocol.write_message_begin(name, 2, 7)

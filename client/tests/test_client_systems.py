@@ -46,7 +46,7 @@ async def test_client_works_without_the_names_that_a_system_lacks(nodes, system)
 
 def test_request_that_another_thread_encodes_meanwhile_is_not_mixed_in():
     """The switch of threads is forced in the middle of a message."""
-    method = Method("setKey", "Set")
+    method = Method("setKey")
     ours, theirs = (method.request({"key": key, "value": b"v"}) for key in (b"ours", b"theirs"))
     expected, encoded = [method.encode(theirs, 2), method.encode(ours, 1)], []
 

@@ -71,12 +71,12 @@ def test_scanner_bytes_that_are_no_reply_are_refused(data, match):
 
 def test_method_reply_of_another_call_is_refused():
     """A reply must carry the sequence number and the name of its call."""
-    method = Method("getRange", "GetRange")
+    method = Method("getRange")
 
     with pytest.raises(ProtocolViolationError, match="number 8"):
         method.decode(range_reply([]), 8)
     with pytest.raises(ProtocolViolationError, match="expected the reply to get "):
-        Method("get", "Get").decode(range_reply([]), 7)
+        Method("get").decode(range_reply([]), 7)
 
 
 def test_method_unknown_to_the_server_says_so():
@@ -85,12 +85,12 @@ def test_method_unknown_to_the_server_says_so():
     data = encode("get", problem, TMessageType.EXCEPTION)
 
     with pytest.raises(ProtocolViolationError, match="cannot do get: unknown method"):
-        Method("get", "Get").decode(data, 7)
+        Method("get").decode(data, 7)
 
 
 def test_method_request_written_is_what_a_server_reads():
     """A call carries its name, number and fields."""
-    method = Method("setKey", "Set")
+    method = Method("setKey")
     data = method.encode(method.request({"key": b"k\x00", "value": b"", "column_family": None}), 3)
 
     protocol = TCyBinaryProtocol(TCyMemoryBuffer(data, len(data)))
@@ -102,7 +102,7 @@ def test_method_request_written_is_what_a_server_reads():
 
 def test_method_bad_field_leaves_the_encoder_clean():
     """A request that cannot be written leaves nothing behind for the next one."""
-    method = Method("setKey", "Set")
+    method = Method("setKey")
     with pytest.raises(Exception, match="key"):
         method.encode(method.request({"key": 5, "value": b""}), 3)
 

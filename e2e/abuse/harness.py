@@ -46,12 +46,12 @@ SETTLE_S_MAX: Final = 30.0
 
 # --- the client contract -------------------------------------------------------------------------------------------
 
-READ_VERSION: Final = Method("getReadVersion", "GetReadVersion")
-GET: Final = Method("get", "Get")
-SET: Final = Method("setKey", "Set")
-RANGE: Final = Method("getRange", "GetRange")
-COMMIT: Final = Method("atomicCommit", "AtomicCommit")
-AUTHENTICATE: Final = Method("authenticate", "Authenticate")
+READ_VERSION: Final = Method("getReadVersion")
+GET: Final = Method("get")
+SET: Final = Method("setKey")
+RANGE: Final = Method("getRange")
+COMMIT: Final = Method("atomicCommit")
+AUTHENTICATE: Final = Method("authenticate")
 
 
 def get(key: bytes) -> bytes:

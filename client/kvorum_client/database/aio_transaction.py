@@ -17,12 +17,12 @@ from kvorum_client.database.codecs import (
     is_number,
     must_count,
 )
-from kvorum_client.database.counters import COUNTER_LIMIT
 from kvorum_client.database.given import keys_of, lifetime, pairs_of, to_be_stamped, ttl_of
 from kvorum_client.database.pending import to_await, writes_if_awaited
 from kvorum_client.database.swap import Swap
 from kvorum_client.errors import InvalidRequestError
 from kvorum_client.inline import on_loop
+from kvorum_idl.values import COUNTER_LIMIT
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

@@ -17,8 +17,8 @@ from uuid import UUID
 
 from cbor2 import CBORDecoder, CBORError, CBORTag, dumps
 
-from kvorum_client.database.counters import COUNTER_BYTES, as_counter, is_counter
 from kvorum_client.tuples import Versionstamp
+from kvorum_idl.values import COUNTER_BYTES, as_counter, is_counter
 
 NESTING_MAX: Final = 100
 """Containers in containers; the library's encoder has no limit, and would overflow the stack."""

@@ -8,9 +8,9 @@ import re
 import warnings
 from typing import TYPE_CHECKING, Any, Final, NoReturn, Protocol
 
-from kvorum_client.database.counters import COUNTER_BYTES, as_counter, is_counter
 from kvorum_client.interrupts import pass_on
 from kvorum_client.tuples import unpack
+from kvorum_idl.values import COUNTER_BYTES, as_counter, is_counter
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

@@ -67,8 +67,7 @@ class Joining:
             lane, request_id = await sessions.acquire(Deadline(self._caller.settings.timeout_s))
             self._return_identity = partial(sessions.release, lane, request_id)
         else:
-            lane = sessions.borrow()
-            request_id, lane.next_id = lane.next_id, lane.next_id + 1
+            lane, request_id = sessions.borrow()
             self._return_identity = partial(sessions.give_back, lane)
         self._fields |= {"client_id": lane.client_id, "request_id": request_id}
 

@@ -20,6 +20,7 @@ from kvorum_client.interrupts import pass_on
 from kvorum_client.results import WatchRange
 from kvorum_client.subspace import Subspace
 from kvorum_client.transaction import Transaction
+from kvorum_idl.values import HOLDER_BYTES_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine, Iterator
@@ -92,9 +93,6 @@ class AsyncLease:
 
 LOCKS: Final = "kvorum.locks"
 """Column family of the queues, so that locks and data of the same name have nothing to do with each other."""
-
-HOLDER_BYTES_MAX: Final = 512
-"""Longest value of a place that the grant of a lease can write."""
 
 
 class Kind(NamedTuple):

@@ -15,7 +15,7 @@ from itertools import accumulate
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.core.errors import ErrorCode
-from kvorum.core.operations import REQUEST_CLASS, RequestClass
+from kvorum_idl.methods import METHODS, CallKind
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -45,9 +45,9 @@ class Overview:
     ) -> None:
         self._consensus, self._edge, self._status, self._sizes = consensus, edge, status, sizes
         # A watch mostly waits, and status calls are no traffic.
-        kinds = {name: kind for name, kind in REQUEST_CLASS.items() if kind != RequestClass.LOCAL and name != "watch"}
+        kinds = {name: kind for name, kind in METHODS.items() if kind is not CallKind.LOCAL and name != "watch"}
         self._counted = [edge.methods[name] for name in kinds]
-        self._writes = [edge.methods[name] for name, kind in kinds.items() if kind == RequestClass.WRITE]
+        self._writes = [edge.methods[name] for name, kind in kinds.items() if kind is CallKind.WRITE]
         self._samples: deque[tuple[float | None, ...]] = deque(maxlen=SAMPLES)
         """Commits, requests and failures a second; median and 99th percentile in milliseconds. The newest last."""
         self._totals, self._sampled_at = self._count(), consensus.clock()

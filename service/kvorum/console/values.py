@@ -9,7 +9,7 @@ from typing import Any, Final, NoReturn
 
 from kvorum.console.question import invalid
 from kvorum.console.tree import text_of
-from kvorum_client.database.counters import as_counter, is_counter
+from kvorum_idl.values import as_counter, is_counter
 
 SHOWN_BYTES_MAX: Final = 128 * 1024
 PREVIEW_BYTES: Final = 120

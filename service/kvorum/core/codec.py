@@ -52,8 +52,9 @@ from kvorum.core.operations import (
     MutationKind,
     RevokeLease,
 )
-from kvorum.core.queues import HOLDER_BYTES_MAX, LOCKS
+from kvorum.core.queues import LOCKS
 from kvorum.core.steps import finished
+from kvorum_idl.values import HOLDER_BYTES_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Generator

@@ -45,17 +45,9 @@ LISTED_KEYS_MAX = 10_000
 WATCH_RANGES_MAX = 100
 """Ranges of one watch (contract section 9)."""
 
-ATOMIC_VALUE_BYTES_MAX = 100_000
-"""
-Largest value that an atomic operation works on or makes, as in FoundationDB.
-
-The whole value is written anew for an operand of a few bytes, so larger ones would let small requests fill the disks.
-Part of the format: every replica must decide alike.
-"""
-
 ATOMIC_BYTES_MAX = 4 * 1024 * 1024
 """
-Values found and made by the atomic operations of one commit: some milliseconds of work. Part of the format too.
+Values found and made by the atomic operations of one commit: some milliseconds of work. Part of the format.
 
 A group of entries ends once its own are more.
 """

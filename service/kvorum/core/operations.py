@@ -1,5 +1,5 @@
 """
-What clients ask for, as values; and in one place which requests read and which must go through the log.
+What clients ask for, as values.
 
 Every replica applies a write from its log record and nothing else, so a write operation carries all that decides its
 result. The byte form is in `codec`.
@@ -20,52 +20,6 @@ DEFAULT_FAMILY: Final = b""
 
 DEFAULT_FAMILY_NAME: Final = b"default"
 """What clients call it, and are told."""
-
-
-class RequestClass:
-    """How routing must treat a method (contract section 2.2)."""
-
-    READ: Final = "read"
-    """Reads the newest state at a consistency level."""
-    SNAPSHOT: Final = "snapshot"
-    """Reads at a version the client names; any node, no level."""
-    WRITE: Final = "write"
-    """Enters the log; nothing else does."""
-    LOCAL: Final = "local"
-    """Answered by the node alone, at once."""
-
-
-REQUEST_CLASS: Final[dict[str, str]] = {
-    "getReadVersion": RequestClass.READ,
-    "get": RequestClass.READ,
-    "getRange": RequestClass.READ,
-    "getMany": RequestClass.READ,
-    "getKeys": RequestClass.READ,
-    "snapshotRead": RequestClass.SNAPSHOT,
-    "snapshotGet": RequestClass.SNAPSHOT,
-    "snapshotGetRange": RequestClass.SNAPSHOT,
-    "setReadVersion": RequestClass.SNAPSHOT,
-    "watch": RequestClass.SNAPSHOT,
-    "atomicCommit": RequestClass.WRITE,
-    "setKey": RequestClass.WRITE,
-    "deleteKey": RequestClass.WRITE,
-    "setVersionstampedKey": RequestClass.WRITE,
-    "setVersionstampedValue": RequestClass.WRITE,
-    "grantLease": RequestClass.WRITE,
-    "revokeLease": RequestClass.WRITE,
-    "renewLease": RequestClass.READ,
-    "listLeases": RequestClass.READ,
-    "addReadConflict": RequestClass.LOCAL,
-    "addReadConflictRange": RequestClass.LOCAL,
-    "getCommittedVersion": RequestClass.LOCAL,
-    "authenticate": RequestClass.LOCAL,
-    "setFaultInjection": RequestClass.LOCAL,
-    "ping": RequestClass.LOCAL,
-    "getClusterHealth": RequestClass.LOCAL,
-    "getDatabaseStats": RequestClass.LOCAL,
-    "getNodeInfo": RequestClass.LOCAL,
-    "getStatus": RequestClass.LOCAL,
-}
 
 
 class Consistency:
@@ -133,9 +87,6 @@ LOOKUP_KINDS: Final = frozenset(range(MutationKind.IF_ABSENT, MutationKind.EXPIR
 
 TIMED_KINDS: Final = (MutationKind.INCREMENT, MutationKind.EXPIRE)
 """Those of them that take a time to live."""
-
-COUNTER_BYTES: Final = 8
-"""Of the amount of an increment, and of nearly every counter."""
 
 
 class Mutation(NamedTuple):

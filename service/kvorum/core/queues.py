@@ -12,9 +12,6 @@ from typing import Final
 LOCKS: Final = b"kvorum.locks"
 """Their column family."""
 
-HOLDER_BYTES_MAX: Final = 512
-"""The value of a place: a few words on who stands there."""
-
 PLACE_BYTES_MAX: Final = 9
 """What a number adds to the prefix."""
 

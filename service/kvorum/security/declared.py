@@ -15,6 +15,7 @@ from kvorum.config.access_file import read_access_file, read_token
 from kvorum.core.operations import DEFAULT_FAMILY, DEFAULT_FAMILY_NAME
 from kvorum.security.accounts import ANONYMOUS, DECLARED, Account, Grant, Right, hash_of
 from kvorum.security.changes import CERTIFICATE_NAME, FORMS, SERVICE_ACCOUNT, Changed, check_name
+from kvorum_idl.values import BEHIND_ALL
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -26,9 +27,6 @@ if TYPE_CHECKING:
 _PROOFS: Final = ("tokens", "certificates", "service_accounts")
 
 _UNPLACED: Final = frozenset((Right.ADMIN, Right.BACKUP))
-
-_BEHIND_ALL: Final = b"\x34"
-"""Above the first byte of every element of a tuple."""
 
 
 class Declared(NamedTuple):
@@ -112,7 +110,7 @@ def _grants(entry: GrantEntry) -> list[Grant]:
         end = begin[:-1] + bytes((begin[-1] + 1,))  # UTF-8 has no byte 0xff
     elif entry.subspace is not None:
         begin = _stem(entry.subspace)
-        end = begin + _BEHIND_ALL
+        end = begin + BEHIND_ALL
     family = None if entry.family is None else entry.family.encode()
     return [
         Grant(right, DEFAULT_FAMILY if family == DEFAULT_FAMILY_NAME else family, begin, end) for right in entry.rights

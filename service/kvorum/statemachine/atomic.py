@@ -1,5 +1,5 @@
 """
-Atomic operations: a new value made of the one that is there and an operand, with the meaning that FoundationDB gives.
+Atomic operations: a new value made of the one that is there and an operand, as `kvorum_idl.values` defines it.
 
 The client reads nothing, so it conflicts with nobody; whoever read the key conflicts with it as with any write. The
 value that is there is read while the entry is applied, and a write batch cannot be read. So what the same commit and
@@ -8,17 +8,16 @@ earlier entries of the same group have written comes first.
 
 from __future__ import annotations
 
-import operator
 from typing import TYPE_CHECKING, Final
 
 from kvorum.core.cluster_version import DOWNTIME
 from kvorum.core.codec import TAG_BYTES, decode_operation
 from kvorum.core.entries import HEADER_BYTES, EntryKind
 from kvorum.core.errors import ErrorCode, Refusal
-from kvorum.core.limits import ATOMIC_BYTES_MAX, ATOMIC_VALUE_BYTES_MAX
+from kvorum.core.limits import ATOMIC_BYTES_MAX
 from kvorum.core.operations import UNMET, Mutation, MutationKind
-from kvorum.statemachine.counters import can_be_added_to
 from kvorum.statemachine.ranges import emptied, value_now
+from kvorum_idl.values import ATOMIC_OPERATIONS, ATOMIC_VALUE_BYTES_MAX, combined, is_counter
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
@@ -31,52 +30,7 @@ if TYPE_CHECKING:
     from kvorum.statemachine.conflicts import Overlay
     from kvorum.statemachine.families import FamilyEntry
 
-
-def _integers(combine: Callable[[int, int], int]) -> Callable[[bytes, bytes], bytes]:
-    """An operation on little-endian integers as long as the operand: the value is cut or gets zeros."""
-
-    def combined_integers(found: bytes, operand: bytes) -> bytes:
-        size = len(operand)
-        result = combine(int.from_bytes(found[:size], "little"), int.from_bytes(operand, "little"))
-        return (result & (1 << 8 * size) - 1).to_bytes(size, "little")
-
-    return combined_integers
-
-
-def _append_if_fits(found: bytes, operand: bytes) -> bytes:
-    return found + operand if len(found) + len(operand) <= ATOMIC_VALUE_BYTES_MAX else found
-
-
-def _compare_and_clear(found: bytes, operand: bytes) -> bytes | None:
-    return None if found == operand else found
-
-
-_COMBINE: Final[Mapping[int, Callable[[bytes, bytes], bytes | None]]] = {
-    MutationKind.ADD: _integers(operator.add),
-    MutationKind.MIN: _integers(min),
-    MutationKind.MAX: _integers(max),
-    MutationKind.BYTE_MIN: min,
-    MutationKind.BYTE_MAX: max,
-    MutationKind.AND: _integers(operator.and_),
-    MutationKind.OR: _integers(operator.or_),
-    MutationKind.XOR: _integers(operator.xor),
-    MutationKind.APPEND_IF_FITS: _append_if_fits,
-    MutationKind.COMPARE_AND_CLEAR: _compare_and_clear,
-}
-
-
-def combined(kind: int, found: bytes | None, operand: bytes) -> bytes | None:
-    """
-    Value of a key after an atomic operation; None if it has none.
-
-    Args:
-        kind: One of `core.operations.ATOMIC_KINDS`.
-        found: The value before, None if the key does not exist: then the operand becomes the value.
-        operand: What the client sent.
-    """
-    if found is None:
-        return None if kind == MutationKind.COMPARE_AND_CLEAR else operand
-    return _COMBINE[kind](found, operand)
+ATOMIC_NAMES: Final[dict[int, str]] = {getattr(MutationKind, name): name for name in ATOMIC_OPERATIONS}
 
 
 class NewestValues:
@@ -153,7 +107,7 @@ class AtomicOperations:
         at = family, key
         found = net[at] if at in net else self._values.get(family, key, clears)
         if kind == MutationKind.ADD_TO_COUNTER:
-            if not can_be_added_to(found):
+            if found is not None and not is_counter(found):
                 return UNMET
             kind = MutationKind.ADD
         size = 0 if found is None else len(found)
@@ -163,7 +117,7 @@ class AtomicOperations:
                 f"{ATOMIC_VALUE_BYTES_MAX}; read it and set it instead"
             )
             return Refusal(ErrorCode.TOO_LARGE, text)
-        result = combined(kind, found, operand)
+        result = combined(ATOMIC_NAMES[kind], found, operand)
         self.bytes += size + (0 if result is None else len(result))
         if self.bytes > ATOMIC_BYTES_MAX:
             text = (

@@ -61,7 +61,6 @@ from kvorum.statemachine.layout import (
     INLINE_VALUE_BYTES_MAX,
     KIND_DELETE,
     KIND_SET,
-    STAMP_BYTES,
     STATE_KEY,
     TOMBSTONE,
     USE_APPLIED,
@@ -75,6 +74,7 @@ from kvorum.statemachine.layout import (
 )
 from kvorum.statemachine.lookups import Lookups
 from kvorum.statemachine.retries import digest_of, known_outcome, new_digest, results_of
+from kvorum_idl.values import STAMP_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Mapping, Sequence

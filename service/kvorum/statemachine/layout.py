@@ -30,6 +30,7 @@ import struct
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.core.errors import LocalError
+from kvorum_idl.values import STAMP_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -99,8 +100,6 @@ SLOTS_END: Final = bytes((OUTCOMES_KEPT,))
 OUTCOME_DIGEST_AT: Final = 16
 OUTCOME_CODE_AT: Final = 32
 """Where the digest and the code begin in an outcome."""
-STAMP_BYTES: Final = 10
-"""Version, 8 bytes, and ordinal, 2 bytes, at the end of a versionstamped buffer."""
 
 DEFAULT_FAMILY_ID: Final = 0
 FAMILY_ID_BYTES: Final = 4

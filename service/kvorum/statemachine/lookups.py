@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.limits import INCREMENTS_MAX
 from kvorum.core.operations import UNMET, MutationKind
-from kvorum.statemachine.counters import incremented, stored
+from kvorum.statemachine.counters import incremented
 from kvorum.statemachine.expiry import ENDLESS
+from kvorum_idl.values import as_counter
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -73,7 +74,9 @@ class Lookups:
             number = self._count(found, operand)
             if isinstance(number, Refusal):
                 return number
-            if (operand := stored(number)) == found:
+            counter = as_counter(number)
+            assert counter is not None
+            if (operand := counter) == found:
                 return None
         self._bindings[at] = (binding if found is None else self._binding(at, clears)) or ENDLESS
         self._net[at] = operand

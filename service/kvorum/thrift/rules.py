@@ -5,9 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from kvorum.core.errors import ErrorCode, Refusal
-from kvorum.core.operations import REQUEST_CLASS, RequestClass
 from kvorum.observe.histogram import LatencyHistogram
 from kvorum.thrift.protocol import codec
+from kvorum_idl.methods import METHODS, CallKind
 
 SMALLEST_LATENCY_S: Final = 0.0001
 LATENCY_BUCKETS: Final = 18
@@ -25,30 +25,8 @@ class Order:
     """Of no request: nothing starts while a long write is still being judged."""
 
 
-_ORDER: Final = {
-    RequestClass.READ: Order.READ,
-    RequestClass.SNAPSHOT: Order.READ,
-    RequestClass.WRITE: Order.WRITE,
-    RequestClass.LOCAL: Order.ALONE,
-}
-
-_FAILURES: Final[dict[str, dict[str, object]]] = {
-    "getReadVersion": {"read_version": 0, "success": False},
-    "get": {"value": b"", "found": False},
-    "snapshotRead": {"value": b"", "found": False},
-    "snapshotGet": {"value": b"", "found": False},
-    "getRange": {"key_values": [], "success": False, "has_more": False},
-    "snapshotGetRange": {"key_values": [], "success": False, "has_more": False},
-    "getMany": {"results": [], "success": False, "read_version": 0},
-    "getKeys": {"keys": [], "success": False, "count": 0, "has_more": False, "read_version": 0},
-    "getCommittedVersion": {"version": 0, "success": False},
-    "watch": {"events": [], "success": False, "resume_version": 0},
-    "setVersionstampedKey": {"generated_key": b"", "success": False},
-    "setVersionstampedValue": {"generated_value": b"", "success": False},
-    "listLeases": {"leases": [], "success": False, "has_more": False},
-    "ping": {"message": b"", "timestamp": 0, "server_timestamp": 0},
-}
-"""Required fields of failed replies (contract section 2.4); every other method has ``success`` alone."""
+_ORDER: Final = {CallKind.WRITE: Order.WRITE, CallKind.LOCAL: Order.ALONE}
+"""The other kinds are reads."""
 
 
 class Method:
@@ -68,15 +46,15 @@ class Method:
     )
 
     def __init__(self, name: str) -> None:
-        known = name in REQUEST_CLASS
+        known = name in METHODS
         self.name = name
-        self.order = _ORDER[REQUEST_CLASS[name]] if known else Order.ALONE
+        self.order = _ORDER.get(METHODS.get(name, CallKind.LOCAL), Order.READ)
         self.field_names = codec.field_names(name) if known else {}
         self.started = 0
         self.ok = 0
         self.failed: dict[str, int] = {}
         self.latency = LatencyHistogram(SMALLEST_LATENCY_S, LATENCY_BUCKETS)
-        self._failure = _FAILURES.get(name, {"success": False})
+        self._failure = codec.empty_reply(name) if known else {}
         self._has_error = known and "error" in codec.response_fields(name)  # the reply to ping has none
         self._has_leader = known and name != "getStatus" and "leader_id" in codec.response_fields(name)
 

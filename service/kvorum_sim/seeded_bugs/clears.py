@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from kvorum_sim.seeded_bugs.mutation import Bug, edit
+from kvorum_sim.seeded_bugs.mutation import Bug, Edit, edit
 
 _CLEARS: Final = ("unit/statemachine/test_clears.py",)
 _ATOMIC: Final = ("unit/statemachine/test_atomic.py",)
@@ -22,12 +22,9 @@ BUGS: Final = (
         0,
         "MIN and AND of a key that does not exist work on zeros, as they did before FoundationDB changed them.",
         (
-            edit(
-                "statemachine.atomic:combined",
-                (
-                    "return None if kind == MutationKind.COMPARE_AND_CLEAR else operand",
-                    'return _COMBINE[kind](b"", operand)',
-                ),
+            Edit(
+                "kvorum_idl.values:combined",
+                (('None if name == "COMPARE_AND_CLEAR" else operand', 'ATOMIC_OPERATIONS[name](b"", operand)'),),
             ),
         ),
         tests=_ATOMIC,

@@ -8,11 +8,9 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar, cast
 from kvorum.core.cluster_version import EXTENDED_OPERATIONS, ONE_REQUEST, RESULTS
 from kvorum.core.codec import STEP_ITEMS, encode_commit, identified
 from kvorum.core.errors import ErrorCode
-from kvorum.core.limits import ATOMIC_VALUE_BYTES_MAX
 from kvorum.core.operations import (
     APPLIED,
     ATOMIC_KINDS,
-    COUNTER_BYTES,
     DEFAULT_FAMILY,
     LOOKUP_KINDS,
     AtomicCommit,
@@ -24,7 +22,6 @@ from kvorum.core.operations import (
 from kvorum.thrift.adapter.long_writes import LongWriteCall
 from kvorum.thrift.adapter.permissions import ForWriters, forbidden_commit
 from kvorum.thrift.adapter.validation import (
-    STAMP_BYTES,
     bind_checked,
     check_cluster_version,
     check_key,
@@ -53,6 +50,7 @@ from kvorum.thrift.protocol.codec import (
     required_fields_of,
 )
 from kvorum.thrift.protocol.replies import commit_reply
+from kvorum_idl.values import ATOMIC_VALUE_BYTES_MAX, COUNTER_BYTES, STAMP_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -10,7 +10,7 @@ from kvorum.core.codec import encode_operation, identified
 from kvorum.core.errors import ErrorCode
 from kvorum.core.limits import LEASES_LISTED_MAX
 from kvorum.core.operations import GrantLease, RevokeLease
-from kvorum.core.queues import HOLDER_BYTES_MAX, LOCKS, PLACE_BYTES_MAX, place_key, place_of
+from kvorum.core.queues import LOCKS, PLACE_BYTES_MAX, place_key, place_of
 from kvorum.security.accounts import Right
 from kvorum.statemachine.ranges import RangeQuery
 from kvorum.thrift.adapter.call import Call, ReadCall, WriteCall
@@ -38,6 +38,7 @@ from kvorum.thrift.protocol.codec import (
     raw_name,
 )
 from kvorum.thrift.protocol.replies import renew_reply
+from kvorum_idl.values import HOLDER_BYTES_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Mapping

@@ -13,7 +13,7 @@ from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.operations import BOUND_BYTES, DEFAULT_FAMILY, MutationKind
 from kvorum.security.accounts import Right
 from kvorum.statemachine.expiry import lease_of_another
-from kvorum.thrift.adapter.validation import STAMP_BYTES
+from kvorum_idl.values import STAMP_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Generator

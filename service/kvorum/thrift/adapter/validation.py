@@ -6,7 +6,7 @@ Texts name the cause and the next step and hold no key contents. Refusing raises
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, NoReturn
+from typing import TYPE_CHECKING, NoReturn
 
 from kvorum.core.cluster_version import EXTENDED_OPERATIONS, RESULTS
 from kvorum.core.errors import ErrorCode, KvorumError, Refusal
@@ -19,15 +19,13 @@ from kvorum.core.operations import (
     TIMED_KINDS,
     bound,
 )
+from kvorum_idl.values import CLIENT_ID_BYTES, STAMP_BYTES
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from kvorum.core.operations import Mutation
     from kvorum.thrift.protocol.codec import Binding, Identity
-
-STAMP_BYTES: Final = 10
-CLIENT_ID_BYTES: Final = 16
 
 
 class RequestRefusedError(KvorumError):

@@ -17,7 +17,7 @@ from thriftpy2.transport import TCyMemoryBuffer
 import kvorum_idl
 from kvorum.core.codec import STEP_ITEMS
 from kvorum.core.errors import LocalError
-from kvorum.thrift.protocol.scanner import LIST, STRING, ListRule, ListRules
+from kvorum.thrift.protocol.scanner import BOOL, LIST, STRING, ListRule, ListRules
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Iterable, Mapping
@@ -114,6 +114,12 @@ def required_fields_of(struct_name: str) -> tuple[str, ...]:
 def response_fields(method: str) -> frozenset[str]:
     """Names a reply of this method may carry."""
     return frozenset(spec[1] for spec in _RESPONSES[method].thrift_spec.values())
+
+
+def empty_reply(method: str) -> Fields:
+    """The required fields of a method's reply, all empty, as a refusal has them (contract section 2.4)."""
+    empty = {BOOL: False, STRING: b"", LIST: []}
+    return {spec[1]: empty.get(_wire_type(spec[0]), 0) for spec in _RESPONSES[method].thrift_spec.values() if spec[-1]}
 
 
 def decode_request(

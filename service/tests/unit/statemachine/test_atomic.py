@@ -12,9 +12,10 @@ import pytest
 from kvorum.core.codec import TAG, encode_operation, identified
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.expiry import Expiry
-from kvorum.core.limits import ATOMIC_BYTES_MAX, ATOMIC_VALUE_BYTES_MAX
+from kvorum.core.limits import ATOMIC_BYTES_MAX
 from kvorum.core.operations import GrantLease, Mutation, MutationKind, RevokeLease, bound
 from kvorum_client.atomic import combined as shown_by_client
+from kvorum_idl.values import ATOMIC_VALUE_BYTES_MAX
 
 LARGE = b"x" * ATOMIC_VALUE_BYTES_MAX
 CASES = [
@@ -105,7 +106,7 @@ def test_every_operation_gives_foundationdbs_value(store, name, found, operand, 
 
 @pytest.mark.parametrize(("name", "found", "operand", "expected"), CASES)
 def test_the_client_shows_the_same_before_the_commit(name, found, operand, expected):
-    """It has the table a second time, for it shares no code with the service."""
+    """A transaction that reads its own operation sees what the commit will store."""
     assert expected == shown_by_client(name, found, operand)
 
 

@@ -20,9 +20,10 @@ from kvorum.core.operations import ATOMIC_KINDS, AtomicCommit, KeyRange, Mutatio
 from kvorum.core.snapshot import Manifest
 from kvorum.statemachine import clearing
 from kvorum.statemachine import sweep as sweeping
-from kvorum.statemachine.atomic import combined
+from kvorum.statemachine.atomic import ATOMIC_NAMES
 from kvorum.statemachine.sweep import sweep, sweep_clears
 from kvorum.statemachine.transfer import Export, Import
+from kvorum_idl.values import combined
 from kvorum_sim.memory_engine import MemoryEngine
 
 FAMILIES = [b"", b"f"]
@@ -94,7 +95,7 @@ class Model:
                 continue
             touched.add((family, key))
             if kind in ATOMIC_KINDS:
-                value = combined(kind, now.get((family, key)), value)
+                value = combined(ATOMIC_NAMES[kind], now.get((family, key)), value)
             now[family, key] = None if kind == MutationKind.DELETE else value
         for at in touched:
             self.writes.setdefault(at, []).append((index, now[at]))

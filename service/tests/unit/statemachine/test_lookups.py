@@ -18,6 +18,7 @@ from kvorum.statemachine.expiry import LEASE_OF_PREFIX, LEASE_OF_PREFIX_END, LEA
 from kvorum.statemachine.journal import JournalBounds
 from kvorum_client import counters as client_counters
 from kvorum_client.database.codecs import JsonCodec
+from kvorum_idl.values import as_counter
 from tests.unit.statemachine.session_model import A, identified_entry
 from tests.unit.statemachine.test_transfer import imported, stream
 
@@ -222,7 +223,7 @@ LIKE_JSON = [int.from_bytes(text, "little") for text in (b"12345678", b'"a word"
 def test_counters_are_the_integers_of_the_json_codec(number):
     """On the node and in a transaction, also where eight bytes would be taken for JSON."""
     before, after = JsonCodec().encode(number), JsonCodec().encode(number + 1)
-    assert counters.stored(counters.incremented(before, packed(1))) == after
+    assert as_counter(counters.incremented(before, packed(1))) == after
     assert client_counters.incremented(before, packed(1)) == after
 
 

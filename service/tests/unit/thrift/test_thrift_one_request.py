@@ -7,11 +7,12 @@ import pytest
 from kvorum.core.cluster_version import RESULTS
 from kvorum.core.codec import encode_operation, operation_flaw, passes_quota
 from kvorum.core.operations import GrantLease
-from kvorum.core.queues import HOLDER_BYTES_MAX, place_key
+from kvorum.core.queues import place_key
 from kvorum.security.accounts import Account, Grant
 from kvorum_client import tuples
 from kvorum_client.database.leases import LOCKS
 from kvorum_idl import Operation
+from kvorum_idl.values import HOLDER_BYTES_MAX
 from tests.unit.thrift.test_thrift_authenticate import close
 from tests.unit.thrift.test_thrift_lookups import ONE, commit, rise
 
