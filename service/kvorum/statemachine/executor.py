@@ -205,26 +205,10 @@ class KvStoreExecutor:
         yield group.outcomes
 
     def apply_group(self, entries: Sequence[Entry]) -> list[Applied | Refusal | None]:
-        """
-        Apply one group atomically and at once, for groups that are known to be small.
-
-        Raises:
-            WriteStalledError: As in `apply`.
-            LocalError: As in `apply`.
-        """
-        self._check_sequence(entries)
-        group = self._group(entries)
-        position, count = 0, len(entries)
-        while position < count and not group.full:
-            position = group.stage_plain(entries, position, count)
-            if position < count:
-                position = group.stage_identified(entries, position, count)
-            if position < count:
-                for _ in group.stage_other(entries[position]):
-                    pass
-                position = len(group.outcomes)
-        self._finish(group, entries if position == count else entries[:position])
-        return group.outcomes
+        """`apply` without its pauses, for callers that serve nobody meanwhile."""
+        *_, outcomes = self.apply(entries)
+        assert outcomes is not None
+        return outcomes
 
     def _group(self, entries: Sequence[Entry]) -> ApplyGroup:
         return ApplyGroup(
