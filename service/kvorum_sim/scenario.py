@@ -293,8 +293,7 @@ async def _story(world: World, scenario: Scenario, begun: list[Index]) -> str:
     if scenario.birth:
         await births.form_cluster(world, begun)
     else:
-        for node_id in world.node_ids:
-            world.start(node_id)
+        world.start_all()
     await world.until(lambda: world.leader() is not None, within_s=3, what="the first leader")
     workload = (Applications if scenario.edge else Workload)(world, scenario.pause_s)
     if not await workload.open_accounts():

@@ -103,9 +103,9 @@ class World:
         self.first_applied: dict[Index, float] = {}
         """When a node applied it for the first time."""
         self._inspectors: dict[bytes | None, Inspector] = {}
+        """One for each cluster that formed. Only one cluster may ever elect a leader."""
         self._joined: dict[NodeId, Inspector] = {}
         """By the cluster of a node's machine, which still hears of links while the node enters another one."""
-        """One for each cluster that formed. Only one cluster may ever elect a leader."""
         self.loss = 0.0
         """Share of the messages between machines that are lost."""
         self.duplication = 0.0
@@ -127,10 +127,7 @@ class World:
         self._files: dict[NodeId, Configuration] = dict.fromkeys(range(nodes), first)
         """The list of nodes in each node's configuration file."""
         self._processes: dict[NodeId, Process] = {}
-        self._disks: dict[NodeId, Disk] = {}
-        for node_id in range(nodes):
-            log = LogDisk.drawn(random.Random(f"disk {seed} {node_id}"))
-            self._disks[node_id] = Disk(log, MemoryEngine(), self.chance.getrandbits(64) | 1)
+        self._disks = {node_id: self._empty_disk(node_id) for node_id in range(nodes)}
         self._lost: dict[NodeId, list[tuple[int, Shadow]]] = {}
         self._applied: dict[Index, int] = {}
         """CRC of the record at each index; all nodes must apply the same one."""
@@ -238,6 +235,15 @@ class World:
             self.genesis.serve(process)
         return process
 
+    def start_all(self) -> None:
+        """Start every node with its present disk."""
+        for node_id in self.node_ids:
+            self.start(node_id)
+
+    def _empty_disk(self, node_id: NodeId) -> Disk:
+        log = LogDisk.drawn(random.Random(f"disk {self.seed} {node_id}"))
+        return Disk(log, MemoryEngine(), self.chance.getrandbits(64) | 1)
+
     def _listed(self, node_id: NodeId) -> Listed:
         members = self._files[node_id]
         return Listed(members, members.birth_id(), has_record=self.pods)
@@ -263,8 +269,7 @@ class World:
     def add_node(self) -> NodeId:
         """Start a new node with an empty disk; it waits until the cluster adds it."""
         node_id = max(self._disks) + 1
-        log = LogDisk.drawn(random.Random(f"disk {self.seed} {node_id}"))
-        self._disks[node_id] = Disk(log, MemoryEngine(), self.chance.getrandbits(64) | 1)
+        self._disks[node_id] = self._empty_disk(node_id)
         self._calls[node_id] = set()
         self._files[node_id] = Configuration.of(seat(other) for other in self.node_ids)
         self.start(node_id)

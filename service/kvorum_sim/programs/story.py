@@ -68,8 +68,7 @@ class Story:
     async def play(self) -> str:
         """Play and check everything; returns why the history is inconclusive, or an empty string."""
         world = self._world
-        for node_id in world.node_ids:
-            world.start(node_id)
+        world.start_all()
         await world.until(lambda: is_upgraded(world), within_s=5, what="the newest cluster version")
         # The name of the real process would change the bytes of a history.
         with (

@@ -8,8 +8,7 @@ import pytest
 
 from kvorum.core.life import make_cluster_id
 from kvorum_sim.world import World
-from tests.sim.test_birth_of_pods import grown
-from tests.sim.test_member_changes import serving
+from tests.support.worlds import grown, serving
 
 
 class ReadBackup:
@@ -37,8 +36,7 @@ def test_bare_majority_restores_no_cluster_over_a_recorded_one(third_is_empty) -
     world = World(0, pods=True)
 
     async def story() -> None:
-        for node_id in world.node_ids:
-            world.start(node_id)
+        world.start_all()
         await serving(world)
         await grown(world)
         for node_id in world.node_ids:

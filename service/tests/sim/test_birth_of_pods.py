@@ -6,14 +6,9 @@ import asyncio
 
 import pytest
 
+from kvorum.cluster.changes import Action
 from kvorum_sim.world import World
-from tests.sim.test_member_changes import Action, held, made, serving, votes, written
-
-
-async def grown(world: World) -> None:
-    """Wait until all pods vote."""
-    for node_id in world.node_ids:
-        await votes(world, node_id)
+from tests.support.worlds import grown, held, made, serving, votes, written
 
 
 @pytest.mark.parametrize("seed", range(4))
@@ -22,8 +17,7 @@ def test_first_pod_forms_the_cluster_with_all_who_answered(seed: int) -> None:
     world = World(seed, pods=True)
 
     async def story() -> None:
-        for node_id in world.node_ids:
-            world.start(node_id)
+        world.start_all()
         await serving(world)
         founder = world.leader()
         assert founder is not None
@@ -47,8 +41,7 @@ def test_first_pod_crashes_at_any_moment_of_the_birth_and_still_one_cluster_is_f
     world = World(seed, pods=True)
 
     async def story() -> None:
-        for node_id in world.node_ids:
-            world.start(node_id)
+        world.start_all()
         for _ in range(5):
             await asyncio.sleep(world.chance.uniform(0, 0.4))
             world.crash(0)
@@ -67,8 +60,7 @@ def test_first_pod_that_lost_its_disk_joins_and_forms_no_second_cluster(seed: in
     world = World(seed, pods=True)
 
     async def story() -> None:
-        for node_id in world.node_ids:
-            world.start(node_id)
+        world.start_all()
         await serving(world)
         await grown(world)
         wanted = await written(world, 1, 10, b"a")
@@ -96,8 +88,7 @@ def test_first_pod_does_not_form_a_second_cluster_beside_an_empty_majority() -> 
     world = World(3, pods=True)
 
     async def story() -> None:
-        for node_id in world.node_ids:
-            world.start(node_id)
+        world.start_all()
         await serving(world)
         await grown(world)
         for node_id in world.node_ids:
@@ -116,8 +107,7 @@ def test_member_removed_while_it_was_down_learns_it_when_it_comes_back() -> None
     world = World(5)
 
     async def story() -> None:
-        for node_id in world.node_ids:
-            world.start(node_id)
+        world.start_all()
         await serving(world)
         for node_id in world.node_ids:
             await votes(world, node_id)

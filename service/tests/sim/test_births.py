@@ -38,8 +38,7 @@ def test_node_in_a_cluster_without_a_majority_follows_its_founder_into_the_next(
     world = World(1)
 
     async def story() -> None:
-        for node_id in world.node_ids:
-            world.start(node_id)
+        world.start_all()
         await world.until(lambda: world.disk(2).cluster_id is not None, within_s=5, what="node 2 is in a cluster")
         for node_id in (0, 1):
             world.crash(node_id)
@@ -58,8 +57,7 @@ def test_link_that_comes_up_while_a_node_changes_clusters_does_no_harm(algorithm
     world = World(1, bounds=Bounds(algorithm=algorithm))
 
     async def story() -> None:
-        for node_id in world.node_ids:
-            world.start(node_id)
+        world.start_all()
         consensus = world.process(0).consensus
         await world.until(lambda: consensus.standing.machine is not None, within_s=5, what="a cluster is formed")
         cluster_id, members = consensus.standing.cluster_id, consensus.standing.members
@@ -91,8 +89,7 @@ def test_vote_binds_a_node_to_the_cluster_although_it_holds_no_entry(monkeypatch
     monkeypatch.setattr(world, "said", listen)
 
     async def story() -> None:
-        for node_id in world.node_ids:
-            world.start(node_id)
+        world.start_all()
         await world.until(lambda: world.crashes > 0, within_s=5, what="the first leader")
         await asyncio.sleep(15)
         assert world.leader() is None
@@ -124,11 +121,9 @@ def test_founder_that_voted_forms_no_second_cluster_once_the_other_disks_are_los
     monkeypatch.setattr(world, "said", listen)
 
     async def story() -> None:
-        for node_id in world.node_ids:
-            world.start(node_id)
+        world.start_all()
         await world.until(lambda: world.crashes > 0, within_s=5, what="the first leader")
-        for node_id in world.node_ids:
-            world.start(node_id)
+        world.start_all()
         await asyncio.sleep(15)
         assert world.leader() is None
 
@@ -160,8 +155,7 @@ def test_second_cluster_beside_the_first_is_noticed(monkeypatch: pytest.MonkeyPa
     world = World(1)
 
     async def story() -> None:
-        for node_id in world.node_ids:
-            world.start(node_id)
+        world.start_all()
         await world.until(world.converged, within_s=20, what="all nodes to agree")
         for node_id in world.node_ids:
             world.crash(node_id)

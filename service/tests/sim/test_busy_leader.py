@@ -17,8 +17,7 @@ SOON_S = HOLD_S / 2
 @asynccontextmanager
 async def busy(world):
     """A client writes all the time; gives the leader, the fast and the slow follower, and the time of each write."""
-    for node_id in world.node_ids:
-        world.start(node_id)
+    world.start_all()
     await asyncio.gather(*(world.read(each, "nothing", lambda _: None, "local") for each in world.node_ids))
     await world.until(world.converged, within_s=20, what="a cluster")
     leader = world.leader().node_id

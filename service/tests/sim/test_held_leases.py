@@ -29,8 +29,7 @@ def test_renewal_through_a_leader_that_was_replaced_is_worth_nothing_or_holds(se
 
 async def _story(world: World) -> float:
     """Until when the lease was promised to live."""
-    for node_id in world.node_ids:
-        world.start(node_id)
+    world.start_all()
     able = lambda: (leader := world.leader()) and leader.executor.cluster_version >= EXTENDED_OPERATIONS  # noqa: E731
     await world.until(lambda: bool(able()), within_s=5, what="a leader that knows leases")
     leader = world.leader()

@@ -14,8 +14,7 @@ from kvorum_sim.world import World
 
 
 async def started(world):
-    for node_id in world.node_ids:
-        world.start(node_id)
+    world.start_all()
     await world.until(world.converged, within_s=20, what="a cluster")
     await world.until(lambda: world.leader().executor.cluster_version == NEWEST, within_s=20, what="its version")
     return [world.process(node_id) for node_id in world.node_ids]

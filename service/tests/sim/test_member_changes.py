@@ -8,62 +8,16 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from kvorum.cluster.changes import Action, Change, Outcome
+from kvorum.cluster.changes import Action, Change
 from kvorum.consensus.frames import MACHINE, Position
 from kvorum.raft.messages import AppendRequest
 from kvorum_sim.process import Bounds
-from kvorum_sim.world import World, seat
+from kvorum_sim.world import World
+from tests.support.worlds import LONG_S, held, made, serving, votes, written
 
 if TYPE_CHECKING:
     from kvorum.core.ids import NodeId
     from kvorum_sim.process import Process
-
-LONG_S = 40.0
-
-
-async def serving(world: World) -> None:
-    """Wait for a leader that serves."""
-    await world.until(lambda: world.leader() is not None, within_s=LONG_S, what="a leader")
-
-
-async def made(world: World, asked: NodeId, action: str, node_id: NodeId, *, force: bool = False) -> Outcome:
-    """Ask one node for a change and wait for its answer."""
-    member = seat(node_id)
-    change = Change(action, node_id, member.client_endpoint, member.peer_endpoint, force)
-    process = world.process(asked)
-    assert process is not None
-    answer = process.change(change, 10.0)
-    await world.until(answer.done, within_s=LONG_S, what=f"an answer to {action} {node_id}")
-    return answer.result()
-
-
-async def votes(world: World, node_id: NodeId) -> None:
-    """Wait until a node is a voter in force at the leader, by its present data directory."""
-
-    def so() -> bool:
-        leader = world.leader()
-        member = None if leader is None else leader.consensus.standing.members.member(node_id)
-        return member is not None and member.voter and member.incarnation == world.disk(node_id).incarnation
-
-    await world.until(so, within_s=LONG_S, what=f"node {node_id} votes")
-
-
-async def written(world: World, node_id: NodeId, count: int, name: bytes) -> dict[bytes, bytes]:
-    """Write through one node; what was acknowledged."""
-    found = {}
-    for number in range(count):
-        key = b"%s%d" % (name, number)
-        if (await world.set(0, node_id, key, b"v" + key)).outcome == "ok":
-            found[key] = b"v" + key
-    return found
-
-
-async def held(world: World, node_id: NodeId, wanted: dict[bytes, bytes]) -> None:
-    """Every acknowledged write is read back through a node."""
-    for key, value in wanted.items():
-        operation = await world.get(1, node_id, key)
-        assert operation.outcome == "ok", operation
-        assert operation.result == value, operation
 
 
 @pytest.mark.parametrize("seed", range(5))
@@ -72,8 +26,7 @@ def test_member_that_missed_all_changes_follows_nodes_it_never_heard_of(seed: in
     world = World(seed)
 
     async def story() -> None:
-        for node_id in world.node_ids:
-            world.start(node_id)
+        world.start_all()
         await serving(world)
         wanted = await written(world, 0, 5, b"a")
         for node_id in world.node_ids:
@@ -107,8 +60,7 @@ def test_member_behind_the_log_takes_the_snapshot_of_a_leader_it_never_heard_of(
     world = World(seed, bounds=Bounds(retain_entries=5, flush_entries=10))
 
     async def story() -> None:
-        for node_id in world.node_ids:
-            world.start(node_id)
+        world.start_all()
         await serving(world)
         for node_id in world.node_ids:
             await votes(world, node_id)
@@ -137,8 +89,7 @@ def test_two_wiped_disks_found_no_cluster_beside_the_node_that_remembers(seed: i
     world = World(seed)
 
     async def story() -> None:
-        for node_id in world.node_ids:
-            world.start(node_id)
+        world.start_all()
         await serving(world)
         for node_id in world.node_ids:
             await votes(world, node_id)
@@ -164,8 +115,7 @@ def test_newcomer_crashes_while_it_joins_and_the_leader_too(seed: int) -> None:
     world = World(seed)
 
     async def story() -> None:
-        for node_id in world.node_ids:
-            world.start(node_id)
+        world.start_all()
         await serving(world)
         wanted = await written(world, 0, 20, b"a")
         newcomer = world.add_node()
@@ -191,8 +141,7 @@ def test_changes_that_would_stop_the_cluster_are_refused_unless_forced() -> None
     world = World(1)
 
     async def story() -> None:
-        for node_id in world.node_ids:
-            world.start(node_id)
+        world.start_all()
         await serving(world)
         for node_id in world.node_ids:
             await votes(world, node_id)
@@ -223,8 +172,7 @@ def test_changes_that_would_stop_the_cluster_are_refused_unless_forced() -> None
 
 async def three_voters(world: World) -> tuple[NodeId, NodeId, NodeId]:
     """Start three nodes; the leader first, then the other two."""
-    for node_id in world.node_ids:
-        world.start(node_id)
+    world.start_all()
     await serving(world)
     for node_id in world.node_ids:
         await votes(world, node_id)
@@ -308,8 +256,7 @@ def test_leadership_moves_once_whoever_is_asked(seed: int) -> None:
     world = World(seed)
 
     async def story() -> None:
-        for node_id in world.node_ids:
-            world.start(node_id)
+        world.start_all()
         await world.until(world.converged, within_s=LONG_S, what="all nodes to agree")
         for asked in world.node_ids:
             leader, elections = world.leader(), world.elections
@@ -333,8 +280,7 @@ def test_node_that_lost_its_disk_is_taken_in_by_a_leader_outside_its_list(seed: 
     world = World(seed)
 
     async def story() -> None:
-        for node_id in world.node_ids:
-            world.start(node_id)
+        world.start_all()
         await serving(world)
         added = world.add_node()
         assert (await made(world, 0, Action.ADD, added)).ok
@@ -356,8 +302,7 @@ def test_empty_directory_that_was_short_of_space_when_it_got_its_seat_joins_late
     world = World(seed)
 
     async def story() -> None:
-        for node_id in world.node_ids:
-            world.start(node_id)
+        world.start_all()
         await serving(world)
         wanted = await written(world, 0, 5, b"a")
         await world.until(world.converged, within_s=LONG_S, what="all nodes to agree")

@@ -9,7 +9,7 @@ import pytest
 from kvorum.cluster.changes import Action
 from kvorum_sim.probes import Probe
 from kvorum_sim.world import World
-from tests.sim.test_member_changes import held, made, serving, votes, written
+from tests.support.worlds import held, made, serving, votes, written
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -18,8 +18,7 @@ def test_node_on_an_older_copy_of_its_disk_catches_up_and_votes_again(seed: int)
     world = World(seed)
 
     async def story() -> None:
-        for node_id in world.node_ids:
-            world.start(node_id)
+        world.start_all()
         await serving(world)
         await world.until(world.converged, within_s=20, what="all nodes to agree")
         leader = world.leader()
@@ -51,8 +50,7 @@ def test_node_on_an_older_copy_of_its_disk_elects_nobody_who_lacks_what_it_had_a
     world = World(seed)
 
     async def story() -> None:
-        for node_id in world.node_ids:
-            world.start(node_id)
+        world.start_all()
         await serving(world)
         await world.until(world.converged, within_s=20, what="all nodes to agree")
         leader = world.leader()

@@ -10,7 +10,7 @@ import pytest
 from kvorum.cluster.changes import Action, Change
 from kvorum.kubernetes.decision import ScaleState
 from tests.sim.pods import StatefulSet
-from tests.sim.test_member_changes import held, made, written
+from tests.support.worlds import held, made, written
 
 SEEDS = range(2)
 

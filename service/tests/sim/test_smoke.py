@@ -54,8 +54,7 @@ def test_call_to_a_paused_process_has_its_time_from_when_it_is_taken() -> None:
     world = World(1)
 
     async def story() -> float:
-        for node_id in world.node_ids:
-            world.start(node_id)
+        world.start_all()
         await world.until(lambda: world.leader() is not None, within_s=3, what="a leader")
         leader = world.leader()
         assert leader is not None

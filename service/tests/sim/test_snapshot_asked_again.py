@@ -20,8 +20,7 @@ def test_receiver_that_asks_again_takes_over_from_its_dead_connection() -> None:
     world = World(1)
 
     async def story() -> None:
-        for node_id in world.node_ids:
-            world.start(node_id)
+        world.start_all()
         await world.until(world.converged, within_s=20, what="a cluster")
         leader = world.leader()
         snapshots = leader.consensus.snapshots

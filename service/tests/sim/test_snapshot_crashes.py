@@ -42,8 +42,7 @@ async def fill(world: World, writes: int, clients: int = 8, padding: bytes = b""
 
 async def a_follower_behind(world: World) -> int:
     """Start everything, take one follower down, and write until the log no longer reaches back to it."""
-    for node_id in world.node_ids:
-        world.start(node_id)
+    world.start_all()
     await world.until(lambda: world.leader() is not None, within_s=20, what="a leader")
     await fill(world, 40)
     leader = world.leader()
@@ -202,16 +201,14 @@ def test_log_is_not_cut_beyond_what_a_power_cut_leaves(seed: int) -> None:
     world = World(seed, bounds=Bounds(retain_entries=5, flush_entries=60))
 
     async def story() -> None:
-        for node_id in world.node_ids:
-            world.start(node_id)
+        world.start_all()
         for _ in range(3):
             await world.until(lambda: world.leader() is not None, within_s=20, what="a leader")
             # No multiple of what is flushed at once, or the crash would find everything durable.
             await fill(world, 100, padding=bytes(3000))
             for node_id in world.node_ids:
                 world.crash(node_id)
-            for node_id in world.node_ids:
-                world.start(node_id)
+            world.start_all()
         await world.until(world.converged, within_s=60, what="all nodes are level")
         world.check_equal_states()
 

@@ -24,8 +24,7 @@ WRITE = encode_set(b"", b"k", b"v")
 
 async def formed(world: World, within_s: float = 20):
     """Start all nodes; the leader, and the ids of the others."""
-    for node_id in world.node_ids:
-        world.start(node_id)
+    world.start_all()
     # As a node's Thrift server does at its start: ask once, so that it finds out when it has caught up.
     await asyncio.gather(*(world.read(each, "nothing", lambda _: None, "local") for each in world.node_ids))
     await world.until(world.converged, within_s=within_s, what="a cluster")

@@ -11,7 +11,6 @@ from datetime import UTC, datetime, timedelta
 
 import pyrage
 import pytest
-from typer.testing import CliRunner
 
 import kvorum
 from kvorum.app import proof
@@ -23,11 +22,11 @@ from kvorum.backup.folders import Directory
 from kvorum.backup.names import Listed
 from kvorum.backup.retention import Retention, parse_age
 from kvorum.backup.source import EmptyPrefixError, find_backup
-from kvorum.cli.commands import app
 from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.statemachine.layout import CURRENT, HISTORY
 from kvorum.statemachine.transfer import Import
 from kvorum_sim.memory_engine import MemoryEngine
+from tests.support.snapshot_command import run
 
 IDENTITY, OTHER = pyrage.x25519.Identity.generate(), pyrage.x25519.Identity.generate()
 RECIPIENT = str(IDENTITY.to_public())
@@ -54,10 +53,6 @@ def chunks(directory):
 def key(tmp_path):
     (tmp_path / "key").write_text(f"{IDENTITY}\n")
     return tmp_path / "key"
-
-
-def run(*arguments, **environment):
-    return CliRunner().invoke(app, ["snapshot", *map(str, arguments)], env=environment)
 
 
 @pytest.mark.parametrize("encrypt_to", [[], [RECIPIENT]], ids=["compressed", "encrypted"])

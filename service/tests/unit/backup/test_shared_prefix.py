@@ -9,7 +9,7 @@ import pytest
 import kvorum
 from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.source import NoBackupError, find_backup
-from tests.unit.backup.test_backup_files import run
+from tests.support.snapshot_command import run
 
 
 @pytest.fixture

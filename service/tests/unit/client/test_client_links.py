@@ -102,8 +102,7 @@ class Link:
         for node_id in self.world.node_ids:
             self.world.crash(node_id, power=True)
         await asyncio.sleep(seconds)
-        for node_id in self.world.node_ids:
-            self.world.start(node_id)
+        self.world.start_all()
 
 
 def simulated(nodes: int):
@@ -116,8 +115,7 @@ def simulated(nodes: int):
             world.network.delay_s_max = 0.002
 
             async def run() -> None:
-                for node_id in world.node_ids:
-                    world.start(node_id)
+                world.start_all()
                 able = lambda: (it := world.leader()) and it.executor.cluster_version >= EXTENDED_OPERATIONS  # noqa: E731
                 await world.until(able, within_s=10, what="a leader that knows leases")
                 link = Link(world)

@@ -8,55 +8,10 @@ from kvorum.consensus.settings import RetentionSettings, TimeSettings
 from kvorum.core.codec import encode_operation, identified
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.operations import AtomicCommit, Consistency, GrantLease, Mutation, MutationKind, bound
-from kvorum.routing.manager import RoutingManager, RoutingSettings
-from kvorum.statemachine.expiry import DEADLINE_PREFIX, DEADLINE_PREFIX_END, EXPIRES_PREFIX, EXPIRES_PREFIX_END
-from tests.unit.consensus.test_timekeeping import Alone, Waiter
+from tests.support.alone import EMBEDDED, Node, Waiter, put
 
-EMBEDDED = TimeSettings(machine_clock=True)
 OLD_RULE = TimeSettings(count_downtime=False)
 ONE = (1).to_bytes(8, "little")
-
-
-class Node(Alone):
-    """One that has reached the newest cluster version, and can be down."""
-
-    def __init__(self, **settings):
-        super().__init__(**settings)
-        self.routing = RoutingManager(RoutingSettings(), self.subject, self.state, lambda: self.loop.now)
-        self.run(0.5)
-
-    def down_for(self, seconds):
-        """Only the wall clock sees this time; afterwards the node is elected, and has yet to serve."""
-        machine = self.subject.standing.machine
-        machine.become_follower(machine.term + 1, None, "the test says so")
-        self.subject.standing.refresh()
-        self.loop.wall_s += seconds
-        took = self.run_until(lambda: self.subject.standing.is_leader)
-        assert not self.subject.standing.may_serve
-        self.loop.wall_s -= took
-
-    def read(self, key, level=Consistency.READ_INDEX, look=None):
-        """The value, or what ``look`` gives, at the first moment at which a read that is sent now may look."""
-        seen = []
-        reader = Waiter()
-        reader.serve = lambda: seen.append((look or self.state.get)(b"", key))
-        if self.routing.read(level, reader, self.loop.now, self.loop.now + 5):
-            reader.serve()
-        self.run_until(lambda: seen or reader.refusal)
-        assert reader.refusal is None
-        return seen[0]
-
-    def commit(self, *mutations):
-        return self.write(AtomicCommit(0, mutations, (), ()))
-
-    def rows(self):
-        view = self.state.view()
-        return [*view.iterate(DEADLINE_PREFIX, DEADLINE_PREFIX_END), *view.iterate(EXPIRES_PREFIX, EXPIRES_PREFIX_END)]
-
-
-def put(key, value=b"v", **binding):
-    mutation = Mutation(MutationKind.SET, b"", key, value)
-    return bound(mutation, **binding) if binding else mutation
 
 
 @pytest.mark.parametrize("level", [Consistency.READ_INDEX, Consistency.LEADER, Consistency.LOCAL])

@@ -4,17 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import random
-from typing import TYPE_CHECKING
 
 import pytest
-import structlog
 
-from kvorum.cluster.birth import Listed
-from kvorum.cluster.cluster import Cluster
 from kvorum.consensus import frames
-from kvorum.consensus.consensus import Consensus
-from kvorum.consensus.scheduler import Scheduler
-from kvorum.consensus.settings import ConsensusSettings, Dependencies
 from kvorum.consensus.snapshots import SAVES_MAX
 from kvorum.core.cluster import Configuration, Member
 from kvorum.core.codec import TAG_BYTES, encode_operation, encode_set
@@ -27,74 +20,7 @@ from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.statemachine.layout import STATE_KEY, pack_state
 from kvorum_sim.disk import LogDisk, SimulatedLog
 from kvorum_sim.memory_engine import MemoryEngine
-from kvorum_sim.memory_staging import MemoryStaging
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
-
-
-class SlowLoop:
-    """A loop on which every turn takes a while; timers that are due run in the next turn."""
-
-    def __init__(self, turn_s: float) -> None:
-        self.now = 0.0
-        self.wall_s = 1_800_000_000.0
-        """How far the wall clock is ahead of `now`."""
-        self.turn_s = turn_s
-        self.booked: list[tuple[float, Callable[[], None]]] = []
-
-    def call_soon(self, callback: Callable[[], None]) -> None:
-        self.booked.append((self.now, callback))
-
-    def call_later(self, delay_s: float, callback: Callable[[], None]) -> None:
-        self.booked.append((self.now + delay_s, callback))
-
-    def turn(self) -> None:
-        """Run what is due."""
-        self.now += self.turn_s
-        due = [callback for when, callback in self.booked if when <= self.now]
-        self.booked = [(when, callback) for when, callback in self.booked if when > self.now]
-        for callback in due:
-            callback()
-
-
-def open_log(loop: SlowLoop, disk: LogDisk | None = None, kind: type[SimulatedLog] = SimulatedLog, **options):
-    """The real log on a simulated disk, by default a new one."""
-    return kind.boot(disk or LogDisk.drawn(random.Random(1)), loop, pytest.fail, **options)
-
-
-def build(
-    loop: SlowLoop, log: SimulatedLog | None = None, state: KvStoreExecutor | None = None, seed: int = 1, **settings
-) -> Consensus:
-    """A cluster of one on memory."""
-    return Consensus(
-        ConsensusSettings(node_id=0, configuration=Configuration.of([Member(0, "node:9090", "")]), **settings),
-        Dependencies(
-            loop=loop,
-            clock=lambda: loop.now,
-            wall_ms=lambda: int((loop.now + loop.wall_s) * 1000),
-            randomness=random.Random(seed),
-            log=log or open_log(loop),
-            links=None,
-            state=state or KvStoreExecutor(MemoryEngine()),
-            flush=loop.call_soon,
-            incarnation=1,
-            cluster_id=None,
-            on_entered=lambda _: None,
-            logger=structlog.get_logger(),
-            scheduler=Scheduler(lambda: loop.now, lambda callback: asyncio.get_running_loop().call_soon(callback)),
-            staging=MemoryStaging(MemoryEngine()),
-        ),
-    )
-
-
-def start(subject: Consensus) -> None:
-    """Begin, and form the cluster of one if there is none yet."""
-    listed = Listed(subject.standing.expected, bytes(16))
-    cluster = Cluster(
-        subject, None, listed, first_index=lambda: 1, randomness=random.Random(1), logger=structlog.get_logger()
-    )
-    cluster.start()
+from tests.support.alone import SlowLoop, build, open_log, start
 
 
 def test_time_goes_on_where_every_turn_of_the_loop_is_slow():

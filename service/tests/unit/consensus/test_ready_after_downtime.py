@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.unit.consensus.test_downtime import Node, put
+from tests.support.alone import Node, put
 
 
 def test_leader_is_not_ready_until_it_has_ended_a_backlog():

@@ -16,8 +16,7 @@ from kvorum.core.codec import encode_operation
 from kvorum.core.errors import ErrorCode
 from kvorum.core.operations import Consistency, GrantLease
 from kvorum.statemachine.expiry import Lifetimes
-from tests.unit.consensus.test_downtime import EMBEDDED, Node, put
-from tests.unit.consensus.test_timekeeping import Waiter
+from tests.support.alone import EMBEDDED, Node, Waiter, put
 
 HOUR_MS = 3_600_000
 

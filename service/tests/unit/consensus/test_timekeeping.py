@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import random
 from itertools import pairwise
 
 import pytest
@@ -13,89 +12,8 @@ from kvorum.core.codec import encode_operation, encode_set
 from kvorum.core.entries import EntryKind
 from kvorum.core.errors import ErrorCode, RemoteError
 from kvorum.core.expiry import Expiry
-from kvorum.core.machine import Role
-from kvorum.core.operations import GrantLease, Mutation, MutationKind, RevokeLease, bound
-from kvorum_sim.disk import LogDisk
-from tests.unit.consensus.test_manager import SlowLoop, build, open_log, start
-
-TURN_S = 0.01
-
-
-class Waiter:
-    """Whoever waits for a write or a renewal."""
-
-    def __init__(self):
-        self.index = self.outcome = self.ttl_ms = self.refusal = None
-
-    def decided(self, index, outcome):
-        self.index, self.outcome = index, outcome
-
-    def renewed(self, ttl_ms):
-        self.ttl_ms = ttl_ms
-
-    def refused(self, refusal):
-        self.refusal = refusal
-
-
-class Alone:
-    """A cluster of one on a clock that the test moves."""
-
-    def __init__(self, **settings):
-        self.loop = SlowLoop(TURN_S)
-        self.disk = LogDisk.drawn(random.Random(1))
-        self.subject = build(self.loop, open_log(self.loop, self.disk), **settings)
-        start(self.subject)
-        self.entries = []
-        apply = self.subject.applier._state.apply
-
-        def seen(entries):
-            self.entries += entries
-            return apply(entries)
-
-        self.subject.applier._state.apply = seen
-        self.run_until(lambda: self.subject.standing.may_serve)
-
-    @property
-    def state(self):
-        return self.subject.applier._state
-
-    def run(self, seconds):
-        """Let time go on; what the leader then proposed."""
-        before, end = len(self.entries), self.loop.now + seconds
-        while self.loop.now < end:
-            self.loop.turn()
-        return [Expiry.decode(each.payload) for each in self.entries[before:] if each.kind == EntryKind.EXPIRY]
-
-    def run_until(self, condition, seconds=100.0):
-        """Let time go on until something holds; the seconds it took."""
-        began = self.loop.now
-        while not condition():
-            assert self.loop.now - began < seconds
-            self.loop.turn()
-        return self.loop.now - began
-
-    def lose_leadership(self):
-        """And win it again, in a later term."""
-        machine = self.subject.standing.machine
-        machine.become_follower(machine.term + 1, None, "the test says so")
-        assert machine.role != Role.LEADER
-        self.run_until(lambda: self.subject.standing.may_serve)
-
-    def write(self, operation):
-        """Have an operation applied; its index."""
-        waiter = Waiter()
-        self.subject.proposals.propose(encode_operation(operation), waiter, self.loop.now, self.loop.now + 5)
-        self.run_until(lambda: waiter.outcome is not None)
-        return waiter.index
-
-    def renew(self, lease_id):
-        waiter = Waiter()
-        self.subject.renewals.renew(lease_id, waiter, self.loop.now, self.loop.now + 5)
-        self.run_until(lambda: waiter.ttl_ms or waiter.refusal)
-        return waiter
-
-    def bind(self, key, **binding):
-        self.write(bound(Mutation(MutationKind.SET, b"", key, b"v"), **binding))
+from kvorum.core.operations import GrantLease, Mutation, MutationKind, RevokeLease
+from tests.support.alone import TURN_S, Alone, Waiter
 
 
 @pytest.fixture

@@ -168,9 +168,3 @@ async def make(make_api, tmp_path, monkeypatch):
     yield build
     for scaler in made:
         await scaler.stop()
-
-
-async def until(condition):
-    async with asyncio.timeout(120):
-        while not condition():
-            await asyncio.sleep(0.005)

@@ -10,7 +10,7 @@ import pytest
 from kvorum.app.directory import open_directory
 from kvorum.config.load import Flags, load_settings
 from kvorum.storage.data_directory import DataDirectory
-from tests.unit.kubernetes.conftest import until
+from tests.support.waiting import eventually
 
 POD = {"KVORUM_DISCOVERY__METHOD": "kubernetes", "POD_NAME": "kv-2", "POD_NAMESPACE": "shop"}
 
@@ -37,10 +37,10 @@ async def test_directory_set_aside_is_kept_while_the_new_one_catches_up_and_dele
         await asyncio.sleep(0.005)
     assert pod.aside.exists()
     pod.consensus.standing.membership = "voter"
-    await until(lambda: not pod.aside.exists())
+    await eventually(lambda: not pod.aside.exists())
 
 
 async def test_directory_set_aside_makes_room_on_a_full_disk(pod):
     """Both do not fit: the learner, which waits for space, would wait for ever."""
     pod.consensus.standing.has_space = False
-    await until(lambda: not pod.aside.exists())
+    await eventually(lambda: not pod.aside.exists())

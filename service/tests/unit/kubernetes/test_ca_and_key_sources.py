@@ -15,7 +15,7 @@ from kvorum.kubernetes import ca_copies
 from kvorum.kubernetes.ca_copies import CaCopies
 from kvorum.kubernetes.keys import Keys
 from kvorum.security.service_accounts import ServiceAccounts
-from tests.unit.kubernetes.conftest import until
+from tests.support.waiting import eventually
 from tests.unit.security.pod_tokens import FIRST_PUBLIC, ISSUER, SECOND, SECOND_PUBLIC, token
 
 COPY = "/api/v1/namespaces/shop/configmaps/ca"
@@ -29,15 +29,15 @@ async def test_copy_follows_the_ca(server, credentials, tmp_path, monkeypatch):
     file.write_bytes(first.private_key_pem.bytes() + first.cert_pem.bytes())
     server.put(COPY, {"data": {"ca.crt": "old", "other": "stays"}})
     copies = CaCopies(credentials, file, lambda: ("late/ca", "shop/ca"))
-    await until(lambda: copies.problems)
+    await eventually(lambda: copies.problems)
     assert "ConfigMap late/ca gets no CA: HTTP 404" in copies.problems[0]
     assert server.objects[COPY]["data"] == {"ca.crt": first.cert_pem.bytes().decode(), "other": "stays"}
 
     server.put(COPY.replace("shop", "late"), {})
-    await until(lambda: not copies.problems)
+    await eventually(lambda: not copies.problems)
     assert server.requests.count(("PUT", COPY)) == 1
     file.write_bytes(second.cert_pem.bytes())
-    await until(lambda: server.objects[COPY]["data"]["ca.crt"] == second.cert_pem.bytes().decode())
+    await eventually(lambda: server.objects[COPY]["data"]["ca.crt"] == second.cert_pem.bytes().decode())
     await copies.stop()
 
 
@@ -74,7 +74,7 @@ async def test_further_issuers_and_keys_count_while_they_are_named(server, crede
     accounts = ServiceAccounts("kvorum", file, issuers=["https://former"], sources=sources)
     with capture_logs() as lines:
         keys = Keys(credentials, accounts)
-        await until(lambda: any("reason" in line for line in lines))
+        await eventually(lambda: any("reason" in line for line in lines))
         await keys.stop()
     assert "missing: " in lines[-1]["reason"]
     assert "unknown url type: http" in lines[-1]["reason"]

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from kvorum.core.life import make_cluster_id
-from tests.unit.kubernetes.conftest import until
+from tests.support.waiting import eventually
 from tests.unit.kubernetes.fake_api import GENESIS, GENESIS_PATH
 
 OWN, OTHER = make_cluster_id(1000, 7), make_cluster_id(1000, 8)
@@ -18,7 +18,7 @@ AGAIN = make_cluster_id(2000, 7)
 async def claimed(pod, cluster_id):
     birth = pod.cluster.birth
     birth.claim = cluster_id
-    await until(lambda: birth.claim is None)
+    await eventually(lambda: birth.claim is None)
     return birth.held[-1]
 
 
@@ -38,7 +38,7 @@ async def test_genesis_claim_of_a_record_with_another_id_learns_it(make, server)
 
     assert await claimed(make(genesis_config_map=GENESIS), OWN) == OTHER
     assert server.objects[GENESIS_PATH]["data"] == {"cluster_id": OTHER.hex(), "recorded_by": "kv-0"}
-    await until(lambda: server.events)
+    await eventually(lambda: server.events)
     assert "kubectl -n data patch configmap kv-genesis --type merge" in server.events[0]["message"]
 
 
@@ -85,7 +85,7 @@ async def test_genesis_claim_tries_again_until_the_record_can_be_had(make, serve
     server.trouble[GENESIS_PATH] = trouble
     pod = make(genesis_config_map=GENESIS)
     answer = asyncio.ensure_future(claimed(pod, OWN))
-    await until(lambda: sum(pod.api.errors.values()) >= 3)
+    await eventually(lambda: sum(pod.api.errors.values()) >= 3)
     assert not answer.done()
     server.trouble.clear()
 
@@ -97,7 +97,7 @@ async def test_genesis_claim_of_a_pod_that_is_stopped_never_answers(make, make_a
     server.trouble[GENESIS_PATH] = 503
     pod = make(genesis_config_map=GENESIS)
     pod.cluster.birth.claim = OWN
-    await until(lambda: pod.api.errors)
+    await eventually(lambda: pod.api.errors)
     await pod.scaler.stop()
     server.trouble.clear()
     await make_api().read_statefulset()  # whatever was on its way has arrived
@@ -127,7 +127,7 @@ async def test_genesis_record_lists_the_members_of_a_running_cluster(make, serve
     server.put(GENESIS_PATH, {"data": {"cluster_id": bytes(16).hex()}})
     pod = make(genesis_config_map=GENESIS)
     pod.consensus.standing.may_serve = True
-    await until(lambda: "members" in server.objects[GENESIS_PATH]["data"])
+    await eventually(lambda: "members" in server.objects[GENESIS_PATH]["data"])
     pod.consensus.standing.may_serve = False
 
     assert server.objects[GENESIS_PATH]["data"]["members"] == "0 1 2"

@@ -13,7 +13,7 @@ from kvorum.kubernetes.keys import Keys
 from kvorum.kubernetes.reviews import Reviews
 from kvorum.security import service_accounts
 from kvorum.security.service_accounts import Proven, ServiceAccounts
-from tests.unit.kubernetes.conftest import until
+from tests.support.waiting import eventually
 from tests.unit.kubernetes.fake_api import REVIEWS_PATH
 from tests.unit.security.pod_tokens import FIRST_PUBLIC, ISSUER, SECOND, SECOND_PUBLIC, token
 
@@ -63,18 +63,18 @@ async def test_keys_follow_those_of_the_api_server(server, credentials, tmp_path
     server.put("/.well-known/openid-configuration", {"issuer": ISSUER})
     server.put("/openid/v1/jwks", {"keys": [FIRST_PUBLIC]})
     keys = Keys(credentials, accounts)
-    await until((tmp_path / "keys.json").exists)
+    await eventually((tmp_path / "keys.json").exists)
     assert accounts.check(token()).account == "shop/web"
 
     server.put("/openid/v1/jwks", {"keys": [FIRST_PUBLIC, SECOND_PUBLIC]})
     with pytest.raises(ValueError, match="no key of this Kubernetes cluster"):
         accounts.check(token(SECOND, "2", "ES256"))
-    await until(lambda: not accounts.missing_key)
+    await eventually(lambda: not accounts.missing_key)
     assert accounts.check(token(SECOND, "2", "ES256")).account == "shop/web"
 
     server.trouble["*"] = 500
     accounts.missing_key = True
-    await until(lambda: credentials.errors)
+    await eventually(lambda: credentials.errors)
     assert isinstance(accounts.check(token()), Proven)
     await keys.stop()
     assert isinstance(ServiceAccounts("kvorum", tmp_path / "keys.json").check(token()), Proven)
@@ -90,12 +90,12 @@ async def test_token_of_a_deleted_pod_ends(server, credentials, tmp_path, monkey
         accounts.check(shown)
     server.trouble[REVIEWS_PATH] = 403
     reviewer = Reviews(credentials, accounts)
-    await until(lambda: credentials.errors["forbidden"] > 2)
+    await eventually(lambda: credentials.errors["forbidden"] > 2)
     assert not accounts.ended
 
     del server.trouble[REVIEWS_PATH]
     server.ended_tokens.add(gone)
-    await until(lambda: accounts.ended)
+    await eventually(lambda: accounts.ended)
     await reviewer.stop()
     assert accounts.check(kept).account == "shop/web"
     with pytest.raises(ValueError, match="its pod or ServiceAccount was deleted"):

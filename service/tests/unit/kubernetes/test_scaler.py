@@ -18,7 +18,8 @@ from kvorum.kubernetes import scaler as scaling
 from kvorum.kubernetes.client import Reason
 from kvorum.kubernetes.decision import ScaleState
 from kvorum.kubernetes.scaler import Scaler
-from tests.unit.kubernetes.conftest import POD, until
+from tests.support.waiting import eventually
+from tests.unit.kubernetes.conftest import POD
 from tests.unit.kubernetes.fake_api import (
     GENESIS,
     GENESIS_PATH,
@@ -43,7 +44,7 @@ async def test_scaler_that_was_not_started_stops_at_once() -> None:
 async def test_scaler_tells_a_restart_from_a_scale_down(make, server) -> None:
     """The size is read after the signal: what was read before it may be old."""
     pod = make()
-    await until(lambda: pod.scaler.status()["desired_replicas"] == 3)
+    await eventually(lambda: pod.scaler.status()["desired_replicas"] == 3)
     assert await pod.scaler.stopping() is False
     assert pod.cluster.changes == []
 
@@ -61,7 +62,7 @@ async def test_scaler_asks_a_leader_of_an_earlier_release_for_its_removal(make, 
     pod.cluster.grants = False
     pod.consensus.meet(0, has_data=True, position=None)
     stopping = asyncio.ensure_future(pod.scaler.stopping())
-    await until(lambda: len(pod.cluster.changes) > 1)
+    await eventually(lambda: len(pod.cluster.changes) > 1)
     assert not stopping.done()
     pod.cluster.grants = True
 
@@ -75,7 +76,7 @@ async def test_scaler_takes_back_that_it_leaves_when_it_is_wanted_again(make, se
     pod = make()
     pod.cluster.grants = False
     stopping = asyncio.ensure_future(pod.scaler.stopping())
-    await until(lambda: pod.cluster.leaving)
+    await eventually(lambda: pod.cluster.leaving)
     server.scale(3)
 
     assert await stopping is False
@@ -87,13 +88,13 @@ async def test_scaler_says_who_is_to_form_the_cluster(make, server) -> None:
     server.trouble[STATEFULSET_PATH] = 503
     pod = make(genesis_config_map=GENESIS)
     listed = pod.scaler.listed
-    await until(lambda: pod.api.errors["server"])
+    await eventually(lambda: pod.api.errors["server"])
     assert (listed.founder, listed.members.voters) == (None, (2,))
     assert listed.has_record
     server.scale(4, ordinals={"start": 1})
     server.trouble.clear()
 
-    await until(lambda: listed.founder == 1)
+    await eventually(lambda: listed.founder == 1)
     assert listed.members.voters == (1, 2, 3, 4)
 
 
@@ -101,7 +102,7 @@ async def test_scaler_that_sleeps_wakes_up_for_the_signal(make, monkeypatch) -> 
     """A pod that is told to stop does not wait for the next look."""
     monkeypatch.setattr(scaling, "OTHERS_POLL_S", 3600.0)
     pod = make()
-    await until(lambda: pod.scaler.status()["state"] == ScaleState.FOLLOWING)
+    await eventually(lambda: pod.scaler.status()["state"] == ScaleState.FOLLOWING)
     async with asyncio.timeout(120):
         assert await pod.scaler.stopping() is False
 
@@ -114,7 +115,7 @@ async def test_scaler_says_once_why_a_change_is_not_made(make, server) -> None:
         pod.cluster.grants = False
         pod.consensus.standing.may_serve = True
         pod.consensus.meet(3, has_data=False)
-        await until(lambda: len(pod.cluster.changes) > 3)
+        await eventually(lambda: len(pod.cluster.changes) > 3)
         pod.consensus.standing.may_serve = False
 
     assert set(pod.cluster.changes) == {("add", 3)}
@@ -127,10 +128,10 @@ async def test_scaler_takes_in_nobody_who_was_just_removed(make, server) -> None
     pod = make()
     pod.consensus.meet(3, has_data=True)
     pod.consensus.standing.may_serve = True
-    await until(lambda: pod.scaler.status()["state"] == ScaleState.GROWING)
+    await eventually(lambda: pod.scaler.status()["state"] == ScaleState.GROWING)
     assert pod.cluster.changes == []
     pod.consensus.meet(3, has_data=False)
-    await until(lambda: pod.cluster.changes)
+    await eventually(lambda: pod.cluster.changes)
     pod.consensus.standing.may_serve = False
 
     assert pod.cluster.changes[0] == ("add", 3)
@@ -142,13 +143,13 @@ async def test_scaler_that_leads_writes_its_address_and_the_record(make, server)
     with structlog.testing.capture_logs() as lines:
         pod = make(genesis_config_map=GENESIS, leader_endpoint_slice=LEADER_SLICE)
         pod.consensus.standing.may_serve = True
-        await until(lambda: "data" in server.objects[GENESIS_PATH])
-        await until(lambda: pod.api.errors["forbidden"] > 2)
+        await eventually(lambda: "data" in server.objects[GENESIS_PATH])
+        await eventually(lambda: pod.api.errors["forbidden"] > 2)
         assert pod.scaler.status()["complaints"] == ["the leader's EndpointSlice cannot be written: forbidden"]
         assert pod.scaler.status()["api"] == "ok"
         server.trouble.clear()
-        await until(lambda: server.objects[SLICE_PATH]["endpoints"])
-        await until(lambda: pod.scaler.status()["complaints"] == [])
+        await eventually(lambda: server.objects[SLICE_PATH]["endpoints"])
+        await eventually(lambda: pod.scaler.status()["complaints"] == [])
         pod.consensus.standing.may_serve = False
 
     assert server.objects[GENESIS_PATH]["data"]["cluster_id"] == bytes(16).hex()
@@ -161,7 +162,7 @@ async def test_scaler_names_a_record_of_another_cluster(make, server) -> None:
     server.put(GENESIS_PATH, {"data": {"cluster_id": (bytes(15) + b"x").hex()}})
     pod = make(genesis_config_map=GENESIS)
     pod.consensus.standing.may_serve = True
-    await until(lambda: server.events)
+    await eventually(lambda: server.events)
     pod.consensus.standing.may_serve = False
 
     assert server.events[0]["reason"] == "ForeignGenesisRecord"
@@ -172,9 +173,9 @@ async def test_scaler_writes_a_record_again_that_was_emptied(make, server) -> No
     """Somebody replaced the ConfigMap as a whole: it is what keeps a wiped pod from forming a second cluster."""
     pod = make(genesis_config_map=GENESIS)
     pod.consensus.standing.may_serve = True
-    await until(lambda: "data" in server.objects[GENESIS_PATH])
+    await eventually(lambda: "data" in server.objects[GENESIS_PATH])
     server.put(GENESIS_PATH, {"metadata": {"name": GENESIS}})
-    await until(lambda: "data" in server.objects[GENESIS_PATH])
+    await eventually(lambda: "data" in server.objects[GENESIS_PATH])
     pod.consensus.standing.may_serve = False
 
 
@@ -184,11 +185,13 @@ async def test_scaler_asks_for_no_pods_where_the_size_cannot_be_read(make, serve
     pod = make()
     pod.consensus.contacts.keep([])
     pod.consensus.standing.may_serve = True
-    await until(lambda: ("GET", pod_path("kv-0")) in server.requests or ("GET", pod_path("kv-1")) in server.requests)
+    await eventually(
+        lambda: ("GET", pod_path("kv-0")) in server.requests or ("GET", pod_path("kv-1")) in server.requests
+    )
     server.trouble[STATEFULSET_PATH] = 500
-    await until(lambda: pod.api.errors["server"] > 0)
+    await eventually(lambda: pod.api.errors["server"] > 0)
     asked = len([path for _, path in server.requests if "/pods/" in path])
-    await until(lambda: pod.api.errors["server"] > 3)
+    await eventually(lambda: pod.api.errors["server"] > 3)
     pod.consensus.standing.may_serve = False
 
     assert len([path for _, path in server.requests if "/pods/" in path]) == asked
@@ -199,7 +202,7 @@ async def test_scaler_takes_a_silent_api_server_for_a_restart(make, server, monk
     monkeypatch.setattr(rules, "PATIENCE_S", 0.3)
     server.scale(2)
     pod = make()
-    await until(lambda: pod.scaler.status()["desired_replicas"] == 2)
+    await eventually(lambda: pod.scaler.status()["desired_replicas"] == 2)
     server.trouble[STATEFULSET_PATH] = "hang"
 
     assert await pod.scaler.stopping() is False
@@ -211,7 +214,7 @@ async def test_scaler_whose_role_is_gone_stops_at_once(make, server, monkeypatch
     """Uninstalling takes the Role along with the pods: nobody waits for an answer that cannot come."""
     monkeypatch.setattr(rules, "PATIENCE_S", 3600.0)
     pod = make()
-    await until(lambda: pod.scaler.status()["desired_replicas"] == 3)
+    await eventually(lambda: pod.scaler.status()["desired_replicas"] == 3)
     server.trouble["*"] = 403
 
     async with asyncio.timeout(120):
@@ -224,7 +227,7 @@ async def test_scaler_waits_for_its_removal_until_its_time_is_up(make, server, m
     server.scale(2)
     pod = make()
     pod.cluster.grants = False
-    await until(lambda: pod.scaler.status()["desired_replicas"] == 2)
+    await eventually(lambda: pod.scaler.status()["desired_replicas"] == 2)
 
     assert await pod.scaler.stopping() is False
     assert pod.cluster.leaving
@@ -245,7 +248,7 @@ async def test_scaler_leaves_only_once_its_removal_is_confirmed(make, server) ->
 
     pod.cluster.change = change
     stopping = asyncio.ensure_future(pod.scaler.stopping())
-    await until(lambda: len(asked) > 3)
+    await eventually(lambda: len(asked) > 3)
     assert not stopping.done()
     pod.consensus.standing.removed = True
 
@@ -256,15 +259,15 @@ async def test_scaler_ends_the_process_of_a_removed_node_that_is_wanted(make, se
     """The container starts again, and then on an empty directory; a node that is not wanted just waits."""
     pod, other = make(), None
     pod.consensus.standing.removed = True
-    await until(lambda: pod.failures)
+    await eventually(lambda: pod.failures)
     assert isinstance(pod.failures[0], StartupError)
     assert "wanted again" in str(pod.failures[0])
 
     server.scale(2)
     other = make()
     other.consensus.standing.removed = True
-    await until(lambda: other.scaler.status()["desired_replicas"] == 2)
-    await until(lambda: other.scaler.status()["reason"] == "the cluster has removed this node")
+    await eventually(lambda: other.scaler.status()["desired_replicas"] == 2)
+    await eventually(lambda: other.scaler.status()["reason"] == "the cluster has removed this node")
     assert other.failures == []
     assert await other.scaler.stopping() is True
 
@@ -273,12 +276,12 @@ async def test_scaler_says_what_is_wrong_with_the_api(make, server) -> None:
     """The status page and the metrics show a Role that is too small."""
     server.trouble["*"] = 403
     pod = make()
-    await until(lambda: pod.scaler.status()["api"] == "forbidden")
+    await eventually(lambda: pod.scaler.status()["api"] == "forbidden")
     (errors,) = [metric for metric in pod.scaler.metrics() if metric.name == "kvorum_k8s_api_errors_total"]
     assert {labels["reason"]: count for labels, count in errors.samples}["forbidden"] > 0
 
     server.trouble.clear()
-    await until(lambda: pod.scaler.status()["api"] == "ok")
+    await eventually(lambda: pod.scaler.status()["api"] == "ok")
 
 
 @pytest.mark.parametrize("content", [None, "many", ""])
@@ -288,11 +291,11 @@ async def test_scaler_without_a_readable_file_knows_no_size(make, tmp_path, cont
     if content is not None:
         file.write_text(content)
     pod = make(api=False, replicas_file=str(file))
-    await until(lambda: pod.scaler.status()["reason"] != "nothing was read yet")
+    await eventually(lambda: pod.scaler.status()["reason"] != "nothing was read yet")
 
     assert pod.scaler.status()["desired_replicas"] is None
     file.write_text("5\n")
-    await until(lambda: pod.scaler.status()["desired_replicas"] == 5)
+    await eventually(lambda: pod.scaler.status()["desired_replicas"] == 5)
     file.write_text("1")
     assert await pod.scaler.stopping() is False
 
@@ -303,7 +306,7 @@ async def test_scaler_that_is_broken_ends_the_process(make, monkeypatch) -> None
     asyncio.get_running_loop().set_exception_handler(lambda _, context: seen.append(context["exception"]))
     pod = make()
     pod.consensus.contacts = None
-    await until(lambda: seen)
+    await eventually(lambda: seen)
 
     assert isinstance(seen[0], AttributeError)
     assert await pod.scaler.stopping() is False
@@ -312,7 +315,7 @@ async def test_scaler_that_is_broken_ends_the_process(make, monkeypatch) -> None
 async def test_scaler_metrics_are_those_of_the_page(make) -> None:
     """The page on metrics has a row for each, with its labels and every state and reason."""
     pod = make()
-    await until(lambda: pod.scaler.status()["desired_replicas"] == 3)
+    await eventually(lambda: pod.scaler.status()["desired_replicas"] == 3)
     exported = {
         (metric.name, metric.kind, ", ".join(f"`{label}`" for label in metric.samples[0][0]))
         for metric in pod.scaler.metrics()

@@ -8,7 +8,6 @@ import logging
 import os
 import sys
 import threading
-import time
 from typing import TYPE_CHECKING
 
 import pytest
@@ -16,6 +15,7 @@ import structlog
 
 from kvorum.core.errors import StartupError
 from kvorum.observe.logging import configure_logging, stop_logging
+from tests.support.waiting import until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -126,8 +126,7 @@ def test_logging_bug_076_stopped_reader_drops_and_counts(monkeypatch: pytest.Mon
         log.info(str(number))
 
     stream.released.set()
-    while "4" not in stream.text:
-        time.sleep(0.001)
+    until(lambda: '"4"' in stream.text)
     log.info("last")
     stop_logging()
 
@@ -144,8 +143,7 @@ def test_logging_ends_although_nobody_reads(monkeypatch: pytest.MonkeyPatch, tmp
     configure_logging("info", tmp_path)
     for number in range(10):
         structlog.get_logger().info(str(number))
-        while not (tmp_path / "kvorum.log").read_text().count("\n") > number:
-            time.sleep(0.001)
+        until(lambda number=number: (tmp_path / "kvorum.log").read_text().count("\n") > number)
     stop_logging()
     stream.released.set()
 

@@ -15,6 +15,7 @@ from kvorum.observe import admin
 from kvorum.observe.admin import ACTIONS, BODY_BYTES_MAX
 from kvorum.observe.callers import Callers
 from kvorum.observe.http import ObserveServer
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Mapping
@@ -200,8 +201,7 @@ async def test_admin_snapshot_is_made_only_as_fast_as_it_is_taken(operations, se
         # A gigabyte is to be made; sockets hold some mebibytes.
         assert made < 500
         response.close()
-    while not operations.closed:
-        await asyncio.sleep(0.01)
+    await eventually(lambda: operations.closed)
     assert operations.made < 1000
 
 

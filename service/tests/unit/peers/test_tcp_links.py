@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import random
 import socket
-from typing import TYPE_CHECKING, cast
+from typing import cast
 
 import pytest
 from structlog.testing import capture_logs
@@ -21,9 +21,7 @@ from kvorum.peers.limits import PING_TICKS_MAX, QUIET_TICKS_MAX
 from kvorum.peers.quiet_log import QuietLog
 from kvorum.peers.tcp import TcpPeerLinks
 from kvorum_client import KvorumClient, WrongPortError
-
-if TYPE_CHECKING:
-    from collections.abc import Callable
+from tests.support.waiting import eventually
 
 
 def greeting_of(node_id: int) -> Greeting:
@@ -68,12 +66,6 @@ class Owner:
 
     def answered(self, sent_at: float) -> None:
         self.frames.append((0, b"%f" % sent_at))
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    async with asyncio.timeout(120):
-        while not condition():
-            await asyncio.sleep(0.002)
 
 
 def links(node_id: int, port: int = 0, peers: dict[int, str] | None = None) -> TcpPeerLinks:
@@ -123,8 +115,8 @@ async def test_links_bad_bytes_close_that_connection_only_and_say_why(name: str)
             answer = await asyncio.wait_for(reader.read(), 120)
         writer.close()
         good_writer.write(frame(20, b"still here"))
-        await until(lambda: (20, b"still here") in owner.frames)
-        await until(lambda: any(said in str(line.get("reason")) for line in logs))
+        await eventually(lambda: (20, b"still here") in owner.frames)
+        await eventually(lambda: any(said in str(line.get("reason")) for line in logs))
         if said:
             taken = frames.decode_handshake(answer)
             assert taken is not None
@@ -175,11 +167,11 @@ async def test_links_endpoint_is_looked_up_again_at_every_dial() -> None:
     dialling, listening = links(0, peers=endpoints), links(1)
     dialling.start(caller)
     listening.start(there)
-    await until(lambda: dialling.statistics()[1]["dials_failed"] >= 1)
+    await eventually(lambda: dialling.statistics()[1]["dials_failed"] >= 1)
     endpoints[1] = "no-such-host.invalid:1"
-    await until(lambda: dialling.statistics()[1]["dials_failed"] >= 2)
+    await eventually(lambda: dialling.statistics()[1]["dials_failed"] >= 2)
     endpoints[1] = f"localhost:{listening.port}"
-    await until(lambda: caller.up == [1])
+    await eventually(lambda: caller.up == [1])
     await dialling.stop()
     await listening.stop()
 
@@ -192,7 +184,7 @@ async def test_links_to_a_node_of_another_id_are_not_used() -> None:
         caller = Owner(0)
         dialling = links(0, peers={1: f"localhost:{listening.port}"})
         dialling.start(caller)
-        await until(lambda: any("says it is node 2, not 1" in str(line.get("reason")) for line in logs))
+        await eventually(lambda: any("says it is node 2, not 1" in str(line.get("reason")) for line in logs))
         await dialling.stop()
         await listening.stop()
     assert [] == caller.up
@@ -212,7 +204,7 @@ async def test_links_caller_that_dials_anew_replaces_its_older_connection() -> N
     await newer.readexactly(8)
     with pytest.raises((ConnectionResetError, asyncio.IncompleteReadError)):
         await older.readexactly(1000)
-    await until(lambda: owner.frames == [(16, b"new")])
+    await eventually(lambda: owner.frames == [(16, b"new")])
     older_writer.close()
     newer_writer.close()
     await listening.stop()
@@ -361,13 +353,13 @@ async def test_links_peer_that_moved_is_dialled_at_its_new_endpoint() -> None:
     await asyncio.sleep(0)
     dialling.set_peers({0: "ignored:1", 1: f"localhost:{before.port}"})
     dialling.start(here)
-    await until(lambda: here.up == [1])
+    await eventually(lambda: here.up == [1])
     dialling.set_peers({1: f"localhost:{before.port}"})
     assert dialling.send(1, 16, (b"to the old one",)) is True
     dialling.set_peers({1: f"localhost:{after.port}"})
-    await until(lambda: here.up == [1, 1])
+    await eventually(lambda: here.up == [1, 1])
     assert dialling.send(1, 16, (b"to the new one",)) is True
-    await until(lambda: len(new.frames) == 1)
+    await eventually(lambda: len(new.frames) == 1)
     assert [(16, b"to the old one")] == old.frames
     assert ["the peer moved"] == [reason[:14] for reason in here.down]
     for each in (dialling, before, after):
@@ -395,7 +387,7 @@ async def test_links_caller_of_a_stream_that_asks_wrongly_is_cut(sent: bytes, sa
     writer.write(frames.encode_handshake(frames.HandshakeKind.STREAM, body) + sent)
     with contextlib.suppress(ConnectionResetError):
         await asyncio.wait_for(reader.read(), 120)
-    await until(lambda: bool(heard))
+    await eventually(lambda: bool(heard))
     assert said in heard[-1]
     writer.close()
     await listening.stop()
@@ -405,7 +397,7 @@ async def test_links_name_nobody_knows_is_counted_as_such() -> None:
     """A dial that fails because the peer's name is not found is counted apart from a peer that does not listen."""
     dialling = links(0, peers={1: "nobody.invalid:9", 2: "127.0.0.1:1"})
     dialling.start(Owner(0))
-    await until(lambda: min(figures["dials_failed"] for figures in dialling.statistics().values()) >= 1)
+    await eventually(lambda: min(figures["dials_failed"] for figures in dialling.statistics().values()) >= 1)
     failures = dialling.dns_failures()
     await dialling.stop()
 
@@ -426,7 +418,7 @@ async def test_links_unfinished_large_frames_share_one_budget() -> None:
         assert await reader.read(1000)
         callers.append((reader, writer))
     callers[-1][1].write(large[100:])
-    await until(lambda: len(owner.frames) == 1)
+    await eventually(lambda: len(owner.frames) == 1)
     assert [reader.at_eof() for reader, _ in callers] == [True, False, False, False]
     for _, writer in callers:
         writer.close()

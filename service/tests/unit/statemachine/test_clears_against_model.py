@@ -168,7 +168,7 @@ def check_reads(model, store, begin, end, low_watermark, newest):
                 assert found.has_more is (len(live) > 2)
 
 
-@settings(max_examples=400, deadline=None, suppress_health_check=[])
+@settings(max_examples=400, deadline=None)
 @given(LOGS, st.integers(1, 9), st.integers(1, 9), st.integers(0, 25), st.sampled_from(BOUNDS), st.sampled_from(BOUNDS))
 def test_reads_outcomes_and_hash_are_right_whatever_is_cleared_and_swept(make_store, log, one, other, half, begin, end):
     """Two replicas: one is steady, the other sweeps all the time and is replaced by a copy halfway."""

@@ -2,7 +2,7 @@
 The feed of changes against a model that knows no groups and no rows.
 
 Goal: whoever reads on from any readable version, in pieces of any size, gets each change of the log in its ranges once
-and in order, whatever was swept meanwhile. The logs and the model are those of `test_against_model`.
+and in order, whatever was swept meanwhile.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from kvorum.statemachine.feed import Commits
 from kvorum.statemachine.layout import HISTORY_DEFAULT, KIND_SET, change_record, clear_record, pack_u32
 from kvorum.statemachine.recent import FRESH_ROWS_MAX
 from kvorum.statemachine.sweep import sweep
-from tests.unit.statemachine.test_against_model import BOUNDS, CUTS, FAMILIES, LOGS, Model, apply_in_groups
+from tests.support.store_model import BOUNDS, CUTS, FAMILIES, LOGS, Model, apply_in_groups
 
 RANGES = st.lists(
     st.tuples(st.sampled_from([*FAMILIES, b"?"]), st.sampled_from(BOUNDS), st.none() | st.sampled_from(BOUNDS)),

@@ -19,8 +19,8 @@ from kvorum.statemachine.journal import JournalBounds
 from kvorum_client import counters as client_counters
 from kvorum_client.database.codecs import JsonCodec
 from kvorum_idl.values import as_counter
+from tests.support.transfers import imported, stream
 from tests.unit.statemachine.session_model import A, identified_entry
-from tests.unit.statemachine.test_transfer import imported, stream
 
 NOW_MS = 1_700_000_000_000
 PLACES = [(b"", b"a"), (b"", b"b"), (b"", b"c"), (b"other", b"a")]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import os
+import random
 import threading
 
 from kvorum.core.operations import KeyRange, Mutation, MutationKind
@@ -77,11 +77,12 @@ def test_clears_on_rocksdb_are_those_in_memory(make_store, tmp_path):
 
 def test_sweep_gives_space_back_on_disk(make_store, tmp_path):
     """Forty versions of a thousand keys shrink to one each, by RocksDB's own compaction behind the deletions."""
+    chance = random.Random(1)
     path = tmp_path / "store"
     store = make_store(RocksdictEngine.open(path))
     for _ in range(40):
         for first in range(0, 1000, 250):
-            store.group(*[store.set(b"%06d" % n, os.urandom(500)) for n in range(first, first + 250)])
+            store.group(*[store.set(b"%06d" % n, chance.randbytes(500)) for n in range(first, first + 250)])
     store.engine.flush()
     store.raise_watermark(store.executor.applied_index)
     before, full = store.hash(), _bytes_of(path)

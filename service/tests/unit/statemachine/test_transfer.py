@@ -6,7 +6,6 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from kvorum.core.cluster import Configuration, Member
 from kvorum.core.codec import TAG_BYTES, encode_operation
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.errors import ErrorCode, Refusal, RemoteError
@@ -15,14 +14,12 @@ from kvorum.core.snapshot import ChunkKind, Manifest, decode_chunk, encode_chunk
 from kvorum.statemachine.executor import EVERYTHING, KvStoreExecutor
 from kvorum.statemachine.transfer import Export, Import, StreamCheck
 from kvorum_sim.memory_engine import MemoryEngine
+from tests.support.transfers import CONFIGURED, imported, manifest_of, stream
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
     from kvorum.core.operations import WriteOperation
-
-MEMBERS = Configuration.of(Member(node, f"c{node}:1", f"p{node}:1") for node in range(3))
-CONFIGURED = Entry.create(1, 1, EntryKind.CONFIGURATION, 0, MEMBERS.encode())
 
 
 def command(index: int, operation: WriteOperation) -> Entry:
@@ -48,24 +45,6 @@ def filled(keys: int = 3000, value_bytes: int = 200) -> tuple[MemoryEngine, KvSt
     index += 1
     executor.apply_group([command(index, put(b"large", bytes(1_000_000)))])
     return engine, executor
-
-
-def manifest_of(executor: KvStoreExecutor) -> Manifest:
-    return Manifest(b"c" * 16, executor.applied_index, 1, 99, CONFIGURED)
-
-
-def stream(executor: KvStoreExecutor) -> list[bytes]:
-    return [chunk for chunk in Export(executor.view(), manifest_of(executor)).chunks() if chunk is not None]
-
-
-def imported(chunks: list[bytes]) -> MemoryEngine:
-    engine = MemoryEngine()
-    incoming = Import(engine)
-    for chunk in chunks:
-        for _ in incoming.take(chunk):
-            pass
-    assert incoming.check.finished
-    return engine
 
 
 def rows(engine: MemoryEngine) -> list[tuple[bytes, bytes]]:

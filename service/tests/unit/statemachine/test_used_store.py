@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import os
 import random
 import re
-import time
 
 import pytest
 
@@ -20,6 +18,7 @@ from kvorum.statemachine.layout import CHANGES, CHANGES_END
 from kvorum.statemachine.transfer import Export, StreamCheck
 from kvorum.storage.rocksdb import EngineTuning
 from kvorum.storage.rocksdict_engine import RocksdictEngine
+from tests.support.waiting import until
 
 JOBS = 6000
 FEW_STEPS = 100
@@ -193,7 +192,8 @@ def on_disk(folder, values):
 
 def forget_some(store):
     """Overwrite or delete a few values, small and large, among many that stay; returns them."""
-    secrets = [os.urandom(size) for size in (40, 2000, 40, 2000)]
+    chance = random.Random(1)
+    secrets = [chance.randbytes(size) for size in (40, 2000, 40, 2000)]
     commit_all(store, [store.set(job(number), b"v") for number in range(JOBS)])
     commit_all(store, [store.set(job(1000 * number), secret) for number, secret in enumerate(secrets)])
     pass_watermark(store)
@@ -214,9 +214,7 @@ def test_few_deleted_values_leave_the_files_of_an_idle_store(rocks, tmp_path):
     sweep(rocks)
     assert steps(rocks) - before - hashed <= FEW_STEPS
 
-    end = time.monotonic() + 60
-    while not (tmp_path / "compaction-done").exists() and time.monotonic() < end:
-        time.sleep(0.01)
+    until((tmp_path / "compaction-done").exists)
 
     assert on_disk(tmp_path, secrets) == []
     assert digest == rocks.hash()
@@ -224,7 +222,7 @@ def test_few_deleted_values_leave_the_files_of_an_idle_store(rocks, tmp_path):
 
 def test_short_runs_finish_a_sweep_together(rocks, tmp_path):
     """Each goes on where the last one has stopped, and one that closes the store waits for the compaction."""
-    value = os.urandom(200)
+    value = random.Random(2).randbytes(200)
     for first in range(0, 1000, 100):
         rocks.group(*[rocks.set(job(number), value) for number in range(first, first + 100)])
         rocks.group(*[rocks.delete(job(number)) for number in range(first, first + 100)])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shutil
 from itertools import pairwise
 from queue import Empty, SimpleQueue
 from typing import TYPE_CHECKING
@@ -11,7 +12,7 @@ import pytest
 
 from kvorum.core.cluster import Configuration, Member
 from kvorum.core.entries import HEADER_BYTES, Entry, EntryBatch, EntryKind, HardState
-from kvorum.storage.wal.layout import FRAME_BYTES
+from kvorum.storage.wal.layout import FILE_HEADER_BYTES, FRAME_BYTES, Group, decode_file_header, group_at
 from kvorum.storage.wal.sectors import SECTOR_BYTES
 from kvorum.storage.wal.segmented_log import SegmentedLog
 from kvorum.storage.wal.system import REAL
@@ -22,7 +23,6 @@ if TYPE_CHECKING:
 
     from kvorum.core.errors import StorageFailedError
     from kvorum.core.ports import RecoveredLog
-    from kvorum.storage.wal.layout import Group
     from kvorum.storage.wal.system import SystemCalls
 
 SEGMENT_BYTES = 8 * 1024
@@ -123,3 +123,21 @@ class LogUnderTest:
 
     def files(self) -> list[Path]:
         return sorted(self.path.glob("*.log"))
+
+
+def groups_of(path: Path) -> list[Group]:
+    data = path.read_bytes()
+    header = decode_file_header(data[:FILE_HEADER_BYTES])
+    assert header is not None
+    found, offset = [], FILE_HEADER_BYTES
+    while isinstance(group := group_at(data, offset, header.salt), Group):
+        found.append(group)
+        offset = group.end
+    return found
+
+
+def reopened(path: Path, target: Path) -> LogUnderTest:
+    """Open a copy, so that the damaged original can be damaged again."""
+    shutil.rmtree(target, ignore_errors=True)
+    shutil.copytree(path, target)
+    return LogUnderTest(target)

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import os
+import random
 import re
 import shutil
 import subprocess
 import sys
 import threading
 import time
+from functools import partial
 from types import SimpleNamespace
 from typing import TYPE_CHECKING
 
@@ -19,6 +21,7 @@ from kvorum.core.errors import LocalError, StartupError, StorageFailedError, Wri
 from kvorum.storage import rocksdb_compactor
 from kvorum.storage.engines import open_engine
 from kvorum.storage.rocksdb import DELETIONS_TRIGGER, DELETIONS_WINDOW, EngineTuning
+from tests.support.waiting import until
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -88,21 +91,24 @@ def test_rocksdb_engine_killed_keeps_a_prefix_of_its_batches(name: str, tmp_path
 def test_rocksdb_engine_full_memtables_stall_instead_of_waiting(name: str, tmp_path: Path) -> None:
     """When flushes cannot keep up, a write is refused at once, changes nothing, and succeeds later."""
     engine = open_engine(name, tmp_path, EngineTuning(write_buffer_size_mb=1, max_write_buffer_number=2))
-    stalls = 0
-    for number in range(60):
-        for _ in range(100_000):
-            batch = engine.batch()
-            for part in range(10):
-                batch.put(b"%03d/%d" % (number, part), os.urandom(100_000))
-            try:
-                engine.write(batch)
-            except WriteStalledError:
-                stalls += 1
-                assert engine.get(b"%03d/0" % number) is None
-            else:
-                break
+    value, stalls = random.Random(1).randbytes(100_000), []
 
-    assert stalls > 0
+    def written(number: int) -> bool:
+        batch = engine.batch()
+        for part in range(10):
+            batch.put(b"%03d/%d" % (number, part), value)
+        try:
+            engine.write(batch)
+        except WriteStalledError:
+            stalls.append(number)
+            assert engine.get(b"%03d/0" % number) is None
+            return False
+        return True
+
+    for number in range(60):
+        until(partial(written, number))
+
+    assert stalls
     assert len(list(engine.iterate(b"", b"\xff"))) == 600
 
     engine.close()
@@ -110,27 +116,21 @@ def test_rocksdb_engine_full_memtables_stall_instead_of_waiting(name: str, tmp_p
 
 def test_rocksdb_engine_compacts_by_itself_only_for_a_long_run_of_deletions(name: str, tmp_path: Path) -> None:
     """Reads would have to step over them; a few are not worth rewriting other rows."""
+    chance = random.Random(1)
     engine = open_engine(name, tmp_path)
     for deletions in (DELETIONS_TRIGGER // 10, DELETIONS_WINDOW):
         assert engine.statistics().compacted_bytes == 0
         batch = engine.batch()
-        batch.put(b"a", os.urandom(1000))
+        batch.put(b"a", chance.randbytes(1000))
         for number in range(deletions):
             batch.delete(b"k%06d" % number)
         engine.write(batch)
         engine.flush()
-    _wait_until(lambda: engine.files().bytes < 10_000)
+    until(lambda: engine.files().bytes < 10_000)
 
     figures = engine.statistics()
     assert figures.flushed_bytes > 100_000
     engine.close()
-
-
-def _wait_until(condition) -> None:
-    end = time.monotonic() + 50
-    while not condition():
-        assert time.monotonic() < end
-        time.sleep(0.01)
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="only Linux has a niceness per thread")
@@ -157,10 +157,11 @@ def test_rocksdb_engine_directory_in_use_is_a_clear_error(name: str, tmp_path: P
 
 def test_rocksdb_engine_damaged_table_is_reported_while_iterating(name: str, tmp_path: Path) -> None:
     """A scan over a damaged file fails; it never ends early as if there were no more keys."""
+    chance = random.Random(1)
     engine = open_engine(name, tmp_path)
     batch = engine.batch()
     for number in range(20_000):
-        batch.put(b"%06d" % number, os.urandom(100))
+        batch.put(b"%06d" % number, chance.randbytes(100))
     engine.write(batch)
     engine.flush()
     engine.close()
@@ -230,10 +231,11 @@ def test_rocksdb_engine_runs_with_its_tuning_after_every_start(name: str, tmp_pa
 
 def _delete_one_of_many(engine) -> bytes:
     """Returns the value, which stays in a file."""
-    value = os.urandom(100)
+    chance = random.Random(1)
+    value = chance.randbytes(100)
     batch = engine.batch()
     for number in range(1000):
-        batch.put(b"%04d" % number, os.urandom(100) if number else value)
+        batch.put(b"%04d" % number, chance.randbytes(100) if number else value)
     engine.write(batch)
     engine.flush()
     batch = engine.batch()
@@ -261,7 +263,7 @@ def test_rocksdb_engine_compacts_on_request_and_knows_since_when_it_rests(name: 
     engine = open_engine(name, tmp_path)
     assert engine.files().rested_s >= 1000
     engine.compact()
-    _wait_until(lambda: not engine.files().compacting)
+    until(lambda: not engine.files().compacting)
     assert engine.files().rested_s < 1000
     engine.close()
 
@@ -283,10 +285,11 @@ def test_rocksdb_engine_knows_its_rows_before_compression(name: str, tmp_path: P
 
 def test_rocksdb_engine_goes_on_with_the_stretch_where_it_stopped(name: str, tmp_path: Path, monkeypatch) -> None:
     """The stretches before it are not compacted again, and together they leave nothing that was deleted."""
+    chance = random.Random(1)
     monkeypatch.setattr(rocksdb_compactor, "STRETCH_BYTES", 1)
     monkeypatch.setattr(rocksdb_compactor, "CLOSE_WAIT_S", 0)
     engine = open_engine(name, tmp_path, EngineTuning(compression=False))
-    values = [os.urandom(100) for _ in range(3)]
+    values = [chance.randbytes(100) for _ in range(3)]
     for number, value in enumerate(values):
         batch = engine.batch()
         batch.put(b"%d/gone" % number, value)
@@ -304,7 +307,7 @@ def test_rocksdb_engine_goes_on_with_the_stretch_where_it_stopped(name: str, tmp
         begun.append(first)
         if len(begun) == 2:
             stopped.set()
-            _wait_until(lambda: engine._compactor.cancelled)
+            until(lambda: engine._compactor.cancelled)
         else:
             compact_range(self, first, last)
 
@@ -313,7 +316,7 @@ def test_rocksdb_engine_goes_on_with_the_stretch_where_it_stopped(name: str, tmp
     assert stopped.wait(50)
     engine.close()
     engine = open_engine(name, tmp_path, EngineTuning(compression=False))
-    _wait_until(lambda: not engine.files().compacting)
+    until(lambda: not engine.files().compacting)
 
     assert begun[:3] == [b"", b"0/kept\0", b"0/kept\0"]
     assert [key for key, _ in engine.iterate(b"", b"\xff")] == [b"0/kept", b"1/kept", b"2/kept"]
@@ -327,7 +330,7 @@ def test_rocksdb_engine_does_not_compact_on_a_disk_that_is_nearly_full(name: str
     engine = open_engine(name, tmp_path, EngineTuning(compression=False))
     value = _delete_one_of_many(engine)
     engine.compact()
-    _wait_until(lambda: engine.files().lacks_space)
+    until(lambda: engine.files().lacks_space)
     engine.close()
 
     assert _holds(tmp_path, value)
@@ -336,12 +339,13 @@ def test_rocksdb_engine_does_not_compact_on_a_disk_that_is_nearly_full(name: str
 
 def test_rocksdb_engine_closed_during_a_compaction_loses_nothing(name: str, tmp_path: Path, monkeypatch) -> None:
     """The compaction is cancelled and stays due; what was not flushed is there after the next start."""
+    chance = random.Random(1)
     monkeypatch.setattr(rocksdb_compactor, "CLOSE_WAIT_S", 0)
     engine = open_engine(name, tmp_path)
     for part in range(20):
         batch = engine.batch()
         for number in range(2000):
-            batch.put(b"%04d/%02d" % (number, part), os.urandom(200))
+            batch.put(b"%04d/%02d" % (number, part), chance.randbytes(200))
         engine.write(batch)
     engine.compact()
     _delete_one_of_many(engine)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import errno
 import os
+import random
 import threading
 from dataclasses import replace
 from typing import TYPE_CHECKING
@@ -136,7 +137,7 @@ def test_segmented_log_entry_larger_than_a_segment_gets_a_larger_one(open_log: O
     """The segment size is no limit for an entry."""
     log = open_log()
     log.append(entry(1))
-    log.append(entry(2, payload=os.urandom(5 * SEGMENT_BYTES)))
+    log.append(entry(2, payload=random.Random(2).randbytes(5 * SEGMENT_BYTES)))
     log.append(entry(3))
     log.stop()
     again = open_log()

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-import os
+import random
 import shutil
 import tempfile
 from pathlib import Path
 
+import pytest
 from hypothesis import settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
@@ -20,10 +21,13 @@ from tests.unit.storage.log_under_test import LogUnderTest, configuration, entry
 class LogModel(RuleBasedStateMachine):
     """A list of entries and a vote; whatever the log does must look like that."""
 
+    root: Path
+
     @initialize()
     def start(self) -> None:
-        self.directory = Path(tempfile.mkdtemp(prefix="kvorum-log-model-"))
+        self.directory = Path(tempfile.mkdtemp(dir=self.root))
         self.lives = 0
+        self.chance = random.Random(1)
         self.entries: list[Entry] = []
         self.hard_state = HardState()
         self.committed = 0
@@ -55,7 +59,7 @@ class LogModel(RuleBasedStateMachine):
         back = min(back, len(self.entries) - self.committed)
         term = (self.entries[-1].term if self.entries else 1) + (newer or back > 0)
         first = len(self.entries) + 1 - back
-        batch = [entry(first + offset, term, os.urandom(size)) for offset, size in enumerate(sizes)]
+        batch = [entry(first + offset, term, self.chance.randbytes(size)) for offset, size in enumerate(sizes)]
         self._append(batch, HardState(term, vote) if vote is not None else None)
         if settle:
             self._settle()
@@ -99,7 +103,7 @@ class LogModel(RuleBasedStateMachine):
         writer, newest = self.log.log._writer, self.log.files()[-1]
         used = writer.segment.end
         state = HardState(9, vote)
-        parts = [entry(len(self.entries) + 1, 9, os.urandom(size)).record, hard_state_record(state)]
+        parts = [entry(len(self.entries) + 1, 9, self.chance.randbytes(size)).record, hard_state_record(state)]
         body_bytes = sum(map(len, parts))
         torn = b""
         if writer.has_room(body_bytes):
@@ -145,6 +149,11 @@ class LogModel(RuleBasedStateMachine):
             first = self.log.log.first_index
             assert self.log.entries() == self.entries[first - 1 :]
             assert first <= max(1, self.committed + 1)
+
+
+@pytest.fixture(autouse=True)
+def _beside_the_files_of_other_tests(tmp_path: Path) -> None:
+    LogModel.root = tmp_path
 
 
 LogModel.TestCase.settings = settings(max_examples=60, stateful_step_count=30, deadline=None)

@@ -19,11 +19,9 @@ from kvorum.storage.wal.inspect import inspect_log
 from kvorum.storage.wal.layout import (
     FILE_HEADER_BYTES,
     FRAME_BYTES,
-    Group,
     decode_file_header,
     encode_file_header,
     encode_frame,
-    group_at,
     hard_state_record,
 )
 from kvorum.storage.wal.recovery import recover
@@ -31,30 +29,20 @@ from kvorum.storage.wal.sectors import SECTOR_BYTES, may_end, why_not_torn
 from kvorum.storage.wal.segmented_log import SegmentedLog
 from kvorum.storage.wal.system import REAL, SystemCalls
 from kvorum.storage.wal.writer import CLOSING_BYTES_MAX
-from tests.unit.storage.log_under_test import SEGMENT_BYTES, LogUnderTest, configuration, entry, torn_between_sectors
+from tests.unit.storage.log_under_test import (
+    SEGMENT_BYTES,
+    LogUnderTest,
+    configuration,
+    entry,
+    groups_of,
+    reopened,
+    torn_between_sectors,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
     OpenLog = Callable[..., LogUnderTest]
-
-
-def groups_of(path: Path) -> list[Group]:
-    data = path.read_bytes()
-    header = decode_file_header(data[:FILE_HEADER_BYTES])
-    assert header is not None
-    found, offset = [], FILE_HEADER_BYTES
-    while isinstance(group := group_at(data, offset, header.salt), Group):
-        found.append(group)
-        offset = group.end
-    return found
-
-
-def reopened(path: Path, target: Path) -> LogUnderTest:
-    """Open a copy, so that the damaged original can be damaged again."""
-    shutil.rmtree(target, ignore_errors=True)
-    shutil.copytree(path, target)
-    return LogUnderTest(target)
 
 
 @pytest.fixture

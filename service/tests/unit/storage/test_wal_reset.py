@@ -10,8 +10,15 @@ import pytest
 from kvorum.core.entries import Entry, EntryKind, HardState
 from kvorum.core.snapshot import Base, Manifest
 from kvorum.storage.wal.segmented_log import SegmentedLog
-from tests.unit.storage.log_under_test import SEGMENT_BYTES, LogUnderTest, configuration, entry, torn_between_sectors
-from tests.unit.storage.test_wal_recovery import groups_of, reopened
+from tests.unit.storage.log_under_test import (
+    SEGMENT_BYTES,
+    LogUnderTest,
+    configuration,
+    entry,
+    groups_of,
+    reopened,
+    torn_between_sectors,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable

@@ -2,28 +2,16 @@
 
 from __future__ import annotations
 
-import asyncio
 import time
 from functools import partial
 
 import pytest
 
-from kvorum.core.cluster_version import ACCESS_CONTROL, encode_version
-from kvorum.core.codec import encode_operation
-from kvorum.core.entries import Entry, EntryKind
-from kvorum.core.operations import AccessChange
 from kvorum.security.accounts import Account, Grant, hash_of
 from kvorum.security.service_accounts import ServiceAccounts
+from tests.support.edge_calls import close
+from tests.support.waiting import eventually
 from tests.unit.security.pod_tokens import FIRST_PUBLIC, ISSUER, token
-
-
-def close(edge, **users: Account) -> None:
-    """Make it the edge of a closed cluster with these users."""
-    if not edge.executor.applied_index:
-        entry = Entry.create(1, 1, EntryKind.CLUSTER_VERSION, 1, encode_version(ACCESS_CONTROL))
-        edge.executor.apply_group([entry])
-    records = tuple((name.encode(), account.encode()) for name, account in users.items())
-    edge.routing.apply(encode_operation(AccessChange(edge.executor.access.version, closed=True, records=records)))
 
 
 @pytest.fixture
@@ -47,6 +35,10 @@ async def test_service_account_becomes_a_user(edge, line, closed, wire) -> None:
     assert (await line.call("authenticate", token=token())).user == "shop"
 
 
+async def is_unauthenticated(line) -> bool:
+    return (await line.call("get", key=b"k")).error_code == "UNAUTHENTICATED"
+
+
 async def test_its_rights_end_with_the_token(edge, line, closed) -> None:
     """Unless a newer one was shown."""
     closed(shop=Account(grants=(Grant("read"),), service_accounts=("shop/web",)))
@@ -55,9 +47,7 @@ async def test_its_rights_end_with_the_token(edge, line, closed) -> None:
     assert (await other.call("authenticate", token=token(exp=int(time.time()) + 60))).success
     assert (await other.call("authenticate", token=token())).success
     edge.now += 90
-    async with asyncio.timeout(60):
-        while (await line.call("get", key=b"k")).error_code != "UNAUTHENTICATED":
-            await asyncio.sleep(0.02)
+    await eventually(partial(is_unauthenticated, line))
     assert (await other.call("get", key=b"k")).error_code is None
 
 
@@ -70,9 +60,7 @@ async def test_its_rights_end_with_its_pod(edge, line, closed, tmp_path) -> None
     assert (await line.call("authenticate", token=token(jti="gone"))).success
     assert (await other.call("authenticate", token=token(jti="kept"))).success
     accounts.end(next(iter(accounts.shown)))
-    async with asyncio.timeout(60):
-        while (await line.call("get", key=b"k")).error_code != "UNAUTHENTICATED":
-            await asyncio.sleep(0.02)
+    await eventually(partial(is_unauthenticated, line))
     assert (await other.call("get", key=b"k")).error_code is None
 
 

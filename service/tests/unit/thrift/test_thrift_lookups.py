@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.core.cluster_version import DOWNTIME, NEWEST, encode_version
-from kvorum.core.entries import Entry, EntryKind
+from kvorum.core.cluster_version import DOWNTIME
 from kvorum.core.limits import GET_MANY_KEYS_MAX, KEY_TTL_MS_MAX, LISTED_KEYS_MAX, TTL_MS_MAX
 from kvorum.security.accounts import Account, Grant
 from kvorum_idl import Operation
-from tests.unit.thrift.test_thrift_authenticate import close
+from tests.support.edge_calls import ONE, close, commit, rise
 
-ONE = (1).to_bytes(8, "little")
 NEEDS = {
     "IF_ABSENT": {"read"},
     "IF_EQUAL": {"read"},
@@ -20,15 +18,6 @@ NEEDS = {
     "REMOVE": {"read", "write"},
     "EXPIRE": {"read", "write"},
 }
-
-
-def rise(edge, version=NEWEST):
-    index = edge.executor.applied_index + 1
-    edge.executor.apply_group([Entry.create(index, 1, EntryKind.CLUSTER_VERSION, 0, encode_version(version))])
-
-
-async def commit(line, *operations):
-    return await line.call("atomicCommit", read_version=0, operations=list(operations), read_conflict_keys=[])
 
 
 async def test_nothing_new_enters_the_log_of_an_earlier_cluster_version(edge, line):

@@ -13,8 +13,7 @@ from kvorum_client import tuples
 from kvorum_client.database.leases import LOCKS
 from kvorum_idl import Operation
 from kvorum_idl.values import HOLDER_BYTES_MAX
-from tests.unit.thrift.test_thrift_authenticate import close
-from tests.unit.thrift.test_thrift_lookups import ONE, commit, rise
+from tests.support.edge_calls import ONE, close, commit, rise
 
 
 def join(line, queue=b"q", holder=b"me"):

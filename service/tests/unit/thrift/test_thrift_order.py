@@ -286,7 +286,9 @@ async def test_order_defect_is_answered_internal_and_harms_nothing_else(edge, li
 METHODS = ("get", "setKey", "deleteKey", "getReadVersion", "ping", "getRange", "nonsense")
 
 
-@settings(suppress_health_check=[HealthCheck.function_scoped_fixture], deadline=None, max_examples=60)
+@settings(
+    suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow], deadline=None, max_examples=60
+)
 @given(calls=st.lists(st.sampled_from(METHODS), max_size=40), cuts=st.lists(st.integers(1, 200)), chance=st.randoms())
 async def test_order_any_mixture_in_any_fragments_is_answered_in_order(make_edge, wire, calls, cuts, chance) -> None:
     """Whatever is sent, cut and released in whatever order: one reply per call, in order, and each read true."""
@@ -319,7 +321,7 @@ async def test_order_any_mixture_in_any_fragments_is_answered_in_order(make_edge
     assert expected == [(r.seqid, r.response.value if r.name == "get" and r.response.found else None) for r in replies]
 
 
-@settings(suppress_health_check=[HealthCheck.function_scoped_fixture], deadline=None)
+@settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow], deadline=None)
 @given(
     data=st.binary(max_size=200), prefix=st.sampled_from([b"", b"\x80\x01\x00\x01", b"\x80\x01\x00\x01\0\0\0\x03get"])
 )

@@ -11,8 +11,8 @@ from kvorum.security.accounts import Account, Grant, hash_of
 from kvorum.security.service_accounts import ServiceAccounts
 from kvorum.thrift.budget import STRANGERS_BYTES_MAX
 from kvorum_idl import Operation
+from tests.support.edge_calls import close
 from tests.unit.thrift.conftest import message
-from tests.unit.thrift.test_thrift_authenticate import close
 
 MINE = Grant("write", None, b"mine/", b"mine0")
 OURS = Grant("write", None, b"ours/", b"ours0")

@@ -25,20 +25,13 @@ from kvorum.core.errors import ErrorCode, StartupError
 from kvorum.thrift.metrics import edge_metrics
 from kvorum.thrift.protocol.scanner import Malformed
 from kvorum.thrift.server import listening_sockets
+from tests.support.waiting import until
 
 if TYPE_CHECKING:
     from types import SimpleNamespace
     from typing import Self
 
 PATIENCE_S = 120.0
-
-
-def eventually(check) -> None:
-    """Wait for a condition, bounded."""
-    until = time.monotonic() + PATIENCE_S
-    while not check():
-        assert time.monotonic() < until, "it never came true"
-        time.sleep(0.005)
 
 
 class Running:
@@ -220,7 +213,7 @@ def test_server_listens_in_both_families_with_the_right_socket_options(running, 
             accepted = connection._transport.get_extra_info("socket")
             assert accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
             assert accepted.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
-        eventually(lambda: node.server.connection_count == 0)
+        until(lambda: node.server.connection_count == 0)
 
 
 def test_server_port_taken_is_a_clear_error(running) -> None:
@@ -235,7 +228,7 @@ def test_server_port_is_free_at_once_after_stop(running) -> None:
     """Connections in TIME_WAIT do not keep a restarted node from its port."""
     node = running()
     with node.connect():
-        eventually(lambda: node.server.connection_count == 1)
+        until(lambda: node.server.connection_count == 1)
         node.__exit__()
         for made in listening_sockets(node.port):
             made.close()
@@ -252,7 +245,7 @@ def test_server_probes_do_no_harm(running, wire) -> None:
     with node.connect() as line:
         line.sendall(wire.message("ping"))
         receive(line, wire, 1)
-    eventually(lambda: node.server.connection_count == 0)
+    until(lambda: node.server.connection_count == 0)
 
     assert 0 == sum(node.server.malformed_counts.values())
 
@@ -290,7 +283,7 @@ def test_server_client_that_does_not_read_holds_up_nobody(running, wire) -> None
         busy.sendall(wire.message("setKey", key=b"k", value=value))
         receive(busy, wire, 1)
         lazy.sendall(b"".join(wire.message("get", n, key=b"k") for n in range(100)))
-        eventually(lambda: node.server.edge.methods["get"].started > 0)
+        until(lambda: node.server.edge.methods["get"].started > 0)
         busy.sendall(wire.message("ping"))
         receive(busy, wire, 1)
         assert node.server.edge.methods["get"].ok < 30
@@ -302,7 +295,7 @@ def test_server_full_table_makes_room_only_for_long_idle_ones(running, wire) -> 
     node = running(connections_max=2)
     node.server.edge.clock = lambda: node.edge.now
     with node.connect() as first, node.connect() as second:
-        eventually(lambda: node.server.connection_count == 2)
+        until(lambda: node.server.connection_count == 2)
         with node.connect() as third, contextlib.suppress(ConnectionResetError):
             assert b"" == third.recv(1)
         assert 1 == node.server.connections_refused
@@ -343,9 +336,9 @@ def test_server_stop_answers_what_is_in_flight(running, wire) -> None:
     node.edge.routing.hold_writes = True
     with node.connect() as line:
         line.sendall(wire.message("setKey", 1, key=b"k", value=b"v"))
-        eventually(lambda: node.edge.routing.writes)
+        until(lambda: node.edge.routing.writes)
         node.on_loop(node._done.set)
-        eventually(lambda: not node.server._listeners)
+        until(lambda: not node.server._listeners)
         with socket.socket() as late:
             assert late.connect_ex(("127.0.0.1", node.port)) in (errno.ECONNREFUSED, errno.ECONNRESET)
         node.on_loop(node.edge.routing.release_writes)
@@ -360,7 +353,7 @@ def test_server_stop_is_bounded(running, wire) -> None:
     node.edge.routing.hold_writes = True
     with node.connect() as line:
         line.sendall(wire.message("setKey", 1, key=b"k", value=b"v"))
-        eventually(lambda: node.edge.routing.writes)
+        until(lambda: node.edge.routing.writes)
         node.__exit__()
         with contextlib.suppress(ConnectionResetError):
             assert b"" == line.recv(1)

@@ -20,6 +20,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from kvorum.core.errors import ErrorCode
 from kvorum.security.certificates import Certificate, Credentials, Files
 from kvorum.security.handshakes import Handshakes
+from tests.support.waiting import eventually
 from tests.support.wire import Connection, ConnectionLost, get, ping, set_key
 
 if TYPE_CHECKING:
@@ -229,10 +230,9 @@ def test_replies_that_a_tls_client_does_not_take_are_counted(serve, authority: t
             assert (await lazy.call(ping(b"1"))).fields[1] == b"1"
             lazy.writer.transport.pause_reading()
             replies = [lazy.submit(get(b"k")) for _ in range(40)]
-            while not server.edge.backlog.budget.used:
-                await asyncio.sleep(0.01)
-            await asyncio.sleep(0.2)
             _, connection = server._connections
+            await eventually(lambda: connection._choked and server.edge.backlog.budget.used)
+            await asyncio.sleep(0.2)  # for a node that would read on
             assert connection._choked
             assert 1 << 15 < server.edge.backlog.budget.used < 4 << 20
             assert (await good.call(ping(b"2"))).fields[1] == b"2"
@@ -256,15 +256,13 @@ def test_openings_without_end_cost_nobody_else(serve, authority: trustme.CA) -> 
                 _, writer = await asyncio.open_connection("127.0.0.1", server.port)
                 writer.write(b"\x16\x03\x01\x02\x00\x01")
                 held.append(writer)
-            while server.tls.counts["refused"] < 300 - 16:
-                await asyncio.sleep(0.01)
+            await eventually(lambda: server.tls.counts["refused"] >= 300 - 16)
             assert len(server.tls._openings) == 16
             assert (await good.call(ping(b"1"))).fields[1] == b"1"
             assert (await plain.call(ping(b"2"))).fields[1] == b"2"
             for writer in held:
                 writer.close()
-            while server.tls._openings:
-                await asyncio.sleep(0.01)
+            await eventually(lambda: not server.tls._openings)
             reader, writer = await asyncio.open_connection("127.0.0.1", server.port)
             writer.write(b"\x16\x03\x01\x00\x05garbage and more")
             await reader.read()

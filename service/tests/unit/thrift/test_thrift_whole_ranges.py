@@ -10,6 +10,7 @@ import pytest
 from kvorum.core.errors import ErrorCode
 from kvorum.thrift import connection
 from tests.process.old_client import OldClient, get_range, keys, snapshot_get_range
+from tests.support.waiting import eventually
 from tests.support.wire import encode
 
 MIB = 1024 * 1024
@@ -62,8 +63,7 @@ async def test_whole_range_that_waits_for_memory_holds_none(full) -> None:
     memory = full.server.edge.large_replies
     assert memory.take(memory.bytes_max)
     waiting = asyncio.create_task(ask(full, get_range(b"", key(20))))
-    while not scans or scans[0]() is not None:
-        await asyncio.sleep(0.01)
+    await eventually(lambda: scans and scans[0]() is None)
     assert not waiting.done()
     memory.give_back(memory.bytes_max)
 
@@ -119,10 +119,9 @@ async def test_client_that_sends_any_appended_field_gets_a_page(make_edge, wire,
 async def test_client_that_does_not_take_its_large_reply_is_cut_off(full, monkeypatch) -> None:
     """Others wait for that memory."""
     monkeypatch.setattr(connection, "LARGE_REPLY_S", 0.1)
+    memory = full.server.edge.large_replies
     async with await OldClient.open(full.server.port) as client:
         client.writer.write(encode(get_range(b"", key(60)), 0))
-        while not full.server.edge.large_replies.used:
-            await asyncio.sleep(0.01)
-        while full.server.edge.large_replies.used:
-            await asyncio.sleep(0.01)
+        await eventually(lambda: memory.used, pause=0)  # at every turn: a slow one outlasts the limit
+        await eventually(lambda: not memory.used and not full.server.connection_count)
     assert 0 == full.server.connection_count
