@@ -18,9 +18,25 @@ if TYPE_CHECKING:
 
 MEMORY = Path("/dev/shm")  # noqa: S108 - pytest makes a folder of its own there
 MEMORY_BYTES_MIN = 8 * 2**30
+USERS_OWN = re.compile(r"HELM_|KUBERNETES_|KVORUM_(?!E2E|TEST_|BENCH_|MODEL_EXAMPLES|REWRITE_SCRIPTS)")
 
 
 def pytest_configure() -> None:
+    """Set up the environment that all tests and their programs inherit."""
+    _hide_the_users_clusters()
+    _keep_files_in_memory()
+
+
+def _hide_the_users_clusters() -> None:
+    """No test finds the user's Kubernetes or kvorum. Only the scenarios of `make e2e` keep KUBECONFIG."""
+    for name in list(filter(USERS_OWN.match, os.environ)):
+        del os.environ[name]
+    if os.environ.get("KVORUM_E2E") != "1":
+        # A directory is an error to Helm and kubectl. With an empty or missing file they would try localhost:8080.
+        os.environ["KUBECONFIG"] = str(Path(__file__).parent)
+
+
+def _keep_files_in_memory() -> None:
     """
     Keep the files of tests in memory if there is room: a disk would spend most of the run on their syncs.
 

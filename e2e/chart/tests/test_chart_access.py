@@ -2,34 +2,23 @@
 
 from __future__ import annotations
 
-import shutil
-import subprocess
 import textwrap
-from pathlib import Path
 
 import pytest
 import yaml
 
+from cluster.rendering import needs_helm, notes, refusal, render
 from kvorum.security.accounts import Grant, hash_of
 from kvorum.security.declared import read_declared
 from kvorum_client.subspace import Subspace
 
-CHART = Path(__file__).resolve().parents[3] / "helm" / "kvorum"
-HELM = shutil.which("helm")
-pytestmark = pytest.mark.skipif(HELM is None, reason="there is no helm on the PATH; the chart is rendered by it")
+pytestmark = needs_helm
 
 SHOP = {"serviceAccounts": ["shop/web", "123/job"], "grants": [{"rights": ["read"], "subspace": "shop/eu"}]}
 
 
-def helm(values, *command):
-    arguments = [HELM, *(command or ["template"]), "kvorum", str(CHART), "--namespace", "data", "--values", "-"]
-    return subprocess.run(arguments, input=yaml.dump(values), capture_output=True, text=True, timeout=60, check=False)
-
-
 def objects(values):
-    done = helm(values)
-    assert done.returncode == 0, done.stderr
-    found = filter(None, yaml.safe_load_all(done.stdout))
+    found = render(file=yaml.dump(values))
     return {(each["kind"], each["metadata"]["namespace"], each["metadata"]["name"]): each for each in found}
 
 
@@ -71,8 +60,8 @@ def test_new_user_restarts_no_pod_and_gets_the_ca_with_least_rights():
             "verbs": ["get", "update"],
         }
     ]
-    notes = helm(values, "install", "--dry-run=client").stdout.partition("\nNOTES:")[2]
-    pod = yaml.safe_load(textwrap.dedent(next(part for part in notes.split("\n\n") if part.startswith("  spec:"))))
+    parts = notes(file=yaml.dump(values)).split("\n\n")
+    pod = yaml.safe_load(textwrap.dedent(next(part for part in parts if part.startswith("  spec:"))))
     assert pod["spec"]["serviceAccountName"] == "web"
     assert pod["spec"]["volumes"][0]["projected"]["sources"][1]["configMap"]["name"] == "kvorum-data-ca"
     assert {key[1] for key in objects({"access": {"users": {"shop": SHOP}, "publishCa": False}})} == {"data"}
@@ -91,6 +80,4 @@ def test_new_user_restarts_no_pod_and_gets_the_ca_with_least_rights():
 )
 def test_bad_user_is_refused_by_its_name(user):
     """The last one has the ServiceAccount of another."""
-    done = helm({"access": {"users": {"shop": SHOP, "wrong": user}}})
-    assert done.returncode != 0
-    assert "wrong" in done.stderr
+    assert "wrong" in refusal(file=yaml.dump({"access": {"users": {"shop": SHOP, "wrong": user}}}))

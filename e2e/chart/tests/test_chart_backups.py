@@ -2,32 +2,20 @@
 
 from __future__ import annotations
 
-import subprocess
 from pathlib import Path
 
 import pytest
 import typer
-import yaml
 
+from cluster.rendering import needs_helm, objects, one_worker, refusal
 from kvorum.cli.commands import app
 from kvorum.config.load import Flags, load_settings
 
-CHART = Path(__file__).resolve().parents[3] / "helm" / "kvorum"
+pytestmark = [needs_helm, one_worker]
+
 KEY = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
 SCHEDULE = "backup.schedule=17 * * * *"
 BUCKET = (SCHEDULE, "backup.to=s3://safe/kvorum", "backup.credentialsSecret=keys")
-
-
-def render(*values):
-    sets = [word for value in values for word in ("--set", value)]
-    command = ["helm", "template", "kvorum", str(CHART), "--namespace", "data", *sets]
-    return subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
-
-
-def objects(*values):
-    done = render(*values)
-    assert done.returncode == 0, done.stderr
-    return {(each["kind"], each["metadata"]["name"]): each for each in yaml.safe_load_all(done.stdout) if each}
 
 
 def job_pod(found):
@@ -210,7 +198,4 @@ def test_open_cluster_without_tls_is_backed_up_without_a_token():
 )
 def test_values_that_could_never_work_are_refused(values, named):
     """At once, and not when the first backup fails at night."""
-    done = render(*values)
-
-    assert done.returncode != 0
-    assert named in done.stderr
+    assert named in refusal(*values)

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-import shutil
+import re
 import sys
 
 import pytest
-import yaml
 
-from cluster.commands import CommandError, run
+from cluster.commands import run
 from cluster.earlier import unpack
-from cluster.release import CHART
+from cluster.rendering import needs_helm, notes, objects, refusal
 from kvorum.config.load import Flags, load_settings
 
-pytestmark = pytest.mark.skipif(not shutil.which("helm"), reason="there is no helm on the PATH")
+pytestmark = needs_helm
 
 POD = {"POD_NAME": "kvorum-0", "POD_NAMESPACE": "data", "POD_IP": "10.0.0.7"}
 GUARDED = "networkPolicy.clientFrom[0].podSelector.matchLabels.app=web"
@@ -22,16 +21,14 @@ ALL = f"console.keys=anyone,{REMOTE},console.hosts={{a.example,b.example}}"
 
 
 def configuration(values, folder):
-    flags = ["--show-only", "templates/statefulset.yaml", "--set", values]
-    pod = yaml.safe_load(run(["helm", "template", "kvorum", str(CHART), *flags]))["spec"]["template"]
+    pod = objects(values)["StatefulSet", "kvorum"]["spec"]["template"]
     file = folder / "kvorum.toml"
     file.write_text(pod["metadata"]["annotations"]["kvorum.io/config"])
     return file
 
 
-def notes(values):
-    printed = run(["helm", "install", "kvorum", str(CHART), "--dry-run=client", "--set", values])
-    return " ".join(printed.partition("\nNOTES:")[2].split())
+def sentences(values):
+    return " ".join(notes(values).split())
 
 
 @pytest.mark.parametrize(
@@ -67,10 +64,9 @@ def test_earlier_release_ignores_the_section(version, tmp_path):
 
 
 @pytest.mark.parametrize("value", ["keys=all", "localOnly=no", "hosts={https://a.example}", "hosts=a.example"])
-def test_bad_console_value_is_refused_by_name(value, tmp_path):
+def test_bad_console_value_is_refused_by_name(value):
     """By the schema, before a pod is replaced."""
-    with pytest.raises(CommandError, match=f"(?s)schema.*console.{value.partition('=')[0]}"):
-        configuration(f"console.{value}", tmp_path)
+    assert re.search(f"(?s)schema.*console.{value.partition('=')[0]}", refusal(f"console.{value}"))
 
 
 @pytest.mark.parametrize(
@@ -88,7 +84,7 @@ def test_bad_console_value_is_refused_by_name(value, tmp_path):
 )
 def test_notes_warn_where_the_console_opens_data(values, said):
     """And only there."""
-    warning = notes(values).partition("WARNING: console.")[2]
+    warning = sentences(values).partition("WARNING: console.")[2]
 
     assert said in warning if said else not warning
 
@@ -105,4 +101,4 @@ def test_notes_warn_where_the_console_opens_data(values, said):
 )
 def test_notes_say_how_to_see_keys(values, said):
     """For a closed cluster, an open one, and one that shows none."""
-    assert said in notes(values)
+    assert said in sentences(values)

@@ -5,19 +5,18 @@ from __future__ import annotations
 import importlib.util
 import json
 import re
-import shutil
 import subprocess
 import sys
 import tomllib
-from pathlib import Path
 
 import pytest
 import yaml
 
-ROOT = Path(__file__).resolve().parents[3]
-CHART = ROOT / "helm" / "kvorum"
-HELM = shutil.which("helm")
-needs_helm = pytest.mark.skipif(HELM is None, reason="there is no helm on the PATH; the chart is rendered by it")
+from cluster.commands import run
+from cluster.release import CHART, ROOT
+from cluster.rendering import needs_helm, notes, objects, one_worker, refusal, template
+
+pytestmark = one_worker
 
 EVERYTHING = (
     "leaderService.enabled=true",
@@ -26,36 +25,13 @@ EVERYTHING = (
     "networkPolicy.clientFrom[0].podSelector.matchLabels.app=client",
 )
 """Values that switch on what is off by default and needs no further file."""
-
-
-def helm(*arguments: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run([HELM, *arguments], capture_output=True, text=True, timeout=60, check=False)
-
-
-def template(*values: str, only: str | None = None) -> str:
-    sets = [word for value in values for word in ("--set", value)]
-    shown = ["--show-only", f"templates/{only}"] if only else []
-    result = helm("template", "kvorum", str(CHART), "--namespace", "data", *sets, *shown)
-    assert result.returncode == 0, result.stderr
-    return result.stdout
-
-
-def objects(*values: str) -> dict[tuple[str, str], dict]:
-    documents = filter(None, yaml.safe_load_all(template(*values)))
-    return {(document["kind"], document["metadata"]["name"]): document for document in documents}
+STATEFULSET = ("--show-only", "templates/statefulset.yaml")
 
 
 def configuration(*values: str) -> str:
     """The file kvorum.toml as the pods will see it."""
     pod = objects(*values)["StatefulSet", "kvorum"]["spec"]["template"]
     return pod["metadata"]["annotations"]["kvorum.io/config"]
-
-
-def refusal(*values: str) -> str:
-    sets = [word for value in values for word in ("--set", value)]
-    result = helm("template", "kvorum", str(CHART), *sets)
-    assert result.returncode != 0
-    return result.stderr
 
 
 def dictionaries(value: object):
@@ -76,10 +52,7 @@ def dictionaries(value: object):
 @needs_helm
 def test_chart_lint_finds_nothing():
     """Helm's own linter, strictly, has nothing to say."""
-    result = helm("lint", "--strict", str(CHART))
-
-    assert result.returncode == 0, result.stdout
-    assert "0 chart(s) failed" in result.stdout
+    assert "0 chart(s) failed" in run(["helm", "lint", "--strict", str(CHART)])
 
 
 @needs_helm
@@ -165,7 +138,7 @@ def test_chart_value_without_description_is_found():
 @needs_helm
 def test_chart_pod_template_does_not_depend_on_the_number_of_pods():
     """One and five pods: the StatefulSet, configuration included, differs in `replicas` alone."""
-    one, five = (template(f"replicaCount={count}", *EVERYTHING, only="statefulset.yaml") for count in (1, 5))
+    one, five = (template(f"replicaCount={count}", *EVERYTHING, flags=STATEFULSET) for count in (1, 5))
 
     assert one != five
     assert one.replace("  replicas: 1\n", "  replicas: 5\n", 1) == five
@@ -476,7 +449,7 @@ def test_chart_needs_a_right_for_the_whole_cluster_only_to_review_tokens():
 @needs_helm
 def test_chart_without_tls_has_nothing_of_it():
     """Clusters that do not use it are not restarted for it either."""
-    assert "tls" not in template("tls.mode=none", only="statefulset.yaml").lower()
+    assert "tls" not in template("tls.mode=none", flags=STATEFULSET).lower()
 
 
 @needs_helm
@@ -514,17 +487,9 @@ def test_chart_extra_objects_are_rendered():
         ("scaling.useApi=false", "recognise no ServiceAccounts"),
     ],
 )
-def test_chart_notes_warn(value, said, tmp_path):
+def test_chart_notes_warn(value, said):
     """What is allowed and risky is said after the installation; the defaults warn of nothing."""
-
-    def notes(*sets: str) -> str:
-        result = helm(
-            "install", "kvorum", str(CHART), "--dry-run=client", "--kubeconfig", str(tmp_path / "none"), *sets
-        )
-        assert result.returncode == 0, result.stderr
-        return result.stdout.partition("NOTES:")[2]
-
-    assert said in notes("--set", value)
+    assert said in notes(value)
     assert "WARNING" not in notes()
     assert "NOTE:" not in notes()
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 import importlib.util
 import json
 import re
@@ -15,19 +14,14 @@ import yaml
 from cluster.commands import CommandError, run
 from cluster.earlier import COMMITS, unpack
 from cluster.release import CHART, ROOT
+from cluster.rendering import needs_helm, notes, one_worker, render
 
 if TYPE_CHECKING:
     from pathlib import Path
 
-pytestmark = pytest.mark.skipif(not shutil.which("helm"), reason="there is no helm on the PATH")
+pytestmark = [needs_helm, one_worker]
 
 JOBS = "backup.schedule=17 * * * *"
-
-
-@functools.cache
-def render(*values: str, chart: Path = CHART, name: str = "kvorum", flags: tuple[str, ...] = ()) -> list[dict]:
-    sets = [word for value in values for word in ("--set", value)]
-    return list(filter(None, yaml.safe_load_all(run(["helm", "template", name, str(chart), *sets, *flags]))))
 
 
 def of(kind: str, objects: list[dict]) -> list[dict]:
@@ -128,7 +122,7 @@ def test_notes_warn_only_if_the_cluster_version_will_rise(version, warned, tmp_p
     running = Running()
     running.statefulset["metadata"]["labels"] = {"app.kubernetes.io/version": version}
 
-    printed = run(["helm", "install", "kvorum", str(running.chart(tmp_path)), "--dry-run=client"])
+    printed = notes(chart=running.chart(tmp_path))
 
     assert ("there is no way back" in printed) is warned
 
@@ -225,24 +219,23 @@ def test_chart_names_of_jobs_fit_and_stay_apart():
     assert max(map(len, names)) <= 52
 
 
-def documented(tmp_path: Path, heading: str) -> list[dict]:
+def documented(heading: str) -> list[dict]:
     """The chart with the values that install.md gives below a heading."""
     section = (ROOT / "docs" / "operations" / "install.md").read_text().partition(f"### {heading}\n")[2]
-    (tmp_path / "values.yaml").write_text(re.search(r"```yaml\n(.*?)```", section, re.DOTALL)[1])
-    return render(JOBS, flags=("--values", str(tmp_path / "values.yaml")))
+    return render(JOBS, file=re.search(r"```yaml\n(.*?)```", section, re.DOTALL)[1])
 
 
-def test_chart_leaves_the_ids_to_openshift(tmp_path):
+def test_chart_leaves_the_ids_to_openshift():
     """In every pod."""
-    found = pods(documented(tmp_path, "OpenShift"))
+    found = pods(documented("OpenShift"))
 
     assert {"server", "test", "certificates", "preflight"} <= set(found)
     assert not re.search("runAsUser|runAsGroup|fsGroup'", str(found))
 
 
-def test_chart_jobs_end_in_a_mesh(tmp_path):
+def test_chart_jobs_end_in_a_mesh():
     """Each has no sidecar, or a native one; the servers may reach the control plane."""
-    objects = documented(tmp_path, "A service mesh")
+    objects = documented("A service mesh")
     found = {component: pod["metadata"] for component, pod in pods(objects).items()}
 
     assert "sidecar" not in str(found.pop("server"))
