@@ -8,6 +8,8 @@ SHELL := /bin/bash
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
+# It lets tests reach the cluster of KUBECONFIG, so only the target e2e sets it.
+unexport KVORUM_E2E
 
 VENV := .venv
 BIN := $(VENV)/bin
@@ -154,16 +156,18 @@ abuse: $(READY) ## send malformed and expensive requests to real nodes
 
 # Run some of them: make e2e E2E="-m smoke", make e2e E2E="-k rollout". e2e/README.md lists the environment variables.
 E2E ?=
-KIND_CLUSTER ?= kvorum-e2e
+KIND_CLUSTER ?= kvorum-scenarios
 
-e2e: $(READY) ## test the chart on the Kubernetes cluster of KUBECONFIG; see e2e/README.md
+e2e: $(READY) ## test the chart on the Kubernetes cluster of the current context; see e2e/README.md
 	@KVORUM_E2E=1 $(BIN)/pytest e2e/tests -m cluster --capture=no --verbose --durations=0 -p no:randomly $(E2E)
 
+# kind refuses a name that is taken, and cleans up after a failed start. So the cluster is deleted only once it is made.
 e2e-kind: $(READY) ## the same on a new kind cluster, which is deleted afterwards
 	@for program in docker kind kubectl helm; do command -v $$program >/dev/null || { echo "this needs $$program on PATH" >&2; exit 1; }; done
-	@kubeconfig=$$(mktemp); trap 'kind delete cluster --name $(KIND_CLUSTER); rm -f "$$kubeconfig"' EXIT; export KUBECONFIG="$$kubeconfig"; \
+	@KUBECONFIG=$$(mktemp); export KUBECONFIG; trap 'rm -f "$$KUBECONFIG"' EXIT; \
 	kind create cluster --name $(KIND_CLUSTER) --config e2e/kind.yaml --wait 120s; \
-	KVORUM_E2E_LOAD=$${KVORUM_E2E_LOAD:-"kind load docker-image --name $(KIND_CLUSTER) {image}"} $(MAKE) e2e
+	trap 'kind delete cluster --name $(KIND_CLUSTER); rm -f "$$KUBECONFIG"' EXIT; \
+	$(MAKE) e2e
 
 lock: $(READY) ## update the locked versions of all dependencies
 	@test -x .venv/lock/bin/pip-compile || { $(BIN)/python -m venv .venv/lock && .venv/lock/bin/pip install --quiet pip-tools; }

@@ -12,7 +12,7 @@ permissions:
 jobs:
   tests:
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v5
         with:
@@ -27,7 +27,7 @@ jobs:
 
   kind:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: ${{ github.ref_type == 'tag' && 360 || 60 }}
     steps:
       - uses: actions/checkout@v5
         with:
@@ -35,17 +35,25 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: "3.11"
-      - uses: azure/setup-helm@v4
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          init-shell: none
       - uses: helm/kind-action@v1
         with:
           install_only: true
+      - name: Enough file watches for four nodes
+        run: sudo sysctl fs.inotify.max_user_watches=524288 fs.inotify.max_user_instances=512
       - name: The smoke scenarios, or all of them for a tag
-        run: make e2e-kind
+        run: |
+          .ci/packages
+          source .ci/tools
+          make e2e-kind
         env:
-          E2E: ${{ github.ref_type != 'tag' && '-m smoke' || '' }}
+          # Scenarios that cut the network or stop the API server need a command that this job doesn't have.
+          E2E: --allowed-skips='KVORUM_E2E_FAULTS|pods share nodes|no worker has' ${{ github.ref_type != 'tag' && '-m smoke' || '' }}
           KVORUM_E2E_ARTIFACTS: ${{ runner.temp }}/e2e
       - uses: actions/upload-artifact@v4
-        if: failure()
+        if: failure() || cancelled()
         with:
           name: scenarios
           path: ${{ runner.temp }}/e2e

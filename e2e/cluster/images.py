@@ -6,18 +6,27 @@ import os
 import shlex
 from typing import TYPE_CHECKING, Final
 
-from cluster.commands import run, say
+from cluster.commands import CommandError, Kubectl, run, say
 
 if TYPE_CHECKING:
     from pathlib import Path
 
 BUILD: Final = "docker build --tag {image} ."
-LOAD: Final = "kind load docker-image {image}"
+
+
+def load_into_kind() -> str:
+    """The command that loads an image into the cluster of the current context; kind calls that context `kind-NAME`."""
+    context = Kubectl()("config", "current-context").strip()
+    if not context.startswith("kind-"):
+        text = f"the context {context} is not one of kind: set KVORUM_E2E_LOAD or KVORUM_E2E_IMAGE (e2e/README.md)"
+        raise CommandError(text)
+    return f"kind load docker-image --name {context.removeprefix('kind-')} {{image}}"
 
 
 def build(image: str, tree: Path) -> None:
     """Build the Dockerfile of a source tree, and make the image known to the nodes."""
-    for name, default, seconds in (("KVORUM_E2E_BUILD", BUILD, 1200), ("KVORUM_E2E_LOAD", LOAD, 300)):
-        command = os.environ.get(name, default).format(image=image)
+    load = os.environ.get("KVORUM_E2E_LOAD") or load_into_kind()
+    for pattern, seconds in ((os.environ.get("KVORUM_E2E_BUILD", BUILD), 1200), (load, 300)):
+        command = pattern.format(image=image)
         say(command)
         run(shlex.split(command), timeout_s=seconds, directory=tree)

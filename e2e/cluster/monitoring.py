@@ -25,6 +25,7 @@ import yaml
 
 from cluster.commands import CommandError, Kubectl, not_yet, say, wait_until
 from cluster.prometheus import Prometheus
+from cluster.release import PROXIED
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -71,7 +72,7 @@ def install(release: Release) -> Monitoring:
         Kubectl()("get", "customresourcedefinitions", *CRDS)
     except CommandError as problem:
         say(f"ServiceMonitor and PrometheusRule are rendered but not installed: {problem}")
-        release.install(DASHBOARD)
+        release.install({**DASHBOARD, **PROXIED})
         rendered = {
             document["kind"]: document
             for document in yaml.safe_load_all(release.template({**SERVICE_MONITOR, **RULES}))
@@ -79,7 +80,7 @@ def install(release: Release) -> Monitoring:
         }
         service_monitor, rules = rendered["ServiceMonitor"], rendered["PrometheusRule"]
     else:
-        release.install({**SERVICE_MONITOR, **RULES, **DASHBOARD})
+        release.install({**SERVICE_MONITOR, **RULES, **DASHBOARD, **PROXIED})
         (service_monitor,) = release.kubectl.get(CRDS[0])["items"]
         (rules,) = release.kubectl.get(CRDS[1])["items"]
     (dashboard,) = release.kubectl.get("configmaps", "--selector", "grafana_dashboard=1")["items"]

@@ -23,6 +23,8 @@ NAME: Final = "kvorum"
 """Release, StatefulSet and client Service: the chart calls them all like the release, if that says kvorum."""
 CLIENT_PORT: Final = 9090
 SELECTOR: Final = f"app.kubernetes.io/instance={NAME},app.kubernetes.io/component=server"
+PROXIED: Final = {"networkPolicy.enabled": False}
+"""Values for reading the HTTP port through the API server, which is no pod that a policy could admit."""
 
 READY_S: Final = 240.0
 STATUS_S: Final = 30.0

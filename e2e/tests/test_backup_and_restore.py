@@ -18,7 +18,7 @@ import kvorum
 from cluster.commands import CommandError, Kubectl, not_yet, run, say, wait_until
 from cluster.release import CHART, CLIENT_PORT, FETCH, NAME, SELECTOR
 from kvorum.backup.source import find_backup
-from tests.support.object_store import BUCKET, Weed
+from tests.support.object_store import BUCKET, MISSING, WEED, Weed
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -47,6 +47,8 @@ READ: Final = "import json, kvorum; print(json.dumps([[key[1], value] for key, v
 @pytest.fixture
 def store(tmp_path: Path) -> Iterator[Weed]:
     """An object store on this machine, at the address by which it talks to the cluster's nodes."""
+    if WEED is None:
+        pytest.skip(MISSING)
     addresses = Kubectl().get("nodes")["items"][0]["status"]["addresses"]
     with socket.socket(type=socket.SOCK_DGRAM) as probe:
         probe.connect((next(each["address"] for each in addresses if each["type"] == "InternalIP"), 9))  # sends nothing

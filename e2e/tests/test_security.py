@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 import pytest
 
 from cluster.commands import CommandError, not_yet, wait_until
-from cluster.release import CLIENT_PORT, NAME
+from cluster.release import CLIENT_PORT, NAME, PROXIED
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -132,7 +132,7 @@ def test_tls_is_taken_up_under_load(release: Release, writers: Callable[..., Wri
 
 def test_certificates_change_under_load(release: Release, writers: Callable[..., Writers]) -> None:
     """The job that renews them makes new ones; no pod restarts for that, and no call fails."""
-    release.install({"tls.required": True})
+    release.install({"tls.required": True, **PROXIED})
     kubectl = release.kubectl
     running = writers(encrypted=True)
     before = expiries(release)

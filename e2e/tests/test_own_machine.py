@@ -1,0 +1,165 @@
+"""What the tests and their commands do to the machine that runs them, and to the clusters that it knows."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import sys
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
+
+import pytest
+
+from cluster.commands import CommandError
+from cluster.images import build
+from cluster.release import ROOT
+from cluster.rendering import needs_helm
+
+CARELESS = """
+import os, subprocess
+
+def test_asks_for_a_cluster():
+    assert "is a directory" in subprocess.run(["helm", "list"], capture_output=True, text=True).stderr
+    assert [name for name in os.environ if name.startswith(("KUBERNETES_", "KVORUM_"))] == ["KVORUM_TEST_SIZE"]
+"""
+
+
+@pytest.fixture
+def api_server():
+    """Refuses every request, and keeps its path in `asked`."""
+
+    class Handler(BaseHTTPRequestHandler):
+        def do_GET(self):
+            server.asked.append(self.path)
+            self.send_error(403)
+
+    with HTTPServer(("127.0.0.1", 0), Handler) as server:
+        server.asked = []
+        thread = threading.Thread(target=server.serve_forever, args=(0.01,))
+        thread.start()
+        yield server
+        server.shutdown()
+        thread.join()
+
+
+@needs_helm
+@pytest.mark.parametrize("named_by", ["HOME", "KUBECONFIG", "HELM_KUBEAPISERVER"])
+def test_no_test_reaches_the_users_cluster(named_by, api_server, tmp_path):
+    """A command that finds the cluster in the user's shell doesn't find it in a test."""
+    host, port = api_server.server_address
+    url, file = f"http://{host}:{port}", tmp_path / ".kube" / "config"
+    clusters = [{"name": "own", "cluster": {"server": url}}]
+    contexts = [{"name": "own", "context": {"cluster": "own"}}]
+    file.parent.mkdir()
+    file.write_text(json.dumps({"clusters": clusters, "contexts": contexts, "current-context": "own"}))
+    shell = {"PATH": os.environ["PATH"], "HOME": str(tmp_path / "empty"), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    shell |= {"KUBERNETES_SERVICE_HOST": host, "KUBERNETES_SERVICE_PORT": str(port), "KUBERNETES_MASTER": url}
+    shell |= {"KVORUM_URL": f"kvorum://{host}:{port}", "KVORUM_TEST_SIZE": "1"}
+    shell[named_by] = {"HOME": str(tmp_path), "KUBECONFIG": str(file), "HELM_KUBEAPISERVER": url}[named_by]
+    shutil.copy(ROOT / "conftest.py", tmp_path)
+    (tmp_path / "test_careless.py").write_text(CARELESS)
+
+    subprocess.run([sys.executable, "-m", "pytest", "--basetemp=files"], cwd=tmp_path, env=shell, check=True)
+    assert api_server.asked == []
+
+    subprocess.run(["helm", "list"], env=shell, check=False)
+    assert api_server.asked
+
+
+class StandIns:
+    """A folder that is first on the PATH, with programs that record their calls and then run a line of shell."""
+
+    def __init__(self, folder):
+        self.folder, self.record = folder, folder / "calls"
+        self.path = f"{folder}:{os.defpath}"
+        self.record.touch()
+
+    def add(self, *names, does=""):
+        for name in names:
+            file = self.folder / name
+            file.parent.mkdir(parents=True, exist_ok=True)
+            file.write_text(f'#!/bin/sh\necho "{file.name} $*" >> "{self.record}"\n{does}\n')
+            file.chmod(0o755)
+
+    def calls(self, name):
+        return [line.partition(" ")[2] for line in self.record.read_text().splitlines() if line.split()[0] == name]
+
+    def run(self, *command, **variables):
+        environment = {"PATH": self.path, **variables}
+        return subprocess.run(command, cwd=self.folder, env=environment, stdout=subprocess.PIPE, text=True, check=False)
+
+    def make(self, *arguments, **variables):
+        """The project's Makefile, with nothing to install."""
+        shutil.copy(ROOT / "Makefile", self.folder)
+        return self.run("make", "--silent", "READY=installed", "PYTHON=false", *arguments, **variables)
+
+
+@pytest.fixture
+def programs(tmp_path):
+    (tmp_path / ".ci").mkdir()
+    for name in ("pyproject.toml", ".ci/requirements-dev.lock", "installed"):
+        (tmp_path / name).touch()
+    return StandIns(tmp_path)
+
+
+def test_make_test_runs_no_scenario(programs):
+    """Not even if the shell has the variable that asks for them."""
+    programs.add(".venv/bin/pytest", does='echo "${KVORUM_E2E-unset}"')
+
+    assert [programs.make(target, KVORUM_E2E="1").stdout for target in ("test", "e2e")] == ["unset\n", "1\n"]
+
+
+@pytest.mark.parametrize(("create", "scenarios"), [(0, 0), (0, 1), (1, 0)])
+def test_e2e_kind_deletes_only_the_cluster_that_it_has_made(create, scenarios, programs):
+    """Whatever the scenarios' exit code. It takes neither the name of the README's cluster nor the user's file."""
+    programs.add("docker", "kubectl", "helm")
+    programs.add("kind", does=f'echo "$KUBECONFIG"; [ "$1" != create ] || exit {create}')
+    programs.add(".venv/bin/pytest", does=f'echo "$KUBECONFIG"; exit {scenarios}')
+
+    done = programs.make("e2e-kind", KUBECONFIG="own", TMPDIR=str(programs.folder))
+
+    made, *later = programs.calls("kind")
+    name = made.split()[3]
+    assert later == ([] if create else [f"delete cluster --name {name}"])
+    assert f"name: {name}\n" not in (ROOT / "e2e/kind.yaml").read_text()
+    assert bool(done.returncode) == bool(create or scenarios)
+    (file,) = set(done.stdout.split())
+    assert file != "own"
+    assert not (programs.folder / file).exists()
+
+
+def test_image_goes_to_the_cluster_of_the_current_context(programs, monkeypatch):
+    """If kind didn't make that cluster, nothing is built until a command for it is named."""
+    monkeypatch.setenv("PATH", programs.path)
+    for name in ("KVORUM_E2E_BUILD", "KVORUM_E2E_LOAD"):
+        monkeypatch.delenv(name, raising=False)
+    programs.add("docker", "kind", "push")
+    programs.add("kubectl", does="echo kind-kind-of-mine")
+    build("a:1", programs.folder)
+
+    programs.add("kubectl", does="echo production")
+    with pytest.raises(CommandError, match="production .* KVORUM_E2E_LOAD"):
+        build("b:1", programs.folder)
+    monkeypatch.setenv("KVORUM_E2E_LOAD", "push {image}")
+    build("c:1", programs.folder)
+
+    assert programs.calls("docker") == ["build --tag a:1 .", "build --tag c:1 ."]
+    assert programs.calls("kind") == ["load docker-image --name kind-of-mine a:1"]
+    assert programs.calls("push") == ["c:1"]
+
+
+@pytest.mark.parametrize(("found", "used"), [("v3.12.0", "v4.2.0"), ("v4.2.1", "v4.2.0"), ("v4.2.10", "v4.2.10")])
+def test_ci_uses_a_fitting_helm(found, used, programs):
+    """It installs one, once, if the machine's doesn't fit; and the machine's Python stays the first."""
+    programs.add("actionlint", "weed", "python3.14", "python3")
+    programs.add("helm", does=f"echo {found}+g1")
+    programs.add("conda/helm", "conda/python3", does="echo v4.2.0+g1")
+    programs.add("micromamba", does="mkdir -p build/tools/bin; cp conda/* build/tools/bin")
+
+    for _ in range(2):
+        done = programs.run("bash", "-euc", f'. "{ROOT}/.ci/tools"; helm version; command -v python3')
+        assert done.stdout.splitlines()[-2:] == [f"{used}+g1", str(programs.folder / "python3")]
+
+    assert len(programs.calls("micromamba")) == (found != used)
