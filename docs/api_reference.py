@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import kvorum
 import kvorum_client
-from kvorum_client import telemetry
+from kvorum_client import telemetry, toolkit
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -37,6 +37,10 @@ def reference() -> str:
     parts = [INTRODUCTION]
     parts += [described(f"kvorum.{name}", getattr(kvorum, name)) for name in names]
     parts += [described(f"{thing.__module__.partition('.')[0]}.{thing.__name__}", thing) for thing in BELOW]
+    tools = [(name, getattr(toolkit, name)) for name in toolkit.__all__]
+    parts += [
+        described(f"toolkit.{name}", tool) for name, tool in tools if inspect.isfunction(tool) or name == "Bridge"
+    ]
     return "\n".join(parts)
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvorum_client.errors import InvalidRequestError
@@ -46,6 +47,15 @@ async def look_up(ask: Ask, keys: Sequence[bytes], fields: Mapping[str, object])
         results += reply.results
         fields = _at(fields, reply.read_version)
     return results
+
+
+async def times_left(ask: Ask, keys: Sequence[bytes], fields: Mapping[str, object]) -> list[float | None]:
+    """Seconds that each key has left. Each page is of the newest version, since history has no lifetimes."""
+    found: list[Any] = []
+    fields = {**fields, "keys_only": True, "with_ttl": True}
+    for first in range(0, len(keys), PAGE_KEYS):
+        found += await look_up(ask, keys[first : first + PAGE_KEYS], fields)
+    return [(math.inf if each.ttl_ms is None else each.ttl_ms / 1000) if each.found else None for each in found]
 
 
 async def key_pages(ask: Ask, fields: dict[str, object], left: int | None, *, one_moment: bool) -> AsyncIterator[Any]:

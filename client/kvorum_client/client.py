@@ -432,6 +432,11 @@ class KvorumClient(Reads, Inquiries):
         """Begin a transaction; nothing is sent before its first read or its commit."""
         return Transaction(self._caller, timeout_s=timeout_s)
 
+    @property
+    def cluster_version(self) -> int | None:
+        """The cluster version, which says what calls the nodes offer; None until one has answered."""
+        return self._caller.nodes.cluster_version
+
     def owns(self, transaction: Transaction) -> bool:
         """Whether this client has begun that transaction, in this process."""
         return transaction._caller is self._caller  # noqa: SLF001 - of this package

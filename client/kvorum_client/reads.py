@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast
 
@@ -13,7 +12,7 @@ from kvorum_client.arguments import (
     check_family,
     check_seconds,
 )
-from kvorum_client.batches import key_pages, look_up
+from kvorum_client.batches import key_pages, look_up, times_left
 from kvorum_client.errors import InvalidRequestError
 from kvorum_client.starts import LOCAL_LEVELS
 from kvorum_client.transaction import means_unknown_family
@@ -135,10 +134,7 @@ class Reads:
     ) -> float | None:
         """Seconds that a key has left: None if there is no such key, ``math.inf`` if it stays, or all of its lease."""
         ask, fields = self._reader(family, consistency, timeout_s)
-        (found,) = await look_up(ask, as_keys([key]), fields | {"keys_only": True, "with_ttl": True})
-        if not found.found:
-            return None
-        return math.inf if found.ttl_ms is None else int(found.ttl_ms) / 1000
+        return (await times_left(ask, as_keys([key]), fields))[0]
 
     async def get_keys(
         self,

@@ -11,7 +11,7 @@ import contextlib
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from kvorum_client.arguments import as_bytes, as_keys, as_range, binding, check_family
-from kvorum_client.batches import commit, look_up, operation
+from kvorum_client.batches import commit, look_up, operation, times_left
 from kvorum_client.counters import as_amount
 from kvorum_client.errors import (
     ConflictError,
@@ -118,8 +118,12 @@ class Transaction:
         """Reads whose answer has not come yet."""
         self._all_read: asyncio.Future[None] | None = None
         """Set while the commit waits for them."""
-        self._wait_out: Callable[[KvorumError], Awaitable[bool]] | None = None
-        """Pauses after a failed call, and says whether to repeat it. The commit must conflict with a copy of itself."""
+        self.on_failure: Callable[[KvorumError], Awaitable[bool]] | None = None
+        """
+        Is awaited with the error of a failed read or commit, and says whether to send it again.
+
+        A commit may then take effect twice, unless it conflicts with itself: let it read a key that it writes.
+        """
         self.closed = False
         """True once a commit was begun or the transaction was cancelled."""
         self.committed_version: int | None = None
@@ -143,6 +147,16 @@ class Transaction:
             await self.commit()
         else:
             self.cancel()
+
+    @property
+    def cluster_version(self) -> int | None:
+        """See `KvorumClient.cluster_version`."""
+        return self._caller.nodes.cluster_version
+
+    @property
+    def has_writes(self) -> bool:
+        """Whether a commit would have anything to send."""
+        return bool(self._operations)
 
     # --- reads --------------------------------------------------------------------------------------------------------
 
@@ -189,7 +203,7 @@ class Transaction:
                 try:
                     return await self._caller.call(method, fields, timeout_s=self._timeout_s)
                 except KvorumError as problem:
-                    if self._wait_out is None or not await self._wait_out(problem):
+                    if self.on_failure is None or not await self.on_failure(problem):
                         raise
         except KvorumError as problem:
             if means_unknown_family(problem, family):
@@ -250,6 +264,11 @@ class Transaction:
     async def count(self, begin: Data = b"", end: Data | None = None, *, family: str | None = None) -> int:
         """How many keys `get_keys` finds."""
         return len(await self.get_keys(begin, end, family=family))
+
+    async def ttl_many(self, keys: Iterable[Data]) -> list[float | None]:
+        """`KvorumClient.ttl` of each key as it is stored now, not at the read version; nothing depends on it."""
+        self._must_be_open()
+        return await times_left(self._ask, as_keys(keys), {"consistency": "read_index"})
 
     async def _get_many(self, keys: list[bytes], family: str | None, *, keys_only: bool) -> list[bytes | None]:
         self._must_be_open()
@@ -624,7 +643,7 @@ class Transaction:
             try:
                 return await commit(self._caller, fields, self._timeout_s)
             except KvorumError as problem:
-                if self._wait_out is None or not await self._wait_out(problem):
+                if self.on_failure is None or not await self.on_failure(problem):
                     raise
 
     async def _checked_here(self) -> list[Any]:
@@ -708,6 +727,11 @@ class SnapshotReads:
         return await self._transaction._get_range(  # noqa: SLF001 - one class in two faces
             begin, end, limit, family, reverse=reverse, conflict=False
         )
+
+    async def count(self, begin: Data = b"", end: Data | None = None, *, family: str | None = None) -> int:
+        """Like `Transaction.count`, without entering the conflict set."""
+        read = self._transaction._get_range  # noqa: SLF001 - one class in two faces
+        return len(await read(begin, end, None, family, reverse=False, conflict=False, keys_only=True))
 
 
 def _number(name: str, number: object) -> bytes:

@@ -6,7 +6,7 @@ import inspect
 from typing import TYPE_CHECKING, Any
 
 import kvorum_client
-from kvorum_client import database, telemetry
+from kvorum_client import database, recipes, telemetry, toolkit
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -14,7 +14,9 @@ if TYPE_CHECKING:
 
 def public() -> Iterator[tuple[str, Any]]:
     """Each function, class, method and property."""
-    things = {getattr(module, name) for module in (kvorum_client, database) for name in module.__all__}
+    things = {
+        getattr(module, name) for module in (kvorum_client, database, recipes, toolkit) for name in module.__all__
+    }
     for thing in things | {telemetry.Telemetry}:
         if inspect.isfunction(thing):
             yield thing.__qualname__, thing

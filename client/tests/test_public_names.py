@@ -1,14 +1,19 @@
-"""`kvorum.__all__` has what a program needs to name."""
+"""`kvorum.__all__` has what a program needs to name, and recipes and back ends need nothing private."""
 
 from __future__ import annotations
 
+import ast
 import inspect
 import re
 import subprocess
 import sys
+from pathlib import Path
 
 import kvorum
-from kvorum_client import errors
+import kvorum_client
+from kvorum_client import database, errors, recipes, toolkit
+
+PACKAGE = Path(kvorum_client.__file__).parent
 
 
 def test_every_public_name_can_be_imported_and_is_listed():
@@ -35,3 +40,42 @@ def test_import_alone_brings_no_client():
     """The server imports this package too."""
     program = "import sys, kvorum; kvorum.__version__; print('kvorum_client' in sys.modules)"
     assert subprocess.check_output([sys.executable, "-c", program], text=True) == "False\n"
+
+
+def nodes_of(*, users):
+    """The syntax of the recipes and back ends, or of the rest of the client."""
+    paths = [path for path in PACKAGE.rglob("*.py") if (path.parent.name in {"recipes", "backends"}) == users]
+    return [(path, node) for path in paths for node in ast.walk(ast.parse(path.read_text(encoding="utf-8")))]
+
+
+def test_recipes_and_back_ends_import_only_public_names():
+    """Beside those of their own package. So a program can do whatever they do."""
+    public = {module.__name__: module.__all__ for module in (kvorum_client, database, recipes, toolkit)}
+    public["kvorum_client.tuples"] = ["pack", "unpack"]
+    imported = set()
+    for path, node in nodes_of(users=True):
+        if isinstance(node, ast.Import | ast.ImportFrom):
+            source = f"{node.module}." if isinstance(node, ast.ImportFrom) else ""
+            names = {source + each.name for each in node.names}
+            imported |= {name for name in names if not name.startswith(f"kvorum_client.{path.parent.name}.")}
+    ours = {name for name in imported if name.startswith("kvorum")}
+    assert "kvorum_client.toolkit.Bridge" in ours
+    assert not ours - {f"{module}.{name}" for module, names in public.items() for name in names}
+
+
+def test_recipes_and_back_ends_use_no_private_attribute_of_the_client():
+    """Attributes are known by their names alone, so those of a recipe that the client has too are listed."""
+    of_recipes = {"cache._connection", "queue._queue", "self._queue._work"}
+    private = {
+        name
+        for _, node in nodes_of(users=False)
+        if re.fullmatch(r"_[a-z]\w*", name := getattr(node, "attr", None) or getattr(node, "name", None) or "")
+    }
+    used = {
+        ast.unparse(node)
+        for _, node in nodes_of(users=True)
+        if (isinstance(node, ast.Attribute) and node.attr in private and ast.unparse(node.value) != "self")
+        or (isinstance(node, ast.Constant) and node.value in private)
+    }
+    assert {"_caller", "_writes", "_lease"} <= private
+    assert {each for each in used if not each.endswith("._replace")} == of_recipes  # that of any named tuple

@@ -10,14 +10,13 @@ import asyncio
 import logging
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from kvorum_client.database.renewal import the_loop
-from kvorum_client.errors import KvorumError, OutcomeUnknownError, UnavailableError
-from kvorum_client.inline import on_loop
+from kvorum_client.database import KvorumError, OutcomeUnknownError, UnavailableError
+from kvorum_client.toolkit import on_loop, the_loop
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine
 
-    from kvorum_client.client import KvorumClient
+    from kvorum_client import KvorumClient
 
 T = TypeVar("T")
 

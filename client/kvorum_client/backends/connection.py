@@ -1,14 +1,13 @@
-"""The database of a back end, whose logic is written once, as coroutines; see `recipes.bridge`."""
+"""The database of a back end, whose logic is written once, as coroutines; see `toolkit`."""
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar, cast
 
 from kvorum_client.backends.values import Values
 from kvorum_client.database import AsyncDatabase, Database, connect
-from kvorum_client.recipes.bridge import Bridge
+from kvorum_client.toolkit import Bridge
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine, Iterator
@@ -107,4 +106,4 @@ class Connection:
         """Run logic for an async caller."""
         if (bridge := self._bridge) is None:
             return await work
-        return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, bridge.thread.loop))
+        return await bridge.arun(work)

@@ -21,7 +21,7 @@ from kvorum_client.backends.breaker import OUTAGE, guarded
 from kvorum_client.backends.connection import Connection, close_shared, open_urls
 from kvorum_client.backends.extras import extra
 from kvorum_client.backends.values import Head, Name, Values, fitting
-from kvorum_client.database.url import parse
+from kvorum_client.toolkit import check_url
 
 with extra("django"):
     from asgiref.sync import sync_to_async
@@ -91,7 +91,7 @@ class KvorumCache(BaseCache):
 
     def _check_url(self) -> None:
         try:
-            parse(self._url)
+            check_url(self._url)
         except ValueError as problem:  # from `incr`, that would mean a missing key
             msg = f"the cache's LOCATION: {problem}"
             raise ImproperlyConfigured(msg) from None

@@ -15,8 +15,7 @@ from typing import TYPE_CHECKING, Any
 
 from kvorum_client.backends.connection import Connection, Source
 from kvorum_client.backends.extras import extra
-from kvorum_client.inline import next_of
-from kvorum_client.recipes.bridge import on_loop
+from kvorum_client.toolkit import next_of, on_loop
 
 with extra("langgraph"):
     from langgraph.checkpoint.base import BaseCheckpointSaver
@@ -37,7 +36,7 @@ if TYPE_CHECKING:
 
     from kvorum_client.backends.values import Values
     from kvorum_client.database import AsyncLock
-    from kvorum_client.database.given import Seconds
+    from kvorum_client.toolkit import Seconds
 
 __all__ = ["KvorumSaver"]
 

@@ -13,8 +13,8 @@ from kvorum_client.backends.breaker import guarded
 from kvorum_client.backends.connection import Connection
 from kvorum_client.backends.extras import extra
 from kvorum_client.backends.windows import Windows
-from kvorum_client.database.url import parse
-from kvorum_client.errors import KvorumError
+from kvorum_client.database import KvorumError
+from kvorum_client.toolkit import check_url
 
 with extra("limits"):
     from limits import storage
@@ -41,7 +41,7 @@ class _Opened(TimestampedSlidingWindow):
             raise ConfigurationError(msg)
         url = uri.removeprefix("async+").removeprefix("kvorum+")
         source = None if url.rstrip("/") == "env:" else url
-        parse(source)
+        check_url(source)
         self._connection = Connection(source)
         cast("Any", super()).__init__(uri, wrap_exceptions=wrap_exceptions)  # that of the storage
 

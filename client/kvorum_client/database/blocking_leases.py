@@ -108,6 +108,11 @@ class Lock(_Held):
         """Larger for every later holder: other systems can refuse whoever shows a smaller one."""
         return self.lock.token
 
+    @property
+    def lease_id(self) -> int | None:
+        """The lease that keeps it, for keys that shall end with it; None before it was asked for."""
+        return self.lock.lease_id
+
     def acquire(self, blocking: bool = True, timeout: Seconds | None = None) -> bool:  # noqa: FBT001, FBT002 - as in threading
         """Take it until `release`; False if somebody else holds it for too long. See `AsyncLock.acquire`."""
         lock, holding = self.lock, None
@@ -135,6 +140,10 @@ class Lock(_Held):
     def holder(self) -> LockHolder | None:
         """Who holds it now, this program or another one; None if it is free."""
         return self._thread.here().call(self.lock.holder())
+
+    def holders(self) -> list[LockHolder]:
+        """Who holds it now, the oldest first: several only if it is the permit of a semaphore."""
+        return self._thread.here().call(self.lock.holders())
 
     def locked(self) -> bool:
         """Whether anybody holds it now."""

@@ -133,12 +133,6 @@ class LockHolder(NamedTuple):
     """What `AsyncLock.token` is there."""
 
 
-async def first_places(client: KvorumClient, queue: Subspace, count: int) -> list[tuple[int, bytes]]:
-    """The numbers and values of the places at the head of a queue."""
-    found = await client.run(lambda tr: tr.get_range(*queue.range(), limit=count, family=LOCKS))
-    return [(cast("int", queue.unpack(key)), value) for key, value in found]
-
-
 class HasTransaction(Protocol):
     """An `AsyncTransaction`, as far as a lock needs it."""
 
@@ -196,6 +190,12 @@ class AsyncLock:
         """Whether somebody else may hold it by now; see `AsyncLease.lost`."""
         lease = self._lease
         return lease is not None and lease.lost
+
+    @property
+    def lease_id(self) -> int | None:
+        """The lease that keeps it, for keys that shall end with it; None before it was asked for."""
+        lease = self._lease
+        return None if lease is None else lease.id
 
     async def __aenter__(self) -> Self:
         await (await self._take()).begin_block()
@@ -311,15 +311,17 @@ class AsyncLock:
 
     async def holder(self) -> LockHolder | None:
         """Who holds it now, this program or another one; None if it is free."""
-        return next(iter(await self._holders()), None)
+        return next(iter(await self.holders()), None)
 
-    async def _holders(self) -> list[LockHolder]:
-        places = await first_places(self._client, self._queue, self._kind.permits)
-        return [LockHolder(json.loads(name), token) for token, name in places]
+    async def holders(self) -> list[LockHolder]:
+        """Who holds it now, the oldest first: several only if it is the permit of a semaphore."""
+        queue, permits = self._queue, self._kind.permits
+        places = await self._client.run(lambda tr: tr.get_range(*queue.range(), limit=permits, family=LOCKS))
+        return [LockHolder(json.loads(name), cast("int", queue.unpack(key))) for key, name in places]
 
     async def locked(self) -> bool:
         """Whether anybody holds it now."""
-        return len(await self._holders()) == self._kind.permits
+        return len(await self.holders()) == self._kind.permits
 
     def confirm(self, tr: HasTransaction) -> Coroutine[Any, Any, None]:
         """

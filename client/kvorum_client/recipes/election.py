@@ -8,22 +8,27 @@ import os
 import threading
 from typing import TYPE_CHECKING, Any, NamedTuple, Self, cast
 
-from kvorum_client.database.blocking_leases import Lock
-from kvorum_client.database.codecs import decode_value, encode_value
-from kvorum_client.database.given import LEASE_TTL, timeout_of, ttl_of
-from kvorum_client.database.leases import ELECTION, LOCKS, AsyncLock, first_places
-from kvorum_client.database.renewal import PAUSE_S
-from kvorum_client.errors import KvorumError
-from kvorum_client.recipes.bridge import Bridge, must_be_async
-from kvorum_client.results import WatchRange
+from kvorum_client import WatchRange
+from kvorum_client.database import AsyncLock, KvorumError
+from kvorum_client.recipes.checks import must_be_async
+from kvorum_client.recipes.stop import PAUSE_S
+from kvorum_client.toolkit import (
+    ELECTION,
+    LEASE_TTL,
+    LOCKS,
+    Bridge,
+    decode_value,
+    encode_value,
+    new_lock,
+    ttl_of,
+)
 
 if TYPE_CHECKING:
     from collections.abc import AsyncGenerator, Coroutine, Iterator
 
+    from kvorum_client import Transaction as ClientTransaction
     from kvorum_client.database import AsyncDatabase, AsyncTransaction, Database, Transaction
-    from kvorum_client.database.given import Seconds
-    from kvorum_client.subspace import Key
-    from kvorum_client.transaction import Transaction as ClientTransaction
+    from kvorum_client.toolkit import Key, Seconds
 
 
 class Leader(NamedTuple):
@@ -60,48 +65,48 @@ class AsyncElection:
         self._stays = False
         self._process = 0
         """That which campaigned last. A forked child would not learn that its parent has resigned."""
-        self._lock = self._new_lock(None, None)
+        self._candidacy = self._new_lock(None, None)
 
-    def _new_lock(self, value: bytes | None, timeout: float | None) -> AsyncLock:
-        return AsyncLock(self._db.client, self._db.space / self._name, self._ttl, timeout, ELECTION, value)
+    def _new_lock(self, value: bytes | None, timeout: Seconds | None) -> AsyncLock:
+        return new_lock(self._db, self._name, ELECTION, ttl=self._ttl, timeout=timeout, value=value)
 
     @contextlib.contextmanager
     def _stand(self, value: Any, timeout: Seconds | None, *, stay: bool) -> Iterator[AsyncLock]:
         """Around a candidacy; with ``stay`` it goes on afterwards if it was elected."""
-        lock = self._new_lock(encode_value(self._db.codec, self._name, value), timeout_of(timeout))
+        lock = self._new_lock(encode_value(self._db.codec, self._name, value), timeout)
         if not self._standing.acquire(blocking=False):
             msg = "this candidate campaigns or leads already: resign first, also after the leadership was lost"
             raise RuntimeError(msg)
         self._process, self._stays = os.getpid(), stay
-        idle, self._lock = self._lock, lock
+        idle, self._candidacy = self._candidacy, lock
         try:
             yield lock
         finally:
             if not (stay and lock.token):
-                self._lock = idle
+                self._candidacy = idle
                 self._standing.release()
 
     @contextlib.contextmanager
     def _step_down(self) -> Iterator[AsyncLock]:
-        lock = self._lock
+        lock = self._candidacy
         if not (self._stays and lock.token):
             msg = "this candidate was not elected by campaign(), or has resigned already"
             raise RuntimeError(msg)
         try:
             yield lock
         finally:
-            self._lock = self._new_lock(None, None)
+            self._candidacy = self._new_lock(None, None)
             self._standing.release()
 
     @property
     def token(self) -> int:
         """Larger for every later leader, so that other systems can refuse a smaller one; 0 unless it was elected."""
-        return self._lock.token
+        return self._candidacy.token
 
     @property
     def is_leader(self) -> bool:
         """Whether it was elected, and nobody else can have been since. This asks no node."""
-        lock = self._lock
+        lock = self._candidacy
         return bool(lock.token) and not lock.lost and self._process == os.getpid()
 
     @contextlib.asynccontextmanager
@@ -123,23 +128,27 @@ class AsyncElection:
 
     def confirm(self, tr: AsyncTransaction) -> Coroutine[Any, Any, None]:
         """Have a transaction commit only if this candidate leads; see `AsyncLock.confirm`."""
-        return self._lock.confirm(tr)
+        return self._candidacy.confirm(tr)
 
     async def proclaim(self, value: Any) -> None:
         """Change the leader's value without an election; raises LeaseLostError if this candidate does not lead."""
-        lock, encoded = self._lock, encode_value(self._db.codec, self._name, value)
+        lock, encoded = self._candidacy, encode_value(self._db.codec, self._name, value)
 
         async def rewrite(tr: AsyncTransaction) -> None:
-            token, lease = lock.token, lock._lease  # noqa: SLF001 - of this package
+            token, lease = lock.token, lock.lease_id
             await lock.confirm(tr)
-            assert lease is not None
-            tr.client.set(self._queue.pack(token), encoded, lease=lease.id, family=LOCKS)
+            tr.client.set(self._queue.pack(token), encoded, lease=lease, family=LOCKS)
 
         await self._db.run(rewrite)
 
     async def leader(self) -> Leader | None:
         """Who leads now; None if there is no candidate."""
-        return self._decoded(next(iter(await first_places(self._db.client, self._queue, 1)), None))
+        first = await self._db.client.run(lambda tr: tr.get_range(*self._queue.range(), limit=1, family=LOCKS))
+        return self._decoded(self._head(dict(first)))
+
+    def _head(self, places: dict[bytes, bytes]) -> tuple[int, bytes] | None:
+        key = min(places, default=None)
+        return None if key is None else (cast("int", self._queue.unpack(key)), places[key])
 
     def _decoded(self, place: tuple[int, bytes] | None) -> Leader | None:
         return None if place is None else Leader(decode_value(self._db.codec, self._name, place[1]), place[0])
@@ -165,14 +174,10 @@ class AsyncElection:
         async def read(tr: ClientTransaction) -> tuple[dict[bytes, bytes], int]:
             return dict(await tr.get_range(*self._queue.range(), family=LOCKS)), await tr.get_read_version()
 
-        def head() -> tuple[int, bytes] | None:
-            key = min(places, default=None)
-            return None if key is None else (cast("int", self._queue.unpack(key)), places[key])
-
         client = self._db.client
         places, version = await client.run(read)
         async with client.watch(ranges=[WatchRange(*self._queue.range(), LOCKS)], from_version=version) as watch:
-            yield head()
+            yield self._head(places)
             async for event in watch:
                 if event.type == "clear":
                     return
@@ -181,7 +186,7 @@ class AsyncElection:
                 else:
                     places[event.key] = event.value
                 if (watch.version or 0) >= event.version:
-                    yield head()
+                    yield self._head(places)
 
 
 class Election:
@@ -204,13 +209,13 @@ class Election:
     @contextlib.contextmanager
     def leading(self, value: Any, *, timeout: Seconds | None = None) -> Iterator[Self]:
         """Campaign, and resign at the end of the block; it waits and ends as that of `Database.lock`."""
-        with self._logic._stand(value, timeout, stay=False) as lock, Lock(lock, self._bridge.thread):  # noqa: SLF001 - one class in two faces
+        with self._logic._stand(value, timeout, stay=False) as lock, self._bridge.lock(lock):  # noqa: SLF001 - one class in two faces
             yield self
 
     def campaign(self, value: Any, *, timeout: Seconds | None = None) -> bool:
         """Wait until it leads, which lasts until `resign`; False if others led for all that time."""
         with self._logic._stand(value, timeout, stay=True) as lock:  # noqa: SLF001 - one class in two faces
-            self._campaigned = Lock(lock, self._bridge.thread)
+            self._campaigned = self._bridge.lock(lock)
             return self._campaigned.acquire()
 
     def resign(self) -> None:
@@ -220,7 +225,7 @@ class Election:
 
     def confirm(self, tr: Transaction) -> None:
         """Have a transaction commit only if this candidate leads; raises LeaseLostError if it does not."""
-        Lock(self._logic._lock, self._bridge.thread).confirm(tr)  # noqa: SLF001 - one class in two faces
+        self._bridge.lock(self._logic._candidacy).confirm(tr)  # noqa: SLF001 - one class in two faces
 
     def proclaim(self, value: Any) -> None:
         """Change the leader's value without an election; raises LeaseLostError if this candidate does not lead."""
@@ -232,10 +237,4 @@ class Election:
 
     def observe(self) -> Iterator[Leader | None]:
         """What `leader` gives now, and then each change of it, in order. Once begun, it outlasts any outage."""
-        leaders, thread = self._logic.observe(), self._bridge.thread
-
-        async def following() -> Leader | None:
-            return await anext(leaders)
-
-        while True:
-            yield thread.call(following())
+        return self._bridge.iterate(self._logic.observe())

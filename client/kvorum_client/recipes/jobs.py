@@ -14,18 +14,16 @@ import secrets
 import time
 import traceback
 from dataclasses import dataclass
-from functools import cached_property, partial
+from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, cast
 
-from kvorum_client.batches import PAGE_KEYS, look_up
-from kvorum_client.database.codecs import decode_value
-from kvorum_client.errors import KvorumError
-from kvorum_client.recipes.bridge import must_be
+from kvorum_client.database import KvorumError
+from kvorum_client.recipes.checks import must_be
+from kvorum_client.toolkit import decode_value
 
 if TYPE_CHECKING:
-    from kvorum_client.database.codecs import Codec
-    from kvorum_client.subspace import Subspace
-    from kvorum_client.transaction import Transaction
+    from kvorum_client import Transaction
+    from kvorum_client.database import Codec, Subspace
 
 QUEUES: Final = "kvorum.queues"
 FORMAT: Final = 1
@@ -389,8 +387,8 @@ class Jobs:
         if await tr.get(self.space.pack(("count", "excess"))) is not None:
             return None
         counted = _number(await tr.snapshot.get(self.space.pack(("count", "dead"))))
-        read = partial(tr._get_range, reverse=False, conflict=False, keys_only=_has_keys_alone(tr))  # noqa: SLF001 - of this package
-        return counted - len(await read(*self.space.range("dead"), None, None))
+        span, reads = self.space.range("dead"), tr.snapshot
+        return counted - (await reads.count(*span) if _has_keys_alone(tr) else len(await reads.get_range(*span)))
 
     async def _recount(self, tr: Transaction) -> None:
         if (excess := await self._excess(tr)) is not None:
@@ -428,20 +426,14 @@ def lease_s(record: Record, ttl: float) -> float:
 
 
 def _has_keys_alone(tr: Transaction) -> bool:
-    return (tr._caller.nodes.cluster_version or 0) >= KEYS_ALONE  # noqa: SLF001 - of this package
+    return (tr.cluster_version or 0) >= KEYS_ALONE
 
 
 async def _permanent(tr: Transaction, keys: list[bytes]) -> set[bytes]:
     """Those of the keys that are stored now without a lease or a time to live, if the cluster can tell."""
     if not _has_keys_alone(tr):
         return set()
-    fields = {"keys_only": True, "with_ttl": True, "consistency": "read_index"}
-    permanent = set()
-    for first in range(0, len(keys), PAGE_KEYS):  # each page at the newest version: history has no lifetimes
-        page = keys[first : first + PAGE_KEYS]
-        found = await look_up(tr._ask, page, fields)  # noqa: SLF001 - of this package
-        permanent |= {key for key, each in zip(page, found, strict=True) if each.found and each.ttl_ms is None}
-    return permanent
+    return {key for key, left in zip(keys, await tr.ttl_many(keys), strict=True) if left == math.inf}
 
 
 async def _is_taken(tr: Transaction, key: bytes) -> bool:

@@ -9,26 +9,22 @@ import os
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Self, TypeVar, cast
 
-from kvorum_client.database.aio_transaction import AsyncTransaction
-from kvorum_client.database.codecs import encode_value
-from kvorum_client.database.given import KEY_TTL, LEASE_TTL, timeout_of, ttl_of
-from kvorum_client.errors import InvalidRequestError, QuotaExceededError
+from kvorum_client.database import AsyncTransaction, InvalidRequestError, QuotaExceededError, Subspace
 from kvorum_client.recipes import jobs
-from kvorum_client.recipes.bridge import must_be, must_be_async, on_loop
+from kvorum_client.recipes.checks import must_be, must_be_async
 from kvorum_client.recipes.jobs import QUEUES, Job, Jobs, QueueStats
 from kvorum_client.recipes.stop import Stop
 from kvorum_client.recipes.taker import Taker
 from kvorum_client.recipes.worker import Handler, Worker
-from kvorum_client.subspace import Subspace
+from kvorum_client.toolkit import KEY_TTL, LEASE_TTL, encode_value, must_be_awaited, on_loop, timeout_of, ttl_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
     from types import TracebackType
 
-    from kvorum_client.database.aio import AsyncDatabase
-    from kvorum_client.database.given import Seconds
-    from kvorum_client.subspace import Key
-    from kvorum_client.transaction import Transaction
+    from kvorum_client import Transaction
+    from kvorum_client.database import AsyncDatabase
+    from kvorum_client.toolkit import Key, Seconds
 
 T = TypeVar("T")
 
@@ -117,10 +113,7 @@ class AsyncQueue:
         if not self.db.client.owns(tr.client):
             msg = "the transaction and the queue must come from the same call of connect"
             raise ValueError(msg)
-        work: Any = step(tr.client)
-        work.__name__ = f"queue.{name}"
-        tr._writes.append(work)  # noqa: SLF001 - of this package
-        return cast("Coroutine[Any, Any, T]", work)
+        return must_be_awaited(tr, f"queue.{name}", step(tr.client))
 
     def put(
         self,
@@ -212,7 +205,7 @@ class AsyncQueue:
 
         async def step(transaction: Transaction) -> None:
             if handled is not None:
-                transaction._wait_out = handled._wait_out  # noqa: SLF001 - of this package
+                transaction.on_failure = handled.on_failure
             await self._jobs.fail(transaction, claim, error, retry=retry)
 
         await self._within(tr, "fail", step)

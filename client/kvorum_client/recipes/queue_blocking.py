@@ -5,20 +5,20 @@ from __future__ import annotations
 import inspect
 from typing import TYPE_CHECKING, Any, Self
 
-from kvorum_client.database.blocking_transaction import Transaction
-from kvorum_client.recipes.bridge import Bridge, must_be
+from kvorum_client.database import Transaction
+from kvorum_client.recipes.checks import must_be
 from kvorum_client.recipes.queue import AsyncQueue, must_take_two
 from kvorum_client.recipes.schedule import AsyncSchedule
+from kvorum_client.toolkit import Bridge
 
 if TYPE_CHECKING:
     from collections.abc import Callable
     from datetime import tzinfo
     from types import TracebackType
 
-    from kvorum_client.database.blocking import Database
-    from kvorum_client.database.given import Seconds
+    from kvorum_client.database import Database
     from kvorum_client.recipes.jobs import Job, QueueStats
-    from kvorum_client.subspace import Key
+    from kvorum_client.toolkit import Key, Seconds
 
 
 class Queue:

@@ -5,14 +5,13 @@ from __future__ import annotations
 import time
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from kvorum_client.database.given import KEY_TTL, seconds_of
-from kvorum_client.errors import InvalidRequestError
-from kvorum_client.recipes.bridge import Bridge, must_be_async
+from kvorum_client.database import InvalidRequestError
+from kvorum_client.recipes.checks import must_be_async
+from kvorum_client.toolkit import KEY_TTL, Bridge, seconds_of
 
 if TYPE_CHECKING:
     from kvorum_client.database import AsyncDatabase, Database
-    from kvorum_client.database.given import Seconds
-    from kvorum_client.subspace import Key
+    from kvorum_client.toolkit import Key, Seconds
 
 FAMILY: Final = "kvorum.rates"
 """Column family of the counters, so that they are not among a program's keys."""

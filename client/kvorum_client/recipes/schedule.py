@@ -8,19 +8,19 @@ from collections import deque
 from itertools import islice, takewhile
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client.database.codecs import encode_value
-from kvorum_client.errors import KvorumError
+from kvorum_client.database import KvorumError
 from kvorum_client.recipes import jobs
-from kvorum_client.recipes.bridge import must_be, on_loop
+from kvorum_client.recipes.checks import must_be
 from kvorum_client.recipes.cron import CronLine
 from kvorum_client.recipes.queue import AsyncQueue, must_be_name
 from kvorum_client.recipes.stop import Stop, outlasted
 from kvorum_client.recipes.taker import CLOCK_S, log
+from kvorum_client.toolkit import encode_value, on_loop
 
 if TYPE_CHECKING:
     from datetime import tzinfo
 
-    from kvorum_client.transaction import Transaction
+    from kvorum_client import Transaction
 
 CATCH_UP_MAX: Final = 1000
 RETRY_S: Final = 1.0

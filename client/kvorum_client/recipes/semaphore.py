@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import TYPE_CHECKING, Final
 
-from kvorum_client.database.blocking_leases import Lock
-from kvorum_client.database.given import LEASE_TTL, timeout_of, ttl_of
-from kvorum_client.database.leases import SEMAPHORE, AsyncLock, LockHolder
-from kvorum_client.errors import InvalidRequestError
-from kvorum_client.recipes.bridge import Bridge, must_be_async
+from kvorum_client.database import AsyncLock, InvalidRequestError, Lock, LockHolder
+from kvorum_client.recipes.checks import must_be_async
+from kvorum_client.toolkit import SEMAPHORE, Bridge, new_lock
 
 if TYPE_CHECKING:
     from kvorum_client.database import AsyncDatabase, Database
-    from kvorum_client.database.given import Seconds
-    from kvorum_client.subspace import Key
+    from kvorum_client.toolkit import Key, Seconds
 
 PERMITS_MAX: Final = 1000
 """Whoever asks for a permit reads as many places."""
@@ -43,18 +41,17 @@ class AsyncSemaphore:
         if not 1 <= permits <= PERMITS_MAX:
             msg = f"permits is {permits}; it must be 1 to {PERMITS_MAX:,}"
             raise InvalidRequestError(msg)
-        self._client = must_be_async(db).client
-        self._name = db.space / name
-        self._kind = SEMAPHORE._replace(permits=permits)
-        self._ttl = ttl_of(ttl, LEASE_TTL)
+        self._new_lock = partial(new_lock, must_be_async(db), name, SEMAPHORE, ttl=ttl, permits=permits)
+        self._spare = self._new_lock()
+        """Never taken. Making it refuses a bad name or ttl here."""
 
     def permit(self, *, timeout: Seconds | None = None) -> AsyncLock:
         """One permit: it is taken, fenced and given back as a lock is; ``timeout`` is as for `AsyncDatabase.lock`."""
-        return AsyncLock(self._client, self._name, self._ttl, timeout_of(timeout), self._kind)
+        return self._new_lock(timeout=timeout)
 
     async def holders(self) -> list[LockHolder]:
         """Who has a permit now, the oldest first."""
-        return await self.permit()._holders()  # noqa: SLF001 - of this package
+        return await self._spare.holders()
 
 
 class Semaphore:
@@ -66,7 +63,7 @@ class Semaphore:
 
     def permit(self, *, timeout: Seconds | None = None) -> Lock:
         """One permit: it is taken, fenced and given back as a lock is; ``timeout`` is as for `Database.lock`."""
-        return Lock(self._logic.permit(timeout=timeout), self._bridge.thread)
+        return self._bridge.lock(self._logic.permit(timeout=timeout))
 
     def holders(self) -> list[LockHolder]:
         """Who has a permit now, the oldest first."""

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
-from kvorum_client.errors import KvorumError, QuotaExceededError
-from kvorum_client.inline import here
-from kvorum_client.interrupts import is_interrupt
+from kvorum_client.database import KvorumError, QuotaExceededError
+from kvorum_client.toolkit import current_task, is_interrupt
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
+
+PAUSE_S: Final = 0.1
+"""Before a call that has failed is made again."""
 
 
 def outlasted(problem: KvorumError) -> bool:
@@ -21,7 +23,7 @@ def outlasted(problem: KvorumError) -> bool:
 
 def watch_task() -> Callable[[], bool]:
     """Gives a test of whether the running task was cancelled or dropped since; a CancelledError may be another's."""
-    if here.host is not None or (task := asyncio.current_task()) is None:
+    if (task := current_task()) is None:
         return lambda: False
     before = task.cancelling()
     return lambda: task.cancelling() > before or asyncio.current_task(task.get_loop()) is not task

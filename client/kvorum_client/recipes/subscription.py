@@ -13,10 +13,9 @@ import inspect
 import logging
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client.database.changes import Change
-from kvorum_client.database.given import LEASE_TTL, ttl_of
-from kvorum_client.database.leases import SUBSCRIPTION, AsyncLock
-from kvorum_client.errors import (
+from kvorum_client.database import (
+    AsyncLock,
+    Change,
     ConflictError,
     FutureVersionError,
     HistoryGoneError,
@@ -27,16 +26,16 @@ from kvorum_client.errors import (
     TransactionTooOldError,
     UnavailableError,
 )
-from kvorum_client.recipes.bridge import Bridge, monotonic, must_be_async, on_loop
+from kvorum_client.recipes.checks import must_be_async
 from kvorum_client.recipes.stop import Stop, outlasted, watch_task
+from kvorum_client.toolkit import LEASE_TTL, SUBSCRIPTION, Bridge, monotonic, new_lock, on_loop, ttl_of
 from kvorum_client.tuples import pack, unpack
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
     from kvorum_client.database import AsyncChanges, AsyncDatabase, AsyncTransaction, Database, Transaction
-    from kvorum_client.database.given import Seconds
-    from kvorum_client.subspace import Key
+    from kvorum_client.toolkit import Key, Seconds
 
     _Handler = Callable[[AsyncTransaction, Change], Awaitable[object]]
     _Position = tuple[int | None, int]
@@ -117,7 +116,7 @@ class AsyncSubscription:
         while not self._stop.is_set:
             # A handler that keeps the interpreter lock keeps the lease from being renewed, and would do so each time.
             ttl = max(self._ttl, 3 * self._handled_s)
-            lock = AsyncLock(self._db.client, self._db.space / self._name, ttl, None, SUBSCRIPTION)
+            lock = new_lock(self._db, self._name, SUBSCRIPTION, ttl=ttl)
             try:
                 await on_loop(self._stop.wait(None, lock.acquire))
                 if lock.token:

@@ -12,22 +12,24 @@ from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client.database import leases
-from kvorum_client.database.renewal import PAUSE_S, KeptLease, the_loop
-from kvorum_client.errors import ConflictError, HistoryGoneError, KvorumError, LeaseNotFoundError, ReadTimeoutError
+from kvorum_client import WatchRange
+from kvorum_client.database import (
+    ConflictError,
+    HistoryGoneError,
+    KeptLease,
+    KvorumError,
+    LeaseNotFoundError,
+    ReadTimeoutError,
+)
 from kvorum_client.recipes import jobs
-from kvorum_client.recipes.bridge import monotonic, on_loop, sleep
-from kvorum_client.recipes.stop import outlasted
-from kvorum_client.results import WatchRange
+from kvorum_client.recipes.stop import PAUSE_S, outlasted
+from kvorum_client.toolkit import holder_name, monotonic, on_loop, sleep, the_loop
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from kvorum_client.client import KvorumClient
+    from kvorum_client import KvorumClient, Transaction, Watch, WatchEvent
     from kvorum_client.recipes.stop import Stop
-    from kvorum_client.results import WatchEvent
-    from kvorum_client.transaction import Transaction
-    from kvorum_client.watch import Watch
 
 BATCH_MAX: Final = 32
 """Jobs that one commit claims, for a handler that is quick."""
@@ -121,7 +123,7 @@ class Taker:
 
     def _has_reached_a_node(self, problem: KvorumError) -> bool:
         """If none has ever answered or taken a request, the URL is more likely wrong than the cluster down."""
-        has_answered = self._client._caller.nodes.cluster_version is not None  # noqa: SLF001 - of this package
+        has_answered = self._client.cluster_version is not None
         return has_answered or not problem.outcome_known or isinstance(problem, ReadTimeoutError)
 
     async def _next(self) -> jobs.Job | None:
@@ -186,7 +188,7 @@ class Taker:
         if self._lease is None:
             msg = "the worker has given its lease up"
             raise LeaseNotFoundError(msg)
-        self._jobs.sign(tr, self._name, self._lease.id, leases.holder_name())
+        self._jobs.sign(tr, self._name, self._lease.id, holder_name())
 
     async def _show_up(self, tr: Transaction) -> None:
         """Count among the workers before its first job."""

@@ -8,13 +8,11 @@ import traceback
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeAlias
 
-from kvorum_client.database.renewal import PAUSE_S
-from kvorum_client.errors import KvorumError
-from kvorum_client.interrupts import is_interrupt
-from kvorum_client.recipes.bridge import monotonic, on_loop
+from kvorum_client.database import KvorumError
 from kvorum_client.recipes.jobs import BLOCKED, LAPSED, JobLostError
-from kvorum_client.recipes.stop import outlasted, watch_task
+from kvorum_client.recipes.stop import PAUSE_S, outlasted, watch_task
 from kvorum_client.recipes.taker import log
+from kvorum_client.toolkit import is_interrupt, monotonic, on_loop
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -85,14 +83,14 @@ class Worker:
 
     async def _attempt(self, handler: Handler, job: Job, claim: Claim, tr: AsyncTransaction) -> None:
         self._in_handler = False
-        tr.client._wait_out = partial(self._wait_out, job, claim)  # noqa: SLF001 - of this package
+        tr.client.on_failure = partial(self._wait_out, job, claim)
         if claim.transaction is not None:  # it is begun again, perhaps because the job was lost
             await self._jobs.find(tr.client, claim)
         claim.transaction, self._in_handler = tr.client, True
         try:
             await handler(tr, job)
         finally:
-            if claim.given_up and tr.client._operations:  # noqa: SLF001 - of this package
+            if claim.given_up and tr.client.has_writes:
                 text = "queue %r: job %s has failed without its handler's writes; to keep them, give tr to fail"
                 log.warning(text, self._name, job.id)
         self._in_handler = False

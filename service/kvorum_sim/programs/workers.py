@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final
 from unittest.mock import patch
 
 from kvorum_client import KvorumError
-from kvorum_client.recipes import jobs
+from kvorum_client.recipes import jobs, taker
 from kvorum_client.recipes.queue import AsyncQueue
 from kvorum_client.recipes.schedule import AsyncSchedule
 from kvorum_sim.programs.databases import CODEC, NEVER, SPACE, TIMEOUT_S, open_database, versions
@@ -72,6 +72,7 @@ class Workers:
     async def run(self) -> None:
         """Run all programs until `finish`."""
         with (
+            patch.object(taker, "holder_name", lambda: "a simulated program"),
             patch.object(jobs, "wall", lambda: EPOCH + self._world.now()),
             patch.object(jobs, "new_id", lambda: f"{next(self._ids):08}"),
         ):

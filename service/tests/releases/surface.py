@@ -31,6 +31,7 @@ from kvorum.config.settings import Section, Settings
 
 MODULES = """
     kvorum_client kvorum_client.database kvorum_client.subspace kvorum_client.telemetry kvorum_client.tuples
+    kvorum_client.toolkit
     kvorum_client.database.blocking:Lock,Lease kvorum_client.database.leases:AsyncLock,AsyncLease
     kvorum_idl:IDL_PATH,load kvorum kvorum.cli.local_cluster kvorum.cli.pytest_plugin kvorum.testing
 """

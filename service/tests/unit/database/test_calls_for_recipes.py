@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import math
 
 import pytest
 
 import kvorum
-from tests.unit.database.test_lock_faults import simulated
+from kvorum.core.cluster_version import NEWEST
+from kvorum_client import toolkit
+from tests.unit.database.simulation import simulated
 
 
 async def write(client, value):
@@ -73,3 +76,34 @@ async def test_kept_lease_lasts_until_it_is_stopped_or_given_up(site):
     assert (stopped.ended, [lease.lease_id for lease in await client.list_leases()]) == (True, [stopped.id])
     await asyncio.sleep(4)
     assert await client.list_leases() == []
+
+
+@simulated
+async def test_transaction_tells_times_left_and_counts_without_a_conflict(site):
+    """Times are those of now, over several requests; own writes don't count in them."""
+    client = site.connect("a").client
+    assert client.cluster_version is None
+    await client.set("stays", "1")
+    tr = client.transaction()
+    assert (await tr.snapshot.count(), tr.has_writes) == (1, False)
+    await client.set("ends", "1", ttl_s=600)
+    tr.set("own", "1")
+    assert await tr.ttl_many(["own"] * 1000 + ["stays", "ends"]) == [None] * 1000 + [
+        math.inf,
+        pytest.approx(600, abs=2),
+    ]
+    assert (await tr.snapshot.count(), tr.has_writes) == (2, True)
+    await tr.commit()
+    assert tr.cluster_version == client.cluster_version == NEWEST
+
+
+@simulated
+async def test_key_ends_with_the_lease_of_a_lock(site):
+    """A semaphore's permit names all holders."""
+    db = site.connect("a")
+    lock = toolkit.new_lock(db, "job", toolkit.SEMAPHORE, ttl=10, permits=2)
+    assert lock.lease_id is None
+    async with lock, kvorum.AsyncSemaphore(db, "job", 2).permit() as other:
+        await db.client.set("k", "1", lease=lock.lease_id)
+        assert [holder.token for holder in await lock.holders()] == [lock.token, other.token]
+    assert not await db.client.exists("k")

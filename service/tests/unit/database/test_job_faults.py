@@ -12,9 +12,8 @@ import pytest
 
 import kvorum
 from kvorum_client.recipes import jobs
-from kvorum_client.recipes.bridge import Bridge
-from tests.unit.database.test_job_queue import Clock, count, drain, fill, queue_of
-from tests.unit.database.test_lock_faults import simulated
+from tests.unit.database.queues import Clock, count, drain, fill, queue_of
+from tests.unit.database.simulation import simulated
 
 HOME = jobs.QUEUES, "orders"
 
@@ -36,7 +35,7 @@ def queue(request, monkeypatch):
     """Beside gevent and on Windows, all but the handler runs on the loop."""
     with kvorum.connect("memory:") as db, kvorum.Queue(db, "orders", attempts=2, backoff=0) as made:
         if request.param == "on the loop":
-            monkeypatch.setattr(Bridge(db).thread, "selector", None)
+            monkeypatch.setattr(db._thread, "selector", None)
         yield made
 
 

@@ -11,19 +11,8 @@ import pytest
 import kvorum
 from kvorum_client.recipes import jobs
 from kvorum_client.transaction import Transaction
-from tests.unit.database.test_lock_faults import simulated
-
-
-class Clock:
-    """The programs' wall clock."""
-
-    ahead = 1_800_000_000.0
-
-    def __call__(self):
-        return asyncio.get_running_loop().time() + self.ahead
-
-    def set(self, text):
-        self.ahead += datetime.fromisoformat(text).timestamp() - self()
+from tests.unit.database.queues import Clock, count, drain, fill, queue_of
+from tests.unit.database.simulation import simulated
 
 
 @pytest.fixture(autouse=True)
@@ -48,32 +37,6 @@ def commits(monkeypatch):
 
     monkeypatch.setattr(Transaction, "commit", counted)
     return seen
-
-
-def queue_of(site, program, **options):
-    return kvorum.AsyncQueue(site.connect(program), "orders", **options)
-
-
-async def fill(queue, values):
-    async def put(tr):
-        for value in values:
-            await queue.put(value, tr=tr)
-
-    await queue.db.run(put)
-
-
-async def drain(queue):
-    taken = []
-
-    async def note(tr, job):
-        taken.append(job)
-
-    await queue.work(note, idle=0)
-    return taken
-
-
-async def count(tr, job):
-    tr.add(("effect", job.value))
 
 
 @simulated

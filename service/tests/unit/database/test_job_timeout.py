@@ -10,8 +10,8 @@ import pytest
 import kvorum
 from kvorum_client.recipes import jobs
 from kvorum_client.transaction import Transaction
-from tests.unit.database.test_job_queue import Clock, count, drain, fill, queue_of
-from tests.unit.database.test_lock_faults import simulated
+from tests.unit.database.queues import Clock, count, drain, fill, queue_of
+from tests.unit.database.simulation import simulated
 
 
 @pytest.fixture

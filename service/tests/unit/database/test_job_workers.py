@@ -9,8 +9,8 @@ import pytest
 
 import kvorum
 from kvorum_client.recipes import jobs
-from tests.unit.database.test_job_queue import count, queue_of
-from tests.unit.database.test_lock_faults import simulated
+from tests.unit.database.queues import count, queue_of
+from tests.unit.database.simulation import simulated
 
 
 @pytest.fixture

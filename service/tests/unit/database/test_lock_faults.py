@@ -4,92 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import functools
 import gc
-import inspect
-import random
 
 import pytest
 
 import kvorum
-from kvorum.core.cluster_version import NEWEST
-from kvorum_client import KvorumClient
-from kvorum_client.database.codecs import codec_named
-from kvorum_sim.world import World
-
-
-class Site:
-    """A cluster, and programs that use it."""
-
-    def __init__(self):
-        self.world = World(1, edge=True)
-        self.inside = []
-        """Names of the programs that are in their block."""
-        self.entered = []
-
-    async def start(self):
-        for node in self.world.node_ids:
-            self.world.start(node)
-        await self.until(lambda: (leader := self.world.leader()) and leader.executor.cluster_version == NEWEST)
-
-    def stop(self):
-        for node in self.world.node_ids:
-            self.world.crash(node)
-
-    async def until(self, condition, within_s=10):
-        await self.world.until(condition, within_s=within_s, what=inspect.getsource(condition))
-
-    def connect(self, name):
-        chance = random.Random(name)
-        client = KvorumClient(
-            [f"node-{node}:9090" for node in self.world.node_ids],
-            connector=functools.partial(self.world.clients.sockets.connect, name),
-            random=chance,
-            new_client_id=lambda: chance.randbytes(16),
-        )
-        return kvorum.AsyncDatabase(client, kvorum.Subspace(), codec_named("json"))
-
-    def cut(self, name, how="cut"):
-        for node in self.world.node_ids:
-            getattr(self.world.clients.sockets, how)(name, node)
-            getattr(self.world.clients.sockets, how)(node, name)
-
-    async def ask(self, name, **options):
-        """Start a program that holds the lock until its task is cancelled."""
-
-        async def hold():
-            async with self.connect(name).lock("job", **options):
-                self.entered.append(name)
-                self.inside.append(name)
-                try:
-                    assert self.inside == [name]
-                    await asyncio.Event().wait()
-                finally:
-                    self.inside.remove(name)
-
-        task = asyncio.create_task(hold())
-        await asyncio.sleep(0.8)
-        return task
-
-    async def queue(self):
-        async with self.connect(f"operator at {self.world.now()}") as db:
-            return await db.client.get_range(family="kvorum.locks")
-
-
-def simulated(story):
-    """Run an async test on a site of its own."""
-
-    def test(**parameters):
-        async def played():
-            await site.start()
-            await story(site, **parameters)
-
-        site = Site()
-        site.world.run(played())
-
-    test.__doc__ = story.__doc__
-    test.__signature__ = inspect.Signature([*inspect.signature(story).parameters.values()][1:])
-    return test
+from tests.unit.database.simulation import simulated
 
 
 async def awaited(tr, lock):
@@ -272,3 +192,23 @@ async def test_acquire_tells_an_outage_from_a_lock_that_is_taken(site):
     assert not lock.lost
     await lock.release()
     assert not await site.queue()
+
+
+@simulated
+async def test_acquired_lock_that_is_lost_says_so_and_cancels_nobody(site):
+    """It fences until then, and can be taken again afterwards; a cancelled waiter leaves the queue."""
+    db = site.connect("A")
+    lock = db.lock("job", ttl=1)
+    await lock.acquire()
+    await db.run(lock.confirm)
+    (lease,) = await db.client.list_leases()
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(db.lock("job").acquire(), 0.1)
+    await db.client.revoke_lease(lease.lease_id)
+    await site.until(lambda: lock.lost)
+    with pytest.raises(kvorum.LeaseLostError):
+        await db.run(lock.confirm)
+    with pytest.raises(kvorum.LeaseLostError):
+        await lock.release()
+    assert await lock.acquire(timeout=5)
+    await lock.release()

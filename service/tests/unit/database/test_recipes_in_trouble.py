@@ -8,7 +8,7 @@ import pytest
 
 import kvorum
 from kvorum_client.recipes import jobs, schedule
-from tests.unit.database.test_lock_faults import simulated
+from tests.unit.database.simulation import simulated
 
 
 @pytest.fixture(autouse=True)

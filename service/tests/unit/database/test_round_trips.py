@@ -12,7 +12,7 @@ import pytest
 import kvorum
 from kvorum_client import KvorumClient, Observer
 from kvorum_client.database.codecs import codec_named
-from tests.unit.database.test_lock_faults import simulated
+from tests.unit.database.simulation import simulated
 
 
 class Counter(Observer):

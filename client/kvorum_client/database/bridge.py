@@ -1,9 +1,4 @@
-"""
-Runs the async logic of a recipe for a caller without asyncio.
-
-That logic may await the calls of `AsyncDatabase` and `AsyncTransaction`, `sleep`, and a `Bridge.handler`. Whatever else
-needs an event loop (watches, leases, locks, timeouts, tasks) stands in a coroutine that it awaits through `on_loop`.
-"""
+"""Runs the coroutines of a recipe for a caller without asyncio; `toolkit` says what they may await."""
 
 from __future__ import annotations
 
@@ -12,19 +7,17 @@ import inspect
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, TypeAlias, TypeVar, cast
 
-from kvorum_client.database.aio import AsyncDatabase
 from kvorum_client.database.aio_transaction import AsyncTransaction
 from kvorum_client.database.blocking import Database
+from kvorum_client.database.blocking_leases import Lock
 from kvorum_client.database.blocking_transaction import OneAtATime, Transaction
-from kvorum_client.database.renewal import the_loop
-from kvorum_client.inline import here, on_loop
+from kvorum_client.inline import here
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine
+    from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 
+    from kvorum_client.database.leases import AsyncLock
     from kvorum_client.database.loop_thread import LoopThread
-
-__all__ = ["Bridge", "monotonic", "must_be", "must_be_async", "on_loop", "sleep"]
 
 T = TypeVar("T")
 
@@ -34,56 +27,54 @@ _Errand: TypeAlias = "tuple[Callable[[], Any], asyncio.Future[tuple[Any, BaseExc
 _errands: ContextVar[asyncio.Queue[_Errand | None]] = ContextVar("errands")
 
 
-async def sleep(seconds: float) -> None:
-    """Do `asyncio.sleep`, on either face."""
-    await on_loop(asyncio.sleep(seconds))
-
-
-def monotonic() -> float:
-    """The time of the event loop, on either face."""
-    return the_loop().time()
-
-
-def must_be(given: object, kind: type, rule: str) -> None:
-    """Refuse an argument of another type."""
-    if not isinstance(given, kind):
-        msg = f"{rule}, not {type(given).__name__}"
-        raise TypeError(msg)
-
-
-def must_be_async(db: object) -> AsyncDatabase:
-    """The database of an async recipe."""
-    if not isinstance(db, AsyncDatabase):
-        msg = f"this needs what connect_async gives, not {type(db).__name__}; with connect, take the name without Async"
-        raise TypeError(msg)
-    return db
-
-
 class Bridge:
     """What the blocking face of a recipe has of its database. It goes on working in a forked child."""
 
     def __init__(self, db: Database) -> None:
-        must_be(db, Database, "this needs what connect gives (with connect_async, take the Async class)")
+        given: object = db
+        if not isinstance(given, Database):
+            msg = f"this needs what connect gives (with connect_async, take the Async class), not {type(db).__name__}"
+            raise TypeError(msg)
         self._blocking = db
         self.db = db.db
         """For the logic."""
 
     @property
-    def thread(self) -> LoopThread:
+    def _thread(self) -> LoopThread:
         """The loop of this process."""
         return self._blocking._thread  # noqa: SLF001 - of this package
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
         """Run logic that calls no handler: in this thread, where that is possible."""
-        return self.thread.run(work)
+        return self._thread.run(work)
 
     def call(self, work: Coroutine[Any, Any, T]) -> T:
         """Run all of it on the loop; an interrupt cancels it."""
-        return self.thread.call(work)
+        return self._thread.call(work)
+
+    async def arun(self, work: Coroutine[Any, Any, T]) -> T:
+        """Like `call`, for a caller on any event loop."""
+        return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, self._thread.loop))
+
+    def iterate(self, items: AsyncIterator[T]) -> Iterator[T]:
+        """Go through an async iterator on the loop; it stays with this process."""
+        thread = self._thread
+
+        async def following() -> list[T]:
+            async for item in items:
+                return [item]
+            return []
+
+        while found := thread.call(following()):
+            yield found[0]
+
+    def lock(self, lock: AsyncLock) -> Lock:
+        """The same lock for code without asyncio."""
+        return Lock(lock, self._thread)
 
     def drive(self, work: Coroutine[Any, Any, T]) -> T:
         """Like `run`, for logic that awaits a `handler`; it must not do that inside of `on_loop`."""
-        thread = self.thread
+        thread = self._thread
         if thread.selector is not None:
             return thread.run(work)
         task, errands = thread.call(_begin(work))  # beside gevent, and on Windows
@@ -108,7 +99,7 @@ class Bridge:
 
         def blocking(*arguments: Any) -> T:
             result = function(
-                *(Transaction(a, OneAtATime(self.thread)) if isinstance(a, AsyncTransaction) else a for a in arguments)
+                *(Transaction(a, OneAtATime(self._thread)) if isinstance(a, AsyncTransaction) else a for a in arguments)
             )
             if inspect.iscoroutine(result) or inspect.isgenerator(result):
                 result.close()

@@ -1,0 +1,104 @@
+"""
+What recipes and back ends need beside a database, those of kvorum and your own.
+
+Write a recipe once, as coroutines on an `AsyncDatabase`; a `Bridge` runs them for callers without asyncio. They may
+await the calls of a database and its transactions, `sleep`, and a `Bridge.handler`. Whatever else needs an event loop
+(watches, leases, locks, timeouts, tasks) stands in a coroutine that they await through `on_loop`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Any, TypeVar, cast
+
+from kvorum_client.database.bridge import Bridge
+from kvorum_client.database.codecs import decode_value, encode_value
+from kvorum_client.database.given import KEY_TTL, LEASE_TTL, Seconds, seconds_of, timeout_of, ttl_of
+from kvorum_client.database.leases import ELECTION, LOCKS, SEMAPHORE, SUBSCRIPTION, AsyncLock, Kind, holder_name
+from kvorum_client.database.renewal import the_loop
+from kvorum_client.database.url import parse
+from kvorum_client.inline import here, next_of, on_loop
+from kvorum_client.interrupts import is_interrupt
+from kvorum_client.subspace import Key
+
+if TYPE_CHECKING:
+    from collections.abc import Coroutine
+
+    from kvorum_client.database import AsyncDatabase, AsyncTransaction
+
+__all__ = [
+    "ELECTION",
+    "KEY_TTL",
+    "LEASE_TTL",
+    "LOCKS",
+    "SEMAPHORE",
+    "SUBSCRIPTION",
+    "Bridge",
+    "Key",
+    "Seconds",
+    "check_url",
+    "current_task",
+    "decode_value",
+    "encode_value",
+    "holder_name",
+    "is_interrupt",
+    "monotonic",
+    "must_be_awaited",
+    "new_lock",
+    "next_of",
+    "on_loop",
+    "seconds_of",
+    "sleep",
+    "the_loop",
+    "timeout_of",
+    "ttl_of",
+]
+
+T = TypeVar("T")
+
+
+async def sleep(seconds: float) -> None:
+    """Do `asyncio.sleep`, for an async or a blocking caller."""
+    await on_loop(asyncio.sleep(seconds))
+
+
+def monotonic() -> float:
+    """The time of the event loop, for an async or a blocking caller."""
+    return the_loop().time()
+
+
+def current_task() -> asyncio.Task[Any] | None:
+    """The task that runs this coroutine; None in the thread of a blocking caller."""
+    return asyncio.current_task() if here.host is None else None
+
+
+def check_url(url: str | None) -> None:
+    """Raise the ValueError that `connect` would raise for a malformed URL, and open nothing."""
+    parse(url)
+
+
+def must_be_awaited(tr: AsyncTransaction, name: str, write: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
+    """Return a coroutine that writes; `AsyncDatabase.run` refuses to commit without it, and calls it ``name``."""
+    cast("Any", write).__name__ = name
+    tr._writes.append(write)  # noqa: SLF001 - of this package
+    return write
+
+
+def new_lock(
+    db: AsyncDatabase,
+    name: Key,
+    kind: Kind,
+    *,
+    ttl: Seconds,
+    timeout: Seconds | None = None,
+    permits: int = 1,
+    value: bytes | None = None,
+) -> AsyncLock:
+    """
+    Like `AsyncDatabase.lock`, for up to ``permits`` holders at a time.
+
+    ``kind`` is `SEMAPHORE`, `ELECTION` or `SUBSCRIPTION`; each has names of its own. Holders and waiters are keys of
+    ``kind.queue(db.space / name)`` in the family `LOCKS`, with ``value`` or else `holder_name` as JSON.
+    """
+    kind = kind._replace(permits=permits)
+    return AsyncLock(db.client, db.space / name, ttl_of(ttl, LEASE_TTL), timeout_of(timeout), kind, value)
