@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import re
 import subprocess
 import sys
 from typing import Any
@@ -10,25 +11,41 @@ from typing import Any
 import pytest
 
 import kvorum
-from kvorum_client.database import AsyncDatabase, AsyncTransaction, Database, Transaction, transactional
+from kvorum_client.database import Transaction, transactional
 from kvorum_client.database.codecs import codec_named
 from kvorum_client.database.url import Address, parse
 
+PAIRS = sorted(name.removeprefix("Async") for name in kvorum.__all__ if name.startswith("Async"))
+OF_ONE_FACE = {"db", "transaction", "changes", "client", "space", "codec", "beyond", "check_numbers", "name_conflict"}
+"""A blocking object's async twin, and what is reached through that."""
 
-def members(face: type) -> dict[str, list[str]]:
-    """Public names, and those of their parameters."""
-    return {
-        name: [*inspect.signature(member).parameters] if callable(member) else []
+
+def members(face: type) -> dict[str, Any]:
+    """Public names, with the name, kind and default of each parameter. Programs construct only recipes."""
+    special = {"__truediv__", "__init__"} if "recipes" in face.__module__ else {"__truediv__"}
+    found = {
+        name: [(each.name, each.kind, each.default) for each in inspect.signature(member).parameters.values()]
+        if callable(member)
+        else "attribute"
         for name, member in inspect.getmembers(face)
-        if name == "__truediv__" or not name.startswith("_")
-        if name not in {"check_numbers", "name_conflict"}  # called by `run`, on both faces
+        if name in special or not name.startswith("_")
     }
+    assigned = dict.fromkeys(re.findall(r"self\.([a-z]\w*) = ", inspect.getsource(face)), "attribute")
+    return {name: member for name, member in (assigned | found).items() if name not in OF_ONE_FACE}
 
 
-@pytest.mark.parametrize(("ordinary", "asynchronous"), [(Database, AsyncDatabase), (Transaction, AsyncTransaction)])
-def test_both_faces_have_the_same_members(ordinary: type, asynchronous: type) -> None:
+@pytest.mark.parametrize("name", PAIRS)
+def test_both_faces_have_the_same_members(name: str) -> None:
     """Whoever knows one knows the other."""
-    assert members(ordinary) == members(asynchronous)
+    blocking = members(getattr(kvorum, name))
+    if name in {"Lease", "Lock"}:
+        del blocking[name.lower()]  # its twin
+    assert blocking == members(getattr(kvorum, f"Async{name}"))
+
+
+def test_both_faces_connect_alike() -> None:
+    """With the same defaults."""
+    assert inspect.signature(kvorum.connect).parameters == inspect.signature(kvorum.connect_async).parameters
 
 
 def test_kvorum_is_the_way_in() -> None:

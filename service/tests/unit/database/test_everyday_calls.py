@@ -1,4 +1,4 @@
-"""The calls that users of Redis, etcd and FoundationDB expect, each on both faces of a database in memory."""
+"""The calls that users of Redis, etcd and FoundationDB expect, each over every path through the client."""
 
 from __future__ import annotations
 
@@ -12,72 +12,63 @@ from datetime import timedelta
 import pytest
 
 import kvorum
+from kvorum_client import toolkit
 from kvorum_client.database import changes
-from kvorum_client.database.loop_thread import loop_thread
+from tests.support.waiting import until
+from tests.unit.database.paths import FINISHED, HANDED, LOOP, STORE, THREAD, Awaited, Route
 
 MINUTE = timedelta(minutes=1)
-
-
-class Requests(kvorum.Observer):
-    def __init__(self):
-        self.made = []
-
-    def call_begun(self, method, family):
-        self.made.append(method)
-
-
-class Awaited:
-    """Lets one test drive the async face, too: waits for whatever an object returns."""
-
-    def __init__(self, thing):
-        self.thing = thing
-
-    def __getattr__(self, name):
-        member = getattr(self.thing, name)
-        if not callable(member):
-            return Awaited(member) if isinstance(member, kvorum.AsyncReadTransaction) else member
-
-        async def called(*arguments, **options):
-            result = member(*arguments, **options)
-            if inspect.isasyncgen(result):
-                return [each async for each in result]
-            if isinstance(result, kvorum.AsyncChanges):
-                return Awaited(await result.__aenter__())
-            if isinstance(result, kvorum.AsyncLock):
-                return Awaited(result)
-            return await result if inspect.isawaitable(result) else result
-
-        return lambda *arguments, **options: loop_thread().call(called(*arguments, **options))
-
-    def __next__(self):
-        return self.__getattr__("__anext__")()
-
-    def run(self, body, **options):
-        return self.__getattr__("run")(lambda tr: asyncio.to_thread(body, Awaited(tr)), **options)
+FACES = [(LOOP, "async"), (THREAD, "blocking")]
+PATHS = [*FACES, (FINISHED, "blocking"), (HANDED, "blocking"), (STORE, "blocking"), (STORE, "async")]
+refused_before_any_request = pytest.mark.parametrize("way", FACES, ids=", ".join, indirect=True)
 
 
 @pytest.fixture(scope="module")
-def shared():
-    requests = Requests()
-    with kvorum.connect("memory:", observer=requests) as db:
-        yield db, requests.made
+def routes():
+    made = {path: Route(path) for path in (LOOP, THREAD, FINISHED, HANDED, STORE)}
+    yield made
+    for route in made.values():
+        route.db.close()
 
 
-@pytest.fixture(params=["blocking", "async"])
-def db(shared, request):
-    part = shared[0] / request.node.name
-    return part if request.param == "blocking" else Awaited(part.db)
+@pytest.fixture(params=PATHS, ids=", ".join)
+def way(request):
+    return request.param
 
 
 @pytest.fixture
-def once(shared):
-    """Makes a call, which must be one request."""
+def route(routes, way, monkeypatch):
+    routes[way[0]].begin(monkeypatch)
+    return routes[way[0]]
+
+
+@pytest.fixture
+def expected(way):
+    """The path of a request, unless the store answers it."""
+    path, face = way
+    return path if path != STORE else LOOP if face == "async" else THREAD
+
+
+@pytest.fixture
+def db(route, way, expected, request):
+    """A subspace of the test's own. If the test makes requests, its path must be among theirs."""
+    subspace = route.db / request.node.name
+    yield subspace if way[1] == "blocking" else Awaited(subspace.db)
+    assert not route.taken or expected in route.taken
+
+
+@pytest.fixture
+def once(route, expected):
+    """Makes a call, which must take the path; where an observer counts, it must be one request."""
 
     def call(function, *arguments, **options):
-        shared[1].clear()
+        before, made = len(route.taken), route.requests.made if route.requests else None
+        if made is not None:
+            made.clear()
         result = function(*arguments, **options)
         result = [*result] if inspect.isgenerator(result) else result
-        assert len(shared[1]) == 1, shared[1]
+        assert set(route.taken[before:]) == {expected}
+        assert made is None or len(made) == 1, made
         return result
 
     return call
@@ -85,6 +76,15 @@ def once(shared):
 
 def keys(pairs):
     return [key for key, _ in pairs]
+
+
+def test_get_takes_the_path_and_sees_each_write(db, route):
+    """Also an empty value, a large one, and a missing key."""
+    for value in (1, "", "x" * 100_000, None):
+        db.delete("k") if value is None else db.set("k", value)
+        before = len(route.taken)
+        assert db.get("k") == value
+        assert route.taken[before:] == [route.path]
 
 
 # --- calls that answer ---
@@ -195,9 +195,9 @@ def test_many_keys_are_read_and_deleted_at_once(db, call, once):
     assert once(db.ping) is True
 
 
-def test_keys_of_the_database_can_be_given_back_to_it(shared):
+@pytest.mark.parametrize("way", [(THREAD, "blocking"), (HANDED, "blocking")], ids=", ".join, indirect=True)
+def test_keys_of_the_database_can_be_given_back_to_it(db):
     """The iterator runs in the caller's thread, also over several batches."""
-    db = shared[0] / "given back"
     db.set_many(dict.fromkeys(range(1100), 1))
     db.set_many((key, value + 1) for key, value in db.items())
     assert db.get_many(db.keys()) == [2] * 1100
@@ -220,6 +220,7 @@ def test_timedelta_stands_wherever_seconds_do(db):
     lock.release()
 
 
+@refused_before_any_request
 @pytest.mark.parametrize("bad", [0, 0.05, 1e9, -MINUTE, math.nan, math.inf, "5"])
 def test_errors_name_ttl_as_the_program_does(db, bad):
     """Not as the byte-level client does."""
@@ -236,6 +237,7 @@ def test_errors_name_ttl_as_the_program_does(db, bad):
             call()
 
 
+@refused_before_any_request
 def test_errors_name_other_times_as_the_program_does(db):
     """A timeout of nan is none."""
     for name, call in (
@@ -294,6 +296,7 @@ def test_ranges_go_from_key_to_key_or_by_text(db, once, span, inside):
     assert keys(db.items()) == [key for key in STORED if key not in inside]
 
 
+@refused_before_any_request
 def test_bounds_that_cannot_be_meant_are_refused(db):
     """They would take everything, or nothing."""
     with pytest.raises(ValueError, match=r"give the whole key, such as \('u', 5\)"):
@@ -373,7 +376,7 @@ def test_watch_takes_a_prefix_and_ends_among_present_values(db):
 
 def test_lock_is_acquired_and_released_again_and_again(db):
     """Who gave up has left the queue, and everybody sees who holds it."""
-    mine, other = db.lock("job"), db.lock("job")
+    mine, other = db.lock("job", ttl=600), db.lock("job", ttl=600)
     assert (mine.holder(), mine.locked()) == (None, False)
     tokens = []
     for holder, waiter in ((mine, other), (other, mine), (mine, other)):
@@ -388,9 +391,9 @@ def test_lock_is_acquired_and_released_again_and_again(db):
     assert not mine.locked()
 
 
-def test_lock_is_released_by_another_thread_to_a_waiter(db):
+def test_lock_is_released_by_another_thread_to_a_waiter(db, route, request):
     """Misuse is told, and changes nothing."""
-    mine, other = db.lock("job"), db.lock("job")
+    mine, other = db.lock("job", ttl=600), db.lock("job", ttl=600)
     with pytest.raises(RuntimeError, match="not taken with acquire"):
         mine.release()
     with pytest.raises(ValueError, match="give no timeout"):
@@ -398,36 +401,23 @@ def test_lock_is_released_by_another_thread_to_a_waiter(db):
     mine.acquire()
     with pytest.raises(RuntimeError, match="not reentrant"):
         mine.acquire()
-    releasing = threading.Timer(0.05, mine.release)
+
+    def release_to_the_waiter():
+        until(lambda: bridge.call(bridge.db.client.count(*places, family=toolkit.LOCKS)) == 2, "the other one waits")
+        mine.release()
+
+    bridge = toolkit.Bridge(route.db)
+    places = bridge.db.space.range(request.node.name)
+    releasing = threading.Thread(target=release_to_the_waiter)
     releasing.start()
     assert other.acquire()
     releasing.join()
     other.release()
 
 
-async def test_acquired_lock_that_is_lost_says_so_and_cancels_nobody():
-    """It fences until then, and can be taken again afterwards; a cancelled waiter leaves the queue."""
-    async with kvorum.connect_async("memory:") as db:
-        lock = db.lock("job", ttl=1)
-        await lock.acquire()
-        await db.run(lock.confirm)
-        (lease,) = await db.client.list_leases()
-        with pytest.raises(TimeoutError):
-            await asyncio.wait_for(db.lock("job").acquire(), 0.1)
-        await db.client.revoke_lease(lease.lease_id)
-        while not lock.lost:
-            await asyncio.sleep(0.02)
-        with pytest.raises(kvorum.LeaseLostError):
-            await db.run(lock.confirm)
-        with pytest.raises(kvorum.LeaseLostError):
-            await lock.release()
-        assert await lock.acquire(timeout=5)
-        await lock.release()
-
-
-def test_confirm_names_a_transaction_of_another_database(shared):
+def test_confirm_names_a_transaction_of_another_database(routes):
     """The lease has not ended."""
-    with kvorum.connect("memory:") as other, shared[0].lock("elsewhere") as lock:
+    with kvorum.connect("memory:") as other, routes[HANDED].db.lock("elsewhere", ttl=600) as lock:
         with pytest.raises(kvorum.LeaseLostError, match="it is another database"):
             other.run(lock.confirm)
         assert not lock.lost

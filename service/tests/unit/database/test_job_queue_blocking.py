@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 import json
 import signal
 import threading
@@ -25,17 +24,6 @@ def run(*arguments, code=0):
     result = CliRunner().invoke(app, arguments)
     assert result.exit_code == code, result.output
     return result.output
-
-
-@pytest.mark.parametrize("name", ["Queue", "Schedule"])
-def test_both_faces_of_a_queue_have_the_same_calls(name):
-    """With the same parameters."""
-
-    def calls(kind):
-        found = inspect.getmembers(kind, inspect.isfunction)
-        return {n: [*inspect.signature(f).parameters] for n, f in found if n == "__init__" or n[0] != "_"}
-
-    assert calls(getattr(kvorum, name)) == calls(getattr(kvorum, f"Async{name}"))
 
 
 def test_threads_work_until_they_are_stopped(db):
