@@ -8,7 +8,7 @@ from kvorum.app import declared_access
 from kvorum.app.declared_access import DeclaredAccess
 from kvorum.config.settings import Access, Settings
 from kvorum.security.changes import Known
-from tests.unit.kubernetes.conftest import until
+from tests.support.waiting import eventually
 
 
 class View:
@@ -45,16 +45,16 @@ async def test_leader_with_the_former_file_revives_nobody_until_the_difference_l
         DeclaredAccess(Settings(access=Access(file=str(file))), view, lambda leads=view is views[0]: leads)
         for file, view in zip(files, views, strict=True)
     )
-    await until(lambda: all(view.looks > 2 for view in views))
+    await eventually(lambda: all(view.looks > 2 for view in views))
     (tmp_path / "new").write_text("[users.new]")
     (tmp_path / "new").replace(files[1])
-    await until(lambda: "new" in accounts)
+    await eventually(lambda: "new" in accounts)
     looks = views[0].looks
-    await until(lambda: views[0].looks > looks + 3)
+    await eventually(lambda: views[0].looks > looks + 3)
     assert list(accounts) == ["new"]
 
     monkeypatch.setattr(declared_access, "SETTLE_S", 0.0)
-    await until(lambda: follower.status()["problems"])
+    await eventually(lambda: follower.status()["problems"])
     assert list(accounts) == ["old"]
     assert "differs from what is in force" in follower.status()["problems"][0]
     await asyncio.gather(leader.stop(), follower.stop())
