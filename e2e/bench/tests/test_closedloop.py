@@ -20,7 +20,10 @@ if TYPE_CHECKING:
 SOURCE = Path(__file__).resolve().parents[1] / "closedloop.c"
 VALUE_BYTES = 64
 
-pytestmark = pytest.mark.skipif(shutil.which("cc") is None, reason="no C compiler here")
+pytestmark = [
+    pytest.mark.skipif(shutil.which("cc") is None, reason="no C compiler here"),
+    pytest.mark.xdist_group("closedloop"),  # compiled once
+]
 
 
 def _binary(number: int, value: bytes) -> bytes:
@@ -325,8 +328,9 @@ async def test_every_watcher_must_be_told_of_every_put(program: Path, server: di
         "--seconds",
         "0.5",
     ]
+    silence = "1" if "lost" in server else "100"  # a lost event is waited for that long
 
-    status, out, error = await _run(program, watched, *load, "--watchers", "3", "--silence", "1")
+    status, out, error = await _run(program, watched, *load, "--watchers", "3", "--silence", silence)
     await asyncio.gather(*watched.serving)
 
     assert (status == 0) is not said
