@@ -93,7 +93,7 @@ This says which it is:
   {{ $exec }} access show
 {{- if and .Values.closed (not $account) }}
 
-Let a program in by the ServiceAccount of its pods, here to the part "shop" of the database, with these values:
+Let a program in by the ServiceAccount of its pods, here to the subspace "shop", with these values:
 
   access:
     users:
