@@ -35,7 +35,12 @@ _GOLDEN_RATIO: Final = (5**0.5 - 1) / 2
 """The fractional parts of its multiples lie far apart from each other, however many there are."""
 
 STALL_RETRY_S: Final = 0.005
-"""How long a stalled engine is left alone before the same group is tried again."""
+STALL_RETRY_BYTES_PER_S: Final = 10 * 1024 * 1024
+"""
+How long a stalled engine is left alone before the same group is tried again, and longer by its size.
+
+Each attempt stages the whole group, and would take the processor from the compaction that everybody waits for.
+"""
 
 SPACE_RETRY_S: Final = 0.5
 """Pause between two attempts of a write or flush while the disk is full; the log keeps the same one."""
@@ -196,7 +201,7 @@ class Applier:
         try:
             outcomes = next(self._steps)
         except WriteStalledError:
-            self._try_later(STALL_RETRY_S)
+            self._try_later(max(STALL_RETRY_S, entry_bytes(entries) / STALL_RETRY_BYTES_PER_S))
             return
         except OutOfSpaceError:
             # Nothing is lost: what the store could not flush it keeps, and the log holds this group and all before it.

@@ -52,6 +52,9 @@ UNCOMMITTED_BYTES_ROOM: Final = UNCOMMITTED_BYTES_MAX // 4
 
 _SEQUENCE: Final = struct.Struct(">Q")
 _PREFIX_END: Final = HEADER_BYTES + 16
+_PACE_CREDIT_S: Final = 0.05
+"""Pauses add up to this before one is made: it lasts until a tick, which is too long for a small write."""
+
 _FORWARD_ITEMS_MAX: Final = 0xFFFF
 _EXPIRED_TEXT: Final = (
     "the write was proposed but not decided in time; it may still take effect: read the key before trying again"
@@ -165,6 +168,9 @@ class Proposals:
         self._rights_changed_at = float("-inf")
         self.over_quota = False
         """Whether this node, when it leads, refuses everything but deletes and locks."""
+        self.pause_s_per_byte = 0.0
+        """By how much this node, when it leads, spreads writes out while its store falls behind (`upkeep`)."""
+        self._paced_until = self.paced_s_total = 0.0
         self.forwarded_total = self.revived_total = 0
         self.committed_total = self.refused_total = self.timeouts_total = 0
 
@@ -241,7 +247,8 @@ class Proposals:
             return 0
         if machine.transferring_to is not None:
             return 0  # what waits goes to the next leader
-        if not self._timekeeper.is_current(self._clock()):
+        now = self._clock()
+        if not self._timekeeper.is_current(now) or now < self._paced_until - _PACE_CREDIT_S:
             return 0
         under_way = machine.last_index - self._standing.applied_index
         if self._grouping.holds_back(len(self._queue), under_way):
@@ -275,7 +282,11 @@ class Proposals:
                 outstanding[item.sequence] = item
         if payloads:
             self._queue_bytes -= total
-            if self._clock() > self._timekeeper.clock_due:
+            now, pause_s = self._clock(), total * self.pause_s_per_byte
+            if pause_s:
+                self._paced_until = max(now, self._paced_until) + pause_s
+                self.paced_s_total += pause_s
+            if now > self._timekeeper.clock_due:
                 self._timekeeper.move_clock()
             self._feed(Proposed(payloads, self._wall_ms()))
             if queue:

@@ -51,6 +51,14 @@ SLOW_BYTES_PER_S: Final = 4 * MEBIBYTE
 REWRITTEN_BYTES_PER_S: Final = 40 * MEBIBYTE
 """The most that the quota, or a short time for erasure, may cause on average."""
 
+UNMERGED_BYTES_FREE: Final = 640 * MEBIBYTE
+PAUSE_S_PER_MIB_AND_GIB: Final = 0.5
+"""
+With more unmerged files than the one, a leader pauses after each MiB of writes by the other for each GiB too many.
+
+Else each compaction would take longer than the one before, until RocksDB stops all writes for a minute.
+"""
+
 
 class Upkeep:
     """Counts garbage, sweeps and asks for compactions, a few milliseconds in each `tick`."""
@@ -88,6 +96,8 @@ class Upkeep:
         """By how much the store may grow until the quota is reached, or the disk is full."""
         self.urgent = False
         """The store has reached its quota: sweep whatever can be swept."""
+        self.pause_s_per_byte = 0.0
+        """How a leader has to pace the writes that it takes."""
         self.sweeps_total = 0
 
     def tick(self, now: float) -> None:
@@ -97,6 +107,8 @@ class Upkeep:
             self._next_look = now + LOOK_S
             self._flush_due |= sweeper.take_new_clears()
             self._start_if_due()
+            excess_gib = max(0, self.files().unmerged_bytes - UNMERGED_BYTES_FREE) / 1024 / MEBIBYTE
+            self.pause_s_per_byte = excess_gib * PAUSE_S_PER_MIB_AND_GIB / MEBIBYTE
         if sweeper.active:
             self.working = self._sweep_for(STEP_S * min(STEPS_MAX, max(1.0, 2 * sweeper.lag)))
             self._flush_due |= not self.working

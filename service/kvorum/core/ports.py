@@ -85,6 +85,8 @@ class EngineFiles(NamedTuple):
     compacting: bool = False
     lacks_space: bool = False
     """A compaction waits for free space on the disk."""
+    unmerged_bytes: int = 0
+    """Of the newest files, which the engine rewrites all together until it gets round to moving them on."""
 
 
 class StorageEngine(View, Protocol):

@@ -42,7 +42,9 @@ SLICE_BYTES: Final = 2 * 1024 * 1024
 """The same in bytes of values."""
 
 PROBES: Final = 8
-"""Records of a slice whose keys are looked up."""
+PROBES_LATER: Final = 2
+MANY_RECORDS: Final = 20_000
+"""Records of a slice whose keys are looked up, which is most of the cost; fewer will do once many are counted."""
 
 _GOLDEN_RATIO: Final = (5**0.5 - 1) / 2
 """Moves the probes from slice to slice, so that no rhythm of a program hides its large values."""
@@ -88,7 +90,7 @@ class Garbage:
         while changes := self._next_changes(low_watermark):
             self.records += len(changes)
             self._offset = (self._offset + _GOLDEN_RATIO) % 1
-            probes = min(PROBES, len(changes))
+            probes = min(PROBES if self.records < MANY_RECORDS else PROBES_LATER, len(changes))
             weight = len(changes) / probes
             for probe in range(probes):
                 self.bytes += int(weight * self._replaced_bytes(*changes[int((probe + self._offset) * weight)]))

@@ -17,14 +17,17 @@ from aiorocksdb.db_api import RBatch, RColumnFamily, RDb, RIterator  # isort: sk
 
 from kvorum.core.errors import WriteStalledError
 from kvorum.storage.rocksdb import (
+    BLOCK_BYTES,
     COMPACTION_BYTES_MAX,
     DELETIONS_TRIGGER,
     DELETIONS_WINDOW,
     FILE_BYTES,
+    FLUSHED_FILES_MAX,
     INFO_LOG_BYTES_MAX,
     INFO_LOG_FILES_MAX,
     MEBIBYTE,
     MEMTABLE_BLOOM_RATIO,
+    TABLE_BYTES,
     EngineTuning,
     IteratorView,
     meaning,
@@ -63,9 +66,11 @@ def _options(tuning: EngineTuning) -> Options:
         "memtable_whole_key_filtering": "true",
         "memtable_prefix_bloom_size_ratio": MEMTABLE_BLOOM_RATIO,
         "max_compaction_bytes": COMPACTION_BYTES_MAX,
+        "target_file_size_base": TABLE_BYTES,
+        "level0_file_num_compaction_trigger": FLUSHED_FILES_MAX,
         "bytes_per_sync": MEBIBYTE,
         "block_based_table_factory": (
-            f"{{filter_policy=bloomfilter:{tuning.bloom_bits_per_key}:false;"
+            f"{{filter_policy=bloomfilter:{tuning.bloom_bits_per_key}:false;block_size={BLOCK_BYTES};"
             f"block_cache={tuning.block_cache_size_mb * MEBIBYTE}}}"
         ),
     }

@@ -47,6 +47,15 @@ This is for deadlines and the journal of sessions, which delete rows without a s
 COMPACTION_BYTES_MAX: Final = 256 * MEBIBYTE
 """Input of one step of a compaction: it needs as much free space, and other compactions may have to wait for it."""
 
+TABLE_BYTES: Final = 16 * MEBIBYTE
+"""Size of the files that a compaction writes. The log's sync waits while one is finished, and while one is deleted."""
+
+BLOCK_BYTES: Final = 16 * 1024
+"""Compactions and sweeps pay for each block, and the index of all blocks is in memory."""
+
+FLUSHED_FILES_MAX: Final = 8
+"""So many are merged into the level below, which rewrites it. In a busy store the compaction of a sweep comes first."""
+
 _BACKGROUND_NICENESS: Final = 10
 """Of RocksDB's threads: they get a tenth of a processor that the event loop needs, and all of an idle one."""
 
@@ -60,6 +69,7 @@ every five seconds whether there is space for a memtable, and resumes by itself.
 
 FILE_BYTES: Final = "rocksdb.total-sst-files-size"
 _RAW_SIZES: Final = re.compile(r"raw (?:key|value) size=(\d+)")
+_LEVEL_SIZES: Final = re.compile(r"^ *\d+ +\d+ +(\d+)$", re.MULTILINE)
 _COUNTED: Final = ("block.cache.hit", "block.cache.miss", "flush.write.bytes", "compact.write.bytes")
 _COUNTERS: Final = re.compile(rf"rocksdb\.({'|'.join(_COUNTED)}) COUNT : (\d+)")
 
@@ -167,6 +177,13 @@ def row_bytes(figure: Callable[[str], int | None], text: Callable[[str], str | N
     """Bytes of all rows before compression, out of RocksDB's properties."""
     in_files = sum(map(int, _RAW_SIZES.findall(text("rocksdb.aggregated-table-properties") or "")))
     return (in_files or figure(FILE_BYTES) or 0) + (figure("rocksdb.cur-size-all-mem-tables") or 0)
+
+
+def unmerged_bytes(text: Callable[[str], str | None]) -> int:
+    """Size of the flushed files and of the level that they are merged into, unless that is the last one in use."""
+    sizes = [int(size) * MEBIBYTE for size in _LEVEL_SIZES.findall(text("rocksdb.levelstats") or "")]
+    upper = [size for size in sizes[1:] if size][:-1]
+    return sum(sizes[:1] + upper[:1])
 
 
 def be_nice() -> None:

@@ -15,7 +15,7 @@ import time
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kvorum.core.ports import EngineFiles
-from kvorum.storage.rocksdb import COMPACTION_BYTES_MAX, MEBIBYTE, be_nice
+from kvorum.storage.rocksdb import COMPACTION_BYTES_MAX, MEBIBYTE, be_nice, unmerged_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -38,6 +38,10 @@ class Tables(Protocol):
 
     def file_bytes(self) -> int:
         """Size of all table files."""
+        ...
+
+    def text(self, name: str, /) -> str | None:
+        """A property of RocksDB."""
         ...
 
     def file_ends(self) -> list[tuple[bytes, int]]:
@@ -89,7 +93,8 @@ class Compactor:
         compacting = self._thread is not None and not self._lacks_space
         # The clock may have been set back.
         rested_s = abs(time.time() - self._done_at) if self._thread is None else 0.0
-        return EngineFiles(self._tables.file_bytes(), rested_s, compacting, self._lacks_space)
+        tables = self._tables
+        return EngineFiles(tables.file_bytes(), rested_s, compacting, self._lacks_space, unmerged_bytes(tables.text))
 
     def request(self, kept_share: float = 1.0, first: bytes = b"") -> None:
         """Have everything that was deleted so far removed from the files; returns at once."""

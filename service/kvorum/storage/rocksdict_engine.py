@@ -25,14 +25,17 @@ from rocksdict import (
 from rocksdict import WriteBatch as RocksdictBatch
 
 from kvorum.storage.rocksdb import (
+    BLOCK_BYTES,
     COMPACTION_BYTES_MAX,
     DELETIONS_TRIGGER,
     DELETIONS_WINDOW,
     FILE_BYTES,
+    FLUSHED_FILES_MAX,
     INFO_LOG_BYTES_MAX,
     INFO_LOG_FILES_MAX,
     MEBIBYTE,
     MEMTABLE_BLOOM_RATIO,
+    TABLE_BYTES,
     EngineTuning,
     IteratorView,
     meaning,
@@ -74,9 +77,12 @@ def _options(tuning: EngineTuning) -> Options:
     options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_RATIO)
     options.add_compact_on_deletion_collector_factory(DELETIONS_WINDOW, DELETIONS_TRIGGER, 0)
     options.set_max_compaction_bytes(COMPACTION_BYTES_MAX)
+    options.set_target_file_size_base(TABLE_BYTES)
+    options.set_level_zero_file_num_compaction_trigger(FLUSHED_FILES_MAX)
     # Write to disk in small steps in the background, so that the log's fdatasync does not wait for a whole flush.
     options.set_bytes_per_sync(MEBIBYTE)
     table = BlockBasedOptions()
+    table.set_block_size(BLOCK_BYTES)
     table.set_bloom_filter(tuning.bloom_bits_per_key, block_based=False)
     table.set_block_cache(Cache(tuning.block_cache_size_mb * MEBIBYTE))
     options.set_block_based_table_factory(table)
@@ -88,6 +94,7 @@ class _Tables:
 
     def __init__(self, database: Rdict) -> None:
         self._database = database
+        self.text = database.property_value
 
     def file_bytes(self) -> int:
         return self._database.property_int_value(FILE_BYTES) or 0

@@ -20,7 +20,7 @@ from kvorum.core.engines import ENGINES
 from kvorum.core.errors import LocalError, StartupError, StorageFailedError, WriteStalledError
 from kvorum.storage import rocksdb_compactor
 from kvorum.storage.engines import open_engine
-from kvorum.storage.rocksdb import DELETIONS_TRIGGER, DELETIONS_WINDOW, EngineTuning
+from kvorum.storage.rocksdb import DELETIONS_TRIGGER, DELETIONS_WINDOW, MEBIBYTE, EngineTuning, unmerged_bytes
 from tests.support.waiting import until
 
 if TYPE_CHECKING:
@@ -227,6 +227,31 @@ def test_rocksdb_engine_runs_with_its_tuning_after_every_start(name: str, tmp_pa
         assert int(said["write_buffer_size"]) * int(said["min_write_buffer_number_to_merge"]) == buffer_mb << 20
         assert "bloom" in said["filter_policy"].lower()
         assert "CompactOnDeletionCollector" in said["table_properties_collectors"]
+
+
+def test_rocksdb_engine_knows_how_much_it_has_not_merged(name: str, tmp_path: Path) -> None:
+    """Flushed files count; the last level does not, however large."""
+    engine = open_engine(name, tmp_path)
+    for flushes in (1, 2):
+        batch = engine.batch()
+        for number in range(3):
+            batch.put(b"%d" % number, random.Random(number).randbytes(MEBIBYTE))
+        engine.write(batch)
+        engine.flush()
+        assert engine.files().unmerged_bytes == 3 * flushes * MEBIBYTE
+    engine.compact()
+    until(lambda: not engine.files().compacting)
+
+    assert engine.files().unmerged_bytes == 0 < engine.files().bytes
+    engine.close()
+
+
+def test_unmerged_bytes_are_the_flushed_files_and_the_next_level_with_any() -> None:
+    """Of a large store, as RocksDB prints it."""
+    rows = [f"{level:3} {size // 16:8} {size:8}" for level, size in enumerate((100, 0, 0, 0, 700, 2500, 25000))]
+    text = "\n".join(["Level Files Size(MB)", "-" * 20, *rows, ""])
+
+    assert unmerged_bytes({"rocksdb.levelstats": text}.get) == 800 * MEBIBYTE
 
 
 def _delete_one_of_many(engine) -> bytes:
