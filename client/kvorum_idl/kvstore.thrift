@@ -4,7 +4,7 @@
  * Field ids from 20 up are appended by kvorum: always optional, one id means the same everywhere. Clients that do not
  * know them skip them; to a request without any of them no reply carries an appended binary field, and a range is answered
  * whole or not at all. Rules of evolution: never renumber, retype, rename, make required or add `throws`; needs are met
- * by new optional ids from 30 up or by new methods. Value sets are strings (see the guarantees page).
+ * by new optional ids above those in use or by new methods. Value sets are strings (see the guarantees page).
  *
  * On every reply `error` and `error_code` are both absent on success and on a plain "not found".
  */

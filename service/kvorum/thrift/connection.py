@@ -20,7 +20,6 @@ from kvorum.security.handshakes import write as write_secured
 from kvorum.thrift.adapter.call import AbsentRequestCall, Call, UnknownMethodCall
 from kvorum.thrift.intake import LARGE_BYTES
 from kvorum.thrift.protocol import codec
-from kvorum.thrift.protocol.fast import shaped
 from kvorum.thrift.protocol.scanner import Malformed, MalformedError, Progress, Scanner
 from kvorum.thrift.rules import Order
 
@@ -130,11 +129,11 @@ _RIGHTS_CHANGED: Final = Refusal(
 )
 
 
-def _memory_of_lists(fields: codec.Fields) -> int:
+def _memory_of_lists(request: codec.Request) -> int:
     size = 0
-    for value in fields.values():
+    for value in request:
         if type(value) is list and value:
-            size += len(value) * (STRUCT_BYTES if type(value[0]) is dict else ELEMENT_BYTES)
+            size += len(value) * (STRUCT_BYTES if isinstance(value[0], tuple) else ELEMENT_BYTES)
     return size
 
 
@@ -405,10 +404,9 @@ class Connection(asyncio.Protocol):
     def _parse_any(self, data: bytes, at: int) -> int:
         """Take one message of any shape at ``at``; gives where the next begins, or the end if it is not complete."""
         if (usual := self._routes.read(data, at)) is not None:
-            name, end, seqid, fields = usual
+            name, end, seqid, request = usual
             method, call_type = self._routes.by_name[name]
-            call = call_type(self, method, seqid, self.received, shaped(method.name, fields))
-            self._admit(call, end - at + _memory_of_lists(fields))
+            self._admit(call_type(self, method, seqid, self.received, request), end - at + _memory_of_lists(request))
             return end
         scanner = self._scanner
         if scanner is None:
@@ -490,27 +488,16 @@ class Connection(asyncio.Protocol):
     def _take(self, data: bytes, at: int, scanner: Scanner) -> None:
         """Make a call of a message the scanner has passed."""
         route = self._routes.by_name.get(scanner.name)
-        end = at + scanner.end
         if route is None:
             self._admit(UnknownMethodCall(self, self._routes.unknown, scanner.seqid, self.received, scanner.name), 0)
             return
         method, call_type = route
-        cuts = [(at + start, at + stop) for start, stop in scanner.cuts]
-        fields = codec.decode_request(method.name, data, at + scanner.body, end, cuts)
-        if fields is None and method.name != "ping":
+        request = codec.decode_request(method.name, data, at, scanner)
+        if request is None:
             self._admit(AbsentRequestCall(self, method, scanner.seqid, self.received, None), 0)
-            return
-        size = scanner.end
-        if fields is not None:
-            size += _memory_of_lists(fields)
-            for field_id, (start, count) in scanner.long.items():
-                content = codec.LongList(method.name, field_id, data[at + start : end], count)
-                fields[method.field_names[field_id]] = content
-            for field_id in scanner.oversized:
-                fields[method.field_names[field_id]] = codec.OVERSIZED
-            fields[codec.APPENDED] = scanner.appended
-        shape = shaped(method.name, fields) if fields is not None else None
-        self._admit(call_type(self, method, scanner.seqid, self.received, shape), size)
+        else:
+            call = call_type(self, method, scanner.seqid, self.received, request)
+            self._admit(call, scanner.end + _memory_of_lists(request))
 
     def _reject(self, reason: str, size: int = 0) -> None:
         """The bytes are no message, and ``size`` of them came: answer what is due, then close without a word."""

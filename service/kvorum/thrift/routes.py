@@ -1,21 +1,20 @@
-"""Which class carries a message, by the name in it; looked up for every request."""
+"""Which class carries a message, by the name in it. Importing the modules of `adapter` fills `CALL_TYPES`."""
 
 from __future__ import annotations
 
 from copy import copy
 from typing import TYPE_CHECKING
 
-from kvorum.thrift.adapter.call import PlainCall
-from kvorum.thrift.adapter.methods import CALL_TYPES, list_rules_by_name
+from kvorum.thrift.adapter import batches, commits, identity, leases, local, points, ranges, watch, writes  # noqa: F401
+from kvorum.thrift.adapter.call import CALL_TYPES, PlainCall
 from kvorum.thrift.protocol import codec
-from kvorum.thrift.protocol.fast import FAST_DECODERS, fields_reader
+from kvorum.thrift.protocol.fast import FAST_DECODERS, request_reader
 from kvorum.thrift.protocol.scanner import LONG_LIST
 
 if TYPE_CHECKING:
     from kvorum.thrift.adapter.call import Call
     from kvorum.thrift.adapter.edge import Edge
     from kvorum.thrift.protocol.fast import FastDecoder
-    from kvorum.thrift.protocol.scanner import ListRules
     from kvorum.thrift.rules import Method
     from kvorum.thrift.settings import ThriftSettings
 
@@ -25,26 +24,28 @@ class Routes:
 
     __slots__ = ("_items_max", "by_name", "fast", "message_bytes_max", "rules", "unknown")
 
-    def __init__(self, edge: Edge, rules: dict[bytes, ListRules]) -> None:
+    def __init__(self, edge: Edge) -> None:
         self.by_name = {name.encode(): (edge.methods[name], CALL_TYPES[name]) for name in codec.METHODS}
         self.fast: dict[int, tuple[FastDecoder, Method, type[Call]]] = {
             len(name): (decoder, edge.methods[name], CALL_TYPES[name]) for name, decoder in FAST_DECODERS.items()
         }
         assert len(self.fast) == len(FAST_DECODERS), "hot method names must differ in length"
         self.unknown = edge.unknown_method
-        self.rules = rules
+        self.rules = {
+            name.encode(): codec.list_rules(name, CALL_TYPES[name].list_limits(edge.settings)) for name in codec.METHODS
+        }
         self._items_max = {
-            name: min([LONG_LIST, *(rule.count_max for rule in rules.get(name, {}).values())]) for name in self.by_name
+            name: min([LONG_LIST, *(rule.count_max for rule in rules.values())]) for name, rules in self.rules.items()
         }
         self.message_bytes_max = edge.settings.message_bytes_max
 
-    def read(self, data: bytes, at: int) -> tuple[bytes, int, bytes, codec.Fields] | None:
-        """Name, end, raw sequence id and fields of a whole call in the usual form, with short lists; else None."""
+    def read(self, data: bytes, at: int) -> tuple[bytes, int, bytes, codec.Request] | None:
+        """Name, end, raw sequence id and request of a whole call in the usual form, with short lists; else None."""
         if not 8 < len(data) - at <= self.message_bytes_max:
             return None
         name = data[at + 8 : at + 8 + data[at + 7]]
         items_max = self._items_max.get(name)
-        found = None if items_max is None else fields_reader(name.decode())(data, at, items_max)
+        found = None if items_max is None else request_reader(name.decode())(data, at, items_max)
         return None if found is None else (name, *found)
 
     def closed(self) -> Routes:
@@ -57,5 +58,5 @@ class Routes:
 
 def routes_of(edge: Edge, settings: ThriftSettings) -> tuple[Routes, Routes]:
     """Those of connections with TLS, and those of plain ones."""
-    routes = Routes(edge, list_rules_by_name(settings))
+    routes = Routes(edge)
     return routes, routes.closed() if settings.tls_required else routes

@@ -32,24 +32,12 @@ _ORDER: Final = {CallKind.WRITE: Order.WRITE, CallKind.LOCAL: Order.ALONE}
 class Method:
     """One method of the service on this node: its rules, and its counters as plain integers."""
 
-    __slots__ = (
-        "_failure",
-        "_has_error",
-        "_has_leader",
-        "failed",
-        "field_names",
-        "latency",
-        "name",
-        "ok",
-        "order",
-        "started",
-    )
+    __slots__ = ("_failure", "_has_error", "_has_leader", "failed", "latency", "name", "ok", "order", "started")
 
     def __init__(self, name: str) -> None:
         known = name in METHODS
         self.name = name
         self.order = _ORDER.get(METHODS.get(name, CallKind.LOCAL), Order.READ)
-        self.field_names = codec.field_names(name) if known else {}
         self.started = 0
         self.ok = 0
         self.failed: dict[str, int] = {}

@@ -9,11 +9,20 @@ unanswered call: so reads of one connection never run backwards, and at most one
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, ClassVar, Final
 
+from kvorum.core.codec import identified
 from kvorum.core.errors import ErrorCode, Refusal
-from kvorum.thrift.adapter.validation import RequestRefusedError, refuse_missing
-from kvorum.thrift.protocol.codec import encode_unknown_method
+from kvorum.thrift.adapter.permissions import ForEverybody
+from kvorum.thrift.adapter.validation import (
+    LEVELS,
+    RequestRefusedError,
+    check_version,
+    checked_level,
+    deadline_of,
+    refuse_missing,
+)
+from kvorum.thrift.protocol.codec import Request, encode_reply, encode_unknown_method
 from kvorum.thrift.rules import CLIENT_GONE, DEFECT
 
 if TYPE_CHECKING:
@@ -24,6 +33,7 @@ if TYPE_CHECKING:
     from kvorum.security.rights import Rights
     from kvorum.thrift.adapter.edge import Edge
     from kvorum.thrift.rules import Method
+    from kvorum.thrift.settings import ThriftSettings
 
     class Owner(Protocol):
         """What a call needs of its connection."""
@@ -80,37 +90,79 @@ NEEDS_TLS: Final = Refusal(
 )
 
 
-class Call(ABC):
-    """One request; subclasses say what starting it means. Bare attributes: the hot path makes millions of these."""
+CALL_TYPES: Final[dict[str, type[Call]]] = {}
+"""The class that carries the calls of each method."""
 
-    __slots__ = ("connection", "fields", "held", "method", "queued", "ready", "received", "reply", "seqid", "weight")
+
+class Call(ABC):
+    """One request; a subclass names its method and handles it. Bare attributes: a node makes millions of these."""
+
+    __slots__ = (
+        "connection",
+        "deadline",
+        "held",
+        "method",
+        "queued",
+        "ready",
+        "received",
+        "reply",
+        "request",
+        "seqid",
+        "weight",
+    )
+    deadline: float
+    """When it must be answered, on the edge's clock; set by `start`."""
     held: int
     """Bytes for which it counts in the memory that connections share; only set if it has a weight."""
+    fault: ClassVar[str] = ""
+    """The `FaultTarget` under which injected faults hit it, if any."""
     lasting = False
     """Whether it may wait for long, so that it must be dropped at once when its client is gone."""
 
-    def __init__(self, connection: Owner, method: Method, seqid: bytes, received: float, fields: object) -> None:
+    def __init_subclass__(cls, method: str = "", fault: str = "") -> None:
+        cls.fault = fault or cls.fault
+        if method:
+            CALL_TYPES[method] = cls
+
+    def __init__(self, connection: Owner, method: Method, seqid: bytes, received: float, request: Request) -> None:
         self.connection = connection
         self.method = method
         self.seqid = seqid
         self.received = received
-        self.fields = fields
+        self.request = request
         self.reply: bytes | None = None
         self.queued = False
         self.ready = False
         self.weight = 0
+
+    @staticmethod
+    def list_limits(settings: ThriftSettings) -> dict[str, int]:  # noqa: ARG004 - most requests have no list
+        """The most elements that each list of the request may have; a longer one arrives as `codec.OVERSIZED`."""
+        return {}
 
     @abstractmethod
     def forbidden(self, rights: Rights) -> Refusal | None:
         """
         Why a client with these rights may not ask this; None if it may, or if `start` will refuse it anyway.
 
-        Asked before `start`, when the fields are as they came; never for a client without limits.
+        Asked before `start`, when required fields may be missing; never for a client without limits.
         """
 
-    @abstractmethod
     def start(self) -> None:
-        """Judge the request and begin; exceptions become INTERNAL."""
+        """Check required fields, injected faults and the deadline, in the order of contract section 3.1; go on."""
+        request, self.request = self.request, None  # a call that waits must not keep megabytes
+        for name in request.required:
+            if getattr(request, name) is None:
+                refuse_missing(name)
+        edge, deadline_ms = self.connection.edge, getattr(request, "deadline_ms", None)
+        if edge.faults.armed and self.fault and self.injected_fault(deadline_ms, edge.timeout_s):
+            return
+        self.deadline = deadline_of(self.received, edge.timeout_s, deadline_ms)
+        self.handle(request)
+
+    def handle(self, request: Request) -> None:
+        """Check the rest of the request and begin its work. Only a call with a `start` of its own goes without."""
+        raise NotImplementedError
 
     def begin(self) -> None:
         """Start, whatever happens."""
@@ -120,11 +172,12 @@ class Call(ABC):
                 self.forbid(rights, refusal)
                 return
             self.start()
-        except RequestRefusedError as refused:
-            self.fail(refused.refusal)
-        except Exception as defect:  # noqa: BLE001 - nothing a request causes may reach the wire or other connections
-            self.connection.edge.on_defect(self.method.name, defect)
-            self.fail(DEFECT)
+        except Exception as problem:  # noqa: BLE001 - nothing a request causes may reach the wire or other connections
+            self.fail_with(problem)
+
+    def answer(self, **fields: object) -> None:
+        """Answer with success and these fields."""
+        self.finish(encode_reply(self.method.name, self.seqid, {"success": True, **fields}))
 
     def finish(self, reply: bytes) -> None:
         """Answer with success."""
@@ -149,6 +202,14 @@ class Call(ABC):
         if self.queued and not connection.marked:
             connection.wake(self)
 
+    def fail_with(self, problem: Exception) -> None:
+        """Answer with the refusal that a check has raised; any other exception is a defect."""
+        if isinstance(problem, RequestRefusedError):
+            self.fail(problem.refusal)
+        else:
+            self.connection.edge.on_defect(self.method.name, problem)
+            self.fail(DEFECT)
+
     def forbid(self, rights: Rights, refusal: Refusal) -> None:
         """Answer that the client may not do this."""
         edge = self.connection.edge
@@ -164,15 +225,13 @@ class Call(ABC):
         """The client is gone and nothing was or will be done."""
         self.method.failed[CLIENT_GONE] = self.method.failed.get(CLIENT_GONE, 0) + 1
 
-    def struck(self, target: str, deadline_ms: int | None, timeout_s: float | None = None) -> bool:
+    def injected_fault(self, deadline_ms: int | None, timeout_s: float) -> bool:
         """Whether an injected fault answers this call; then nothing else must. It waits no longer than the call may."""
         edge = self.connection.edge
-        strike = edge.faults.strike(target)
+        strike = edge.faults.strike(self.fault)
         if strike is None:
             return False
-        bound_s = edge.timeout_s if timeout_s is None else timeout_s
-        if deadline_ms is not None:
-            bound_s = min(bound_s, deadline_ms / 1000)
+        bound_s = timeout_s if deadline_ms is None else min(timeout_s, deadline_ms / 1000)
         delay_s = min(strike.after_s, max(0.0, self.received + bound_s - edge.clock()))
         if delay_s > 0:
             edge.later(delay_s, lambda: self.fail(strike.refusal))
@@ -185,6 +244,11 @@ class WriteCall(Call):
     """A request that goes through the log; see `core.ports.PendingWrite`."""
 
     __slots__ = ()
+
+    def propose(self, body: bytes, identity: tuple[bytes, int] | None) -> None:
+        """Hand an encoded operation to routing, with its checked client id and request id."""
+        body = body if identity is None else identified(body, *identity)
+        self.connection.edge.routing.write(body, self, self.received, self.deadline)
 
     def decided(self, index: Index, outcome: Applied | Refusal) -> None:
         """The write was applied at ``index`` or refused."""
@@ -206,6 +270,18 @@ class ReadCall(Call):
     @abstractmethod
     def read(self) -> None:
         """Look at the state now and answer."""
+
+    def ask_routing(self, consistency: bytes = b"", version: Index | None = None) -> None:
+        """Have `read` called once that is legal: at the version if there is one, else at the consistency level."""
+        routing = self.connection.edge.routing
+        if version is None:
+            level = (LEVELS.get(consistency) or checked_level(consistency)) if consistency else routing.default_level
+            legal = routing.read(level, self, self.received, self.deadline)
+        else:
+            check_version(version)
+            legal = routing.read_at(version, self, self.received, self.deadline)
+        if legal:
+            self.permitted()
 
     def permitted(self) -> None:
         """Reading is legal right now: read if it is this call's turn, else when it comes."""
@@ -234,58 +310,41 @@ class ReadCall(Call):
         self.ready = False
         try:
             self.read()
-        except RequestRefusedError as refused:
-            self.fail(refused.refusal)
-        except Exception as defect:  # noqa: BLE001 - as in `begin`
-            self.connection.edge.on_defect(self.method.name, defect)
-            self.fail(DEFECT)
+        except Exception as problem:  # noqa: BLE001 - as in `begin`
+            self.fail_with(problem)
 
 
-class UnknownMethodCall(Call):
+class UnknownMethodCall(ForEverybody, Call):
     """A call of a method this server does not have: skipped, answered with UNKNOWN_METHOD, the connection in step."""
 
     __slots__ = ()
 
-    def forbidden(self, rights: Rights) -> Refusal | None:  # noqa: ARG002 - that is no secret
-        """Everybody may hear that there is no such method."""
-        return None
-
     def start(self) -> None:
-        """Answer; ``fields`` is the name as sent."""
-        assert isinstance(self.fields, bytes)
+        """Answer; ``request`` is the name as sent."""
         method = self.method
         method.failed["UNKNOWN_METHOD"] = method.failed.get("UNKNOWN_METHOD", 0) + 1
-        self.reply = encode_unknown_method(self.fields, self.seqid)
+        self.reply = encode_unknown_method(self.request, self.seqid)
         self.connection.running -= 1
 
     def failure_reply(self, refusal: Refusal) -> bytes:  # noqa: ARG002 - there is no reply that could say it
         """Encode the same answer for a call that had to wait too long."""
-        assert isinstance(self.fields, bytes)
-        return encode_unknown_method(self.fields, self.seqid)
+        return encode_unknown_method(self.request, self.seqid)
 
 
-class PlainCall(Call):
+class PlainCall(ForEverybody, Call):
     """A call without encryption, where the node takes no such calls."""
 
     __slots__ = ()
-
-    def forbidden(self, rights: Rights) -> Refusal | None:  # noqa: ARG002 - whatever they are
-        """It is refused anyway."""
-        return None
 
     def start(self) -> None:
         """Refuse."""
         self.fail(NEEDS_TLS)
 
 
-class AbsentRequestCall(Call):
+class AbsentRequestCall(ForEverybody, Call):
     """A call without its one argument."""
 
     __slots__ = ()
-
-    def forbidden(self, rights: Rights) -> Refusal | None:  # noqa: ARG002 - it names nothing
-        """It does nothing, so there is nothing to forbid."""
-        return None
 
     def start(self) -> None:
         """Refuse."""

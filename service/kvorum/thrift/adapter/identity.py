@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import math
 import time
-from typing import Final, cast
+from typing import TYPE_CHECKING, Final
 
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.security.access import proof_of_account, proof_of_token
 from kvorum.security.accounts import ANONYMOUS
 from kvorum.thrift.adapter.call import Call
 from kvorum.thrift.adapter.permissions import ForEverybody
-from kvorum.thrift.adapter.validation import must_have, refuse
-from kvorum.thrift.protocol.codec import Fields, encode_reply, raw_name
-from kvorum.thrift.rules import DEFECT
+from kvorum.thrift.adapter.validation import refuse
+
+if TYPE_CHECKING:
+    from kvorum.thrift.protocol.codec import Request
 
 TOKEN_BYTES_MAX: Final = 16 * 1024
 """A token of Kubernetes has one or two thousand."""
@@ -38,7 +39,7 @@ def _account_without_user(account: str) -> Refusal:
     return Refusal(ErrorCode.UNAUTHENTICATED, text)
 
 
-class AuthenticateCall(ForEverybody, Call):
+class AuthenticateCall(ForEverybody, Call, method="authenticate"):
     """
     Whoever shows a wrong token waits for the answer, so that nobody can try many; a right one is never held up by that.
 
@@ -48,11 +49,9 @@ class AuthenticateCall(ForEverybody, Call):
 
     __slots__ = ("_text",)
 
-    def start(self) -> None:
+    def handle(self, request: Request) -> None:
         """Look the token up."""
-        fields = must_have(cast("Fields | None", self.fields), ("token",))
-        token = raw_name(fields["token"])
-        self.fields = None
+        token = request.token
         if len(token) > TOKEN_BYTES_MAX:
             refuse(ErrorCode.TOO_LARGE, f"the token has more than {TOKEN_BYTES_MAX} bytes")
         self._text = token.decode(errors="replace")
@@ -62,9 +61,8 @@ class AuthenticateCall(ForEverybody, Call):
         """This node has caught up; see `core.ports.PendingRead`."""
         try:
             self._look_up(is_final=True)
-        except Exception as defect:  # noqa: BLE001 - as in `begin`
-            self.connection.edge.on_defect(self.method.name, defect)
-            self.fail(DEFECT)
+        except Exception as problem:  # noqa: BLE001 - as in `begin`
+            self.fail_with(problem)
 
     def refused(self, refusal: Refusal) -> None:
         """This node cannot catch up, so it cannot say that the token is wrong."""
@@ -86,11 +84,11 @@ class AuthenticateCall(ForEverybody, Call):
                 user, flaw = edge.access.user_of(proof), _account_without_user(shown)
                 connection.prove(proof, until, by)  # it may become a user while the connection is open
         if user == ANONYMOUS:
-            if is_final or edge.routing.knows(self, self.received, self.received + edge.timeout_s):
+            if is_final or edge.routing.knows(self, self.received, self.deadline):
                 self._deny(flaw, shown)
             return
         connection.prove(proof, until, by)
-        self.finish(encode_reply(self.method.name, self.seqid, {"success": True, "user": user}))
+        self.answer(user=user)
 
     def _deny(self, flaw: Refusal, shown: str) -> None:
         edge, address = self.connection.edge, self.connection.address

@@ -6,11 +6,11 @@ from abc import abstractmethod
 from typing import TYPE_CHECKING, Final, TypeAlias, TypeVar
 
 from kvorum.thrift.adapter.call import WriteCall
-from kvorum.thrift.adapter.validation import RequestRefusedError
-from kvorum.thrift.rules import DEFECT
 
 if TYPE_CHECKING:
     from collections.abc import Generator
+
+    from kvorum.thrift.protocol.codec import Request
 
 _DONE: Final = object()
 
@@ -25,12 +25,12 @@ class LongWriteCall(WriteCall):
     __slots__ = ("_steps", "used_s")
 
     @abstractmethod
-    def prepare(self) -> Steps[None]:
+    def prepare(self, request: Request) -> Steps[None]:
         """Judge and hand to routing, or fail."""
 
-    def start(self) -> None:
+    def handle(self, request: Request) -> None:
         """Judge and hand to routing: at once, or a long transaction in steps between which others are served."""
-        self._steps = self.prepare()
+        self._steps = self.prepare(request)
         if next(self._steps, _DONE) is not _DONE:
             self.used_s = 0.0
             # Writes after this one on its connection must not be proposed before it.
@@ -47,9 +47,6 @@ class LongWriteCall(WriteCall):
             if next(self._steps, _DONE) is not _DONE:
                 connection.edge.scheduler.add(self)
                 return
-        except RequestRefusedError as refused:
-            self.fail(refused.refusal)
-        except Exception as defect:  # noqa: BLE001 - as in `begin`
-            connection.edge.on_defect(self.method.name, defect)
-            self.fail(DEFECT)
+        except Exception as problem:  # noqa: BLE001 - as in `begin`
+            self.fail_with(problem)
         connection.go_on()

@@ -3,35 +3,30 @@
 from __future__ import annotations
 
 import struct
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final
 
 from kvorum.core.errors import ErrorCode
-from kvorum.core.operations import CONSISTENCY_ALIASES
 from kvorum.security.accounts import Right
 from kvorum.thrift.adapter.call import ReadCall
 from kvorum.thrift.adapter.permissions import ForClients
 from kvorum.thrift.adapter.validation import (
+    LEVELS,
     check_key,
     check_version,
     checked_family,
     checked_level,
     deadline_of,
-    must_have,
     refuse,
     refuse_missing,
 )
 from kvorum.thrift.faults import FaultTarget
-from kvorum.thrift.protocol.codec import Fields, encode_reply, optional_int
 from kvorum.thrift.protocol.replies import GET_HEAD, GET_MISSING_TAIL, SNAPSHOT_HEADS, found_reply, version_reply
 
 if TYPE_CHECKING:
     from kvorum.core.errors import Refusal
     from kvorum.core.ids import Index
     from kvorum.security.rights import Rights
-    from kvorum.thrift.protocol.fast import GetFields, SnapshotFields, VersionFields
-
-LEVELS: Final = {name.encode(): level for name, level in CONSISTENCY_ALIASES.items()}
-"""The usual spellings as they are on the wire."""
+    from kvorum.thrift.protocol.codec import Request
 
 _version_field: Final = struct.Struct(">BHq2x").pack
 
@@ -41,24 +36,23 @@ def with_version(reply: bytes, version: Index) -> bytes:
     return reply[:-2] + _version_field(10, 37, version)
 
 
-class GetCall(ReadCall):
+class GetCall(ReadCall, method="get", fault=FaultTarget.GET):
     """get: the newest value at a consistency level; a missing key is no error."""
 
     __slots__ = ("family", "key", "versioned")
 
     def forbidden(self, rights: Rights) -> Refusal | None:
         """It needs to read the key."""
-        fields: GetFields = self.fields  # type: ignore[assignment]  # as in `start`
-        return None if fields[0] is None else rights.key(Right.READ, fields[1], fields[0])
+        key, family, _, _ = self.request
+        return None if key is None else rights.key(Right.READ, family, key)
 
     def start(self) -> None:
-        """Judge and ask routing."""
-        fields: GetFields = self.fields  # type: ignore[assignment]  # a cast is a call, and this runs for every get
-        key, family, deadline_ms, consistency = fields
+        """`Call.start`, the checks and `ask_routing` in one function, for this is the most frequent read."""
+        key, family, deadline_ms, consistency = self.request
         if key is None:
             refuse_missing("key")
         edge = self.connection.edge
-        if edge.faults.armed and self.struck(FaultTarget.GET, deadline_ms):
+        if edge.faults.armed and self.injected_fault(deadline_ms, edge.timeout_s):
             return
         routing = edge.routing
         received = self.received
@@ -87,18 +81,16 @@ class GetCall(ReadCall):
         self.finish(with_version(reply, state.applied_index) if self.versioned else reply)
 
 
-class ReadVersionCall(ForClients, ReadCall):
+class ReadVersionCall(ForClients, ReadCall, method="getReadVersion"):
     """getReadVersion: the applied index at the consistency point."""
 
     __slots__ = ()
 
-    def start(self) -> None:
-        """Judge and ask routing."""
-        deadline_ms, consistency = cast("VersionFields", self.fields)
-        edge = self.connection.edge
-        deadline = deadline_of(self.received, edge.timeout_s, deadline_ms)
-        level = checked_level(consistency) if consistency else edge.routing.default_level
-        if edge.routing.read(level, self, self.received, deadline):
+    def handle(self, request: Request) -> None:
+        """Ask routing; without `ask_routing`, which would be one call more for every transaction."""
+        routing, consistency = self.connection.edge.routing, request.consistency
+        level = checked_level(consistency) if consistency else routing.default_level
+        if routing.read(level, self, self.received, self.deadline):
             self.permitted()
 
     def read(self) -> None:
@@ -106,31 +98,23 @@ class ReadVersionCall(ForClients, ReadCall):
         self.finish(version_reply(self.seqid, self.connection.edge.state.applied_index))
 
 
-class SnapshotGetCall(ReadCall):
-    """snapshotGet and snapshotRead: the value at a version the client names."""
+class SnapshotGetCall(ReadCall, method="snapshotGet", fault=FaultTarget.GET):
+    """snapshotGet: the value at a version the client names."""
 
     __slots__ = ("family", "key", "version")
 
     def forbidden(self, rights: Rights) -> Refusal | None:
         """It needs to read the key."""
-        key, _, family, _ = cast("SnapshotFields", self.fields)
-        return rights.key(Right.READ, family, key or b"")
+        return rights.key(Right.READ, self.request.column_family, self.request.key or b"")
 
-    def start(self) -> None:
+    def handle(self, request: Request) -> None:
         """Judge and ask routing."""
-        key, version, family, deadline_ms = cast("SnapshotFields", self.fields)
-        if key is None or version is None:
-            refuse_missing("key" if key is None else "read_version")
         edge = self.connection.edge
-        if edge.faults.armed and self.struck(FaultTarget.GET, deadline_ms):
-            return
-        self.key = key
-        self.version: Index = version
+        self.key, self.version, family, _ = request
         self.family = checked_family(family)
-        deadline = deadline_of(self.received, edge.timeout_s, deadline_ms)
         check_version(self.version)
         check_key(self.key, edge.key_bytes_max)
-        if edge.routing.read_at(self.version, self, self.received, deadline):
+        if edge.routing.read_at(self.version, self, self.received, self.deadline):
             self.permitted()
 
     def read(self) -> None:
@@ -142,6 +126,12 @@ class SnapshotGetCall(ReadCall):
         self.finish(head + self.seqid + GET_MISSING_TAIL if value is None else found_reply(self.seqid, value, head))
 
 
+class SnapshotReadCall(SnapshotGetCall, method="snapshotRead"):
+    """snapshotRead: the same under another name."""
+
+    __slots__ = ()
+
+
 def check_family_exists(exists: bool, family: bytes, version: Index) -> None:  # noqa: FBT001 - a plain fact
     """Refuse a snapshot read of a family that did not exist at its version."""
     if not exists:
@@ -149,21 +139,16 @@ def check_family_exists(exists: bool, family: bytes, version: Index) -> None:  #
         refuse(ErrorCode.INVALID_ARGUMENT, text)
 
 
-class SetReadVersionCall(ForClients, ReadCall):
+class SetReadVersionCall(ForClients, ReadCall, method="setReadVersion"):
     """setReadVersion: whether a version is readable here; nothing is remembered."""
 
     __slots__ = ()
 
-    def start(self) -> None:
+    def handle(self, request: Request) -> None:
         """Judge and ask routing."""
-        fields = must_have(cast("Fields | None", self.fields), ("version",))
-        edge = self.connection.edge
-        version = optional_int(fields["version"]) or 0
-        deadline = deadline_of(self.received, edge.timeout_s, optional_int(fields["deadline_ms"]))
-        check_version(version, "version")
-        if edge.routing.read_at(version, self, self.received, deadline):
-            self.permitted()
+        check_version(request.version, "version")
+        self.ask_routing(version=request.version)
 
     def read(self) -> None:
         """It is readable."""
-        self.finish(encode_reply(self.method.name, self.seqid, {"success": True}))
+        self.answer()

@@ -3,27 +3,26 @@
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final
 
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.limits import WHOLE_RESPONSE_BYTES_MAX
 from kvorum.security.accounts import Right
 from kvorum.statemachine.ranges import RangeQuery, keys_of
 from kvorum.thrift.adapter.call import ReadCall
-from kvorum.thrift.adapter.points import LEVELS, check_family_exists, with_version
-from kvorum.thrift.adapter.validation import check_version, checked_family, checked_level, deadline_of, must_have
+from kvorum.thrift.adapter.points import check_family_exists, with_version
+from kvorum.thrift.adapter.validation import check_version, checked_family
 from kvorum.thrift.faults import FaultTarget
-from kvorum.thrift.protocol.codec import APPENDED, Fields, optional_bytes, optional_int, raw_name
 from kvorum.thrift.protocol.replies import RANGE_TEMPLATES, encode_pairs
-from kvorum.thrift.rules import DEFECT
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterator, Mapping
+    from collections.abc import Callable, Iterator
 
     from kvorum.core.ids import Index
     from kvorum.security.rights import Rights
     from kvorum.statemachine.ranges import RangeResult
     from kvorum.thrift.adapter.call import Owner
+    from kvorum.thrift.protocol.codec import Request
     from kvorum.thrift.rules import Method
 
 ENCODE_PAIRS_MAX: Final = 512
@@ -47,7 +46,7 @@ def _nothing() -> None:
     """Stands for the next step of a range that is answered, or is just being read."""
 
 
-class RangeCall(ReadCall):
+class RangeCall(ReadCall, method="getRange", fault=FaultTarget.RANGE):
     """
     getRange: pairs of a range at a consistency level.
 
@@ -58,7 +57,6 @@ class RangeCall(ReadCall):
     __slots__ = (
         "chunks",
         "count",
-        "deadline",
         "lent",
         "paged",
         "query",
@@ -71,8 +69,8 @@ class RangeCall(ReadCall):
         "versioned",
     )
 
-    def __init__(self, connection: Owner, method: Method, seqid: bytes, received: float, fields: object) -> None:
-        super().__init__(connection, method, seqid, received, fields)
+    def __init__(self, connection: Owner, method: Method, seqid: bytes, received: float, request: Request) -> None:
+        super().__init__(connection, method, seqid, received, request)
         self.lent = 0
         """Bytes taken from `Edge.large_replies`."""
         self.reserved = 0
@@ -82,43 +80,30 @@ class RangeCall(ReadCall):
 
     def forbidden(self, rights: Rights) -> Refusal | None:
         """It needs to read all of the range, whatever is in it."""
-        query = self._query(cast("Fields", self.fields))
+        query = self._query(self.request)
         return rights.range(Right.READ, query.family, *keys_of(query))
 
-    def start(self) -> None:
+    def handle(self, request: Request) -> None:
         """Judge and ask routing."""
-        fields = must_have(cast("Fields | None", self.fields), ())
-        edge = self.connection.edge
-        if edge.faults.armed and self.struck(FaultTarget.RANGE, optional_int(fields["deadline_ms"])):
-            return
-        self.version: Index | None = None
-        self._judge(fields)
-        consistency = raw_name(fields["consistency"])
-        self.versioned = bool(consistency)
-        routing = edge.routing
-        level = (LEVELS.get(consistency) or checked_level(consistency)) if consistency else routing.default_level
-        if routing.read(level, self, self.received, self.deadline):
-            self.permitted()
+        self._judge(request, None)
+        self.versioned = bool(request.consistency)
+        self.ask_routing(request.consistency)
 
-    def _judge(self, fields: Mapping[str, object]) -> None:
-        edge = self.connection.edge
-        self.deadline = deadline_of(self.received, edge.timeout_s, optional_int(fields["deadline_ms"]))
-        self.query = self._query(fields)
-        self.paged = fields[APPENDED]
-        self.fields = None
+    def _judge(self, request: Request, version: Index | None) -> None:
+        self.query, self.version, self.paged = self._query(request), version, request.appended
         self.template = RANGE_TEMPLATES[self.method.name]
 
-    def _query(self, fields: Mapping[str, object]) -> RangeQuery:
+    def _query(self, request: Request) -> RangeQuery:
         return RangeQuery(
-            family=checked_family(raw_name(fields["column_family"])),
-            begin=optional_bytes(fields["begin_key"]),
-            begin_or_equal=fields["begin_or_equal"] is not False,
-            end=optional_bytes(fields["end_key"]),
-            end_or_equal=fields["end_or_equal"] is True,
-            end_offset=optional_int(fields["end_offset"]) or 0,
-            offset=optional_int(fields["begin_offset"]) or 0,
-            limit=cast("int", fields["limit"]),
-            reverse=fields["reverse"] is True,
+            family=checked_family(request.column_family),
+            begin=request.begin_key,
+            begin_or_equal=request.begin_or_equal,
+            end=request.end_key,
+            end_or_equal=request.end_or_equal,
+            end_offset=request.end_offset,
+            offset=request.begin_offset,
+            limit=request.limit,
+            reverse=request.reverse,
             bytes_max=self.connection.edge.settings.response_bytes_max,
         )
 
@@ -262,28 +247,20 @@ class RangeCall(ReadCall):
         step, self.step = self.step, _nothing
         try:
             step()
-        except Exception as defect:  # noqa: BLE001 - as in `begin`
-            self.connection.edge.on_defect(self.method.name, defect)
-            self.fail(DEFECT)
+        except Exception as problem:  # noqa: BLE001 - as in `begin`
+            self.fail_with(problem)
 
 
-class SnapshotRangeCall(RangeCall):
+class SnapshotRangeCall(RangeCall, method="snapshotGetRange"):
     """snapshotGetRange: the same at a version the client names."""
 
     __slots__ = ()
 
-    def start(self) -> None:
+    def handle(self, request: Request) -> None:
         """Judge and ask routing."""
-        fields = must_have(cast("Fields | None", self.fields), ("read_version",))
-        edge = self.connection.edge
-        if edge.faults.armed and self.struck(FaultTarget.RANGE, optional_int(fields["deadline_ms"])):
-            return
-        version = optional_int(fields["read_version"]) or 0
-        check_version(version)
-        self.version = version
-        self._judge(fields)
-        if edge.routing.read_at(version, self, self.received, self.deadline):
-            self.permitted()
+        check_version(request.read_version)
+        self._judge(request, request.read_version)
+        self.ask_routing(version=self.version)
 
     def read(self) -> None:
         """Check the family, then scan."""

@@ -6,7 +6,7 @@ Texts name the cause and the next step and hold no key contents. Refusing raises
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, NoReturn
+from typing import TYPE_CHECKING, Final, NoReturn
 
 from kvorum.core.cluster_version import EXTENDED_OPERATIONS, RESULTS
 from kvorum.core.errors import ErrorCode, KvorumError, Refusal
@@ -22,10 +22,11 @@ from kvorum.core.operations import (
 from kvorum_idl.values import CLIENT_ID_BYTES, STAMP_BYTES
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Mapping
-
     from kvorum.core.operations import Mutation
-    from kvorum.thrift.protocol.codec import Binding, Identity
+    from kvorum.thrift.protocol.codec import Request
+
+LEVELS: Final = {name.encode(): level for name, level in CONSISTENCY_ALIASES.items()}
+"""The usual spellings of the consistency levels, as they are on the wire."""
 
 
 class RequestRefusedError(KvorumError):
@@ -46,14 +47,11 @@ def refuse_missing(path: str) -> NoReturn:
     refuse(ErrorCode.BAD_REQUEST, f"required field {path} is missing or has another type than the contract says")
 
 
-def must_have(fields: Mapping[str, object] | None, names: Iterable[str], path: str = "") -> Mapping[str, object]:
-    """Refuse a request without its required fields."""
-    if fields is None:
-        refuse_missing("request")
-    for name in names:
-        if fields[name] is None:
+def check_required(request: Request, path: str = "") -> None:
+    """Refuse a request, or a struct in it, without its required fields."""
+    for name in request.required:
+        if getattr(request, name) is None:
             refuse_missing(path + name)
-    return fields
 
 
 def checked_family(raw: bytes) -> bytes:
@@ -87,9 +85,10 @@ def deadline_of(received: float, timeout_s: float, deadline_ms: int | None) -> f
     return received + min(timeout_s, deadline_ms / 1000)
 
 
-def checked_identity(identity: Identity) -> tuple[bytes, int]:
-    """Refuse half an idempotency pair or one out of shape."""
-    client_id, request_id = identity
+def checked_identity(client_id: bytes | None, request_id: int | None) -> tuple[bytes, int] | None:
+    """Refuse half an idempotency pair or one out of shape; None if there is none."""
+    if client_id is None and request_id is None:
+        return None
     if client_id is None or request_id is None:
         refuse(ErrorCode.INVALID_ARGUMENT, "client_id and request_id must be given together, or neither")
     if len(client_id) != CLIENT_ID_BYTES:
@@ -131,11 +130,12 @@ def checked_lease(lease_id: int, path: str = "lease_id") -> int:
     return lease_id
 
 
-def bind_checked(mutation: Mutation, binding: Binding | None, cluster_version: int, path: str = "") -> Mutation:
+def bind_checked(
+    mutation: Mutation, lease_id: int | None, ttl_ms: int | None, cluster_version: int, path: str = ""
+) -> Mutation:
     """The mutation with what its key is to end with, if anything."""
-    if binding is None:
+    if lease_id is None and ttl_ms is None:
         return mutation
-    lease_id, ttl_ms = binding
     if lease_id is not None and ttl_ms is not None:
         refuse(ErrorCode.INVALID_ARGUMENT, f"{path}lease_id and ttl_ms exclude each other: give one of them")
     if mutation.kind not in BINDABLE_KINDS and (lease_id is not None or mutation.kind not in TIMED_KINDS):

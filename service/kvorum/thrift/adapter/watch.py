@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final, cast
+from typing import TYPE_CHECKING, Final
 
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.limits import WATCH_RANGES_MAX
 from kvorum.security.accounts import Right
 from kvorum.thrift.adapter.call import ReadCall
 from kvorum.thrift.adapter.ranges import ROOM_POLL_S, SMALL_REPLY_BYTES
-from kvorum.thrift.adapter.validation import check_version, checked_family, refuse, refuse_missing
+from kvorum.thrift.adapter.validation import check_version, checked_family, refuse
 from kvorum.thrift.adapter.watchers import ANSWER_KEPT_BYTES_MAX, Answer
-from kvorum.thrift.protocol.codec import OVERSIZED
+from kvorum.thrift.protocol.codec import OVERSIZED, Request
 from kvorum.thrift.protocol.replies import WATCH_TEMPLATE
-from kvorum.thrift.rules import DEFECT
 
 if TYPE_CHECKING:
     import asyncio
@@ -24,8 +23,8 @@ if TYPE_CHECKING:
     from kvorum.statemachine.feed import Commits, Located
     from kvorum.thrift.adapter.call import Owner
     from kvorum.thrift.adapter.selections import Selection
-    from kvorum.thrift.protocol.fast import WatchFields
     from kvorum.thrift.rules import Method
+    from kvorum.thrift.settings import ThriftSettings
 
 TIMEOUT_MS_MAX: Final = 60_000
 """Longer waits are cut: a client that is gone without a word is forgotten after this time."""
@@ -44,11 +43,10 @@ _CROWDED: Final = Refusal(
 )
 
 
-class WatchCall(ReadCall):
+class WatchCall(ReadCall, method="watch"):
     """A watch. It begins when the calls before it on its connection are answered, and holds up those after it."""
 
     __slots__ = (
-        "deadline",
         "events",
         "from_version",
         "limit",
@@ -65,9 +63,9 @@ class WatchCall(ReadCall):
     )
     lasting = True
 
-    def __init__(self, connection: Owner, method: Method, seqid: bytes, received: float, fields: object) -> None:
-        super().__init__(connection, method, seqid, received, fields)
-        self.from_version = cast("WatchFields", fields)[1] or 0
+    def __init__(self, connection: Owner, method: Method, seqid: bytes, received: float, request: Request) -> None:
+        super().__init__(connection, method, seqid, received, request)
+        self.from_version = request.from_version or 0
         self.position: Index = self.from_version
         """Everything up to here is in the reply, or is not asked for."""
         self.selection: Selection | None = None
@@ -82,29 +80,30 @@ class WatchCall(ReadCall):
         """Bytes taken from `Edge.backlog`."""
         self.used_s = 0.0
 
+    @staticmethod
+    def list_limits(settings: ThriftSettings) -> dict[str, int]:  # noqa: ARG004 - the limit is fixed
+        """Of its ranges."""
+        return {"ranges": WATCH_RANGES_MAX}
+
     def forbidden(self, rights: Rights) -> Refusal | None:
         """It needs to read all of its ranges, whatever changes in them."""
-        ranges = cast("WatchFields", self.fields)[0]
-        if not isinstance(ranges, tuple):
+        ranges = self.request.ranges
+        if not isinstance(ranges, list):
             return None
         refusals = (rights.range(Right.READ, family, begin or b"", end) for begin, end, family in ranges)
         return next(filter(None, refusals), None)
 
-    def start(self) -> None:
+    def handle(self, request: Request) -> None:
         """Judge."""
-        ranges, from_version, timeout_ms, limit = cast("WatchFields", self.fields)
-        if ranges is None or from_version is None:
-            refuse_missing("ranges" if ranges is None else "from_version")
+        ranges, from_version, timeout_ms, limit = request
         check_version(from_version, "from_version")
         if ranges is OVERSIZED:
             refuse(ErrorCode.TOO_LARGE, f"more than {WATCH_RANGES_MAX} ranges; use several watches")
-        named = cast("tuple[tuple[bytes | None, bytes | None, bytes], ...]", ranges)
-        self.wanted = tuple([(checked_family(family), begin or b"", end) for begin, end, family in named])
+        self.wanted = tuple([(checked_family(family), begin or b"", end) for begin, end, family in ranges])
         if not self.wanted:
             refuse(ErrorCode.INVALID_ARGUMENT, "no ranges; one range without keys is everything in a family")
-        self.deadline = self.received + min(max(timeout_ms or 0, 0), TIMEOUT_MS_MAX) / 1000
-        self.limit = limit if limit is not None and 0 < limit < EVENTS_MAX else EVENTS_MAX
-        self.fields = None
+        self.deadline = self.received + min(max(timeout_ms, 0), TIMEOUT_MS_MAX) / 1000
+        self.limit = limit if 0 < limit < EVENTS_MAX else EVENTS_MAX
         if self.connection.edge.routing.knows(self, self.received, self.received + self.connection.edge.timeout_s):
             self.permitted()
 
@@ -155,9 +154,8 @@ class WatchCall(ReadCall):
                 edge.later(pause_s, lambda: edge.scheduler.add(self))
             else:
                 edge.scheduler.add(self)
-        except Exception as defect:  # noqa: BLE001 - as in `begin`
-            edge.on_defect(self.method.name, defect)
-            self.fail(DEFECT)
+        except Exception as problem:  # noqa: BLE001 - as in `begin`
+            self.fail_with(problem)
 
     # --- the work -----------------------------------------------------------------------------------------------------
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING
 
 from kvorum.core.codec import encode_delete, encode_operation, encode_set, identified, identify_set
 from kvorum.core.operations import Mutation, MutationKind
@@ -17,11 +17,10 @@ from kvorum.thrift.adapter.validation import (
     checked_family,
     checked_identity,
     deadline_of,
-    must_have,
     refuse_missing,
 )
 from kvorum.thrift.faults import FaultTarget
-from kvorum.thrift.protocol.codec import Fields, encode_reply, identity_of, optional_bytes, optional_int, raw_name
+from kvorum.thrift.protocol.codec import Request, encode_reply
 from kvorum.thrift.protocol.replies import DELETE_HEAD, DELETE_TAIL, SET_HEAD, SET_TAIL
 
 if TYPE_CHECKING:
@@ -29,32 +28,30 @@ if TYPE_CHECKING:
     from kvorum.core.ids import Index
     from kvorum.core.operations import Applied
     from kvorum.security.rights import Rights
-    from kvorum.thrift.protocol.fast import DeleteFields, SetFields
 
 
-class SetCall(WriteCall):
+class SetCall(WriteCall, method="setKey", fault=FaultTarget.SET):
     """setKey: a blind write."""
 
     __slots__ = ()
 
     def forbidden(self, rights: Rights) -> Refusal | None:
         """It needs to write the key, and to own its lease."""
-        key, _, family, _, _, binding = cast("SetFields", self.fields)
+        key, _, family, _, _, _, lease_id, _ = self.request
         refusal = None if key is None else rights.key(Right.WRITE, family, key)
-        if refusal is None and binding is not None and binding[0] is not None:
-            return foreign_binding(self.connection.edge, rights, binding[0])
+        if refusal is None and lease_id is not None:
+            return foreign_binding(self.connection.edge, rights, lease_id)
         return refusal
 
     def start(self) -> None:
-        """Judge and hand to routing."""
-        fields: SetFields = self.fields  # type: ignore[assignment]  # a cast is a call, and this runs for every put
-        key, value, family, deadline_ms, identity, binding = fields
+        """`Call.start`, the checks and `propose` in one function, for this is the most frequent write."""
+        key, value, family, deadline_ms, client_id, request_id, lease_id, ttl_ms = self.request
         if key is None:
             refuse_missing("key")
         if value is None:
             refuse_missing("value")
         edge = self.connection.edge
-        if edge.faults.armed and self.struck(FaultTarget.SET, deadline_ms):
+        if edge.faults.armed and self.injected_fault(deadline_ms, edge.timeout_s):
             return
         received = self.received
         deadline = (
@@ -62,20 +59,19 @@ class SetCall(WriteCall):
         )
         if family:
             family = checked_family(family)
-        if identity is not None:
-            pair = checked_identity(identity)
+        identity = None if client_id is None and request_id is None else checked_identity(client_id, request_id)
         if not 0 < len(key) <= edge.key_bytes_max:
             check_key(key, edge.key_bytes_max)
         if len(value) > edge.value_bytes_max:
             check_value(value, edge.value_bytes_max)
-        self.fields = None
-        if binding is not None:
+        self.request = None
+        if lease_id is not None or ttl_ms is not None:
             mutation = Mutation(MutationKind.SET, family, key, value)
-            body = encode_operation(bind_checked(mutation, binding, edge.state.cluster_version))
+            body = encode_operation(bind_checked(mutation, lease_id, ttl_ms, edge.state.cluster_version))
             if identity is not None:
-                body = identified(body, *pair)
+                body = identified(body, *identity)
         else:
-            body = encode_set(family, key, value) if identity is None else identify_set(family, key, value, *pair)
+            body = encode_set(family, key, value) if identity is None else identify_set(family, key, value, *identity)
         edge.routing.write(body, self, received, deadline)
 
     def success_reply(self, index: Index, applied: Applied) -> bytes:  # noqa: ARG002 - the reply carries neither
@@ -83,59 +79,46 @@ class SetCall(WriteCall):
         return SET_HEAD + self.seqid + SET_TAIL
 
 
-class DeleteCall(WriteCall):
+class DeleteCall(WriteCall, method="deleteKey", fault=FaultTarget.DELETE):
     """deleteKey: succeeds also for a missing key."""
 
     __slots__ = ()
 
     def forbidden(self, rights: Rights) -> Refusal | None:
         """It needs to write the key."""
-        key, family, _, _ = cast("DeleteFields", self.fields)
+        key, family, _, _, _ = self.request
         return None if key is None else rights.key(Right.WRITE, family, key)
 
-    def start(self) -> None:
+    def handle(self, request: Request) -> None:
         """Judge and hand to routing."""
-        key, family, deadline_ms, identity = cast("DeleteFields", self.fields)
-        if key is None:
-            refuse_missing("key")
+        key, family, _, client_id, request_id = request
         edge = self.connection.edge
-        if edge.faults.armed and self.struck(FaultTarget.DELETE, deadline_ms):
-            return
-        deadline = deadline_of(self.received, edge.timeout_s, deadline_ms)
         if family:
             family = checked_family(family)
-        if identity is not None:
-            pair = checked_identity(identity)
+        identity = None if client_id is None and request_id is None else checked_identity(client_id, request_id)
         if not 0 < len(key) <= edge.key_bytes_max:
             check_key(key, edge.key_bytes_max)
-        self.fields = None
         body = encode_delete(family, key)
         if identity is not None:
-            body = identified(body, *pair)
-        edge.routing.write(body, self, self.received, deadline)
+            body = identified(body, *identity)
+        edge.routing.write(body, self, self.received, self.deadline)
 
     def success_reply(self, index: Index, applied: Applied) -> bytes:  # noqa: ARG002 - the reply carries neither
         """Encode success."""
         return DELETE_HEAD + self.seqid + DELETE_TAIL
 
 
-class _StampCall(WriteCall):
+class _StampCall(WriteCall, fault=FaultTarget.SET):
     """What both versionstamped calls share."""
 
     __slots__ = ()
 
-    def propose(self, kind: int, key_name: str, value_name: str) -> None:
+    def stamp(self, request: Request, kind: int, key_name: str, value_name: str) -> None:
         """Judge and hand to routing."""
-        fields = must_have(cast("Fields | None", self.fields), (key_name, value_name))
         edge = self.connection.edge
-        if edge.faults.armed and self.struck(FaultTarget.SET, optional_int(fields["deadline_ms"])):
-            return
-        key, value = optional_bytes(fields[key_name]) or b"", optional_bytes(fields[value_name]) or b""
-        family = checked_family(raw_name(fields["column_family"]))
-        deadline = deadline_of(self.received, edge.timeout_s, optional_int(fields["deadline_ms"]))
-        identity = identity_of(dict(fields))
-        if identity is not None:
-            pair = checked_identity(identity)
+        key, value = getattr(request, key_name), getattr(request, value_name)
+        family = checked_family(request.column_family)
+        identity = checked_identity(request.client_id, request.request_id)
         # A buffer without room for the stamp is an INVALID_OPERATION even if it is an empty key (contract section 3.6).
         if kind == MutationKind.VERSIONSTAMPED_KEY:
             check_stamp(key, key_name)
@@ -143,27 +126,21 @@ class _StampCall(WriteCall):
         check_value(value, edge.value_bytes_max, value_name)
         if kind == MutationKind.VERSIONSTAMPED_VALUE:
             check_stamp(value, value_name)
-        self.fields = None
-        body = encode_operation(Mutation(kind, family, key, value))
-        if identity is not None:
-            body = identified(body, *pair)
-        edge.routing.write(body, self, self.received, deadline)
+        self.propose(encode_operation(Mutation(kind, family, key, value)), identity)
 
 
-class StampedKeyCall(_StampCall):
+class StampedKeyCall(_StampCall, method="setVersionstampedKey"):
     """setVersionstampedKey: the last ten bytes of the key become the commit version and an ordinal."""
 
     __slots__ = ()
 
     def forbidden(self, rights: Rights) -> Refusal | None:
         """It needs to write whatever key may come of it."""
-        fields = cast("Fields", self.fields)
-        key = optional_bytes(fields["key_prefix"]) or b""
-        return rights.range(Right.WRITE, raw_name(fields["column_family"]), *stamped_key(key))
+        return rights.range(Right.WRITE, self.request.column_family, *stamped_key(self.request.key_prefix or b""))
 
-    def start(self) -> None:
+    def handle(self, request: Request) -> None:
         """Judge and hand to routing."""
-        self.propose(MutationKind.VERSIONSTAMPED_KEY, "key_prefix", "value")
+        self.stamp(request, MutationKind.VERSIONSTAMPED_KEY, "key_prefix", "value")
 
     def success_reply(self, index: Index, applied: Applied) -> bytes:  # noqa: ARG002 - the stamp holds the index
         """Encode the key that was stored."""
@@ -171,19 +148,18 @@ class StampedKeyCall(_StampCall):
         return encode_reply(self.method.name, self.seqid, fields)
 
 
-class StampedValueCall(_StampCall):
+class StampedValueCall(_StampCall, method="setVersionstampedValue"):
     """setVersionstampedValue: the same for the last ten bytes of the value."""
 
     __slots__ = ()
 
     def forbidden(self, rights: Rights) -> Refusal | None:
         """It needs to write the key."""
-        fields = cast("Fields", self.fields)
-        return rights.key(Right.WRITE, raw_name(fields["column_family"]), optional_bytes(fields["key"]) or b"")
+        return rights.key(Right.WRITE, self.request.column_family, self.request.key or b"")
 
-    def start(self) -> None:
+    def handle(self, request: Request) -> None:
         """Judge and hand to routing."""
-        self.propose(MutationKind.VERSIONSTAMPED_VALUE, "key", "value_prefix")
+        self.stamp(request, MutationKind.VERSIONSTAMPED_VALUE, "key", "value_prefix")
 
     def success_reply(self, index: Index, applied: Applied) -> bytes:  # noqa: ARG002 - the stamp holds the index
         """Encode the value that was stored."""

@@ -1,13 +1,14 @@
 """
-The only place that touches thriftpy2: fields of requests as plain dictionaries, replies from plain dictionaries.
+The only place that touches thriftpy2: requests as named tuples, replies from plain dictionaries.
 
-thriftpy2's structs are untyped; here they become ``dict[str, object]``, and whoever uses a field narrows it. Decoding
-expects a message that `scanner` has passed.
+The tuples' classes are made from the IDL. Decoding expects a message that `scanner` has passed.
 """
 
 from __future__ import annotations
 
 import struct
+from collections import namedtuple
+from functools import cache
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from thriftpy2 import protocol
@@ -20,15 +21,19 @@ from kvorum.core.errors import LocalError
 from kvorum.thrift.protocol.scanner import BOOL, LIST, STRING, ListRule, ListRules
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Generator, Iterable, Mapping
+    from collections.abc import Callable, Generator, Mapping
+
+    from kvorum.thrift.protocol.scanner import Scanner
 
 Fields: TypeAlias = dict[str, object]
 
-Identity: TypeAlias = tuple[bytes | None, int | None]
-"""``client_id`` and ``request_id`` as sent."""
+Request: TypeAlias = Any
+"""
+A request, or a struct in one of its lists: an instance of `tuple_type`.
 
-Binding: TypeAlias = tuple[int | None, int | None]
-"""``lease_id`` and ``ttl_ms`` as sent."""
+Each field has the type that the IDL declares, or else its default or None. Strings stay bytes, and an optional one that
+is absent is empty. A list may also be `OVERSIZED` or a `LongList`.
+"""
 
 OVERSIZED: Final = object()
 """Stands in a request for a list with too many elements, which was never made."""
@@ -37,28 +42,29 @@ OVERSIZED: Final = object()
 class LongList:
     """Stands in a request for a list of so many structs that it is decoded in steps."""
 
-    def __init__(self, method: str, field_id: int, data: bytes, count: int) -> None:
+    def __init__(self, kind: Any, data: bytes, count: int) -> None:
         """``data`` begins with the first element."""
-        self._struct = _REQUESTS[method].thrift_spec[field_id][2][1]
+        self._kind = kind
         self._data = data
         self._count = count
 
-    def read(self) -> Generator[None, None, list[Fields]]:
+    def read(self) -> Generator[None, None, list[Request]]:
         """Decode it; yields where others may be served."""
-        reader = _binary_protocol(TCyMemoryBuffer(self._data))
-        found = []
-        for position in range(1, self._count + 1):
-            element = self._struct()
-            reader.read_struct(element)
-            found.append(vars(element))
-            if position % STEP_ITEMS == 0:
+        reader = _binary_protocol(TCyMemoryBuffer(self._data), decode_response=False)
+        found: list[Request] = []
+        for start in range(0, self._count, STEP_ITEMS):
+            elements = [self._kind() for _ in range(min(STEP_ITEMS, self._count - start))]
+            for element in elements:
+                reader.read_struct(element)
+            found += _as_tuples(self._kind, elements)
+            if len(elements) == STEP_ITEMS:
                 yield
         return found
 
 
-APPENDED: Final = "(appended)"
+_WITH_APPENDED: Final = ("GetRangeRequest", "SnapshotGetRangeRequest", "AtomicCommitRequest")
 """
-Key under which a request says whether it has any appended field; no field is named like this.
+These requests end with ``appended``: whether any appended field was sent.
 
 Old clients skip an unknown string by reading it as UTF-8, and fail on other bytes: without an appended field in the
 request there is no appended binary field in the reply (contract section 2.1).
@@ -70,14 +76,14 @@ _u32: Final = struct.Struct(">I").pack
 _BINARY: Final = 18
 """thriftpy2's own number for ``binary``; on the wire it is STRING."""
 
-_binary_protocol: Final[Callable[[object], Any]] = protocol.TCyBinaryProtocol
+_binary_protocol: Final[Callable[..., Any]] = protocol.TCyBinaryProtocol
 """The compiled reader and writer; a build of thriftpy2 without it must not start."""
 _service: Final = kvorum_idl.load().TransactionalKV
 METHODS: Final[tuple[str, ...]] = tuple(_service.thrift_services)
 """Every method the IDL declares."""
 ARGUMENTS: Final[dict[str, Any]] = {name: getattr(_service, f"{name}_args") for name in METHODS}
 _RESULTS: Final[dict[str, Any]] = {name: getattr(_service, f"{name}_result") for name in METHODS}
-_REQUESTS: Final[dict[str, Any]] = {name: ARGUMENTS[name].thrift_spec[1][2] for name in METHODS}
+REQUESTS: Final[dict[str, Any]] = {name: ARGUMENTS[name].thrift_spec[1][2] for name in METHODS}
 _RESPONSES: Final[dict[str, Any]] = {name: _RESULTS[name].thrift_spec[0][2] for name in METHODS}
 
 
@@ -85,30 +91,23 @@ def _wire_type(kind: int) -> int:
     return STRING if kind == _BINARY else kind
 
 
-def list_rules(method: str, count_max: int) -> ListRules:
-    """What the scanner must know of a method's list fields, each with the same limit."""
+@cache
+def tuple_type(kind: Any) -> Any:
+    """The named tuple for a struct of the IDL; its ``required`` names the fields that must be there."""
+    names = [name for name, _ in kind.default_spec] + ["appended"] * (kind.__name__ in _WITH_APPENDED)
+    made = namedtuple(kind.__name__, names)  # type: ignore[misc]  # noqa: PYI024 - only the IDL knows the fields
+    made.required = tuple(spec[1] for spec in kind.thrift_spec.values() if spec[-1])  # type: ignore[attr-defined]
+    return made
+
+
+def list_rules(method: str, limits: Mapping[str, int]) -> ListRules:
+    """What the scanner must know of a method's list fields; each needs a limit, by its name."""
     rules: ListRules = {}
-    for field_id, spec in _REQUESTS[method].thrift_spec.items():
+    for field_id, spec in REQUESTS[method].thrift_spec.items():
         if spec[0] == LIST:
             element = spec[2] if isinstance(spec[2], int) else spec[2][0]
-            rules[field_id] = ListRule(_wire_type(element), count_max)
+            rules[field_id] = ListRule(_wire_type(element), limits[spec[1]])
     return rules
-
-
-def field_names(method: str) -> dict[int, str]:
-    """Names of a method's request fields by id."""
-    return {field_id: spec[1] for field_id, spec in _REQUESTS[method].thrift_spec.items()}
-
-
-def required_fields(method: str) -> tuple[str, ...]:
-    """Names of the request fields that must be there, in order of their ids."""
-    return tuple(spec[1] for spec in _REQUESTS[method].thrift_spec.values() if spec[-1])
-
-
-def required_fields_of(struct_name: str) -> tuple[str, ...]:
-    """The same for a payload struct."""
-    spec = getattr(kvorum_idl.load(), struct_name).thrift_spec
-    return tuple(field[1] for field in spec.values() if field[-1])
 
 
 def response_fields(method: str) -> frozenset[str]:
@@ -122,40 +121,40 @@ def empty_reply(method: str) -> Fields:
     return {spec[1]: empty.get(_wire_type(spec[0]), 0) for spec in _RESPONSES[method].thrift_spec.values() if spec[-1]}
 
 
-def decode_request(
-    method: str, data: bytes, body: int, end: int, cuts: Iterable[tuple[int, int]] = ()
-) -> Fields | None:
-    """
-    Decode the arguments of a call.
+def decode_request(method: str, data: bytes, at: int, scanner: Scanner) -> Request | None:
+    """The request in the call at ``data[at]``, which the scanner has passed. None if it is absent; ping needs none."""
+    parts, position, end = [], at + scanner.body, at + scanner.end
+    for start, stop in scanner.cuts:
+        parts.append(data[position : at + start])
+        position = at + stop
+    parts.append(data[position:end])
+    kind = REQUESTS[method]
+    arguments = ARGUMENTS[method](kind() if method == "ping" else None)
+    _binary_protocol(TCyMemoryBuffer(b"".join(parts)), decode_response=False).read_struct(arguments)
+    if arguments.request is None:
+        return None
+    fields = vars(arguments.request)
+    for field_id, (_, name, inner, *_) in kind.thrift_spec.items():
+        if field_id in scanner.oversized:
+            fields[name] = OVERSIZED
+        elif field_id in scanner.long:
+            start, count = scanner.long[field_id]
+            fields[name] = LongList(inner[1], data[at + start : end], count)
+        elif isinstance(inner, tuple) and fields[name]:
+            fields[name] = _as_tuples(inner[1], fields[name])
+    if kind.__name__ in _WITH_APPENDED:
+        fields["appended"] = scanner.appended
+    return _as_tuples(kind, [arguments.request])[0]
 
-    Args:
-        method: One of `METHODS`.
-        data: Bytes that hold the message.
-        body: Where the argument struct begins.
-        end: Where the message ends.
-        cuts: Ranges to leave out, ascending, in the same offsets.
 
-    Returns:
-        Field name to value, None where absent; structs in lists are dictionaries too. None if the request is absent.
-    """
-    parts = []
-    for start, stop in cuts:
-        parts.append(data[body:start])
-        body = stop
-    parts.append(data[body:end])
-    arguments = ARGUMENTS[method]()
-    _binary_protocol(TCyMemoryBuffer(b"".join(parts))).read_struct(arguments)
-    request = arguments.request
-    return None if request is None else _plain(request)
-
-
-def _plain(value: object) -> Fields:
-    """Turn a request and the structs in its lists into dictionaries."""
-    fields: Fields = vars(value)
-    for name, item in fields.items():
-        if isinstance(item, list) and item and hasattr(item[0], "thrift_spec"):
-            fields[name] = [vars(element) for element in item]
-    return fields
+def _as_tuples(kind: Any, structs: list[object]) -> list[Request]:
+    strings = [spec[1] for spec in kind.thrift_spec.values() if spec[0] == STRING and not spec[-1]]
+    made, tuples = tuple_type(kind), []
+    for fields in map(vars, structs):
+        for name in strings:
+            fields[name] = fields[name] or b""
+        tuples.append(tuple.__new__(made, fields.values()))
+    return tuples
 
 
 def encode_reply(method: str, seqid: bytes, fields: Mapping[str, object]) -> bytes:
@@ -191,32 +190,3 @@ def payload(struct_name: str, fields: Mapping[str, object]) -> object:
     """Build a nested struct of a reply, e.g. ``NodeStatus``."""
     made: object = getattr(kvorum_idl.load(), struct_name)(**fields)
     return made
-
-
-def raw_name(value: object) -> bytes:
-    """Give a ``string`` field as raw bytes; thriftpy2 hands out str, or bytes if they are not UTF-8. Absent: empty."""
-    if value is None:
-        return b""
-    return value.encode() if isinstance(value, str) else bytes(value) if isinstance(value, bytes) else b""
-
-
-def optional_bytes(value: object) -> bytes | None:
-    """Narrow a ``binary`` field."""
-    return value if isinstance(value, bytes) else None
-
-
-def optional_int(value: object) -> int | None:
-    """Narrow an integer field."""
-    return value if isinstance(value, int) else None
-
-
-def identity_of(fields: Fields) -> Identity | None:
-    """``client_id`` and ``request_id`` if either was sent."""
-    client_id, request_id = optional_bytes(fields["client_id"]), optional_int(fields["request_id"])
-    return None if client_id is None and request_id is None else (client_id, request_id)
-
-
-def binding_of(fields: Mapping[str, object]) -> Binding | None:
-    """``lease_id`` and ``ttl_ms`` if either was sent."""
-    lease_id, ttl_ms = optional_int(fields["lease_id"]), optional_int(fields["ttl_ms"])
-    return None if lease_id is None and ttl_ms is None else (lease_id, ttl_ms)

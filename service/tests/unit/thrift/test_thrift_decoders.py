@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import struct
+from collections import defaultdict
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvorum.core.errors import LocalError
+from kvorum.thrift import routes
 from kvorum.thrift.protocol import codec, replies
-from kvorum.thrift.protocol.fast import FAST_DECODERS, fields_reader, shaped
+from kvorum.thrift.protocol.fast import FAST_DECODERS, request_reader
 from kvorum.thrift.protocol.scanner import LIST, STRUCT, MalformedError, Progress, Scanner
+from kvorum_idl.methods import METHODS
 
 SEQIDS = st.integers(-(2**31), 2**31 - 1)
 SIMPLE = {
@@ -35,25 +38,27 @@ def values(kind, inner=None):
 
 
 def general(method: str, data: bytes):
-    """What scanner and thriftpy2 make of the call at the start: end, raw sequence id, fields; None if not one."""
-    scanner = Scanner(1 << 20, {method.encode(): codec.list_rules(method, 2)})
+    """What scanner and thriftpy2 make of the call at the start: end, raw sequence id, request; None if not one."""
+    scanner = Scanner(1 << 20, {method.encode(): codec.list_rules(method, defaultdict(lambda: 2))})
     try:
         if scanner.scan(data, 0, 100_000) != Progress.DONE or scanner.name != method.encode():
             return None
     except MalformedError:
         return None
-    fields = codec.decode_request(method, data, scanner.body, scanner.end, scanner.cuts)
-    return None if fields is None else (scanner.end, scanner.seqid, fields | {codec.APPENDED: scanner.appended})
+    request = codec.decode_request(method, data, 0, scanner)
+    if request is None:
+        return None
+    return scanner.end, scanner.seqid, tuple(request) if method in ("get", "setKey") else request
 
 
 def agreed(method: str, data: bytes) -> int:
     """How many of the generated decoders take the bytes; each must give what the general one gives."""
-    fields = fields_reader(method)(data, 0, 2)
+    fields = request_reader(method)(data, 0, 2)
     hot = FAST_DECODERS[method](data, 0) if method in FAST_DECODERS else None
     if fields or hot:
         expected = general(method, data)
         assert fields is None or repr(fields) == repr(expected)
-        assert hot is None or hot == (*expected[:2], shaped(method, expected[2]))
+        assert hot is None or hot == expected
     return bool(fields) + bool(hot)
 
 
@@ -67,7 +72,7 @@ def test_generated_decoders_take_usual_calls_and_never_differ_from_the_general(w
     decoders = 1 + (method in FAST_DECODERS and len(request.get("ranges", ())) < 2)
 
     assert agreed(method, whole) == agreed(method, whole + whole) == decoders
-    assert fields_reader(method)(b"junk" + whole, 4, 2)[1:] == fields_reader(method)(whole, 0, 2)[1:]
+    assert request_reader(method)(b"junk" + whole, 4, 2)[1:] == request_reader(method)(whole, 0, 2)[1:]
     for at in range(len(whole)):
         assert not agreed(method, whole[:at])
         for byte in (b"\0", b"\x03", b"\xff"):
@@ -124,7 +129,16 @@ def test_reply_without_a_required_field_is_a_defect() -> None:
         codec.encode_reply("get", b"seqi", {"value": b""})
 
 
-def test_absent_request_decodes_to_nothing() -> None:
-    """No argument at all is told from an empty request."""
-    assert codec.decode_request("ping", b"\0", 0, 1) is None
-    assert codec.decode_request("ping", b"\x0c\x00\x01\0\0", 0, 5) == {"message": None, "timestamp": None}
+def test_absent_request_decodes_to_nothing(wire) -> None:
+    """No argument at all is told from an empty request, but for ping."""
+    absent, empty = b"\0", b"\x0c\x00\x01\0\0"
+
+    assert general("getNodeInfo", wire.raw("getNodeInfo", absent)) is None
+    assert general("getNodeInfo", wire.raw("getNodeInfo", empty))[2]._asdict() == {"auth_token": b"", "node_id": None}
+    for body in (absent, empty):
+        assert general("ping", wire.raw("ping", body))[2]._asdict() == {"message": None, "timestamp": None}
+
+
+def test_every_method_of_the_idl_has_a_kind_and_a_handler() -> None:
+    """A method that lacks its kind would be run as a local one, and no client could call it."""
+    assert set(codec.METHODS) == set(METHODS) == set(routes.CALL_TYPES)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
+
 import pytest
 
 from kvorum.core.errors import ErrorCode
@@ -92,4 +94,4 @@ def test_identity_of_sixteen_bytes_is_decoded_fast(wire, method, more) -> None:
     found = FAST_DECODERS[method](data, 0)
 
     assert found is not None
-    assert (PAIR["client_id"], PAIR["request_id"]) in found[2]
+    assert (PAIR["client_id"], PAIR["request_id"]) in pairwise(found[2])

@@ -7,13 +7,15 @@ from kvorum.core.codec import decode_operation, encode_operation
 from kvorum.core.steps import finished
 from kvorum.thrift.adapter.commits import judge_commit
 from kvorum.thrift.adapter.validation import RequestRefusedError
+from kvorum.thrift.protocol.codec import tuple_type
 from kvorum.thrift.settings import ThriftSettings
+from kvorum_idl import AtomicCommitRequest, Operation
 
 LIMITS = ThriftSettings(key_bytes_max=2, value_bytes_max=2, transaction_bytes_max=7, transaction_operations_max=3)
 DATA = st.sampled_from([b"a", b"bb", b"a", b"bb", b"", b"ccc"])
 OPERATIONS = st.fixed_dictionaries(
     {
-        "type": st.sampled_from(["set", "set", "set", "delete", "ADD", "unknown"]),
+        "type": st.sampled_from([b"set", b"set", b"set", b"delete", b"ADD", b"unknown"]),
         "key": DATA,
         "value": DATA | st.none(),
         "lease_id": st.sampled_from([None] * 6 + [0, 5]),
@@ -23,11 +25,10 @@ OPERATIONS = st.fixed_dictionaries(
 
 
 def judged(operations, family):
-    fields = dict.fromkeys(("read_conflict_ranges", "client_id", "request_id"))
-    fields |= {"read_version": 1, "read_conflict_keys": [b"k"]}
-    fields["operations"] = [operation | {"column_family": family} for operation in operations]
+    made = [tuple_type(Operation)(**operation, column_family=family) for operation in operations]
+    request = tuple_type(AtomicCommitRequest)(1, made, [b"k"], 60, None, None, None, None, appended=False)
     try:
-        commit = finished(judge_commit(fields, LIMITS, 7))
+        commit = finished(judge_commit(request, LIMITS, 7))
     except RequestRefusedError as refused:
         return refused.refusal.code, str(refused)
     assert decode_operation(encode_operation(commit)) == commit
@@ -38,4 +39,4 @@ def judged(operations, family):
 @given(st.lists(OPERATIONS, max_size=4))
 def test_commit_is_judged_alike_whether_or_not_it_names_the_default_family(operations):
     """Operations that name their family go through every check; the mutations, or the refusal, are the same."""
-    assert judged(operations, None) == judged(operations, "default")
+    assert judged(operations, b"") == judged(operations, b"default")
