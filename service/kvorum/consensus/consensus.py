@@ -288,7 +288,7 @@ class Consensus:
         if not (self.applier.stalled or self.timekeeper.has_backlog):  # these would only add to the engine's work
             self.retention.tick(now)
             self.upkeep.tick(now)
-            self.proposals.pause_s_per_byte = self.upkeep.pause_s_per_byte
+            self.proposals.grouping.pause_s_per_byte = self.upkeep.pause_s_per_byte
         self.stale_deadlines.tick(now, urgent=self.upkeep.urgent)
         if now >= self._forget_at:
             self._forget_at = now + FORGET_S

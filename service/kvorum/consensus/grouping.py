@@ -7,6 +7,8 @@ groups larger, and none delays a client that writes alone (docs/design.md#reads-
 1. While many entries are under way, the next ones wait until they are as many, or until some are applied.
 2. After a large group, the leader waits a moment for the next writes of the clients that it has just answered.
 3. Under a steady stream of writes, small groups keep a distance, for as long as the stream does not slow down by it.
+
+While the store's compactions are behind (`upkeep`), a pause follows each group, by its bytes.
 """
 
 from __future__ import annotations
@@ -41,6 +43,9 @@ SPACED_S: Final = 15.0
 
 RATE_KEPT: Final = 0.92
 """With less than this share of that rate, rule 3 ends at once: the clients wait for their answers."""
+
+PAUSE_MIN_S: Final = 0.05
+"""Pauses for the store add up to this before one is made: it lasts until a tick, too long for a small write."""
 
 SKIPPED_MAX: Final = 255
 """After a wait in vain, a rule skips one chance; after the next one three, then seven, and so on up to this."""
@@ -130,9 +135,20 @@ class Grouping:
         self._expected = 0.0
         self._backoff = _Backoff()
         self.spacing = Spacing(loop, clock, flush)
+        self._clock = clock
+        self.pause_s_per_byte = 0.0
+        self._paused_until = self.paced_s_total = 0.0
+
+    def pause_after(self, appended_bytes: int) -> None:
+        """Make the next writes wait for the store."""
+        pause_s = appended_bytes * self.pause_s_per_byte
+        self._paused_until = max(self._clock(), self._paused_until) + pause_s
+        self.paced_s_total += pause_s
 
     def holds_back(self, waiting: int, under_way: int) -> bool:
         """Whether the writes that wait should wait for more; ``under_way`` entries are appended but not applied."""
+        if self.pause_s_per_byte and self._clock() < self._paused_until - PAUSE_MIN_S:
+            return True
         if self._timer is not None:
             if waiting < self._expected:
                 return True

@@ -181,7 +181,7 @@ def _applying(consensus: Consensus) -> Iterable[Metric]:
     yield counter(
         "kvorum_backend_paced_seconds_total",
         "Time by which this leader has spread writes out, so that RocksDB's compactions keep up.",
-        consensus.proposals.paced_s_total,
+        consensus.proposals.grouping.paced_s_total,
     )
     yield counter("kvorum_backend_flushes_total", "Flushes of the store to disk.", applier.flushes_total)
     yield histogram("kvorum_backend_flush_duration_seconds", "Time of one flush.", applier.flush_histogram)

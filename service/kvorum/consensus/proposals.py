@@ -52,9 +52,6 @@ UNCOMMITTED_BYTES_ROOM: Final = UNCOMMITTED_BYTES_MAX // 4
 
 _SEQUENCE: Final = struct.Struct(">Q")
 _PREFIX_END: Final = HEADER_BYTES + 16
-_PACE_CREDIT_S: Final = 0.05
-"""Pauses add up to this before one is made: it lasts until a tick, which is too long for a small write."""
-
 _FORWARD_ITEMS_MAX: Final = 0xFFFF
 _EXPIRED_TEXT: Final = (
     "the write was proposed but not decided in time; it may still take effect: read the key before trying again"
@@ -147,7 +144,7 @@ class Proposals:
         self._wall_ms = dependencies.wall_ms
         self._call_soon = dependencies.loop.call_soon
         self._flush_booked = False
-        self._grouping = Grouping(dependencies.loop, dependencies.clock, self.flush)
+        self.grouping = Grouping(dependencies.loop, dependencies.clock, self.flush)
         self._prefix = tag_prefix
         self._leader_wait_s = settings.leader_wait_s
         self._outstanding_max = settings.outstanding_max
@@ -168,9 +165,6 @@ class Proposals:
         self._rights_changed_at = float("-inf")
         self.over_quota = False
         """Whether this node, when it leads, refuses everything but deletes and locks."""
-        self.pause_s_per_byte = 0.0
-        """By how much this node, when it leads, spreads writes out while its store falls behind (`upkeep`)."""
-        self._paced_until = self.paced_s_total = 0.0
         self.forwarded_total = self.revived_total = 0
         self.committed_total = self.refused_total = self.timeouts_total = 0
 
@@ -214,7 +208,7 @@ class Proposals:
         payload = self._prefix + _SEQUENCE.pack(sequence) + body
         self._queue.append(_Proposal(sequence, payload, pending, received, deadline))
         self._queue_bytes += len(payload)
-        if not self._flush_booked and not (self._grouping.spacing.timer and len(self._queue) < GROUP_FROM):
+        if not self._flush_booked and not (self.grouping.spacing.timer and len(self._queue) < GROUP_FROM):
             self._flush_booked = True
             self._call_soon(self.flush)
 
@@ -247,11 +241,10 @@ class Proposals:
             return 0
         if machine.transferring_to is not None:
             return 0  # what waits goes to the next leader
-        now = self._clock()
-        if not self._timekeeper.is_current(now) or now < self._paced_until - _PACE_CREDIT_S:
+        if not self._timekeeper.is_current(self._clock()):
             return 0
         under_way = machine.last_index - self._standing.applied_index
-        if self._grouping.holds_back(len(self._queue), under_way):
+        if self.grouping.holds_back(len(self._queue), under_way):
             return 0
         return self._outstanding_max - under_way
 
@@ -282,11 +275,9 @@ class Proposals:
                 outstanding[item.sequence] = item
         if payloads:
             self._queue_bytes -= total
-            now, pause_s = self._clock(), total * self.pause_s_per_byte
-            if pause_s:
-                self._paced_until = max(now, self._paced_until) + pause_s
-                self.paced_s_total += pause_s
-            if now > self._timekeeper.clock_due:
+            if self.grouping.pause_s_per_byte:
+                self.grouping.pause_after(total)
+            if self._clock() > self._timekeeper.clock_due:
                 self._timekeeper.move_clock()
             self._feed(Proposed(payloads, self._wall_ms()))
             if queue:
@@ -456,7 +447,7 @@ class Proposals:
         """One applied group: answer those of this node, and retry or refuse those that a later term proves lost."""
         if entries[-1].term == self._applied_term:
             if len(entries) >= GROUP_FROM and self._standing.is_leader:
-                self._grouping.applied(len(entries), len(self._queue))
+                self.grouping.applied(len(entries), len(self._queue))
             self._answer(entries, outcomes)
             return
         start = 0

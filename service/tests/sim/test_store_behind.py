@@ -43,7 +43,7 @@ def test_leader_spreads_a_load_out_while_compactions_are_behind(monkeypatch):
         await behind_by(1024 * MEBIBYTE)
         assert await seconds_for(world, leader, SMALL, 50) < 1.5 * small_s
         assert 1.9 < await seconds_for(world, leader, LARGE, 9) < 2.2
-        assert 2.2 < leader.consensus.proposals.paced_s_total < 2.3
+        assert 2.2 < leader.consensus.proposals.grouping.paced_s_total < 2.3
         began = world.now()
         await world.read(leader.node_id, "nothing", lambda _: None, "read_index")
         assert world.now() - began < 0.05
