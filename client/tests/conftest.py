@@ -15,6 +15,7 @@ from thriftpy2.transport.memory import TCyMemoryBuffer
 import kvorum_idl
 from kvorum_client import KvorumClient
 from kvorum_client.wire import MessageScanner
+from tests.support.idle_clock import idle_clock
 
 
 class DropConnection(Exception):  # noqa: N818 - an order to the fake
@@ -220,7 +221,14 @@ def leader_status(node_id: int, endpoint: str, *, role: str = "leader", term: in
 
 
 @pytest.fixture
-async def nodes():
+async def idle_time():
+    """The test's event loop counts only the time in which it waits, and that fast."""
+    with idle_clock():
+        yield
+
+
+@pytest.fixture
+async def nodes(idle_time):
     """Three scripted nodes; the first says it leads, the others say so too."""
     made = [ScriptedNode() for _ in range(3)]
     for node in made:

@@ -11,6 +11,7 @@ import kvorum_idl
 from kvorum_client import KvorumClient, Member, NodeStatus, OutcomeUnknownError, UnavailableError, waiting
 from kvorum_client.retry import Backoff
 from kvorum_client.survey import Survey
+from tests.support.waiting import eventually
 
 VOTERS = ("a:1", "b:1", "c:1")
 OLD, FRESH = 60_000, 10
@@ -116,11 +117,9 @@ async def test_on_wait_is_told_the_truth_once_while_the_survivor_holds_the_call(
     told = []
     async with KvorumClient(endpoints, timeout_s=60.0, attempt_timeout_s=60.0, on_wait=told.append) as client:
         write = asyncio.create_task(client.set(b"k", b"v"))
-        while not nodes[0].count("setKey"):
-            await asyncio.sleep(0.01)
+        await eventually(lambda: nodes[0].count("setKey"))
         asked = nodes[0].count("getStatus")
-        while nodes[0].count("getStatus") < asked + 3 or not told:
-            await asyncio.sleep(0.01)
+        await eventually(lambda: nodes[0].count("getStatus") >= asked + 3 and told)
         decided.set()
         await write
 
@@ -134,8 +133,7 @@ async def test_node_that_can_only_be_asked_behind_a_call_is_not_called_silent(no
     endpoints = [node.endpoint for node in nodes]
     async with KvorumClient(endpoints, timeout_s=60.0, attempt_timeout_s=60.0) as client:
         write = asyncio.create_task(client.set(b"k", b"v"))
-        while not survivor.count("setKey"):
-            await asyncio.sleep(0.01)
+        await eventually(lambda: survivor.count("setKey"))
         while (survey := await client._caller.nodes.look()).answers:
             await asyncio.sleep(0.01)
         assert survey.fault is None

@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import kvorum
+from tests.support.locks import _patient_locks  # noqa: F401 - a fixture
 
 
 async def until_places(db, count):
@@ -141,25 +142,6 @@ def test_only_the_leader_writes_proclaims_and_resigns(kvorum_db):
                 election.campaign("again")
     assert kvorum_db.get("writes") == 2
     assert election.leader() is None
-
-
-async def test_a_leader_that_is_deposed_is_cancelled_and_can_stand_again(kvorum_async_db):
-    """Its proclaimed value ends with its lease."""
-    db = kvorum_async_db
-    election = kvorum.AsyncElection(db, "boss", ttl=1)
-
-    async def lead():
-        async with election.leading("a"):
-            await election.proclaim("b")
-            await revoke_oldest(db)
-            assert await election.leader() is None
-            await asyncio.Event().wait()
-
-    with pytest.raises(kvorum.LeaseLostError):
-        await lead()
-    assert not election.is_leader
-    assert await election.campaign("c")
-    await election.resign()
 
 
 def test_a_semaphore_is_locked_once_no_permit_is_left(kvorum_db):

@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import random
 import subprocess
 import sys
 import time
@@ -20,6 +21,7 @@ import kvorum
 from kvorum_client.backends.connection import _databases, shared_database
 from kvorum_client.backends.django import KvorumCache, SessionStore
 
+CHANCE = random.Random(1)
 ENGINE = "kvorum_client.backends.django"
 YEAR = 365 * 86_400
 
@@ -73,7 +75,7 @@ def test_threads_count_and_add_without_losses(db):
 
 async def test_more_than_a_value_or_a_transaction_holds(db):
     """With the async methods; nothing is evicted, and nothing is left."""
-    data = {f"small{number}": number for number in range(600)} | {"large": os.urandom(12_000_000)}
+    data = {f"small{number}": number for number in range(600)} | {"large": CHANCE.randbytes(12_000_000)}
     assert await cache.aset_many(data) == []
     assert await cache.atouch("large", None)
     assert await cache.ahas_key("large")

@@ -2,7 +2,7 @@
 
 import asyncio
 import operator
-import os
+import random
 import time
 from concurrent.futures import ThreadPoolExecutor
 from typing import Annotated, TypedDict
@@ -21,6 +21,7 @@ from kvorum_client.backends.connection import shared_database
 from kvorum_client.backends.langgraph import KvorumSaver
 from kvorum_client.database.leases import LOCKS
 
+CHANCE = random.Random(1)
 THREAD = {"configurable": {"thread_id": "chat"}}
 
 
@@ -84,7 +85,7 @@ def test_pruning_frees_the_space_of_a_thread_of_50_mb(url):
     class Document(TypedDict):
         text: bytes
 
-    texts = [os.urandom(size * 1_000_000) for size in (7, 7, 11)]
+    texts = [CHANCE.randbytes(size * 1_000_000) for size in (7, 7, 11)]
     answers = iter(texts)
     graph = graph_of(KvorumSaver(url), lambda state: {"text": next(answers)}, Document)
     for _ in texts:
@@ -153,7 +154,7 @@ def test_pruning_makes_room_in_a_store_at_its_quota(tmp_path):
 
     def is_saved(size):
         try:
-            return bool(graph.update_state(THREAD, {"text": os.urandom(size)}, as_node="node"))
+            return bool(graph.update_state(THREAD, {"text": CHANCE.randbytes(size)}, as_node="node"))
         except kvorum.QuotaExceededError:
             return False
 

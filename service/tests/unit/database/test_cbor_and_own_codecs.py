@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import dataclasses
 import json
-import subprocess
 import sys
 from datetime import UTC, date, datetime, time, timedelta, timezone
 from decimal import Decimal
@@ -15,8 +14,10 @@ import pydantic
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
+from typer.testing import CliRunner
 
 import kvorum
+from kvorum.cli.commands import app
 from kvorum_client.database.codecs import codec_named
 
 CBOR, JSON = codec_named("cbor"), codec_named("json")
@@ -135,13 +136,15 @@ def test_command_line_reads_and_writes_cbor(tmp_path):
     url = f"file:{tmp_path}?values=cbor"
 
     def command(*words):
-        return subprocess.check_output([sys.executable, "-m", "kvorum", *words, "--url", url], text=True)
+        ended = CliRunner().invoke(app, [*words, "--url", url])
+        assert ended.exit_code == 0, ended.output
+        return ended.stdout
 
     command("set", "a", '{"n": 1}')
     with kvorum.connect(url) as db:
         assert db.get("a") == {"n": 1}
         db.set("b", {1: [b"x", Decimal(2)]})
-    shown = [pair["value"] for pair in json.loads(command("range", "-o", "json"))]
+        shown = [pair["value"] for pair in json.loads(command("range", "-o", "json"))]
     assert shown == [{"n": 1}, {"1": ["b'x'", "Decimal('2')"]}]
 
 

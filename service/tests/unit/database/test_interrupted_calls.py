@@ -41,15 +41,16 @@ def in_thread(work):
     return done.result(60)
 
 
-def traced(call, handler):
-    """Make a call, with the handler before each line of all that it calls."""
+def traced(call, handler, struck=()):
+    """Make a call, with the handler before each line of all that it calls, except those that were struck."""
 
-    def trace(frame, event, _):
-        if frame.f_code.co_filename == __file__:
-            return None
-        if event == "line":
+    def step(frame, event, _):
+        if (id(frame.f_code), frame.f_lineno) not in struck and event == "line":
             handler(frame)
-        return trace
+        return step
+
+    def trace(frame, *_):
+        return None if frame.f_code.co_filename == __file__ else step
 
     before = sys.gettrace()
     sys.settrace(trace)
@@ -125,20 +126,20 @@ def db(request):
 def is_new(frame, struck):
     """True once for each line; many are shared by all calls."""
     before = len(struck)
-    struck.add((frame.f_code, frame.f_lineno))
+    struck[id(frame.f_code), frame.f_lineno] = frame.f_code  # hashing code is slow; keeping it keeps its id
     return len(struck) > before
 
 
 def test_call_inside_a_call_ends_with_its_own_answer(db):
     """So does the interrupted one, and each inner write counts once."""
-    start, answers, struck = db.increment("inner"), [], set()
+    start, answers, struck = db.increment("inner"), [], {}
 
     def handler(frame):
         if is_new(frame, struck):
             answers.append((db.increment("inner") - start, db.get_many(["other"])))
 
     for call, expected in CALLS.values():
-        assert in_thread(partial(traced, partial(call, db), handler)) == expected
+        assert in_thread(partial(traced, partial(call, db), handler, struck)) == expected
     assert len(answers) > 100
     assert answers == [(number + 1, ["two"]) for number in range(len(answers))]
 
@@ -160,7 +161,7 @@ def raise_at_new_line(call, struck):
             raise alarm
 
     try:
-        outcome = traced(call, handler)
+        outcome = traced(call, handler, struck)
     except AlarmError as error:
         outcome = error.with_traceback(None)
     if places:
@@ -170,7 +171,7 @@ def raise_at_new_line(call, struck):
 
 def test_exception_at_any_line_is_raised_and_leaves_the_client_usable(db):
     """No lock stays taken either."""
-    struck = set()
+    struck = {}
     gc.disable()  # the finalizers of other tests' garbage would swallow the exception
     try:
         for call, expected in CALLS.values():
@@ -203,7 +204,7 @@ def test_exception_ends_the_wait_for_a_lock_instead_of_passing_for_its_timeout(d
 
 def test_handler_may_close_the_database_at_any_line(tmp_path):
     """As on SIGTERM. The interrupted call ends with its answer, or says that it has none."""
-    url, struck = f"file:{tmp_path}", set()
+    url, struck = f"file:{tmp_path}", {}
 
     def close_at_new_line():
         before = len(struck)
@@ -215,7 +216,7 @@ def test_handler_may_close_the_database_at_any_line(tmp_path):
         with kvorum.connect(url) as db:
             db.ping()
             with contextlib.suppress(kvorum.ClientClosedError, kvorum.OutcomeUnknownError):
-                assert traced(lambda: db.increment("zero", 0), handler) == 0
+                assert traced(lambda: db.increment("zero", 0), handler, struck) == 0
         return len(struck) > before
 
     with kvorum.connect(url):
@@ -226,7 +227,7 @@ def test_handler_may_close_the_database_at_any_line(tmp_path):
 
 def test_connect_inside_connect(tmp_path):
     """Both open the same directory."""
-    url, counts, struck = f"file:{tmp_path}", [], set()
+    url, counts, struck = f"file:{tmp_path}", [], {}
 
     def handler(frame):
         if "kvorum_client" in frame.f_code.co_filename and is_new(frame, struck):

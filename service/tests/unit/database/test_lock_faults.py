@@ -212,3 +212,23 @@ async def test_acquired_lock_that_is_lost_says_so_and_cancels_nobody(site):
         await lock.release()
     assert await lock.acquire(timeout=5)
     await lock.release()
+
+
+@simulated
+async def test_a_leader_that_is_deposed_is_cancelled_and_can_stand_again(site):
+    """Its proclaimed value ends with its lease."""
+    db = site.connect("A")
+    election = kvorum.AsyncElection(db, "boss", ttl=1)
+
+    async def lead():
+        async with election.leading("a"):
+            await election.proclaim("b")
+            await db.client.revoke_lease((await db.client.list_leases())[0].lease_id)
+            assert await election.leader() is None
+            await asyncio.Event().wait()
+
+    with pytest.raises(kvorum.LeaseLostError):
+        await lead()
+    assert not election.is_leader
+    assert await election.campaign("c")
+    await election.resign()

@@ -9,6 +9,7 @@ import pytest
 import kvorum
 from kvorum_client.database.joining import Joining
 from kvorum_client.database.loop_thread import LoopThread
+from tests.support.locks import _patient_locks  # noqa: F401 - a fixture
 
 
 @pytest.fixture
