@@ -51,6 +51,12 @@ def struct_type(name: str) -> Any:
     return getattr(kvorum_idl, name)
 
 
+@cache
+def _codec(method: str) -> Any:
+    """One for all clients of a process: it compiles a reader, which takes milliseconds."""
+    return import_module("kvorum_client.structs").Codec(method)
+
+
 class Method:
     """
     One method of the service: its name on the wire and its structs.
@@ -77,7 +83,7 @@ class Method:
         """Only asked for what is not set yet."""
         if name not in {"decode", "encode", "request", "take"}:
             raise AttributeError(name)
-        codec = import_module("kvorum_client.structs").Codec(self.name)
+        codec = _codec(self.name)
         self.request, self.encode, self.decode, self.take = codec.request, codec.encode, codec.decode, codec.take
         return getattr(self, name)
 

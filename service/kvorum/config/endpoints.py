@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 
 PORT_MAX = 65_535
 LOOPBACK = frozenset({"localhost", "127.0.0.1", "::1"})
@@ -61,6 +62,7 @@ def local_socket(http_port: int) -> str:
     return f"\0kvorum-http-{http_port}"
 
 
+@lru_cache  # a node asks this several times a second
 def same_endpoint(one: str, other: str) -> bool:
     """
     Whether two endpoints mean the same place.

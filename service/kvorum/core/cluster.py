@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import struct
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import TYPE_CHECKING, Final
 
 from kvorum.core.limits import MEMBERS_CEILING
@@ -41,16 +41,16 @@ class Configuration:
     """The members in force, ascending by node id."""
 
     members: tuple[Member, ...]
+    voters: tuple[NodeId, ...] = field(init=False, repr=False, compare=False)
+    """Node ids that count for elections and commits."""
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "voters", tuple(member.node_id for member in self.members if member.voter))
 
     @classmethod
     def of(cls, members: Iterable[Member]) -> Configuration:
         """Build a configuration in canonical order, so that equal sets are equal values."""
         return cls(tuple(sorted(members, key=lambda member: member.node_id)))
-
-    @property
-    def voters(self) -> tuple[NodeId, ...]:
-        """Node ids that count for elections and commits."""
-        return tuple(member.node_id for member in self.members if member.voter)
 
     @property
     def quorum(self) -> int:
