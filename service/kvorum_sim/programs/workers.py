@@ -11,6 +11,8 @@ import asyncio
 import contextlib
 import itertools
 import random
+import traceback
+from types import SimpleNamespace
 from typing import TYPE_CHECKING, Final
 from unittest.mock import patch
 
@@ -74,6 +76,8 @@ class Workers:
         with (
             patch.object(taker, "holder_name", lambda: "a simulated program"),
             patch.object(jobs, "wall", lambda: EPOCH + self._world.now()),
+            # A traceback holds the path of the clone, so a history would differ from one machine to the next.
+            patch.object(jobs, "traceback", SimpleNamespace(format_exception=traceback.format_exception_only)),
             patch.object(jobs, "new_id", lambda: f"{next(self._ids):08}"),
         ):
             cron = f"*/{EVERY_S} * * * * *"
