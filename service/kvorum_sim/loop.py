@@ -11,12 +11,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
-import heapq
 import random
 import struct
-import threading
 from asyncio import events
 from contextvars import copy_context
+from heapq import heappop, heappush
+from threading import get_ident
 from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar, TypeVarTuple
 
 from kvorum.core.errors import LocalError
@@ -43,6 +43,19 @@ START_S: Final = 1_000.0
 _TURN: Final = struct.Struct(">dI")
 
 
+def with_room(function: Callable[[*Ts], T], *args: *Ts) -> T:
+    """
+    Call a function with half a megabyte of Python's stack free.
+
+    CPython grows that stack in chunks of 16 KB, and frees each at once. Code that happens to run at the end of a chunk
+    maps and unmaps memory for every call, and takes twice as long. A frame that is declared large gets a large chunk.
+    """
+    return function(*args)
+
+
+with_room.__code__ = with_room.__code__.replace(co_stacksize=2**16)
+
+
 class SimulationError(Exception):
     """The run can't continue; the text says why."""
 
@@ -65,17 +78,14 @@ else:
 
 
 class _Handle(_BareHandle):
-    """A callback that is scheduled. The handles of asyncio cost a tenth of a history."""
+    """A callback that is scheduled. The handles of asyncio cost a tenth of a history; a constructor costs too."""
 
     __slots__ = ("args", "at", "callback", "context")
 
-    def __init__(
-        self, at: float, callback: Callable[..., object], args: tuple[object, ...], context: Context | None
-    ) -> None:
-        self.at = at
-        self.callback: Callable[..., object] | None = callback
-        self.args = args
-        self.context = copy_context() if context is None else context
+    at: float
+    callback: Callable[..., object] | None
+    args: tuple[object, ...]
+    context: Context
 
     def when(self) -> float:
         return self.at
@@ -97,19 +107,21 @@ class VirtualLoop(BareLoop):
     """
 
     def __init__(self, seed: int = 0, *, shuffle: bool = True) -> None:
-        self._now = START_S
+        self.now = START_S
+        """What `time` returns."""
         self._ready: list[_Handle] = []
         self._timers: list[tuple[float, float, int, _Handle]] = []
         self._chance = random.Random(f"loop {seed}")
         self._shuffle = shuffle
         self._numbers = 0
         self._steps = 0
-        self._steps_at_time = 0
+        self._steps_before = 0
+        """Those of earlier moments."""
         self._trace = hashlib.blake2b(digest_size=16)
         self._failure: BaseException | None = None
-        self._thread = threading.get_ident()
+        self._thread: int | None = get_ident()
+        """The only thread that may use the loop; None once it is closed."""
         self._running = False
-        self._closed = False
         self._handler: Callable[[asyncio.AbstractEventLoop, dict[str, Any]], object] | None = None
 
     # --- what a simulated world adds ---
@@ -121,7 +133,7 @@ class VirtualLoop(BareLoop):
 
     def trace(self, label: str) -> None:
         """Add an event to the trace hash."""
-        self._trace.update(_TURN.pack(self._now, len(label)) + label.encode())
+        self._trace.update(_TURN.pack(self.now, len(label)) + label.encode())
 
     def trace_hash(self) -> str:
         """A hash over the time and size of every turn and over all traced events. Equal runs have equal hashes."""
@@ -147,10 +159,7 @@ class VirtualLoop(BareLoop):
         self._running = True
         events._set_running_loop(self)  # noqa: SLF001 - documented for loops
         try:
-            while not story.done():
-                self._turn(story)
-                if self._failure is not None:
-                    raise self._failure
+            with_room(self._run, story)
         finally:
             events._set_running_loop(None)  # noqa: SLF001
             self._running = False
@@ -158,46 +167,54 @@ class VirtualLoop(BareLoop):
                 story.cancel()
         return story.result()
 
-    def _turn(self, story: asyncio.Future[Any]) -> None:
-        """Run everything that is ready. If nothing is, jump to the next timer first."""
-        if not self._ready:
-            self._jump(story)
-        ready, self._ready = self._ready, []
-        self._trace.update(_TURN.pack(self._now, len(ready)))
-        for position, handle in enumerate(ready):
-            if handle.callback is None:
-                continue
-            self._steps += 1
-            self._steps_at_time += 1
-            try:
-                handle.context.run(handle.callback, *handle.args)
-            except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - as asyncio does
-                self.call_exception_handler({"message": "Exception in a callback", "exception": error})
-            if self._failure is not None or story.done():
-                # The rest stays ready for a later run on the same loop.
-                self._ready = ready[position + 1 :] + self._ready
-                break
-        if self._steps > STEPS_MAX or self._steps_at_time > STEPS_AT_ONE_TIME_MAX:
-            msg = (
-                f"{self._steps} steps, {self._steps_at_time} of them at {self._now - START_S:.6f} s: the run runs away"
-            )
-            raise RunawayError(msg)
+    def _run(self, story: asyncio.Future[Any]) -> None:
+        """Take turns, each of which runs everything that is ready. If nothing is, jump to the next timer first."""
+        done, trace = story.done, self._trace.update
+        while not done():
+            ready = self._ready
+            if ready:
+                self._ready = []
+            else:
+                ready = self._jump(story)
+            trace(_TURN.pack(self.now, len(ready)))
+            handles = iter(ready)
+            for handle in handles:
+                if handle.callback is None:
+                    continue
+                self._steps += 1
+                try:
+                    handle.context.run(handle.callback, *handle.args)
+                except (Exception, asyncio.CancelledError) as error:  # noqa: BLE001 - as asyncio does
+                    self.call_exception_handler({"message": "Exception in a callback", "exception": error})
+                if self._failure is not None or done():
+                    self._ready[:0] = handles  # the rest stays ready for a later run on the same loop
+                    break
+            at_once = self._steps - self._steps_before
+            if self._steps > STEPS_MAX or at_once > STEPS_AT_ONE_TIME_MAX:
+                msg = f"{self._steps} steps, {at_once} of them at {self.now - START_S:.6f} s: the run runs away"
+                raise RunawayError(msg)
+            if self._failure is not None:
+                raise self._failure
 
-    def _jump(self, story: asyncio.Future[Any]) -> None:
+    def _jump(self, story: asyncio.Future[Any]) -> list[_Handle]:
+        """Move the time to the next timer; returns all that are due then."""
         timers = self._timers
-        while timers and timers[0][3].callback is None:
-            heapq.heappop(timers)
-        if not timers:
-            msg = f"nothing is ready and no timer is set at {self._now - START_S:.6f} s, but {story!r} is not done"
-            raise DeadlockError(msg)
-        when = timers[0][0]
-        if when > self._now:
-            self._now = when
-            self._steps_at_time = 0
-        while timers and timers[0][0] <= self._now:
-            handle = heapq.heappop(timers)[3]
+        while timers:
+            when, _, _, handle = heappop(timers)
             if handle.callback is not None:
-                self._ready.append(handle)
+                break
+        else:
+            msg = f"nothing is ready and no timer is set at {self.now - START_S:.6f} s, but {story!r} is not done"
+            raise DeadlockError(msg)
+        if when > self.now:
+            self.now = when
+            self._steps_before = self._steps
+        due = [handle]
+        while timers and timers[0][0] <= when:
+            handle = heappop(timers)[3]
+            if handle.callback is not None:
+                due.append(handle)
+        return due
 
     def abandon(self) -> None:
         """Cancel all tasks after a run and let them end. This doesn't change the trace hash."""
@@ -227,12 +244,12 @@ class VirtualLoop(BareLoop):
 
     def is_closed(self) -> bool:
         """Whether `close` was called."""
-        return self._closed
+        return self._thread is None
 
     def close(self) -> None:
         """Forget everything that is scheduled."""
         assert not self._running
-        self._closed = True
+        self._thread = None
         self._ready.clear()
         self._timers.clear()
 
@@ -243,24 +260,27 @@ class VirtualLoop(BareLoop):
         """Nothing to do: there is no executor."""
 
     def _check_open(self) -> None:
-        if self._closed:
+        if self._thread is None:
             msg = "the loop is closed"
             raise RuntimeError(msg)
-        if threading.get_ident() != self._thread:
+        if get_ident() != self._thread:
             self._refuse("a second thread")
 
     # --- scheduling ---
 
     def time(self) -> float:
         """Virtual seconds."""
-        return self._now
+        return self.now
 
     def call_soon(
         self, callback: Callable[[*Ts], object], *args: *Ts, context: Context | None = None
     ) -> asyncio.Handle:
         """Run a callback now, after those that are already ready."""
-        self._check_open()
-        handle = _Handle(self._now, callback, args, context)
+        if self._thread != get_ident():
+            self._check_open()
+        handle = _Handle()
+        handle.callback, handle.args = callback, args
+        handle.context = copy_context() if context is None else context
         self._ready.append(handle)
         return handle
 
@@ -274,7 +294,7 @@ class VirtualLoop(BareLoop):
         self, delay: float, callback: Callable[[*Ts], object], *args: *Ts, context: Context | None = None
     ) -> asyncio.TimerHandle:
         """Run a callback after ``delay`` seconds."""
-        return self.schedule(self._now + delay, callback, args, context)
+        return self.schedule(self.now + delay, callback, args, context)
 
     def call_at(
         self, when: float, callback: Callable[[*Ts], object], *args: *Ts, context: Context | None = None
@@ -286,11 +306,14 @@ class VirtualLoop(BareLoop):
         self, when: float, callback: Callable[..., object], args: tuple[object, ...], context: Context | None
     ) -> asyncio.TimerHandle:
         """Like `call_at`, without the cost of packing arguments once more."""
-        self._check_open()
-        handle = _Handle(when, callback, args, context)
+        if self._thread != get_ident():
+            self._check_open()
+        handle = _Handle()
+        handle.at, handle.callback, handle.args = when, callback, args
+        handle.context = copy_context() if context is None else context
         self._numbers += 1
         order = self._chance.random() if self._shuffle else 0.0
-        heapq.heappush(self._timers, (max(self._now, when), order, self._numbers, handle))
+        heappush(self._timers, (when if when > self.now else self.now, order, self._numbers, handle))  # noqa: FURB136
         return handle
 
     # --- futures and tasks ---
@@ -324,7 +347,7 @@ class VirtualLoop(BareLoop):
         error = context.get("exception")
         if error is None:
             error = SimulationError(context.get("message", "unknown failure"))
-        error.add_note(f"at {self._now - START_S:.6f} s of the simulation: {context.get('message')}")
+        error.add_note(f"at {self.now - START_S:.6f} s of the simulation: {context.get('message')}")
         self.fail(error)
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import deque
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 
 from kvorum.core.errors import LocalError, RemoteError
 from kvorum.core.limits import PEER_FRAME_BYTES_MAX, PEER_QUEUE_BYTES_MAX
@@ -23,6 +23,7 @@ if TYPE_CHECKING:
 
     from kvorum.core.ids import Incarnation, NodeId
     from kvorum.core.ports import Greeting, PeerHandler
+    from kvorum_sim.loop import VirtualLoop
 
 FIRST_FOREIGN_KIND: Final = 16
 DEAD_S: Final = 5.0
@@ -37,16 +38,10 @@ STREAMS_MAX: Final = 4
 """How many streams one process sends at once, as `peers.limits.STREAMS_MAX`."""
 
 
-class _Frame(NamedTuple):
-    due: float
-    kind: int
-    payload: bytes
-
-
 class SimulatedNetwork(Wire):
     """All links of a simulated world."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, *, seed: int) -> None:
+    def __init__(self, loop: VirtualLoop, *, seed: int) -> None:
         super().__init__(loop, seed=seed)
         self._nodes: dict[NodeId, SimulatedLinks] = {}
         self._streams: list[SimulatedStream] = []
@@ -65,7 +60,7 @@ class SimulatedNetwork(Wire):
         """Cut the network in one direction."""
         if (sender, receiver) in self._cuts:
             return
-        now = self.loop.time()
+        now = self.loop.now
         self._cuts[sender, receiver] = now
         self.loop.call_later(DEAD_S, self._give_up, sender, receiver, now)
 
@@ -174,7 +169,8 @@ class _Channel:
         self._network = network
         self._incarnation: Incarnation = sender.handler.greet().incarnation
         self._open = True
-        self._flight: deque[_Frame] = deque()
+        self._flight: deque[tuple[float, int, bytes]] = deque()
+        """Frames under way: when each is due, its kind and its payload."""
         self._flight_bytes = 0
         self._last_due = 0.0
         self._waiting: deque[tuple[int, bytes]] = deque()
@@ -206,13 +202,14 @@ class _Channel:
 
     def _launch(self, kind: int, payload: bytes) -> None:
         network = self._network
-        due = network.loop.time() + network.delay() + len(payload) / network.bytes_per_s
-        self._last_due = max(self._last_due, due)
-        self._flight.append(_Frame(self._last_due, kind, payload))
+        due = network.loop.now + network.delay() + len(payload) / network.bytes_per_s
+        if due > self._last_due:  # noqa: PLR1730 - `max` costs more
+            self._last_due = due
+        self._flight.append((self._last_due, kind, payload))
         self._flight_bytes += len(payload) + FRAME_OVERHEAD_BYTES
         if not self._armed:
             self._armed = True
-            network.loop.call_at(self._last_due, self._arrive)
+            network.loop.schedule(self._last_due, self._arrive, (), None)
 
     def go_on(self, delay: float) -> None:
         """Deliver the frames that a cut held back."""
@@ -225,8 +222,8 @@ class _Channel:
         network, sender, receiver = self._network, self.sender.node_id, self.receiver
         if network.is_cut(sender, receiver.node_id):
             return
-        now = network.loop.time()
-        while self._open and self._flight and self._flight[0].due <= now:
+        now = network.loop.now
+        while self._open and self._flight and self._flight[0][0] <= now:
             _, kind, payload = self._flight.popleft()
             self._flight_bytes -= len(payload) + FRAME_OVERHEAD_BYTES
             network.frames_delivered += 1
@@ -239,7 +236,7 @@ class _Channel:
             self._launch(kind, payload)
         if self._flight and not self._armed:
             self._armed = True
-            network.loop.call_at(self._flight[0].due, self._arrive)
+            network.loop.schedule(self._flight[0][0], self._arrive, (), None)
 
     def reset(self, reason: str) -> None:
         """The receiver or the network broke the connection; the sender learns this later."""

@@ -187,6 +187,8 @@ class _WatchedHandler:
         for delay in self._witness.fate(self._process, peer):
             if delay:
                 loop.call_later(delay, handler, peer, incarnation, kind, payload)
+            elif loop.alive and not loop.paused:
+                handler(peer, incarnation, kind, payload)
             else:
                 loop.now_or_held(handler, peer, incarnation, kind, payload)
 
@@ -290,7 +292,7 @@ class Process:
         chance = random.Random(f"{seed} node {node_id} boot {disk.boots}")
         self.node_id = node_id
         self.disk = disk
-        self.loop = ProcessLoop(loop)
+        self.loop, self._time = ProcessLoop(loop), loop
         self._network = network
         self._chance = chance
         self._witness = witness
@@ -369,11 +371,11 @@ class Process:
 
     def clock(self) -> float:
         """Monotonic seconds of this machine."""
-        return self.loop.time() + self._clock_offset
+        return self._time.now + self._clock_offset
 
     def wall_ms(self) -> int:
         """The wall clock of this machine."""
-        return WALL_START_MS + int(self.loop.time() * 1000) + self._wall_offset_ms + self.disk.wall_jump_ms
+        return WALL_START_MS + int(self._time.now * 1000) + self._wall_offset_ms + self.disk.wall_jump_ms
 
     def start(self) -> None:
         """Join the cluster and accept clients."""

@@ -45,7 +45,7 @@ class ProcessLoop(BareLoop):
         self, delay: float, callback: Callable[[*Ts], object], *args: *Ts, context: Context | None = None
     ) -> asyncio.TimerHandle:
         """As asyncio's."""
-        return self._loop.schedule(self.time() + delay, self._run, (callback, args), context)
+        return self._loop.schedule(self._loop.now + delay, self._run, (callback, args), context)
 
     def call_at(
         self, when: float, callback: Callable[[*Ts], object], *args: *Ts, context: Context | None = None

@@ -6,9 +6,8 @@ import random
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    import asyncio
-
     from kvorum.core.ids import NodeId
+    from kvorum_sim.loop import VirtualLoop
 
 
 class Wire:
@@ -20,7 +19,7 @@ class Wire:
         seed: Draws the delays.
     """
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, *, seed: int) -> None:
+    def __init__(self, loop: VirtualLoop, *, seed: int) -> None:
         self.loop = loop
         self.chance = random.Random(f"network {seed}")
         self.delay_s_min = 0.0001
@@ -32,7 +31,7 @@ class Wire:
 
     def delay(self) -> float:
         """Draw the time that one passage takes, in seconds."""
-        return self.chance.uniform(self.delay_s_min, self.delay_s_max)
+        return self.delay_s_min + (self.delay_s_max - self.delay_s_min) * self.chance.random()
 
     def is_cut(self, sender: NodeId, receiver: NodeId) -> bool:
         """Whether nothing passes in this direction."""

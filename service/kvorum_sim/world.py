@@ -148,7 +148,7 @@ class World:
 
     def now(self) -> float:
         """Virtual seconds."""
-        return self.loop.time()
+        return self.loop.now
 
     async def until(self, condition: Callable[[], bool], *, within_s: float, what: str) -> None:
         """
@@ -174,7 +174,7 @@ class World:
     @property
     def alive(self) -> list[Process]:
         """The running processes, by node id."""
-        return [self._processes[node_id] for node_id in sorted(self._processes)]
+        return list(self._processes.values())
 
     def process(self, node_id: NodeId) -> Process | None:
         """The running process of a node, or None."""
@@ -222,7 +222,7 @@ class World:
             first_index=self.first_index,
             clients=self.clients,
         )
-        self._processes[node_id] = process
+        self._processes = dict(sorted((self._processes | {node_id: process}).items()))
         shadow = process.disk.log.shadow
         self.probes[Probe.UNTOLD_GROUP] += shadow.untold
         shadow.untold = 0

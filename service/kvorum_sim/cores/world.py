@@ -269,7 +269,7 @@ class World:
         """Whether there were messages that no node had sent. Then a follower may be the first to commit."""
         self.auto_persist = False
         self.auto_confirm = True
-        self.trace: Callable[[str], None] = lambda _: None
+        self.trace: Callable[[str], None] | None = None
         self.committed = CommittedLog(self._holds, _violated)
         self.committed.begin(1, BIRTH_TERM)
         self.applied: dict[int, bytes] = {}
@@ -285,15 +285,15 @@ class World:
         node = self.nodes[node_id]
         if isinstance(event, ReadAsked):
             self.read_floors[node_id, event.request] = self.committed.last
-        commit_before, term_led = node.core.commit_index, node.core.term if node.core.role == Role.LEADER else 0
-        effects = node.core.handle(event)
-        if effects or not isinstance(event, Ticked):
+        core = node.core
+        commit_before, term_led = core.commit_index, core.term if core.role == Role.LEADER else 0
+        effects = core.handle(event)
+        if self.trace is not None and (effects or not isinstance(event, Ticked)):
             self.trace(f"{node_id} {show_event(event)}")
-        for effect in effects:
-            self.trace(f"  {show_effect(effect)}")
+            for effect in effects:
+                self.trace(f"  {show_effect(effect)}")
         for effect in effects:
             self._carry_out(node, effect)
-        core = node.core
         if core.commit_index > commit_before:
             # A leader that commits its own removal is no leader any more at the end of this event.
             led = core.role == Role.LEADER or core.term == term_led
