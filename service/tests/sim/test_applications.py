@@ -18,6 +18,7 @@ from kvorum_sim import applications, edge, nemesis
 from kvorum_sim.linearizability import Outcome
 from kvorum_sim.probes import Probe
 from kvorum_sim.scenario import EDGE_EVERY, Scenario, Verdict, examine, play_out
+from itertools import product
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -30,9 +31,9 @@ SEEDS = [seed for seed in range(30_000, 30_030) if not Scenario.drawn(seed).prog
 
 
 def findings(seeds: range, kinds: tuple[str, ...]) -> Iterator[str]:
-    """Why each failed seed failed; nothing is played that nobody asks for."""
-    for seed in seeds:
-        verdict = examine(seed, kinds, edge=True)
+    """Why each failed seed failed, in short histories first; nothing is played that nobody asks for."""
+    for short, seed in product((True, False), seeds):
+        verdict = examine(seed, kinds, edge=True, short=short)
         if verdict.verdict == "failed":
             yield verdict.reason
 
@@ -43,6 +44,10 @@ def counted(verdict: Verdict) -> Verdict:
     return verdict
 
 
+with_played = pytest.mark.xdist_group("played applications")
+"""Tests that look at the same histories run in one process."""
+
+
 @cache
 def played(seed: int) -> Verdict:
     """A short history of a seed's own faults; several tests look at it."""
@@ -50,6 +55,7 @@ def played(seed: int) -> Verdict:
 
 
 @pytest.mark.parametrize("seed", SEEDS[:6])
+@with_played
 def test_applications_of_a_seed_lose_nothing(seed: int) -> None:
     """The seed's own mix of faults costs clients no promise; see the verdict for the replay command."""
     verdict = played(seed)
@@ -64,6 +70,7 @@ def test_every_fault_of_clients_takes_effect_and_breaks_nothing(kind: str) -> No
     assert Scenario.drawn(77, (kind,), short=True).faults == verdict.faults[kind]
 
 
+@with_played
 def test_applications_meet_the_rare_states_of_their_retries() -> None:
     """A handful of seeds reaches every state that the retries are made for."""
     rare = {Probe.CLIENT_DEDUPLICATED, Probe.CLIENT_FAILOVER, Probe.CLIENT_RESOLVED, Probe.REPLY_TORN}
@@ -74,6 +81,7 @@ def test_applications_meet_the_rare_states_of_their_retries() -> None:
     assert set() == rare
 
 
+@with_played
 def test_applications_same_seed_twice_gives_the_identical_run() -> None:
     """The client's jitter and names, its connections and the edge come from the seed alone."""
     first, again, other = played(SEEDS[0]), played.__wrapped__(SEEDS[0]), played(SEEDS[1])

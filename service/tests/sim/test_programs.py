@@ -18,13 +18,17 @@ MIXES = (
     ("slow syncs",),
 )
 FINDINGS = {
-    "revoked waiter enters": "but did not hold it",
-    "one permit for two waiters": "but did not hold it",
-    "waiter gives up in an outage": "gives up waiting",
-    "served before the downtime is counted": "ran out during an outage",
-    "increment drops the time to live": "got a wrong answer",
+    "revoked waiter enters": (1, "but did not hold it"),
+    "one permit for two waiters": (1, "but did not hold it"),
+    "waiter gives up in an outage": (0, "gives up waiting"),
+    "served before the downtime is counted": (0, "ran out during an outage"),
+    "increment drops the time to live": (2, "got a wrong answer"),
 }
-"""The bugs that show soonest; `make teeth` tries all."""
+"""The bugs that show soonest, each with the seed to try first; `make teeth` tries all."""
+
+
+with_played = pytest.mark.xdist_group("played programs")
+"""Tests that look at the same histories run in one process."""
 
 
 @cache
@@ -34,6 +38,7 @@ def played(seed: int, kinds: tuple[str, ...]) -> Verdict:
 
 
 @pytest.mark.parametrize("kinds", MIXES, ids=" + ".join)
+@with_played
 def test_programs_are_told_the_truth_and_get_what_is_due(kinds: tuple[str, ...]) -> None:
     """The faults take effect and cost no promise; see the verdict for the replay command."""
     verdict = played(0, kinds)
@@ -41,6 +46,7 @@ def test_programs_are_told_the_truth_and_get_what_is_due(kinds: tuple[str, ...])
     assert verdict.verdict == "counted", f"{verdict.reason}\nreplay with: {verdict.replay}"
 
 
+@with_played
 def test_programs_meet_every_situation_that_their_checks_are_for() -> None:
     """A handful of seeds reaches each of them."""
     verdicts: list[Verdict] = []
@@ -53,6 +59,7 @@ def test_programs_meet_every_situation_that_their_checks_are_for() -> None:
     assert [verdict.replay for verdict in verdicts if verdict.verdict == "failed"] == []
 
 
+@with_played
 def test_programs_same_seed_twice_gives_the_identical_run() -> None:
     """Locks, renewals and watches draw on nothing but the seed."""
     assert played(0, MIXES[0]).trace == played.__wrapped__(0, MIXES[0]).trace
@@ -67,5 +74,6 @@ def test_share_of_seeds_with_programs() -> None:
 def test_bug_of_locks_or_time_is_noticed_by_the_check_that_is_meant(name: str) -> None:
     """Some short history shows the bug, and says what is wrong."""
     (bug,) = (bug for bug in BUGS if bug.name == name)
+    first, finding = FINDINGS[name]
     with bug.seeded():
-        assert any(FINDINGS[name] in examine(seed, bug.kinds, short=True).reason for seed in range(20))
+        assert any(finding in examine(seed, bug.kinds, short=True).reason for seed in range(first, first + 20))

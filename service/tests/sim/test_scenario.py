@@ -54,8 +54,9 @@ def test_scenario_same_seed_twice_gives_the_identical_run() -> None:
 
 
 def findings(seeds: range, kinds: tuple[str, ...]) -> Iterator[str]:
-    """Why each failed seed failed; nothing is played that nobody asks for."""
-    return (verdict.reason for seed in seeds if (verdict := examine(seed, kinds)).verdict == "failed")
+    """Why each failed seed failed, in short histories first; nothing is played that nobody asks for."""
+    verdicts = (examine(seed, kinds, short=short) for short in (True, False) for seed in seeds)
+    return (verdict.reason for verdict in verdicts if verdict.verdict == "failed")
 
 
 def test_disk_that_lies_is_noticed_by_what_leaves(monkeypatch: pytest.MonkeyPatch) -> None:

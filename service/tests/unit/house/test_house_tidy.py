@@ -34,7 +34,7 @@ MAY_CREATE_TASKS: frozenset[str] = frozenset(
         # A greenlet waits for each, and takes what it returns or raises.
         "client/kvorum_client/database/beside_gevent.py",
         # `drive` takes the result of its task; a taker keeps its errands, and ends them in `close`.
-        "client/kvorum_client/recipes/bridge.py",
+        "client/kvorum_client/database/bridge.py",
         "client/kvorum_client/recipes/taker.py",
         # A probe is kept until the cluster answers, or its client is closed.
         "client/kvorum_client/backends/breaker.py",
@@ -94,16 +94,9 @@ def _text(path: str) -> str:
     return (ROOT / path).read_text(encoding="utf-8")
 
 
-@cache
 def _tree(path: str) -> ast.Module:
+    """Not cached: collecting garbage among all trees costs more than parsing them again."""
     return ast.parse(_text(path), path)
-
-
-@pytest.fixture(scope="module", autouse=True)
-def _trees_are_dropped():
-    """Every garbage collection of the later tests would walk through them."""
-    yield
-    _tree.cache_clear()
 
 
 def _modules() -> tuple[str, ...]:
@@ -116,7 +109,11 @@ def _is_pure(path: str) -> bool:
 
 
 def _functions(path: str) -> list[ast.FunctionDef | ast.AsyncFunctionDef]:
-    return [node for node in ast.walk(_tree(path)) if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)]
+    """At any depth; expressions hold none, and are most of a tree."""
+    nodes: list[ast.AST] = [_tree(path)]
+    for node in nodes:
+        nodes += (child for child in ast.iter_child_nodes(node) if not isinstance(child, ast.expr))
+    return [node for node in nodes if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)]
 
 
 def test_house_functions_are_short() -> None:
@@ -133,11 +130,13 @@ def test_house_functions_are_short() -> None:
 
 def test_house_tasks_have_an_owner() -> None:
     """Only modules that keep and end their tasks make any; a forgotten task swallows its exception."""
+    names = ("create_task", "ensure_future")
     makers = {
         path
         for path in _modules()
+        if any(name in _text(path) for name in names)
         for node in ast.walk(_tree(path))
-        if isinstance(node, ast.Attribute) and node.attr in ("create_task", "ensure_future")
+        if isinstance(node, ast.Attribute) and node.attr in names
     }
 
     assert makers <= MAY_CREATE_TASKS, f"tasks without an owner: {sorted(makers - MAY_CREATE_TASKS)}"
@@ -165,10 +164,10 @@ def test_house_every_limit_is_used() -> None:
         for node in _tree(limits).body
         if isinstance(node, ast.Assign | ast.AnnAssign)
     ]
-    others = "\n".join(_text(path) for path in _modules() if path != limits)
+    used = {word for path in _modules() if path != limits for word in re.findall(r"\w+", _text(path))}
 
     assert names
-    assert [name for name in names if not re.search(rf"\b{name}\b", others)] == []
+    assert [name for name in names if name not in used] == []
 
 
 def test_house_every_test_states_its_fact() -> None:
@@ -191,6 +190,13 @@ def test_house_test_files_have_names_of_their_own() -> None:
 
     assert sorted(unique) == sorted(set(unique))
     assert "__init__.py" not in names
+
+
+def test_house_no_test_file_imports_another() -> None:
+    """What tests share is in `service/tests/support`, or in a module beside them."""
+    importing = re.compile(r"^ *(?:from|import) (?:tests\.[\w.]*\.|\.*)test_\w+", re.MULTILINE)
+
+    assert [path for path in _files(".py") if importing.search(_text(path))] == []
 
 
 def test_house_pages_are_listed() -> None:
