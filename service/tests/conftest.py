@@ -10,6 +10,7 @@ import pytest
 import structlog
 from coverage import Coverage
 from hypothesis import HealthCheck, settings
+from hypothesis.internal.conjecture import providers
 
 from kvorum.testing import Process, ports
 
@@ -56,7 +57,10 @@ def pytest_runtestloop() -> Iterator[object]:
     """Modules and collected tests stay to the end: no garbage collection needs to walk them again."""
     gc.collect()
     gc.freeze()
-    return (yield)
+    # Hypothesis also draws the literals of imported modules. What earlier tests import must not change its examples.
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(providers, "_get_local_constants", lambda: providers._local_constants)
+        return (yield)
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:

@@ -33,6 +33,7 @@ async def test_hashes_of_states_that_never_come_are_few_and_leave_nothing_behind
     assert len(applier._stops) == 1
     assert await asyncio.gather(*asked) == [None] * len(asked)
     assert applier._stops == []
+    monkeypatch.undo()
     assert await hasher.at(None) is not None
 
 

@@ -52,10 +52,10 @@ async def test_flush_on_a_full_disk_is_survived(settings: Settings, full: list[s
     await node.start()
     full.append(text)
     node.consensus.applier.flush_now()
-    await eventually(lambda: _is(not node.consensus.standing.has_space), "the node steps aside", 5)
+    await eventually(lambda: not node.consensus.standing.has_space, "the node steps aside")
     assert ("disk_space", False) in node.consensus.status.readiness()
     full.clear()
-    await eventually(lambda: _is(node.consensus.standing.may_serve), "the node serves again", 5)
+    await eventually(lambda: node.consensus.standing.may_serve, "the node serves again")
     await node.stop()
 
     assert failed == []
@@ -68,7 +68,7 @@ async def test_flush_on_a_broken_disk_ends_the_node(settings: Settings, full: li
     await node.start()
     full.append("IO error: While fsync: x.sst: Input/output error")
     node.consensus.applier.flush_now()
-    await eventually(lambda: _is(bool(failed)), "the node ends", 5)
+    await eventually(lambda: failed, "the node ends")
     full.clear()
     await node.stop()
 
@@ -85,7 +85,7 @@ async def test_store_that_does_not_go_on_although_there_is_space_ends_the_node(
     await node.start()
     full.append(QUOTA)
     node.consensus.applier.flush_now()
-    await eventually(lambda: _is(bool(failed)), "the node ends", 5)
+    await eventually(lambda: failed, "the node ends")
     full.clear()
     await node.stop()
 
@@ -119,7 +119,3 @@ async def test_start_on_a_full_disk_waits_and_can_be_stopped(
     attempts = -1_000_000
     asyncio.get_running_loop().call_later(0.05, stop.set)
     assert await open_node(settings, pytest.fail, stop) is None
-
-
-async def _is(condition: bool) -> bool:  # noqa: FBT001 - what `eventually` asks for
-    return condition

@@ -22,6 +22,7 @@ from kvorum.kubernetes import scaler as scaler_module
 from kvorum.kubernetes.api import KubernetesApi
 from kvorum.kubernetes.credentials import CredentialsApi
 from kvorum.kubernetes.scaler import Scaler
+from tests.support.waiting import PATIENCE_S
 from tests.unit.kubernetes.fake_api import NAMESPACE, STATEFULSET, FakeApi
 
 POD = Pod("kv", 2, "kv-headless", "data", "cluster.local", 9090, 7090, "10.0.0.2")
@@ -37,8 +38,8 @@ def server():
 @pytest.fixture
 def make_api(server, tmp_path, monkeypatch):
     """The way of one pod to the server; each has one."""
-    for name in ("CONNECT_S", "READ_S"):
-        monkeypatch.setattr(client, name, 0.5)
+    for name in ("CONNECT_S", "READ_S", "CALL_S"):  # a test of a server that hangs shortens them
+        monkeypatch.setattr(client, name, PATIENCE_S)
     kubeconfig = server.write_kubeconfig(tmp_path / "kubeconfig")
     made = []
 
@@ -151,7 +152,6 @@ async def make(make_api, tmp_path, monkeypatch):
     for name in ("OTHERS_POLL_S", "LEADER_POLL_S", "KEEP_S", "BUSY_POLL_S"):
         monkeypatch.setattr(scaler_module, name, 0.02)
     monkeypatch.setattr(scaler_module, "BACK_OFF_S_MAX", 0.1)
-    monkeypatch.setattr(client, "READ_S", 0.1)
     loop = asyncio.get_running_loop()
     made = []
 

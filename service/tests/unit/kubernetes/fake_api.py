@@ -131,6 +131,7 @@ class FakeApi:
             status, document = 401, {"message": "who are you?"}
         elif trouble == "hang":
             self.released.wait(120)
+            request.close_connection = True
             return
         elif isinstance(trouble, bytes):
             self._send(request, 200, trouble)

@@ -19,6 +19,7 @@ from kvorum.kubernetes.api import (
 )
 from kvorum.kubernetes.client import Failure, Reason
 from kvorum.kubernetes.decision import GONE, Intent
+from tests.support.waiting import PATIENCE_S, eventually
 from tests.unit.kubernetes.fake_api import (
     EVENTS_PATH,
     GENESIS,
@@ -85,9 +86,11 @@ async def test_api_says_gone_only_when_the_server_does(api, server) -> None:
         ("hang", Reason.UNREACHABLE),
     ],
 )
-async def test_api_tells_kinds_of_trouble_apart_and_counts_them(api, server, trouble, reason) -> None:
+async def test_api_tells_kinds_of_trouble_apart_and_counts_them(api, server, trouble, reason, monkeypatch) -> None:
     """A failure is a value with its reason; the text says what the server said."""
     server.trouble[STATEFULSET_PATH] = trouble
+    if trouble == "hang":
+        monkeypatch.setattr(module, "READ_S", 0.1)
 
     answer = await api.read_statefulset()
 
@@ -119,10 +122,12 @@ async def test_api_bounds_the_calls_that_hang(api, server, monkeypatch) -> None:
     assert api.errors[Reason.BUSY] == 3
     server.trouble.clear()
     server.released.set()
-    monkeypatch.setattr(module, "CALL_S", 8.0)
-    async with asyncio.timeout(120):
-        while isinstance(await api.read_statefulset(), Failure):
-            await asyncio.sleep(0.01)
+    monkeypatch.setattr(module, "CALL_S", PATIENCE_S)
+
+    async def answered() -> bool:
+        return not isinstance(await api.read_statefulset(), Failure)
+
+    await eventually(answered)
 
 
 async def test_api_without_a_way_to_the_server_says_what_to_do(tmp_path) -> None:

@@ -13,6 +13,7 @@ import structlog
 from kvorum.cluster.changes import Outcome
 from kvorum.config.settings import Settings
 from kvorum.core.errors import StartupError
+from kvorum.kubernetes import client
 from kvorum.kubernetes import decision as rules
 from kvorum.kubernetes import scaler as scaling
 from kvorum.kubernetes.client import Reason
@@ -200,6 +201,7 @@ async def test_scaler_asks_for_no_pods_where_the_size_cannot_be_read(make, serve
 async def test_scaler_takes_a_silent_api_server_for_a_restart(make, server, monkeypatch) -> None:
     """It asks for a while and then gives up; a pod is never kept from stopping by somebody else's outage."""
     monkeypatch.setattr(rules, "PATIENCE_S", 0.3)
+    monkeypatch.setattr(client, "READ_S", 0.1)
     server.scale(2)
     pod = make()
     await eventually(lambda: pod.scaler.status()["desired_replicas"] == 2)
@@ -207,7 +209,7 @@ async def test_scaler_takes_a_silent_api_server_for_a_restart(make, server, monk
 
     assert await pod.scaler.stopping() is False
     assert pod.cluster.changes == []
-    assert pod.api.errors["unreachable"] > 0
+    await eventually(lambda: pod.api.errors["unreachable"] > 0)
 
 
 async def test_scaler_whose_role_is_gone_stops_at_once(make, server, monkeypatch) -> None:

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import random
-import threading
 
 from kvorum.core.operations import KeyRange, Mutation, MutationKind
 from kvorum.statemachine.sweep import sweep
 from kvorum.storage.rocksdict_engine import RocksdictEngine
+from tests.support.waiting import until
 
 FAMILIES = [b"", b"f", b"g"]
 
@@ -94,11 +94,7 @@ def test_sweep_gives_space_back_on_disk(make_store, tmp_path):
         pass
     store.engine.flush()
 
-    wait, turns = threading.Event(), 0
-    while _bytes_of(path) > full / 10 and turns < 400:
-        turns += wait.wait(0.05) or 1
-
-    assert _bytes_of(path) <= full / 10
+    until(lambda: _bytes_of(path) <= full / 10, "the files shrink to a tenth")
     assert before == store.hash()
     assert not sweeper.due()
     store.engine.close()

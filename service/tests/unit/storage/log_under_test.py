@@ -16,6 +16,7 @@ from kvorum.storage.wal.layout import FILE_HEADER_BYTES, FRAME_BYTES, Group, dec
 from kvorum.storage.wal.sectors import SECTOR_BYTES
 from kvorum.storage.wal.segmented_log import SegmentedLog
 from kvorum.storage.wal.system import REAL
+from tests.support.waiting import PATIENCE_S
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -26,7 +27,6 @@ if TYPE_CHECKING:
     from kvorum.storage.wal.system import SystemCalls
 
 SEGMENT_BYTES = 8 * 1024
-PATIENCE_S = 120.0
 
 
 def entry(index: int, term: int = 1, payload: bytes = b"payload", kind: int = EntryKind.COMMAND) -> Entry:

@@ -18,6 +18,7 @@ from kvorum.core.ports import RecoveredLog
 from kvorum.storage.wal.inspect import inspect_log
 from kvorum.storage.wal.segmented_log import GROUP_APPENDS_MAX, SegmentedLog
 from kvorum.storage.wal.system import REAL
+from tests.support.waiting import PATIENCE_S
 from tests.unit.storage.log_under_test import SEGMENT_BYTES, LogUnderTest, configuration, entry
 
 if TYPE_CHECKING:
@@ -307,7 +308,7 @@ def test_segmented_log_deletes_no_file_in_front_of_a_write_that_waits(tmp_path: 
 
     def sync(descriptor: int) -> None:
         syncs.set()
-        held.wait(10)
+        held.wait(PATIENCE_S)
         REAL.sync_data(descriptor)
         done.append("sync")
 
@@ -321,7 +322,7 @@ def test_segmented_log_deletes_no_file_in_front_of_a_write_that_waits(tmp_path: 
     held.clear()
     syncs.clear()
     log.queue(entry(41))
-    assert syncs.wait(10)
+    assert syncs.wait(PATIENCE_S)
     log.log.drop_before(10)
     last = log.queue(entry(42))
     held.set()

@@ -25,13 +25,11 @@ from kvorum.core.errors import ErrorCode, StartupError
 from kvorum.thrift.metrics import edge_metrics
 from kvorum.thrift.protocol.scanner import Malformed
 from kvorum.thrift.server import listening_sockets
-from tests.support.waiting import until
+from tests.support.waiting import PATIENCE_S, until
 
 if TYPE_CHECKING:
     from types import SimpleNamespace
     from typing import Self
-
-PATIENCE_S = 120.0
 
 
 class Running:

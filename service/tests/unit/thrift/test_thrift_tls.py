@@ -20,14 +20,12 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from kvorum.core.errors import ErrorCode
 from kvorum.security.certificates import Certificate, Credentials, Files
 from kvorum.security.handshakes import Handshakes
-from tests.support.waiting import eventually
+from tests.support.waiting import PATIENCE_S, eventually
 from tests.support.wire import Connection, ConnectionLost, get, ping, set_key
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
     from pathlib import Path
-
-PATIENCE_S = 120.0
 
 
 @pytest.fixture(scope="module")
