@@ -5,6 +5,7 @@ from __future__ import annotations
 import dataclasses
 import types
 from functools import cache
+from itertools import product
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -18,7 +19,6 @@ from kvorum_sim import applications, edge, nemesis
 from kvorum_sim.linearizability import Outcome
 from kvorum_sim.probes import Probe
 from kvorum_sim.scenario import EDGE_EVERY, Scenario, Verdict, examine, play_out
-from itertools import product
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
