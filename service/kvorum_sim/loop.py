@@ -278,7 +278,7 @@ class VirtualLoop(BareLoop):
         """Run a callback now, after those that are already ready."""
         if self._thread != get_ident():
             self._check_open()
-        handle = _Handle()
+        handle = _Handle()  # type: ignore[call-arg]
         handle.callback, handle.args = callback, args
         handle.context = copy_context() if context is None else context
         self._ready.append(handle)
@@ -308,7 +308,7 @@ class VirtualLoop(BareLoop):
         """Like `call_at`, without the cost of packing arguments once more."""
         if self._thread != get_ident():
             self._check_open()
-        handle = _Handle()
+        handle = _Handle()  # type: ignore[call-arg]
         handle.at, handle.callback, handle.args = when, callback, args
         handle.context = copy_context() if context is None else context
         self._numbers += 1
