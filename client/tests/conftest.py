@@ -8,6 +8,7 @@ import inspect
 from typing import Any
 
 import pytest
+from hypothesis import HealthCheck, settings
 from thriftpy2.protocol.cybin import TCyBinaryProtocol
 from thriftpy2.thrift import TMessageType
 from thriftpy2.transport.memory import TCyMemoryBuffer
@@ -16,6 +17,10 @@ import kvorum_idl
 from kvorum_client import KvorumClient
 from kvorum_client.wire import MessageScanner
 from tests.support.idle_clock import idle_clock
+
+# Examples are seeded also when this folder runs alone.
+settings.register_profile("client", derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+settings.load_profile("client")
 
 
 class DropConnection(Exception):  # noqa: N818 - an order to the fake
