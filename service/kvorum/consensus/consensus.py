@@ -200,7 +200,7 @@ class Consensus:
         self.standing.stop()
         self.proposals.shut_down()
         end = self.clock() + grace_s
-        while self.clock() < end and (self.proposals.pending_count or self.reads.pending_count):  # noqa: ASYNC110
+        while self.clock() < end and (self.proposals.pending_count or self.reads.any_under_way):  # noqa: ASYNC110
             await asyncio.sleep(TICK_S)  # a poll per tick, in shut-down only
         await self.snapshots.stop()
         self.reads.shut_down(self.standing.gone())

@@ -115,6 +115,12 @@ class Reads:
         """Reads that are not served yet."""
         return len(self._asking) + sum(map(len, self._asked.values())) + len(self._for_apply)
 
+    @property
+    def any_under_way(self) -> bool:
+        """Whether a read waits for what exists. Watchers wait for the next version, which may never come."""
+        ahead = sum(entry.refusal.code == ErrorCode.FUTURE_VERSION for entry in self._for_apply)
+        return self.pending_count > ahead
+
     # --- asking ---
 
     def ask(self, pending: PendingRead, received: float, deadline: float, *, confirm: bool = True) -> None:

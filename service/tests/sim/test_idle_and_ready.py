@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from types import SimpleNamespace
 
 import pytest
 
@@ -81,5 +82,21 @@ def test_key_with_time_left_does_not_delay_readiness_after_a_failover(seed):
             lambda: any(node.consensus.standing.may_serve for node in nodes), within_s=10, what="a leader"
         )
         await world.until(lambda: all(map(is_ready, nodes)), within_s=0.4, what="both are ready")
+
+    world.run(story())
+
+
+def test_node_that_stops_does_not_wait_for_the_next_change_of_a_watcher():
+    """The watcher is told to go elsewhere."""
+    world, told = World(1, nodes=1), []
+
+    async def story():
+        [node] = await started(world)
+        node.routing.follow(SimpleNamespace(serve=lambda: told.append("a change"), refused=told.append))
+        began = world.now()
+        await node.consensus.stop(5.0)
+
+        assert world.now() - began < 0.1
+        assert [refusal.code for refusal in told] == ["UNAVAILABLE"]
 
     world.run(story())
