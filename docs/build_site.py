@@ -43,7 +43,7 @@ nav = [
   { "Start" = ["index.md", { "First steps" = "start.md" }] },
   { "Use" = ["client.md", "queues.md", "recipes.md", "frameworks.md", "data-modelling.md", "migrate.md",
     "reference.md", "contract.md"] },
-  { "Operate" = ["console.md", OPERATIONS, "security.md"] },
+  { "Operate" = ["command.md", "console.md", OPERATIONS, "security.md"] },
   { "Evaluate" = ["guarantees.md", "performance.md", "benchmark.md", "testing.md", "changes.md"] },
   { "Develop" = ["contributing.md", "architecture.md", "design.md", "glossary.md", { "Formats" = [FORMATS] }] },
 ]

@@ -1,4 +1,4 @@
-"""The ``kvorum`` command: begin reading at `commands`, which has the sub-commands or imports them."""
+"""The ``kvorum`` command: begin reading at `commands`, which lists the commands and their modules."""
 
 from __future__ import annotations
 

@@ -4,20 +4,142 @@ from __future__ import annotations
 
 import re
 import sys
-from typing import TYPE_CHECKING, Any, Final
+from collections.abc import Mapping
+from typing import Annotated, Any, Final
 from urllib.parse import unquote
 
-from kvorum.cli.admin_client import AdminClient, AdminError, end, http_endpoints
-from kvorum.cli.output import OutputFormat, note, print_json, usage_error
+import typer
+
+from kvorum.cli.admin_client import AdminError, end
+from kvorum.cli.declare import command
+from kvorum.cli.output import note, print_json, usage_error
+from kvorum.cli.target import Target, cluster
 from kvorum_client.database.url import split, stray_in
 from kvorum_client.subspace import BEHIND_ALL, Subspace
 from kvorum_client.tuples import unpack
 from kvorum_client.watch import end_of_prefix
 
-if TYPE_CHECKING:
-    from collections.abc import Mapping
-
 TIMEOUT_S: Final = 15.0
+ANSWER_S: Final = TIMEOUT_S + 5.0
+
+Name = Annotated[str, typer.Argument(help="Its name.")]
+Who = Annotated[str, typer.Argument(help="A user, a role, or anonymous for everybody.")]
+RightName = Annotated[str | None, typer.Argument(metavar="[read|write|backup|admin]", help="What is allowed.")]
+Where = Annotated[
+    str | None,
+    typer.Argument(
+        help="Subspace as in a URL, for example app or app/orders, with all below it: * is no wildcard. "
+        "For backup and admin leave it out."
+    ),
+]
+RoleName = Annotated[str | None, typer.Option("--role", help="All that this role may do, instead of a right.")]
+Prefix = Annotated[str | None, typer.Option("--prefix", help="Instead of a subspace: all keys that begin like this.")]
+Everything = Annotated[bool, typer.Option("--everything", help="Instead of a subspace: all keys.")]
+CertificateName = Annotated[
+    str | None,
+    typer.Option("--certificate", help="Instead of a token: whoever connects with a certificate for this name."),
+]
+AccountName = Annotated[
+    str | None,
+    typer.Option("--service-account", metavar="NAMESPACE/NAME", help="Instead of a token: pods with this one."),
+]
+FamilyName = Annotated[str | None, typer.Option("--family", "-f", help="Only in this column family; else in all.")]
+
+
+@command("access show", cluster())
+def show(target: Target) -> None:
+    """Say whether the cluster is closed, and list users, roles and their rights."""
+    _show(target)
+
+
+@command("access close", cluster())
+def close(target: Target) -> None:
+    """Refuse whatever no grant allows. Without an administrator, make the user admin and print its token."""
+    _change(target, "access/close", "OK: closed")
+
+
+@command("access open", cluster())
+def open_all(target: Target) -> None:
+    """Let everybody who reaches the cluster do everything again; users and roles are kept."""
+    _change(target, "access/open")
+
+
+@command("user list", cluster())
+def list_users(target: Target) -> None:
+    """List users, roles and their rights."""
+    _show(target)
+
+
+@command("user add", cluster())
+def add_user(
+    target: Target, name: Name, certificate: CertificateName = None, service_account: AccountName = None
+) -> None:
+    """Make a user and print its token, which nobody can see again. It has no rights yet: kvorum grant."""
+    proofs = {"certificate": certificate, "service_account": service_account}
+    _change(target, "users/add", name=name, **{kind: proof for kind, proof in proofs.items() if proof is not None})
+
+
+@command("user token", cluster())
+def new_token(target: Target, name: Name) -> None:
+    """Print a new token of a user. The one before counts until kvorum user end-tokens, or until the next one."""
+    _change(target, "users/token", name=name)
+
+
+@command("user end-tokens", cluster())
+def end_tokens(target: Target, name: Name) -> None:
+    """End all tokens of a user but the newest one, on open connections too."""
+    _change(target, "users/end-tokens", name=name)
+
+
+@command("user remove", cluster())
+def remove_user(target: Target, name: Name) -> None:
+    """Remove a user; its open connections have no rights any more."""
+    _change(target, "accounts/remove", name=name)
+
+
+@command("role add", cluster())
+def add_role(target: Target, name: Name) -> None:
+    """Make a role: kvorum grant gives it rights, and gives it to users."""
+    _change(target, "roles/add", name=name)
+
+
+@command("role remove", cluster())
+def remove_role(target: Target, name: Name) -> None:
+    """Remove a role; users lose what they had from it."""
+    _change(target, "accounts/remove", name=name)
+
+
+@command("grant", cluster())
+def grant(
+    target: Target,
+    who: Who,
+    right: RightName = None,
+    where: Where = None,
+    role: RoleName = None,
+    prefix: Prefix = None,
+    everything: Everything = False,
+    family: FamilyName = None,
+) -> None:
+    """Allow a user or role something: kvorum grant ana read app, kvorum grant ana --role readers."""
+    check_place(where, prefix)
+    arguments = grant_of(who, right, where, role=role, prefix=prefix, everything=everything, family=family)
+    _change(target, "grants/add", **arguments)
+
+
+@command("revoke", cluster())
+def revoke(
+    target: Target,
+    who: Who,
+    right: RightName = None,
+    where: Where = None,
+    role: RoleName = None,
+    prefix: Prefix = None,
+    everything: Everything = False,
+    family: FamilyName = None,
+) -> None:
+    """Take back what kvorum grant has given, with the same arguments; it ends on open connections too."""
+    arguments = grant_of(who, right, where, role=role, prefix=prefix, everything=everything, family=family)
+    _change(target, "grants/remove", **arguments)
 
 
 def grant_of(
@@ -82,70 +204,37 @@ def check_place(where: str | None, prefix: str | None) -> None:
             usage_error(f"{part!r} has {stray}: remove that, or write it as in a URL, such as %20 for a space")
 
 
-class AccessCommand:
-    """One command, with the nodes it asks."""
+def _show(target: Target) -> None:
+    try:
+        document = target.admin(ANSWER_S).get("/admin/accounts")
+    except AdminError as problem:
+        end(problem, change=False)
+    if target.json:
+        print_json(document)
+        return
+    if document["closed"]:
+        print("closed: a request needs a right")
+    else:
+        print("open: everybody may do everything; kvorum access close changes that")
+    for account in document["accounts"]:
+        kind = "role" if account["role"] else "user"
+        rights = [describe(grant) for grant in account["grants"]]
+        rights += [f"the role {name}" for name in account["roles"]]
+        proofs = [f"is the ServiceAccount {name}" for name in account.get("service_accounts", ())]
+        proofs += [f"has the certificate of {name}" for name in account.get("certificates", ())]
+        for line in [*(["is declared"] if account.get("declared") else ()), *proofs, *(rights or ["no rights"])]:
+            print(f"{kind}\t{account['name']}\t{line}")
 
-    def __init__(self, endpoints: str, https: str | None, output: OutputFormat) -> None:
-        self._client = AdminClient(http_endpoints(endpoints, https), TIMEOUT_S + 5.0)
-        self._json = output is OutputFormat.JSON
 
-    def show(self) -> None:
-        """Print all that there is, one grant a line."""
-        try:
-            document = self._client.get("/admin/accounts")
-        except AdminError as problem:
-            end(problem, change=False)
-        if self._json:
-            print_json(document)
-            return
-        if document["closed"]:
-            print("closed: a request needs a right")
-        else:
-            print("open: everybody may do everything; kvorum access close changes that")
-        for account in document["accounts"]:
-            kind = "role" if account["role"] else "user"
-            rights = [describe(grant) for grant in account["grants"]]
-            rights += [f"the role {name}" for name in account["roles"]]
-            proofs = [f"is the ServiceAccount {name}" for name in account.get("service_accounts", ())]
-            proofs += [f"has the certificate of {name}" for name in account.get("certificates", ())]
-            for line in [*(["is declared"] if account.get("declared") else ()), *proofs, *(rights or ["no rights"])]:
-                print(f"{kind}\t{account['name']}\t{line}")
-
-    def close(self) -> None:
-        """Close the cluster; print the token of its first administrator if it is made now."""
-        document = self._post("/admin/access/close", {})
-        if "token" in document:
-            self._print_token(document)
-        elif self._json:
-            print_json(document)
-        else:
-            print("OK: closed")
-
-    def open(self) -> None:
-        """Enforce no rights any more."""
-        self.change("/admin/access/open")
-
-    def token(self, path: str, name: str) -> None:
-        """Ask for a token and print it."""
-        self._print_token(self._post(path, {"name": name}))
-
-    def change(self, path: str, **arguments: str) -> None:
-        """Ask for a change that answers nothing of interest."""
-        document = self._post(path, arguments)
-        print_json(document) if self._json else print("OK")
-
-    def _print_token(self, document: Mapping[str, Any]) -> None:
-        if self._json:
-            print_json(document)
-            return
+def _change(target: Target, path: str, done: str = "OK", **arguments: str) -> None:
+    """Ask for a change, and print the token if the answer has a new one."""
+    try:
+        document = target.admin(ANSWER_S).post(f"/admin/{path}", {**arguments, "timeout_s": TIMEOUT_S})
+    except AdminError as problem:
+        end(problem, change=True)
+    if "token" in document and not target.json:
         print(f"token of {document['user']}; keep it safe, it is not shown again:", file=sys.stderr)
-        print(document["token"])
-
-    def _post(self, path: str, arguments: Mapping[str, object]) -> dict[str, Any]:
-        try:
-            return self._client.post(path, {**arguments, "timeout_s": TIMEOUT_S})
-        except AdminError as problem:
-            end(problem, change=True)
+    target.print(document.get("token", done), document)
 
 
 def describe(grant: Mapping[str, Any]) -> str:

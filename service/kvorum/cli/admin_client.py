@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import json
-from http.client import HTTPException, HTTPResponse
+import socket
+import sys
+from http.client import HTTPConnection, HTTPException, HTTPResponse
+from ipaddress import ip_address
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
-from kvorum.cli.encryption import NodeConnection, authorization
 from kvorum.cli.output import fail, read_endpoints, usage_error
+from kvorum.config.endpoints import local_socket
 from kvorum.core.exit_codes import ExitCode
-from kvorum_client import KvorumError, split_endpoint
+from kvorum_client import KvorumError, Tls, Token, split_endpoint
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -58,11 +61,47 @@ def http_endpoints(endpoints: str, given: str | None) -> list[str]:
     return [http_endpoint(endpoint) for endpoint in read_endpoints(endpoints)]
 
 
+class NodeConnection(HTTPConnection):
+    """A connection to the HTTP port of a node, not opened yet."""
+
+    is_loopback = False
+    """Whether it was made to a loopback address. Behind that may be a node, or a tunnel to one."""
+
+    def __init__(self, http: str, timeout_s: float, tls: Tls | None) -> None:
+        super().__init__(*split_endpoint(http), timeout=timeout_s)
+        self.files = tls
+
+    def connect(self) -> None:
+        """
+        Connect; if the port is that of a node on this machine, go on through its Unix socket.
+
+        That proves to the node where the command runs, and nothing is sent that another listener could pass on.
+        """
+        context = None if self.files is None else self.files.context()
+        super().connect()
+        peer = self.sock.getpeername()[0]
+        self.is_loopback = ip_address(peer.removeprefix("::ffff:") if "." in peer else peer).is_loopback
+        if sys.platform == "linux" and (self.is_loopback or peer == self.sock.getsockname()[0]):
+            self._use_socket()
+        if context is not None:
+            self.sock = context.wrap_socket(self.sock, server_hostname=self.host)
+
+    def _use_socket(self) -> None:
+        local = socket.socket(socket.AF_UNIX)
+        local.settimeout(self.timeout)
+        if local.connect_ex(local_socket(self.port)) == 0:
+            self.sock, local = local, self.sock
+        local.close()
+
+
 class AdminClient:
     """Sends requests to the first of several nodes that answers; any node takes any request."""
 
-    def __init__(self, https: Sequence[str], timeout_s: float) -> None:
+    def __init__(
+        self, https: Sequence[str], timeout_s: float, tls: Tls | None = None, token: Token | None = None
+    ) -> None:
         self._https = https
+        self._tls, self._token = tls, token
         self._timeout_s = timeout_s
         self.answered_by = ""
         """HTTP endpoint of the node that the last answer came from."""
@@ -121,7 +160,7 @@ class AdminClient:
         raise AdminError(text + f"HTTP port? Name others with --http-endpoints; {HTTP_HINT}")
 
     def _connect(self, http: str) -> NodeConnection:
-        connection = NodeConnection(http, CONNECT_TIMEOUT_S)
+        connection = NodeConnection(http, CONNECT_TIMEOUT_S, self._tls)
         connection.connect()
         assert connection.sock is not None
         connection.sock.settimeout(self._timeout_s)
@@ -135,11 +174,11 @@ class AdminClient:
 
         A node on this machine needs none, and would refuse that of a user who is no administrator.
         """
-        token = _token() if connection.files is not None and not connection.is_loopback else {}
+        token = self._authorization() if connection.files is not None and not connection.is_loopback else {}
         try:
             return self._ask(http, connection, method, path, body, token)
         except AdminError as problem:
-            if problem.code != "UNAUTHENTICATED" or not connection.is_loopback or not (token := _token()):
+            if problem.code != "UNAUTHENTICATED" or not connection.is_loopback or not (token := self._authorization()):
                 raise
         # The connection has ended with the refusal, and opens again by itself.
         connection.timeout = self._timeout_s
@@ -166,12 +205,15 @@ class AdminClient:
             raise AdminError(message, "TIMEOUT") from problem
         raise _refusal(http, response.status, text)
 
-
-def _token() -> dict[str, str]:
-    try:
-        return authorization()
-    except KvorumError as problem:
-        raise AdminError(str(problem), "UNAUTHENTICATED") from problem
+    def _authorization(self) -> dict[str, str]:
+        """The header that says who asks; none without a token."""
+        if self._token is None:
+            return {}
+        try:
+            self._token.check()
+        except KvorumError as problem:
+            raise AdminError(str(problem), "UNAUTHENTICATED") from problem
+        return {"Authorization": f"Bearer {self._token.current()}"}
 
 
 def _refusal(http: str, status: int, body: bytes) -> AdminError:

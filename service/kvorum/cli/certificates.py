@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import os
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Annotated, TypeVar
 
+import typer
+
+from kvorum.cli.declare import command
 from kvorum.cli.output import fail, usage_error
 from kvorum.core.exit_codes import ExitCode
 from kvorum.kubernetes.client import Failure
@@ -17,6 +20,16 @@ if TYPE_CHECKING:
     from pathlib import Path
 
 T = TypeVar("T")
+
+
+@command("certificates")
+def certificates(
+    names: Annotated[list[str], typer.Argument(help="Names and addresses for the certificate.")],
+    secret: Annotated[str, typer.Option("--secret", help="The Secret for the certificate.")],
+    ca_secret: Annotated[str, typer.Option("--ca-secret", help="The Secret for the CA that signs it.")],
+) -> None:
+    """Keep a certificate in a Secret of Kubernetes: make what is missing, and renew it. The Helm chart runs this."""
+    keep(secret, ca_secret, names)
 
 
 def keep(secret: str, ca_secret: str, names: Sequence[str], kubeconfig: Path | None = None) -> None:

@@ -8,20 +8,22 @@ import time
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from operator import attrgetter
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Annotated, Final
+
+import typer
 
 from kvorum.cli import status_pages
-from kvorum.cli.encryption import tls, token
+from kvorum.cli.declare import command
 from kvorum.cli.nodes import Asked, newest_view, without_leader
-from kvorum.cli.output import OutputFormat, print_json, run_async, say_waiting
+from kvorum.cli.output import print_json, say_waiting
 from kvorum.cli.status_pages import access_lines, must_be_one_cluster, read_pages
+from kvorum.cli.target import Target, cluster, timeout_option
 from kvorum.core.exit_codes import ExitCode
 from kvorum.security.access import CHECK_PREFIX
 from kvorum_client import KvorumClient, KvorumError, UnavailableError
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
-    from typing import NoReturn
 
     from kvorum_client import Member, NodeStatus
 
@@ -170,7 +172,7 @@ async def check_cluster(asked: Asked, timeout_s: float) -> list[Report]:
         clients = {
             member.node_id: await open_clients.enter_async_context(
                 # With one endpoint, the client sends everything through this node.
-                KvorumClient([member.kv_endpoint], timeout_s=timeout_s, tls=tls(), token=token())
+                asked.target.client([member.kv_endpoint])
             )
             for member in view.members
             if member.voter
@@ -195,34 +197,37 @@ async def check_access(asked: Asked, timeout_s: float) -> tuple[bool | None, lis
         await asyncio.sleep(PAUSE_S)
 
 
-def check(
-    endpoints: str, https: str | None, timeout_s: float, output: OutputFormat, *, access: bool = False
-) -> NoReturn:
-    """Print one line for each member, and whether every voter wrote and read."""
-    asked = Asked(endpoints, https)
-
-    async def work() -> int:
-        reports = await check_cluster(asked, timeout_s)
-        voters = [report for report in reports if report.member.voter]
-        bad = [report for report in reports if report.problems]
-        closed, flaws = await check_access(asked, timeout_s) if access else (None, [])
-        if output is OutputFormat.JSON:
-            nodes = [
-                {
-                    "node_id": report.member.node_id,
-                    "endpoint": report.member.kv_endpoint,
-                    "voter": report.member.voter,
-                    "read_through": report.readers,
-                    "problems": report.problems,
-                }
-                for report in reports
-            ]
-            more = {"access": {"closed": closed, "problems": flaws}} if access else {}
-            print_json({"ok": not bad and not flaws, "nodes": nodes, **more})
-        else:
-            print(*(report.line() for report in reports), *access_lines(closed, flaws), sep="\n")
-            verdict = f"NOT GOOD, {len(bad)} failed" if bad else "NOT GOOD, see access" if flaws else "good"
-            print(f"{verdict}: {len(voters)} voters of {len(reports)} members checked")
-        return ExitCode.FAILED if bad or flaws else ExitCode.DONE
-
-    run_async(work())
+@command("check", cluster(timeout_option(15.0, "Seconds to wait for a leader, and then for reads and writes.")))
+async def check(
+    target: Target,
+    access: Annotated[
+        bool,
+        typer.Option(
+            "--access", help="Also fail if the cluster should be closed and is open, or lacks declared users."
+        ),
+    ] = False,
+) -> int:
+    """Write a key through every voter, and read it through all others; one endpoint is enough to find them."""
+    asked = Asked(target)
+    reports = await check_cluster(asked, target.timeout)
+    voters = [report for report in reports if report.member.voter]
+    bad = [report for report in reports if report.problems]
+    closed, flaws = await check_access(asked, target.timeout) if access else (None, [])
+    if target.json:
+        nodes = [
+            {
+                "node_id": report.member.node_id,
+                "endpoint": report.member.kv_endpoint,
+                "voter": report.member.voter,
+                "read_through": report.readers,
+                "problems": report.problems,
+            }
+            for report in reports
+        ]
+        more = {"access": {"closed": closed, "problems": flaws}} if access else {}
+        print_json({"ok": not bad and not flaws, "nodes": nodes, **more})
+    else:
+        print(*(report.line() for report in reports), *access_lines(closed, flaws), sep="\n")
+        verdict = f"NOT GOOD, {len(bad)} failed" if bad else "NOT GOOD, see access" if flaws else "good"
+        print(f"{verdict}: {len(voters)} voters of {len(reports)} members checked")
+    return ExitCode.FAILED if bad or flaws else ExitCode.DONE

@@ -2,39 +2,34 @@
 
 from __future__ import annotations
 
+import asyncio
+import socket
+from dataclasses import replace
+from inspect import Parameter
 from typing import Annotated
 
 import typer
 
-from kvorum.cli.output import fail, usage_error
+from kvorum.cli.declare import command
+from kvorum.cli.output import fail
+from kvorum.cli.target import Target, target_from
+from kvorum.console.local import HOST, LocalSource, serve
+from kvorum_client import KvorumError
 
 PORT = 8070
+Url = Annotated[str, typer.Argument(metavar="URL", envvar="KVORUM_URL", help="As for kvorum.connect.")]
 
 
+@command("console", target_from(Parameter("url", Parameter.KEYWORD_ONLY, annotation=Url)))
 def console(
-    url: Annotated[str, typer.Argument(metavar="URL", envvar="KVORUM_URL", help="As for kvorum.connect.")],
-    *,
+    target: Target,
     port: Annotated[
         int | None, typer.Option("--port", help=f"Default: {PORT}, or else a free one.", min=0, max=65535)
     ] = None,
 ) -> None:
     """Show a database in a browser, on this machine, with the rights and the subspace of the URL."""
-    import asyncio
-    import socket
-    from dataclasses import replace
-    from pathlib import Path
-
-    from kvorum.cli.encryption import tls, token, using
-    from kvorum.console.local import HOST, LocalSource, serve
-    from kvorum_client import KvorumError
-    from kvorum_client.database.url import parse
-
-    try:
-        address = parse(url)
-    except ValueError as problem:
-        usage_error(str(problem))
-    if address.directory is not None and not (Path(address.directory) / "node_0").is_dir():
-        fail(f"there is no database in {address.directory}")
+    assert target.address is not None
+    target.must_exist()
     try:
         listener = socket.create_server((HOST, PORT if port is None else port))
     except OSError as problem:
@@ -47,13 +42,13 @@ def console(
         if source.code is not None:
             print(f"Log in with this token: {source.code}", flush=True)
 
-    with listener, using(address):
+    with listener:
         try:
-            if address.endpoints and (who := token()) is not None:
-                who.check()
-            if (files := tls()) is not None:
-                files.context()
-            source = LocalSource(replace(address, tls=files, own=False))
+            if target.endpoints and target.token is not None:
+                target.token.check()
+            if target.tls is not None:
+                target.tls.context()
+            source = LocalSource(replace(target.address, own=False))
         except (KvorumError, OSError) as problem:
             fail(str(problem))
         asyncio.run(serve(source, listener, started))

@@ -11,14 +11,17 @@ import tempfile
 import time
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NoReturn
+from typing import TYPE_CHECKING, Annotated, Final
 
+import typer
+
+from kvorum.cli.declare import command
 from kvorum.cli.nodes import Asked
 from kvorum.cli.output import console, fail
 from kvorum.cli.status import leader_of
+from kvorum.cli.target import Target
 from kvorum.cli.verify import Verdict, compare
-from kvorum.core.algorithms import ALGORITHMS
-from kvorum.core.engines import ENGINES
+from kvorum.core import algorithms, engines
 from kvorum.core.exit_codes import ExitCode
 from kvorum.testing import LocalCluster
 from kvorum_client import KvorumClient, KvorumError, NodeStatus, OutcomeUnknownError
@@ -75,16 +78,26 @@ def key_of(number: int) -> bytes:
     return PREFIX + b"%08d" % number
 
 
-def run_demo(*, writes: int, writers: int, algorithm: str, engine: str, keep: bool) -> NoReturn:
-    """Run the demo; it fails if anything acknowledged is missing."""
-    for kind, name, known in (("algorithm", algorithm, ALGORITHMS), ("engine", engine, ENGINES)):
+@command("demo")
+def demo(
+    writes: Annotated[int, typer.Option("--writes", help="Keys to write.", min=100, max=10_000_000)] = 10_000,
+    writers: Annotated[int, typer.Option("--writers", help="Writers at the same time.", min=1, max=1000)] = 32,
+    algorithm: Annotated[
+        str, typer.Option("--algorithm", help=f"Consensus algorithm: {', '.join(algorithms.ALGORITHMS)}.")
+    ] = algorithms.DEFAULT,
+    keep: Annotated[bool, typer.Option("--keep", help="Leave the three nodes running afterwards.")] = False,
+    engine: Annotated[
+        str, typer.Option("--engine", help=f"Storage engine: {', '.join(engines.ENGINES)}.")
+    ] = engines.DEFAULT,
+) -> int:
+    """Start three nodes, write while the leader is killed and restarted, and check that nothing was lost."""
+    for kind, name, known in (("algorithm", algorithm, algorithms.ALGORITHMS), ("engine", engine, engines.ENGINES)):
         if name not in known:
             fail(f"there is no {kind} {name}: this release has {', '.join(known)}")
     settings = f'engine = "{engine}"\n[consensus]\nalgorithm = "{algorithm}"\n'
     settings += '[console]\nkeys = "anyone"\nlocal_only = true\n'
     title = f"kvorum demo with {algorithm} and {engine}"
-    demo = _from_start_to_end(console(), title, settings, writes=writes, writers=writers, keep=keep)
-    raise SystemExit(asyncio.run(demo))
+    return asyncio.run(_from_start_to_end(console(), title, settings, writes=writes, writers=writers, keep=keep))
 
 
 async def _from_start_to_end(
@@ -152,7 +165,9 @@ class Demo:
             self._say("comparing the state hashes")
             try:
                 https = ",".join(node.http_endpoint for node in self._cluster.nodes)
-                self._findings.verdict = await compare(await Asked(",".join(client.endpoints), https).find_nodes())
+                self._findings.verdict = await compare(
+                    await Asked(Target(",".join(client.endpoints), https)).find_nodes()
+                )
             except KvorumError as problem:
                 raise DemoFailedError(str(problem)) from problem
         return self._findings

@@ -9,22 +9,23 @@ import sys
 import tempfile
 import time
 from collections import Counter
-from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Annotated, Final, TypeVar
+
+import typer
 
 from kvorum.backup.folders import Directory
-from kvorum.cli.encryption import tls, using
+from kvorum.cli.declare import command
 from kvorum.cli.export_lines import first_line, last_line, line_of
 from kvorum.cli.notation import show_key
-from kvorum.cli.output import client_errors, fail, note, say_waiting, usage_error
+from kvorum.cli.output import client_errors, fail, note, usage_error
 from kvorum.cli.progress import progress
 from kvorum.cli.snapshot_output import one_line_if_it_fails
-from kvorum.cli.snapshot_save import must_be_writable
+from kvorum.cli.snapshot_save import CloudCredentials, must_be_writable
+from kvorum.cli.snapshots import Identities, found
+from kvorum.cli.target import Target, target_from, url_option
 from kvorum.core.limits import KEY_BYTES_MAX
 from kvorum_client import TransactionTooOldError
-from kvorum_client.database.aio import open_database
-from kvorum_client.database.url import parse
 from kvorum_client.past import Past, Row
 from kvorum_client.subspace import BEHIND_ALL, Subspace
 
@@ -37,6 +38,49 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 PIPE: Final = "-"
+URL_HELP: Final = "A URL as for kvorum.connect: a cluster with a subspace, or file:DIRECTORY."
+
+
+@command("export", target_from(url_option(URL_HELP)))
+def export(
+    target: Target,
+    file: Annotated[str, typer.Argument(help="Where to write; - is standard output.")] = "-",
+    backup: Annotated[
+        str | None,
+        typer.Option("--backup", metavar="SOURCE", help="Instead of --url: a backup, as for snapshot restore."),
+    ] = None,
+    subspace: Annotated[
+        str, typer.Option("--subspace", help="Only this subspace, such as shop/eu; below the path of the URL.")
+    ] = "",
+    version: Annotated[
+        int | None, typer.Option("--version", min=0, help="The keys as they were then, if history still has it.")
+    ] = None,
+    list_versions: Annotated[
+        bool, typer.Option("--list-versions", help="Export nothing; list the commits to these keys that history has.")
+    ] = False,
+    family: Annotated[
+        str | None, typer.Option("--family", "-f", help="Column family; the default one if absent.")
+    ] = None,
+    force: Annotated[bool, typer.Option("--force", help="Replace a file of that name.")] = False,
+    scratch: Annotated[
+        Path | None, typer.Option("--scratch", help="Where to unpack a backup; default: the temporary directory.")
+    ] = None,
+    identity: Identities = None,
+    cloud_credentials: CloudCredentials = False,
+) -> None:
+    """Write the keys of a subspace as JSON Lines, all of one version, with their times to live."""
+    if (target.address is None) == (backup is None):
+        usage_error("give either --url or --backup")
+    work = Export(file, subspace, family, force=force)
+    target.must_exist()
+    if backup is not None:
+        if version is not None or list_versions:
+            usage_error("a backup is exported as it was saved; --version and --list-versions need --url")
+        work.from_backup(found(backup, identity, cloud=cloud_credentials), scratch)
+    elif list_versions:
+        work.list_versions(target)
+    else:
+        work.from_url(target, version)
 
 
 def path_of(subspace: str) -> tuple[str, ...]:
@@ -50,20 +94,14 @@ def span_of(space: Subspace) -> tuple[bytes, bytes]:
 
 
 @contextlib.contextmanager
-def opened(url: str, subspace: str, *, must_exist: bool) -> Iterator[tuple[asyncio.Runner, AsyncDatabase, str]]:
-    """The database of a URL, what runs its calls, and its whole subspace; a client's error ends the command."""
-    try:
-        address = parse(url)
-    except ValueError as problem:
-        usage_error(str(problem))
-    if must_exist and address.directory is not None and not (Path(address.directory) / "node_0").is_dir():
-        fail(f"there is no database in {address.directory}")
-    with using(address):
-        address = replace(address, tls=tls(), values="bytes", own=False, path=(*address.path, *path_of(subspace)))
+def opened(target: Target, subspace: str) -> Iterator[tuple[asyncio.Runner, AsyncDatabase, str]]:
+    """What runs calls, the database of the URL, and its whole subspace; a client's error ends the command."""
+    assert target.address is not None
+    path = (*target.address.path, *path_of(subspace))
     with client_errors(), asyncio.Runner() as runner:
-        db = open_database(address, on_wait=say_waiting)
+        db = target.database(own=False, path=path)
         try:
-            yield runner, db, "/".join(map(str, address.path))
+            yield runner, db, "/".join(path)
         finally:
             runner.run(db.close())
 
@@ -77,7 +115,7 @@ def _steps(runner: asyncio.Runner, items: AsyncIterator[T]) -> Iterator[T]:
 
 
 class Export:
-    """See the module text."""
+    """One export, to a file or to standard output."""
 
     def __init__(self, file: str, subspace: str, family: str | None, *, force: bool) -> None:
         self._file = file
@@ -87,9 +125,9 @@ class Export:
         if file != PIPE:
             must_be_writable(Path(file), force=force, or_else="")
 
-    def from_url(self, url: str, version: int | None) -> None:
+    def from_url(self, target: Target, version: int | None) -> None:
         """At a version, or the newest."""
-        with opened(url, self._subspace, must_exist=True) as (runner, db, subspace):
+        with opened(target, self._subspace) as (runner, db, subspace):
             newest = runner.run(db.client.get_read_version(consistency="read_index"))
             if version is not None and version > newest:
                 fail(f"there is no version {version} yet: the newest is {newest}")
@@ -155,9 +193,9 @@ class Export:
         left_out = f"; {leased:,} that belong to leases were left out" if leased else ""
         note(f"exported {keys:,} keys of version {version}{left_out}")
 
-    def list_versions(self, url: str) -> None:
+    def list_versions(self, target: Target) -> None:
         """Print a line for each commit, oldest first, with the version that has the keys as they were before it."""
-        with opened(url, self._subspace, must_exist=True) as (runner, db, _):
+        with opened(target, self._subspace) as (runner, db, _):
             runner.run(self._list(db))
 
     async def _list(self, db: AsyncDatabase) -> None:

@@ -7,12 +7,16 @@ import math
 import sys
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING, Final, NamedTuple, cast
+from typing import TYPE_CHECKING, Annotated, Final, NamedTuple, cast
 
+import typer
+
+from kvorum.cli.declare import command
 from kvorum.cli.export_lines import TTL_S_MAX, LineError, Reader
-from kvorum.cli.exports import PIPE, opened, span_of
-from kvorum.cli.output import OutputFormat, fail, note, print_json, usage_error
+from kvorum.cli.exports import PIPE, URL_HELP, opened, span_of
+from kvorum.cli.output import fail, note, usage_error
 from kvorum.cli.progress import progress
+from kvorum.cli.target import OUTPUT, Target, target_from, url_option
 from kvorum_client import InvalidRequestError, TooLargeError, UnavailableError
 from kvorum_client.inspection import Inspector
 from kvorum_client.past import UNKNOWN
@@ -28,6 +32,24 @@ COMMIT_BYTES: Final = 512 * 1024
 """Small enough that the calls of programs hardly wait for one."""
 
 TTL_S_MIN: Final = 0.1
+
+
+@command("import", target_from(url_option(URL_HELP, required=True), OUTPUT))
+def import_keys(
+    target: Target,
+    file: Annotated[str, typer.Argument(help="An export; - is standard input.")],
+    subspace: Annotated[str, typer.Option("--subspace", help="Into this subspace, below the path of the URL.")] = "",
+    family: Annotated[
+        str | None, typer.Option("--family", "-f", help="Column family; else that of the export.")
+    ] = None,
+    replace: Annotated[bool, typer.Option("--replace", help="First delete all keys of the subspace.")] = False,
+    keep_expired: Annotated[
+        bool, typer.Option("--keep-expired", help="Do not count the time since the export against times to live.")
+    ] = False,
+    persist: Annotated[bool, typer.Option("--persist", help="Write all keys without a time to live.")] = False,
+) -> None:
+    """Write the keys of an export into a subspace. An interrupted import can be repeated."""
+    Import(file, subspace, family, keep_expired=keep_expired, persist=persist).run(target, replace=replace)
 
 
 class _Write(NamedTuple):
@@ -96,14 +118,11 @@ async def _must_have_room(db: AsyncDatabase, size: int) -> None:
 
 
 class Import:
-    """See the module text."""
+    """One import, with the counts of what it has done."""
 
-    def __init__(
-        self, file: str, url: str, subspace: str, family: str | None, *, keep_expired: bool, persist: bool
-    ) -> None:
+    def __init__(self, file: str, subspace: str, family: str | None, *, keep_expired: bool, persist: bool) -> None:
         self._file = file
         self._name = "standard input" if file == PIPE else file
-        self._url = url
         self._subspace = subspace
         self._family = family
         self._keep_expired = keep_expired
@@ -115,7 +134,7 @@ class Import:
         """Families that are cleared in the first commit: a cluster that takes no writes keeps its keys."""
         self._cleared = ""
 
-    def run(self, output: OutputFormat, *, replace: bool) -> None:
+    def run(self, target: Target, *, replace: bool) -> None:
         """Check a file whole, then write it; a pipe is checked as it comes."""
         if self._file == PIPE and sys.stdin.isatty():
             usage_error("standard input is a terminal; pipe an export into it, or name a file")
@@ -127,9 +146,9 @@ class Import:
             size, families, origins = self._check(demands) if is_file else (None, set(), set())
             if replace and not families:
                 fail(f"{self._name} holds no keys, so --replace would only delete; check the subspace of the export")
-            with opened(self._url, self._subspace, must_exist=False) as (runner, db, target):
+            with opened(target, self._subspace) as (runner, db, subspace):
                 if replace:
-                    _must_not_be_above(target, origins)
+                    _must_not_be_above(subspace, origins)
                     self._to_clear = families
                     runner.run(_must_have_room(db, demands.bytes))
                 runner.run(self._rehearse(db, demands))
@@ -149,11 +168,8 @@ class Import:
             raise
         if self._unknown:
             note(f'{self._unknown:,} keys with "ttl":null stay for ever; they may have had a lease or a time to live')
-        if output is OutputFormat.JSON:
-            print_json({"imported": self._written, "expired": self._expired})
-        else:
-            ran_out = f"; {self._expired:,} had run out (see --keep-expired and --persist)" if self._expired else ""
-            print(f"imported {self._written:,} keys{ran_out}")
+        ran_out = f"; {self._expired:,} had run out (see --keep-expired and --persist)" if self._expired else ""
+        target.print(f"imported {self._written:,} keys{ran_out}", {"imported": self._written, "expired": self._expired})
 
     def _open(self) -> io.BufferedReader:
         return cast("io.BufferedReader", sys.stdin.buffer) if self._file == PIPE else Path(self._file).open("rb")

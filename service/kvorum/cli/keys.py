@@ -1,283 +1,195 @@
-"""``kvorum get``, ``set``, ``delete``, ``range`` and ``watch``; keys and values are kept byte for byte."""
+"""``kvorum get``, ``set``, ``delete``, ``range`` and ``watch``, each for all notations of keys and values."""
 
 from __future__ import annotations
 
 import asyncio
 import json
 import sys
-from typing import TYPE_CHECKING, Final
+from contextlib import aclosing
+from typing import Annotated, Any, Final
 
-from kvorum.cli.encryption import tls
-from kvorum.cli.escapes import escape, unescape
-from kvorum.cli.output import (
-    OutputFormat,
-    note,
-    print_json,
-    read_endpoints,
-    run_async,
-    say_waiting,
-    usage_error,
-    write_bytes,
-)
-from kvorum.cli.text import Encoding, decode, encode, for_json, for_terminal, from_argument
-from kvorum.config.text import decode_text
+import typer
+
+from kvorum.cli.byte_keys import FirstReleaseKeys, Keys
+from kvorum.cli.declare import Shared, command, option
+from kvorum.cli.output import run_async, usage_error, write_bytes
+from kvorum.cli.target import ENDPOINTS, OUTPUT, TIMEOUT, Target, url_option
+from kvorum.cli.text import Encoding
+from kvorum.config.compat import like_first_release
 from kvorum.core.exit_codes import ExitCode
-from kvorum.core.limits import KEY_BYTES_CEILING
-from kvorum_client import KvorumClient
-from kvorum_client.watch import end_of_prefix
 
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-    from typing import NoReturn
-
-    from kvorum_client import WatchEvent
-
-STDIN: Final = "-"
-BEHIND_ALL_KEYS: Final = b"\xff" * (KEY_BYTES_CEILING + 1)
-
-STDIN_BYTES_MAX: Final = 64 * 1024 * 1024
-"""Larger than any allowed value, even in hexadecimal. Stops reading an endless stream."""
+Key = Annotated[str, typer.Argument(help="The key. Write -- before one that begins with -.")]
+Consistency = Annotated[
+    str | None,
+    typer.Option(
+        "--consistency",
+        help="Consistency: read_index (linearizable), leader or local; default: as the node is configured.",
+    ),
+]
 
 
-def read_stdin() -> bytes:
-    """What stdin holds; ends the command if no value can be that long."""
-    if sys.stdin is None:
-        usage_error("stdin is closed: give the value as an argument, or < FILE")
-    data = sys.stdin.buffer.read(STDIN_BYTES_MAX + 1)
-    if len(data) > STDIN_BYTES_MAX:
-        usage_error(f"stdin holds more than {STDIN_BYTES_MAX >> 20} MiB, which no value may have")
-    return data
-
-
-class KeyCommand:
-    """One command about keys: its options, and how it prints."""
-
-    _INDENT: int | None = None
-    """Of the pairs of a range in JSON; None: each is one line."""
-
-    def __init__(
-        self,
-        endpoints: str,
-        *,
-        as_hex: bool,
-        as_base64: bool,
-        timeout_s: float,
-        output: OutputFormat,
-        family: str | None = None,
-    ) -> None:
-        if as_hex and as_base64:
+def _notation(context: typer.Context, family: str | None, hexadecimal: bool, base64: bool, **options: Any) -> Keys:
+    """Bytes, or what programs write if there is a URL."""
+    target = Target.of(context, **options)
+    if target.address is None:
+        if hexadecimal and base64:
             usage_error("--hex and --base64 exclude each other")
-        self._endpoints = read_endpoints(endpoints)
-        self._encoding = Encoding.HEX if as_hex else Encoding.BASE64 if as_base64 else Encoding.TEXT
-        self._timeout_s = timeout_s
-        self._json = output is OutputFormat.JSON
-        self._family = family
-        self._escapes = self._encoding is Encoding.TEXT and sys.stdout.isatty()
+        encoding = Encoding.HEX if hexadecimal else Encoding.BASE64 if base64 else Encoding.TEXT
+        return (FirstReleaseKeys if like_first_release() else Keys)(target, family, encoding)
+    if hexadecimal or base64 or family is not None:
+        usage_error("--hex, --base64 and --family are for keys in bytes: leave them out with --url")
+    from kvorum.cli.program_keys import ProgramKeys
 
-    def _read(self, text: str) -> bytes:
-        try:
-            return from_argument(text, self._encoding)
-        except ValueError as problem:
-            usage_error(str(problem))
+    return ProgramKeys(target)
 
-    def _read_value(self, text: str) -> bytes:
-        if text != STDIN:
-            return self._read(text)
-        try:
-            data = read_stdin()
-            return data if self._encoding is Encoding.TEXT else decode(decode_text(data).encode(), self._encoding)
-        except ValueError as problem:
-            usage_error(f"stdin: {problem}")
 
-    def _shown(self, data: bytes, *, one_line: bool = True) -> bytes:
-        if self._escapes:
-            return for_terminal(data, one_line=one_line).encode()
-        return encode(data, self._encoding)
+_URL: Final = url_option(
+    "The keys and values of programs that call kvorum.connect(URL), instead of bytes. A key is a string, or "
+    "a tuple as in Python: \"('user', 42)\". A value is JSON, or else a string."
+)
+_IN_BYTES: Final = (
+    option("family", str | None, None, "--family", "-f", help="Column family; the default one if absent."),
+    option("hexadecimal", bool, False, "--hex", help="Keys and values are hexadecimal: arguments, stdin and output."),
+    option("base64", bool, False, "--base64", help="Keys and values are base64: arguments, stdin and output."),
+)
+_KEYS: Final = Shared(_notation, (_URL, ENDPOINTS, *_IN_BYTES, TIMEOUT, OUTPUT))
 
-    def _object(self, **fields: bytes | None) -> dict[str, str | None]:
-        return for_json(self._encoding, **fields)
 
-    def _run(self, work: Callable[[KvorumClient], Awaitable[int]], consistency: str | None = None) -> NoReturn:
-        async def connected() -> int:
-            async with KvorumClient(
-                self._endpoints, timeout_s=self._timeout_s, consistency=consistency, on_wait=say_waiting, tls=tls()
-            ) as client:
-                return await work(client)
+@command("get", _KEYS)
+async def get(keys: Keys, key: Key, consistency: Consistency = None) -> int:
+    """
+    Print the value of a key, byte for byte; exit code 3 if there is no such key.
 
-        run_async(connected())
+    A terminal gets escapes for bytes that are not printable.
 
-    def get(self, key_text: str, consistency: str | None) -> NoReturn:
-        """Print a value exactly; a terminal gets a line break after it."""
-        key = self._read(key_text)
+    With -o json, "encoding" says how key and value are encoded: utf-8, or base64 if one of them is not UTF-8.
+    """
+    wanted = keys.read(key)
+    keys.target.must_exist()
+    async with keys.open(consistency) as client:
+        stored = await client.get(keys.pack(wanted), family=keys.family)
+        keys.print_value(wanted, stored)
+    return ExitCode.NO_KEY if stored is None else keys.ending
 
-        async def work(client: KvorumClient) -> int:
-            value = await client.get(key, family=self._family)
-            self._print_value(key, value)
-            return ExitCode.NO_KEY if value is None else ExitCode.DONE
 
-        self._run(work, consistency)
+@command("set", _KEYS)
+def set_key(
+    keys: Keys,
+    key: Key,
+    value: Annotated[
+        str,
+        typer.Argument(
+            help="The value, taken as it is; - for what stdin holds. Write -- before one like -5: kvorum set n -- -5"
+        ),
+    ],
+    ttl: Annotated[
+        float | None, typer.Option("--ttl", help="Delete it after so many seconds, unless somebody writes it before.")
+    ] = None,
+    lease_id: Annotated[int | None, typer.Option("--lease", help="Delete it when this lease ends, likewise.")] = None,
+) -> None:
+    """Write a key. Exit code 0 means that it is on the disks of a majority."""
+    wanted, given = keys.read(key), keys.read_value(value)  # before the event loop, which would hold back Ctrl-C
 
-    def _print_value(self, key: bytes, value: bytes | None) -> None:
-        if self._json:
-            print_json(self._object(key=key, value=value) | {"found": value is not None})
-        elif value is not None:
-            shown = self._shown(value, one_line=False)
-            exact = self._encoding is Encoding.TEXT and not self._escapes
-            write_bytes(shown if exact or shown.endswith(b"\n") else shown + b"\n")
-        else:
-            note("no such key; keys of Python programs need --url")
+    async def write() -> None:
+        async with keys.open() as client:
+            await client.set(keys.pack(wanted), keys.encode(given), family=keys.family, lease=lease_id, ttl_s=ttl)
+            keys.acknowledge(wanted)
 
-    def set(self, key_text: str, value_text: str, *, lease: int | None, ttl_s: float | None) -> NoReturn:
-        """Write a key; the value ``-`` is what stdin holds."""
-        key, value = self._read(key_text), self._read_value(value_text)
+    run_async(write())
 
-        async def work(client: KvorumClient) -> int:
-            await client.set(key, value, family=self._family, lease=lease, ttl_s=ttl_s)
-            return self._acknowledged(key)
 
-        self._run(work)
+@command("delete", _KEYS)
+async def delete(
+    keys: Keys,
+    key: Annotated[
+        str | None, typer.Argument(help="The key, unless a range is given. Write -- before one that begins with -.")
+    ] = None,
+    prefix: Annotated[str | None, typer.Option("--prefix", help="Delete all keys that begin like this.")] = None,
+    span: Annotated[
+        tuple[str, str] | None,
+        typer.Option("--range", metavar="BEGIN END", help="Delete all keys from BEGIN up to but without END."),
+    ] = None,
+) -> None:
+    """Delete a key, or all keys of a range at one moment, however many they are; a missing key is no error."""
+    if [key, prefix, span].count(None) != 2:
+        usage_error(keys.WHAT_TO_DELETE)
+    if prefix == "":
+        usage_error(f"an empty --prefix would delete every key; give {keys.ALL_KEYS} if you mean that")
+    if key is None:
+        await keys.clear(prefix, span)
+        return
+    wanted = keys.read(key)
+    async with keys.open() as client:
+        await client.delete(keys.pack(wanted), family=keys.family)
+        keys.acknowledge(wanted)
 
-    def delete(self, key_text: str | None, prefix: str | None, span: tuple[str, str] | None) -> NoReturn:
-        """Delete a key, or a range."""
-        if [key_text, prefix, span].count(None) != 2:
-            usage_error("give one of KEY, --prefix PREFIX and --range BEGIN END")
-        if prefix == "":
-            usage_error("an empty --prefix would delete every key; give --range with both ends if you mean that")
-        if key_text is None:
-            begin, end = span or ("", None)
-            self._delete_range(*self._bounds(begin, end, prefix))
-        key = self._read(key_text)
 
-        async def work(client: KvorumClient) -> int:
-            await client.delete(key, family=self._family)
-            return self._acknowledged(key)
+@command("range", _KEYS)
+async def range_(
+    keys: Keys,
+    begin: Annotated[
+        str,
+        typer.Argument(help="First key, inclusive; absent: from the start. Write -- before one that begins with -."),
+    ] = "",
+    end: Annotated[str | None, typer.Argument(help="Last key, exclusive; absent: \\xff.")] = None,
+    prefix: Annotated[
+        str | None, typer.Option("--prefix", help="All keys that begin like this; without BEGIN and END.")
+    ] = None,
+    limit: Annotated[int, typer.Option("--limit", "-l", help="Most pairs to print; 0: all.", min=0)] = 0,
+    reverse: Annotated[bool, typer.Option("--reverse", "-r", help="In descending order.")] = False,
+    keys_only: Annotated[bool, typer.Option("--keys-only", help="Print no values.")] = False,
+    consistency: Consistency = None,
+) -> int:
+    """
+    Print keys and values of a range, one pair a line: key, tab, value.
 
-        self._run(work)
-
-    def _delete_range(self, begin: bytes, end: bytes | None) -> NoReturn:
-        if end is not None and begin >= end:
-            usage_error("BEGIN must come before END, or nothing lies between them")
-        end = None if end == BEHIND_ALL_KEYS else end
-
-        async def work(client: KvorumClient) -> int:
-            async with client.transaction() as transaction:
-                transaction.clear_range(begin, end, family=self._family)
-            if self._json:
-                print_json(self._object(begin=begin, end=end) | {"ok": True})
-            else:
-                behind = b"on" if end is None else b"up to " + self._shown(end)
-                write_bytes(b"OK: deleted every key from " + self._shown(begin) + b" " + behind + b"\n")
-            return ExitCode.DONE
-
-        self._run(work)
-
-    def _acknowledged(self, key: bytes) -> int:
-        if self._json:
-            print_json(self._object(key=key) | {"ok": True})
-        else:
-            print("OK")
-        return ExitCode.DONE
-
-    def _bounds(self, begin: str, end: str | None, prefix: str | None) -> tuple[bytes, bytes | None]:
-        """First key of a range, and the first one after it."""
-        if prefix is None:
-            return self._read(begin), None if end is None else self._read(end)
-        if begin or end is not None:
-            usage_error("--prefix says where the range begins and ends: leave BEGIN and END out")
-        first = self._read(prefix)
-        return first, end_of_prefix(first) or BEHIND_ALL_KEYS
-
-    def range(
-        self,
-        begin_text: str,
-        end_text: str | None,
-        prefix: str | None,
-        *,
-        limit: int,
-        reverse: bool,
-        keys_only: bool,
-        consistency: str | None,
-    ) -> NoReturn:
-        """Print pairs as they come, one a line, key and value separated by a tab; or one JSON object a line."""
-        begin, end = self._bounds(begin_text, end_text, prefix)
-
-        async def work(client: KvorumClient) -> int:
-            before = "[\n  "
-            async for key, value in client.scan(begin, end, limit=limit or None, reverse=reverse, family=self._family):
-                if self._json:
-                    fields = {"key": key} if keys_only else {"key": key, "value": value}
-                    pair = json.dumps(self._object(**fields), ensure_ascii=False, indent=self._INDENT).replace(
-                        "\n", "\n  "
-                    )
-                    write_bytes((before + pair).encode())
-                    before = ",\n  "
-                else:
-                    write_bytes(self._shown(key) + (b"\n" if keys_only else b"\t" + self._shown(value) + b"\n"))
-            if self._json:
-                write_bytes(b"[]\n" if before.startswith("[") else b"\n]\n")
-            return ExitCode.DONE
-
-        self._run(work, consistency)
-
-    def watch(self, prefix_text: str, from_version: int | None) -> NoReturn:
-        """Print changes as they come, each at once, until the caller has seen enough."""
-        prefix = self._read(prefix_text)
-        if from_version is not None and from_version < 0:
-            usage_error("--from-version must not be negative")
-
-        async def work(client: KvorumClient) -> int:
+    Where they may hold tabs or line breaks, --hex, --base64 or -o json keep them apart; "encoding" is as with get.
+    """
+    bounds, before = keys.bounds(begin, end, prefix), "[\n  "
+    keys.target.must_exist()
+    async with keys.open(consistency, lasts=True) as client:
+        async for packed, stored in client.scan(*bounds, limit=limit or None, reverse=reverse, family=keys.family):
             try:
-                async for event in client.watch(prefix, family=self._family, from_version=from_version):
-                    write_bytes((self._event_json(event) if self._json else self._event_line(event)) + b"\n")
-                    sys.stdout.flush()
-            except asyncio.CancelledError:
-                # Ctrl-C is how this command ends, and no reason for a message.
-                return ExitCode.INTERRUPTED
-            return ExitCode.DONE
-
-        self._run(work)
-
-    def _event_line(self, event: WatchEvent) -> bytes:
-        operand = event.value if event.type == "set" else event.end
-        parts = [event.type.encode(), self._shown(event.key)]
-        if operand is not None:
-            parts.append(self._shown(operand))
-        return b"\t".join(parts)
-
-    def _event_json(self, event: WatchEvent) -> bytes:
-        fields = {"key": event.key}
-        if event.type == "set":
-            fields["value"] = event.value or b""
-        if event.end is not None:
-            fields["end"] = event.end
-        shown = {"version": event.version, "type": event.type, "family": event.family}
-        line = shown | self._object(**fields) | ({"expired": True} if event.expired else {})
-        return json.dumps(line, ensure_ascii=False).encode()
+                key = keys.unpack(packed)
+            except ValueError:
+                keys.cannot_show(f"key {packed!r} is none of a program: kvorum range shows it without --url")
+                continue
+            fields = {} if keys_only else keys.decode(key, stored)
+            if keys.target.json:
+                pair = json.dumps(keys.document(key, **fields), ensure_ascii=False, indent=keys.INDENT)
+                write_bytes((before + pair.replace("\n", "\n  ")).encode("utf-8", "backslashreplace"))
+                before = ",\n  "
+            else:
+                write_bytes(keys.line(key, fields) + b"\n")
+    if keys.target.json:
+        write_bytes(b"[]\n" if before.startswith("[") else b"\n]\n")
+    return keys.ending
 
 
-class FirstReleaseKeyCommand(KeyCommand):
-    """The same as release 0.1 did it: escapes in arguments and in all output, and ``-`` is a value like any other."""
+@command("watch", _KEYS)
+async def watch(
+    keys: Keys,
+    prefix: Annotated[
+        str,
+        typer.Argument(help="Keys that begin like this; absent: all. Write -- before one that begins with -."),
+    ] = "",
+    from_version: Annotated[
+        int | None,
+        typer.Option("--from-version", help="Print what has changed since this version too, as -o json names it."),
+    ] = None,
+) -> int:
+    """
+    Print changes as they come, one a line, until Ctrl-C: set, tab, key, tab, value; or delete, tab, key.
 
-    _INDENT = 2
+    A range that was deleted at once is one line: clear, tab, first key, tab, the key after the last one.
 
-    def _read(self, text: str) -> bytes:
-        data = super()._read(text)
-        try:
-            return unescape(data) if self._encoding is Encoding.TEXT else data
-        except ValueError as problem:
-            usage_error(str(problem))
-
-    def _read_value(self, text: str) -> bytes:
-        return self._read(text)
-
-    def _shown(self, data: bytes, *, one_line: bool = True) -> bytes:  # noqa: ARG002 - it always is one line
-        return escape(data) if self._encoding is Encoding.TEXT else encode(data, self._encoding)
-
-    def _object(self, **fields: bytes | None) -> dict[str, str | None]:
-        return {name: None if data is None else self._shown(data).decode() for name, data in fields.items()}
-
-    def _print_value(self, key: bytes, value: bytes | None) -> None:
-        if self._json:
-            print_json(self._object(key=key) | {"found": value is not None} | self._object(value=value))
-        elif value is not None:
-            write_bytes(self._shown(value) + b"\n")
+    With -o json each line is an object; "encoding" is as with get. It goes on at another node when one fails.
+    """
+    try:
+        async with aclosing(keys.changes(prefix, from_version)) as changes:
+            async for change in changes:
+                write_bytes(change + b"\n")
+                sys.stdout.flush()
+    except asyncio.CancelledError:
+        return ExitCode.INTERRUPTED  # Ctrl-C is how this command ends, and no reason for a message
+    return ExitCode.DONE

@@ -2,108 +2,63 @@
 
 from __future__ import annotations
 
-import warnings
-from dataclasses import replace
-from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import Annotated, Final
 
-from kvorum.cli.encryption import tls, token
-from kvorum.cli.output import (
-    OutputFormat,
-    client_errors,
-    fail,
-    print_json,
-    read_endpoints,
-    run_async,
-    say_waiting,
-    usage_error,
-)
-from kvorum.core.exit_codes import ExitCode
+import typer
+
+from kvorum.cli.declare import command
+from kvorum.cli.output import print_json, usage_error
+from kvorum.cli.target import ENDPOINTS, OUTPUT, TIMEOUT, Target, target_from, url_option
 from kvorum_client import KvorumClient
-from kvorum_client.database.embedded import embedded_client
-from kvorum_client.database.url import parse
 
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-    from typing import NoReturn
+LeaseId = Annotated[int, typer.Argument(help="Its id, as kvorum lease grant printed it.", min=1)]
+_URL: Final = url_option("Instead of --endpoints: a cluster, or a file: directory. Its path does not count.")
+_LEASES: Final = target_from(_URL, ENDPOINTS, TIMEOUT, OUTPUT)
 
 
-class LeaseCommand:
-    """One command about leases: its options, and how it prints."""
+def _client(target: Target) -> KvorumClient:
+    if target.address is None or target.address.endpoints:
+        return target.client()
+    if target.address.directory is None:
+        usage_error("memory: has no leases, since each program gets a database of its own")
+    target.must_exist()
+    return target.database().client
 
-    def __init__(self, url: str | None, endpoints: str, timeout_s: float, output: OutputFormat) -> None:
-        self._url = url
-        self._endpoints = endpoints
-        self._timeout_s = timeout_s
-        self._json = output is OutputFormat.JSON
 
-    def _client(self) -> KvorumClient:
-        with warnings.catch_warnings(action="ignore"):  # `url_option` has shown them
-            address = None if self._url is None else parse(self._url)
-        if address is None or address.endpoints:
-            endpoints = read_endpoints(self._endpoints)
-            return KvorumClient(endpoints, timeout_s=self._timeout_s, on_wait=say_waiting, tls=tls(), token=token())
-        if address.directory is None:
-            usage_error("memory: has no leases, since each program gets a database of its own")
-        if not (Path(address.directory) / "node_0").is_dir():
-            fail(f"there is no database in {address.directory}")
-        return embedded_client(replace(address, timeout_s=self._timeout_s), None)
+@command("lease grant", _LEASES)
+async def grant(
+    target: Target,
+    ttl: Annotated[float, typer.Argument(help="Seconds that it lives without being renewed; 1 to a year.", min=1)],
+) -> None:
+    """Make a lease and print its id: for kvorum set --lease."""
+    async with _client(target) as client:
+        lease_id = await client.grant_lease(ttl)
+    target.print(lease_id, {"lease_id": lease_id, "ttl_seconds": ttl})
 
-    def _run(self, work: Callable[[KvorumClient], Awaitable[None]]) -> NoReturn:
-        with client_errors():
-            client = self._client()
 
-        async def connected() -> int:
-            async with client:
-                await work(client)
-            return ExitCode.DONE
+@command("lease renew", _LEASES)
+async def renew(target: Target, lease_id: LeaseId) -> None:
+    """Give a lease its whole time again; exit code 3 if it has ended."""
+    async with _client(target) as client:
+        ttl_s = await client.renew_lease(lease_id)
+    target.print(f"{ttl_s:g} s", {"lease_id": lease_id, "ttl_seconds": ttl_s})
 
-        run_async(connected())
 
-    def _print(self, text: object, **fields: object) -> None:
-        if self._json:
-            print_json(fields)
-        else:
-            print(text)
+@command("lease revoke", _LEASES)
+async def revoke(target: Target, lease_id: LeaseId) -> None:
+    """End a lease now, and delete its keys; exit code 3 if it has ended already."""
+    async with _client(target) as client:
+        await client.revoke_lease(lease_id)
+    target.print("OK", {"lease_id": lease_id, "ok": True})
 
-    def grant(self, ttl_s: float) -> NoReturn:
-        """Print the id of a new lease, and nothing else."""
 
-        async def work(client: KvorumClient) -> None:
-            lease = await client.grant_lease(ttl_s)
-            self._print(lease, lease_id=lease, ttl_seconds=ttl_s)
-
-        self._run(work)
-
-    def renew(self, lease: int) -> NoReturn:
-        """Print how long it lives now."""
-
-        async def work(client: KvorumClient) -> None:
-            ttl_s = await client.renew_lease(lease)
-            self._print(f"{ttl_s:g} s", lease_id=lease, ttl_seconds=ttl_s)
-
-        self._run(work)
-
-    def revoke(self, lease: int) -> NoReturn:
-        """End a lease."""
-
-        async def work(client: KvorumClient) -> None:
-            await client.revoke_lease(lease)
-            self._print("OK", lease_id=lease, ok=True)
-
-        self._run(work)
-
-    def list(self) -> NoReturn:
-        """Print one lease a line: id, seconds, keys."""
-
-        async def work(client: KvorumClient) -> None:
-            leases = await client.list_leases()
-            if self._json:
-                print_json(
-                    [{"lease_id": each.lease_id, "ttl_seconds": each.ttl_s, "keys": each.keys} for each in leases]
-                )
-                return
-            for lease_id, ttl_s, keys in leases:
-                print(f"{lease_id}\t{ttl_s:g} s\t{keys} keys")
-
-        self._run(work)
+@command("lease list", _LEASES)
+async def list_leases(target: Target) -> None:
+    """Show all leases, one a line: id, its whole time to live, its keys."""
+    async with _client(target) as client:
+        leases = await client.list_leases()
+    if target.json:
+        print_json([{"lease_id": each.lease_id, "ttl_seconds": each.ttl_s, "keys": each.keys} for each in leases])
+    else:
+        for lease_id, ttl_s, keys in leases:
+            print(f"{lease_id}\t{ttl_s:g} s\t{keys} keys")

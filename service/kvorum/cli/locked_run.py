@@ -8,17 +8,18 @@ import os
 import signal
 import subprocess
 import sys
-from dataclasses import replace
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
-from kvorum.cli.encryption import tls, using
+import typer
+from typer.core import TyperCommand
+
+from kvorum.cli.declare import command
 from kvorum.cli.notation import read_key
 from kvorum.cli.output import client_errors, fail, note, say_waiting, usage_error
+from kvorum.cli.target import Target, target_from, url_option
 from kvorum.core.exit_codes import ExitCode
 from kvorum_client import InvalidRequestError, KvorumError, LeaseLostError
-from kvorum_client.database.aio import open_database
 from kvorum_client.database.leases import LOCK
-from kvorum_client.database.url import parse
 
 if TYPE_CHECKING:
     from kvorum_client.database import AsyncDatabase, AsyncLock
@@ -46,29 +47,62 @@ CANNOT_RUN, NOT_FOUND, BY_SIGNAL = 126, 127, 128
 """Exit codes, as shells have them."""
 
 
-def run_locked(
-    url: str, name: str, command: list[str], *, ttl_s: float, wait_s: float | None, kill_after_s: float
-) -> int:
-    """Do all of it, and return the exit code."""
+FORM = "kvorum lock NAME [OPTIONS] -- COMMAND"
+
+
+class LockCommand(TyperCommand):
+    """Runs exactly what follows ``--``: no word of the command is taken for an option or for the name."""
+
+    def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
+        """Refuse a line on which that is in doubt."""
+        if ctx.resilient_parsing:  # a shell asks for completions
+            return super().parse_args(ctx, args)
+        command = args[args.index("--") + 1 :] if "--" in args else None
+        if command is None and set(ctx.help_option_names).isdisjoint(args):
+            usage_error(f"write -- before the command: {FORM}")
+        rest = super().parse_args(ctx, args)
+        if list(ctx.params["command"]) != command or not ctx.params["name"]:
+            usage_error(f"write one name, which is not empty, before --: {FORM}")
+        return rest
+
+
+@command("lock", target_from(url_option("The database.", required=True, envvar="KVORUM_URL")), LockCommand)
+def lock(
+    target: Target,
+    name: Annotated[str, typer.Argument(help="The lock, as programs name it: a string, or a tuple.")],
+    command: Annotated[list[str], typer.Argument(help="After --: the program and its arguments.")],
+    ttl: Annotated[float, typer.Option("--ttl", help="Seconds until the lock of a dead holder is free.", min=1)] = 10.0,
+    wait: Annotated[
+        float | None,
+        typer.Option("--wait", help="Seconds to wait for the lock; 0: only if it is free. Default: for ever.", min=0),
+    ] = None,
+    kill_after: Annotated[
+        float, typer.Option("--kill-after", help="Seconds from SIGTERM to SIGKILL when the command must end.", min=0)
+    ] = 1.0,
+) -> None:
+    """
+    Run a command while holding a lock, and exit with its code.
+
+    It gets the fencing token in KVORUM_LOCK_TOKEN. If the lock is lost, it is ended with its children.
+    """
     try:
-        address, key = parse(url), read_key(name)
+        key = read_key(name)
     except ValueError as problem:
         usage_error(str(problem))
-    if not address.endpoints and address.directory is None:
+    if target.address and not target.address.endpoints and target.address.directory is None:
         usage_error("a lock on memory: keeps nobody out, since each program gets a database of its own")
-    with using(address):
-        address = replace(address, tls=tls(), values="bytes", own=False)
 
     async def connected() -> int:
-        async with open_database(address, on_wait=say_waiting) as db:
+        async with target.database(own=False) as db:
             try:
-                lock = db.lock(key, ttl=ttl_s, timeout=wait_s)
+                lock = db.lock(key, ttl=ttl, timeout=wait)
             except (InvalidRequestError, TypeError, ValueError) as problem:
                 usage_error(str(problem))
-            return await _Run(command, kill_after_s).under(db, lock, tell=wait_s != 0 and sys.stderr.isatty())
+            return await _Run(command, kill_after).under(db, lock, tell=wait != 0 and sys.stderr.isatty())
 
     with client_errors():
-        return asyncio.run(connected())
+        code = asyncio.run(connected())
+    raise typer.Exit(code)  # not SystemExit, whose codes are taken for kvorum's own
 
 
 async def _holder(lock: AsyncLock) -> str | None:

@@ -5,11 +5,16 @@ from __future__ import annotations
 import asyncio
 import re
 import threading
-from typing import TYPE_CHECKING, Any, Final, Literal, NoReturn
+from dataclasses import replace
+from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
-from kvorum.cli.admin_client import NO_CLUSTER, AdminClient, AdminError, end, http_endpoints
+import typer
+
+from kvorum.cli.admin_client import NO_CLUSTER, AdminError, end
+from kvorum.cli.declare import command
 from kvorum.cli.nodes import Asked, newest_view, without_leader
-from kvorum.cli.output import OutputFormat, console, fail, print_json, read_endpoint, say_waiting, show_behind
+from kvorum.cli.output import console, fail, print_json, read_endpoint, read_endpoints, say_waiting, show_behind
+from kvorum.cli.target import Target, cluster, timeout_option
 from kvorum.core.exit_codes import ExitCode
 
 if TYPE_CHECKING:
@@ -24,170 +29,157 @@ NOTICE_S: Final = 1.5
 SILENT_S: Final = 3.0
 """A member that was not heard for this long is shown as silent; members report once a second."""
 
+NodeId = Annotated[int, typer.Argument(help="The node's id, as kvorum member list shows it.", min=0)]
+PeerEndpoint = Annotated[
+    str | None, typer.Option("--peer-endpoint", help="Endpoint for peers, host:port; default: client port - 2000.")
+]
+Force = Annotated[
+    bool, typer.Option("--force", help="Do it although too few voters answer, or the node is up or far behind.")
+]
+_QUICK: Final = cluster(timeout_option(10.0, "Seconds the change may take."))
+_CHANGE: Final = cluster(timeout_option(30.0, "Seconds the change may take."))
 
-class MemberCommand:
-    """One command, with the nodes it asks."""
 
-    def __init__(self, endpoints: str, https: str | None, timeout_s: float, output: OutputFormat) -> None:
-        self._client = AdminClient(http_endpoints(endpoints, https), timeout_s + ANSWER_MARGIN_S)
-        self._asked = Asked(endpoints, None)
-        self._timeout_s = timeout_s
-        self._output = output
+@command("member list", _QUICK)
+def list_members(target: Target) -> int:
+    """Show all members with role, health and progress. Exit code 4 if no leader is known."""
+    document = _members(target)
+    if target.json:
+        print_json(document)
+    else:
+        _print_members(document)
+    return ExitCode.NO_CLUSTER if document.get("leader_id") is None else ExitCode.DONE
 
-    def list_members(self) -> NoReturn:
-        """Print the members, and whether there is a leader."""
-        document = self._get("/admin/members")
-        if self._output is OutputFormat.JSON:
-            print_json(document)
-        else:
-            _print_members(document)
-        raise SystemExit(ExitCode.NO_CLUSTER if document.get("leader_id") is None else ExitCode.DONE)
 
-    def add(self, endpoint: str, peer_endpoint: str | None, node_id: int | None) -> NoReturn:
-        """Add a node as a learner."""
-        arguments: dict[str, object] = {"client_endpoint": read_endpoint(endpoint)}
-        if peer_endpoint is not None:
-            arguments["peer_endpoint"] = read_endpoint(peer_endpoint)
-        if node_id is not None:
-            arguments["node_id"] = node_id
-        document = self._post("/admin/members/add", arguments)
-        added = document["node_id"]
-        next_step = (
-            f"start it with an empty data directory: kvorum serve -n {added}, with a file that lists all members "
-            "and it; it becomes a voter by itself once it has caught up (kvorum member list)"
-        )
-        # Do not advise an empty directory for a node that was a member before: it may hold data.
-        waits = any(
-            member["node_id"] == added and not member["voter"] and member["incarnation"] is None
-            for member in document["members"]
-        )
-        self._done(document, next_step if waits else None)
+@command("member add", _CHANGE)
+def add_member(
+    target: Target,
+    endpoint: Annotated[str, typer.Argument(help="Client endpoint of the new node, host:port.")],
+    peer_endpoint: PeerEndpoint = None,
+    node_id: Annotated[int | None, typer.Option("--node-id", "-n", help="Its id; default the next one.", min=0)] = None,
+) -> None:
+    """Add a node as a learner; it becomes a voter once it has caught up."""
+    arguments: dict[str, object] = {"client_endpoint": read_endpoint(endpoint)}
+    if peer_endpoint is not None:
+        arguments["peer_endpoint"] = read_endpoint(peer_endpoint)
+    if node_id is not None:
+        arguments["node_id"] = node_id
+    document = _change(target, "/admin/members/add", arguments)
+    added = document["node_id"]
+    next_step = (
+        f"start it with an empty data directory: kvorum serve -n {added}, with a file that lists all members "
+        "and it; it becomes a voter by itself once it has caught up (kvorum member list)"
+    )
+    # Do not advise an empty directory for a node that was a member before: it may hold data.
+    waits = any(
+        member["node_id"] == added and not member["voter"] and member["incarnation"] is None
+        for member in document["members"]
+    )
+    _done(target, document, next_step if waits else None)
 
-    def promote(self, node_id: int, *, force: bool) -> NoReturn:
-        """Make a learner a voter now."""
-        self._done(self._post("/admin/members/promote", {"node_id": node_id, "force": force}), None)
 
-    def remove(self, node_id: int, *, force: bool) -> NoReturn:
-        """Remove a node for good."""
-        document = self._post("/admin/members/remove", {"node_id": node_id, "force": force})
-        self._done(document, "stop its process and delete its data directory, which cannot be used again")
+@command("member promote", _CHANGE)
+def promote_member(target: Target, node_id: NodeId, force: Force = False) -> None:
+    """Make a learner a voter now; the leader also does this by itself once the learner has caught up."""
+    _done(target, _change(target, "/admin/members/promote", {"node_id": node_id, "force": force}))
 
-    def replace(self, node_id: int, endpoint: str | None, peer_endpoint: str | None, *, force: bool) -> NoReturn:
-        """Let a node come back with an empty data directory."""
-        arguments: dict[str, object] = {"node_id": node_id, "force": force}
-        if endpoint is not None:
-            arguments["client_endpoint"] = read_endpoint(endpoint)
-        if peer_endpoint is not None:
-            arguments["peer_endpoint"] = read_endpoint(peer_endpoint)
-        document = self._post("/admin/members/replace", arguments)
-        self._done(
-            document,
-            f"start node {node_id} with an empty data directory; it becomes a voter by itself once it has caught up "
-            "(kvorum member list)",
-        )
 
-    def show_leader(self) -> NoReturn:
-        """Print the leader, if there is one."""
-        document = self._get("/admin/members")
-        leader, term = document.get("leader_id"), document.get("term")
-        endpoint = document.get("leader_endpoint")
-        if self._output is OutputFormat.JSON:
-            print_json({"leader_id": leader, "leader_endpoint": endpoint, "term": term})
-        elif leader is None:
-            print("no leader is known; look at the nodes with kvorum status")
-        else:
-            print(f"node {leader} at {endpoint} leads in term {term}")
-        raise SystemExit(ExitCode.NO_CLUSTER if leader is None else ExitCode.DONE)
+@command("member remove", _CHANGE)
+def remove_member(target: Target, node_id: NodeId, force: Force = False) -> None:
+    """Remove a node for good, whether it runs or not. Its data directory cannot be used again."""
+    document = _change(target, "/admin/members/remove", {"node_id": node_id, "force": force})
+    _done(target, document, "stop its process and delete its data directory, which cannot be used again")
 
-    def move_leader(self, node_id: int | None) -> NoReturn:
-        """Move leadership."""
-        self._done(self._post("/admin/leader/move", {} if node_id is None else {"node_id": node_id}), None)
 
-    # --- asking and telling ---
+@command("member replace", _CHANGE)
+def replace_member(
+    target: Target,
+    node_id: NodeId,
+    endpoint: Annotated[
+        str | None, typer.Option("--endpoint", help="New client endpoint, host:port; default: the current one.")
+    ] = None,
+    peer_endpoint: PeerEndpoint = None,
+    force: Force = False,
+) -> None:
+    """Let a node that has lost its disk come back with an empty data directory, as a learner."""
+    arguments: dict[str, object] = {"node_id": node_id, "force": force}
+    if endpoint is not None:
+        arguments["client_endpoint"] = read_endpoint(endpoint)
+    if peer_endpoint is not None:
+        arguments["peer_endpoint"] = read_endpoint(peer_endpoint)
+    document = _change(target, "/admin/members/replace", arguments)
+    _done(
+        target,
+        document,
+        f"start node {node_id} with an empty data directory; it becomes a voter by itself once it has caught up "
+        "(kvorum member list)",
+    )
 
-    def _get(self, path: str) -> dict[str, Any]:
-        try:
-            return self._client.get(path)
-        except AdminError as problem:
-            end(problem, change=False)
 
-    def _post(self, path: str, arguments: Mapping[str, object]) -> dict[str, Any]:
-        answered = threading.Event()
-        threading.Thread(target=self._say_waiting, args=(answered,), daemon=True).start()
-        try:
-            return self._client.post(path, {**arguments, "timeout_s": self._timeout_s})
-        except AdminError as problem:
-            reason = self._without_leader() if problem.code in NO_CLUSTER else None
-            end(AdminError(f"{reason}; {problem}", problem.code) if reason else problem, change=True)
-        except KeyboardInterrupt:
-            text = "interrupted; the change may still be made: check with kvorum member list"
-            fail(text, ExitCode.INTERRUPTED)
+@command("leader show", _QUICK)
+def show_leader(target: Target) -> int:
+    """Show the leader, as the first node that answers knows it. Exit code 4 if no leader is known."""
+    document = _members(target)
+    leader, term = document.get("leader_id"), document.get("term")
+    endpoint = document.get("leader_endpoint")
+    if target.json:
+        print_json({"leader_id": leader, "leader_endpoint": endpoint, "term": term})
+    elif leader is None:
+        print("no leader is known; look at the nodes with kvorum status")
+    else:
+        print(f"node {leader} at {endpoint} leads in term {term}")
+    return ExitCode.NO_CLUSTER if leader is None else ExitCode.DONE
 
-        finally:
-            answered.set()
 
-    def _say_waiting(self, answered: threading.Event) -> None:
-        while not answered.wait(NOTICE_S):
-            reason = self._without_leader()
-            if reason is not None:
-                say_waiting(reason)
-                return
+@command("leader move", _QUICK)
+def move_leader(
+    target: Target,
+    node_id: Annotated[
+        int | None, typer.Argument(help="Id of the next leader; default: the voter that has most of the log.", min=0)
+    ] = None,
+) -> None:
+    """Move leadership to another voter, without an outage."""
+    _done(target, _change(target, "/admin/leader/move", {} if node_id is None else {"node_id": node_id}))
 
-    def _without_leader(self) -> str | None:
-        """Why no change can be made; None if a leader is known."""
-        nodes = asyncio.run(self._asked.find_nodes())
+
+def _members(target: Target) -> dict[str, Any]:
+    read_endpoints(target.endpoints)  # wrong ones are refused also beside --http-endpoints
+    try:
+        return target.admin(target.timeout + ANSWER_MARGIN_S).get("/admin/members")
+    except AdminError as problem:
+        end(problem, change=False)
+
+
+def _change(target: Target, path: str, arguments: Mapping[str, object]) -> dict[str, Any]:
+    """Ask for a change. If that takes long or fails, tell the user whether there is a leader."""
+    client, asked = target.admin(target.timeout + ANSWER_MARGIN_S), Asked(replace(target, http_endpoints=None))
+    answered = threading.Event()
+
+    def leaderless() -> str | None:
+        nodes = asyncio.run(asked.find_nodes())
         view = newest_view(node.answer for node in nodes)
         return without_leader(nodes) if view is None or view.leader_id is None else None
 
-    def _done(self, document: Mapping[str, object], next_step: str | None) -> NoReturn:
-        if self._output is OutputFormat.JSON:
-            print_json(document)
-        else:
-            print(document["text"])
-            if next_step is not None:
-                print(f"next: {next_step}")
-        raise SystemExit(ExitCode.DONE)
+    def notice() -> None:
+        while not answered.wait(NOTICE_S):
+            if reason := leaderless():
+                say_waiting(reason)
+                return
+
+    threading.Thread(target=notice, daemon=True).start()
+    try:
+        return client.post(path, {**arguments, "timeout_s": target.timeout})
+    except AdminError as problem:
+        reason = leaderless() if problem.code in NO_CLUSTER else None
+        end(AdminError(f"{reason}; {problem}", problem.code) if reason else problem, change=True)
+    except KeyboardInterrupt:
+        fail("interrupted; the change may still be made: check with kvorum member list", ExitCode.INTERRUPTED)
+    finally:
+        answered.set()
 
 
-def compact_logs(endpoints: str, https: str | None, timeout_s: float, output: OutputFormat) -> NoReturn:
-    """Make every node cut its log; fails if one of them does not."""
-    text = "the log begins after index {:,}"
-    refusals, all_refused = _ask_each(endpoints, https, "/admin/log/compact", "base_index", text, timeout_s, output)
-    if all_refused and NO_CLUSTER.issuperset(refusals):
-        raise SystemExit(ExitCode.NO_CLUSTER)
-    raise SystemExit(ExitCode.FAILED if refusals else ExitCode.DONE)
-
-
-def reclaim_space(endpoints: str, https: str | None, timeout_s: float, output: OutputFormat) -> NoReturn:
-    """Make one node after the other sweep and compact its store; fails if one of them does not."""
-    text = "the store has {:,} bytes; it keeps what was deleted within the retention"
-    refusals, all_refused = _ask_each(endpoints, https, "/admin/reclaim", "bytes", text, timeout_s, output)
-    if not NO_CLUSTER.issuperset(refusals):
-        raise SystemExit(ExitCode.FAILED)
-    if "TIMEOUT" in refusals:
-        raise SystemExit(ExitCode.UNKNOWN)
-    raise SystemExit(ExitCode.NO_CLUSTER if all_refused else ExitCode.INCOMPLETE if refusals else ExitCode.DONE)
-
-
-def _ask_each(
-    endpoints: str, https: str | None, path: str, field: str, text: str, timeout_s: float, output: OutputFormat
-) -> tuple[list[str], bool]:
-    """Post to each node, and print one number of its answer; returns the codes of refusals, and whether all refused."""
-    answers: dict[str, object] = {}
-    refusals: list[str] = []
-    for http in http_endpoints(endpoints, https):
-        try:
-            client = AdminClient([http], timeout_s + ANSWER_MARGIN_S)
-            answers[http] = client.post(path, {"timeout_s": timeout_s})[field]
-        except AdminError as problem:
-            refusals.append(problem.code)
-            answers[http] = str(problem)
-    if output is OutputFormat.JSON:
-        print_json(answers)
-    else:
-        for http, answer in answers.items():
-            print(f"{http}: {text.format(answer) if isinstance(answer, int) else answer}")
-    return refusals, len(refusals) == len(answers)
+def _done(target: Target, document: Mapping[str, Any], next_step: str | None = None) -> None:
+    target.print(document["text"] + (f"\nnext: {next_step}" if next_step else ""), document)
 
 
 def _print_members(document: Mapping[str, Any]) -> None:

@@ -6,10 +6,10 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from kvorum.cli.admin_client import HTTP_PORT_DISTANCE
-from kvorum.cli.encryption import tls, token
 from kvorum.cli.output import read_endpoints, usage_error
+from kvorum.cli.target import Target
 from kvorum.config.compat import like_first_release
-from kvorum_client import KvorumClient, NodeStatus, PermissionDeniedError, split_endpoint
+from kvorum_client import KvorumClient, NodeStatus, PermissionDeniedError, Tls, split_endpoint
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -29,6 +29,7 @@ class Node:
     https: tuple[str, ...]
     """Possible HTTP endpoints. If a name stands for several nodes, another one may answer there."""
     answer: NodeStatus | KvorumError
+    tls: Tls | None = None
 
     @property
     def cluster_id(self) -> str | None:
@@ -39,9 +40,10 @@ class Node:
 class Asked:
     """The nodes given on the command line, with their HTTP endpoints."""
 
-    def __init__(self, endpoints: str, https: str | None) -> None:
+    def __init__(self, target: Target) -> None:
         """End the command if the endpoints are not valid, or their numbers differ."""
-        self.endpoints = read_endpoints(endpoints)
+        self.target, https = target, target.http_endpoints
+        self.endpoints = read_endpoints(target.endpoints)
         self._given = {} if https is None else dict(zip(self.endpoints, read_endpoints(https), strict=False))
         if https is not None and len(read_endpoints(https)) != len(self.endpoints):
             usage_error("--http-endpoints must name one for each of --endpoints, in the same order")
@@ -62,26 +64,28 @@ class Asked:
 
     async def find_nodes(self) -> list[Node]:
         """Ask the given nodes, and then every other member; release 0.1 asked no others."""
-        answers = await ask(self.endpoints)
+        answers = await ask(self.target, self.endpoints)
         statuses = [answer for answer in answers.values() if isinstance(answer, NodeStatus)]
         newest = newest_view(answers.values())
         members = {} if newest is None else {member.node_id: member.kv_endpoint for member in newest.members}
         there = {status.node_id for status in statuses}
         others = [endpoint for node_id, endpoint in members.items() if node_id not in there and endpoint not in answers]
         if others and not like_first_release():
-            answers |= await ask(others)
+            answers |= await ask(self.target, others)
         ids = {endpoint: node_id for node_id, endpoint in members.items()}
         nodes = []
         for endpoint, answer in answers.items():
             node_id = answer.node_id if isinstance(answer, NodeStatus) else ids.get(endpoint)
             own = members.get(node_id, endpoint) if node_id is not None else endpoint
-            nodes.append(Node(endpoint, node_id, self.https(endpoint, own), answer))
+            nodes.append(Node(endpoint, node_id, self.https(endpoint, own), answer, self.target.tls))
         return nodes
 
 
-async def ask(endpoints: list[str]) -> dict[str, NodeStatus | KvorumError]:
+async def ask(target: Target, endpoints: list[str]) -> dict[str, NodeStatus | KvorumError]:
     """The status of each node, or why it did not answer; all are asked at the same time."""
-    async with KvorumClient(endpoints, connect_timeout_s=CONNECT_TIMEOUT_S, tls=tls(), token=token()) as client:
+    async with KvorumClient(
+        endpoints, connect_timeout_s=CONNECT_TIMEOUT_S, tls=target.tls, token=target.token
+    ) as client:
         return await client.status_all()
 
 

@@ -102,13 +102,13 @@ def read_endpoint(text: str) -> str:
     return text
 
 
-def run_async(work: Coroutine[object, object, int]) -> NoReturn:
+def run_async(work: Coroutine[object, object, int | None]) -> NoReturn:
     """Run a command's coroutine and end with the exit code it returns; a client error becomes one line."""
     import asyncio
 
     with client_errors():
         code = asyncio.run(work)
-    raise SystemExit(code)
+    raise SystemExit(code or ExitCode.DONE)
 
 
 @contextmanager

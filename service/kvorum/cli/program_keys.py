@@ -1,86 +1,76 @@
-"""``kvorum get --url URL`` and its like: the keys and values that programs read and write with ``kvorum.connect``."""
+"""The notation of the key commands with ``--url``: the keys and values that programs have with ``kvorum.connect``."""
+
+# ruff: noqa: ARG002, D102 - the notations share the methods that `Keys` describes
 
 from __future__ import annotations
 
-import asyncio
 import codecs
 import json
 import math
 import os
-import sys
-import warnings
-from dataclasses import replace
-from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from collections.abc import AsyncGenerator, AsyncIterator, Iterator
+from contextlib import asynccontextmanager, contextmanager
+from typing import Any
 
-from kvorum.cli.encryption import tls
-from kvorum.cli.keys import STDIN, read_stdin
+from kvorum.cli.byte_keys import STDIN, Keys, read_stdin
 from kvorum.cli.notation import read_json, read_key, show_json, show_key
-from kvorum.cli.output import OutputFormat, fail, note, print_json, run_async, say_waiting, usage_error, write_bytes
+from kvorum.cli.output import note, print_json, usage_error, write_bytes
+from kvorum.cli.target import Target
 from kvorum.cli.text import Encoding, for_json
 from kvorum.config.text import decode_text
 from kvorum.core.exit_codes import ExitCode
-from kvorum_client import KvorumError
-from kvorum_client.database.aio import open_database
+from kvorum_client import KvorumClient, KvorumError
+from kvorum_client.database import AsyncDatabase, Change
 from kvorum_client.database.codecs import codec_named
-from kvorum_client.database.url import parse
-
-if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
-    from typing import NoReturn
-
-    from kvorum_client.database import AsyncDatabase, Change
-    from kvorum_client.subspace import Key
+from kvorum_client.subspace import Key, Subspace
 
 
-class ProgramKeyCommand:
-    """One command about the keys of programs, on whatever database they would open with this URL."""
+@contextmanager
+def _refusals() -> Iterator[None]:
+    try:
+        yield
+    except (TypeError, ValueError) as problem:  # such a key or value is none of a program
+        raise KvorumError(str(problem)) from problem
 
-    def __init__(self, url: str, *, timeout_s: float, output: OutputFormat) -> None:
+
+class ProgramKeys(Keys):
+    """Keys are tuples below the path of the URL. Values are decoded one by one, so that a bad one ends no list."""
+
+    WHAT_TO_DELETE = "with --url, give KEY or --prefix START"
+    ALL_KEYS = "--prefix '()'"
+
+    def __init__(self, target: Target) -> None:
+        super().__init__(target)
+        assert target.address is not None
+        self._address, self._values = target.address, target.address.values
+        self._space = Subspace(target.address.path)
         try:
-            with warnings.catch_warnings(action="ignore"):  # `url_option` has shown them
-                address = parse(url)
-            self._values, self._codec = address.values, codec_named(address.values)
-            # Values are decoded here, one by one, so that a bad one does not end a range or a watch.
-            self._address = replace(address, timeout_s=timeout_s, tls=tls(), values="bytes")
+            self._codec = codec_named(self._values)
         except (ValueError, ImportError) as problem:
             usage_error(str(problem))
         self._as_json = self._values in ("json", "cbor")
         """Whether values are typed and shown as JSON."""
-        self._json = output is OutputFormat.JSON
-        self._ending = ExitCode.DONE
 
-    def _run(
-        self, work: Callable[[AsyncDatabase], Awaitable[int]], consistency: str | None = None, *, lasts: bool = False
-    ) -> NoReturn:
-        """Do the work; one that ``lasts``, as behind a pager, must not serve a directory to programs meanwhile."""
+    @asynccontextmanager
+    async def database(self, consistency: str | None = None, *, lasts: bool = False) -> AsyncIterator[AsyncDatabase]:
+        """The database. A command that ``lasts`` must not serve a directory to programs meanwhile."""
         own = self._address.own and not lasts
-        address = replace(self._address, consistency=consistency or self._address.consistency, own=own)
+        with _refusals():
+            async with self.target.database(consistency=consistency or self._address.consistency, own=own) as db:
+                yield db
 
-        async def connected() -> int:
-            try:
-                async with open_database(address, on_wait=say_waiting) as db:
-                    return await work(db)
-            except (TypeError, ValueError) as problem:  # such a key or value is none of a program
-                raise KvorumError(str(problem)) from problem
+    @asynccontextmanager
+    async def open(self, consistency: str | None = None, *, lasts: bool = False) -> AsyncIterator[KvorumClient]:
+        async with self.database(consistency, lasts=lasts) as db:
+            yield db.client
 
-        run_async(connected())
-
-    def _must_exist(self) -> None:
-        """End a command that only reads, where a program would make a new database."""
-        directory = self._address.directory
-        if directory is not None and not (Path(directory) / "node_0").is_dir():
-            fail(f"there is no database in {directory}")
-
-    # --- how keys and values are written --------------------------------------------------------------------------
-
-    def _read(self, text: str) -> Key:
+    def read(self, text: str) -> Key:
         try:
             return read_key(text)
         except ValueError as problem:
             usage_error(str(problem))
 
-    def _read_value(self, text: str) -> Any:
+    def read_value(self, text: str) -> Any:
         data = read_stdin() if text == STDIN else os.fsencode(text)
         if self._values == "bytes":
             return data
@@ -97,152 +87,82 @@ class ProgramKeyCommand:
         except ValueError as problem:
             usage_error(str(problem))
 
-    def _decoded(self, key: Key, stored: bytes) -> dict[str, Any]:
+    @_refusals()
+    def bounds(self, begin: str, end: str | None, prefix: str | None) -> tuple[bytes, bytes | None]:
+        if begin or end is not None:
+            usage_error("with --url, a range is all keys that begin with another: --prefix START")
+        return self._space.range(self.read(prefix) if prefix else ())
+
+    def pack(self, key: Key) -> bytes:
+        return self._space.pack(key)
+
+    def unpack(self, packed: bytes) -> Key:
+        return self._space.unpack(packed)
+
+    def encode(self, value: Any) -> bytes:
+        return self._codec.encode(value)
+
+    def decode(self, key: Key, stored: bytes) -> dict[str, Any]:
         """``value``; or ``error``, which is told on stderr too, and makes the command end with exit code 1."""
         try:
             value = self._codec.decode(stored)
         except ValueError as problem:
-            self._cannot(f"key {show_key(key)}: {problem}")
+            self.cannot_show(f"key {show_key(key)}: {problem}")
             return {"error": str(problem)}
         return {"value": _for_json(value) if self._values == "cbor" else value}
 
-    def _cannot(self, message: str) -> None:
-        note(message)
-        self._ending = ExitCode.FAILED
-
-    def _line(self, key: Key, fields: dict[str, Any]) -> bytes:
+    def line(self, key: Key, fields: dict[str, Any]) -> bytes:
         """A key, and its value if there is one to show."""
-        return show_key(key).encode() + (b"\t" + self._shown(fields["value"]) if "value" in fields else b"")
+        return show_key(key).encode() + (b"\t" + self._text(fields["value"]) if "value" in fields else b"")
 
-    def _shown(self, value: Any) -> bytes:
+    def _text(self, value: Any) -> bytes:
         if isinstance(value, bytes):
             return value
         return (show_json(value) if self._as_json else str(value)).encode()
 
-    def _object(self, key: Key, **value: Any) -> dict[str, Any]:
+    def document(self, key: Key, **value: Any) -> dict[str, Any]:
         """A key and its value for JSON; bytes as the other commands write them."""
         if isinstance(value.get("value"), bytes):
             value = for_json(Encoding.TEXT, **value)
         return {"key": show_key(key)} | value
 
-    # --- the commands ---------------------------------------------------------------------------------------------
-
-    def get(self, key_text: str, consistency: str | None) -> NoReturn:
-        """Print a value."""
-        key = self._read(key_text)
-        self._must_exist()
-
-        async def work(db: AsyncDatabase) -> int:
-            stored = await db.get(key)
-            fields = {"value": None} if stored is None else self._decoded(key, stored)
-            if "error" in fields:
-                return ExitCode.FAILED
-            value = fields["value"]
-            if self._json:
-                print_json(self._object(key, value=value) | {"found": value is not None})
-            elif value is not None:
-                write_bytes(self._shown(value) + (b"" if isinstance(value, bytes) else b"\n"))
-            else:
-                note("no such key")
-            return ExitCode.NO_KEY if value is None else ExitCode.DONE
-
-        self._run(work, consistency)
-
-    def set(self, key_text: str, value_text: str, *, lease: int | None, ttl_s: float | None) -> NoReturn:
-        """Write a key; the value ``-`` is what stdin holds."""
-        key, value = self._read(key_text), self._read_value(value_text)
-
-        async def work(db: AsyncDatabase) -> int:
-            await db.client.set(db.space.pack(key), self._codec.encode(value), lease=lease, ttl_s=ttl_s)
-            return self._acknowledged(key)
-
-        self._run(work)
-
-    def delete(self, key_text: str | None, prefix: str | None, span: tuple[str, str] | None) -> NoReturn:
-        """Delete a key, or all keys that begin with one."""
-        text = key_text if prefix is None else prefix
-        if text is None or span is not None or None not in (key_text, prefix):
-            usage_error("with --url, give KEY or --prefix START")
-        if prefix == "":
-            usage_error("an empty --prefix would delete every key; give --prefix '()' if you mean that")
-        key = self._read(text)
-
-        async def work(db: AsyncDatabase) -> int:
-            await (db.delete(key) if prefix is None else db.clear(key))
-            return self._acknowledged(key)
-
-        self._run(work)
-
-    def _acknowledged(self, key: Key) -> int:
-        if self._json:
-            print_json(self._object(key) | {"ok": True})
+    def print_value(self, key: Key, stored: bytes | None) -> None:
+        fields = {"value": None} if stored is None else self.decode(key, stored)
+        if "error" in fields:
+            return
+        value = fields["value"]
+        if value is None:  # a stored null too
+            self.ending = ExitCode.NO_KEY
+        if self.target.json:
+            print_json(self.document(key, value=value) | {"found": value is not None})
+        elif value is not None:
+            write_bytes(self._text(value) + (b"" if isinstance(value, bytes) else b"\n"))
         else:
-            print("OK")
-        return ExitCode.DONE
+            note("no such key")
 
-    def range(
-        self,
-        begin: str,
-        end: str | None,
-        prefix: str | None,
-        *,
-        limit: int,
-        reverse: bool,
-        keys_only: bool,
-        consistency: str | None,
-    ) -> NoReturn:
-        """Print pairs as they come, one a line, key and value separated by a tab; or one JSON object a line."""
-        if begin or end is not None:
-            usage_error("with --url, a range is all keys that begin with another: --prefix START")
-        start = self._read(prefix) if prefix else ()
-        self._must_exist()
+    async def clear(self, prefix: str | None, span: tuple[str, str] | None) -> None:
+        if prefix is None:
+            usage_error(self.WHAT_TO_DELETE)
+        start = self.read(prefix)
+        async with self.database() as db:
+            await db.clear(start)
+            self.acknowledge(start)
 
-        async def work(db: AsyncDatabase) -> int:
-            before = "[\n  "
-            async for packed, stored in db.client.scan(*db.space.range(start), limit=limit or None, reverse=reverse):
-                try:
-                    key = db.space.unpack(packed)
-                except ValueError:
-                    self._cannot(f"key {packed!r} is none of a program: kvorum range shows it without --url")
-                    continue
-                fields = {} if keys_only else self._decoded(key, stored)
-                if self._json:
-                    pair = json.dumps(self._object(key, **fields), ensure_ascii=False)
-                    write_bytes((before + pair).encode("utf-8", "backslashreplace"))
-                    before = ",\n  "
-                else:
-                    write_bytes(self._line(key, fields) + b"\n")
-            if self._json:
-                write_bytes(b"[]\n" if before.startswith("[") else b"\n]\n")
-            return self._ending
-
-        self._run(work, consistency, lasts=True)
-
-    def watch(self, prefix_text: str, from_version: int | None) -> NoReturn:
-        """Print changes as they come, each at once, until the caller has seen enough."""
-        start = self._read(prefix_text) if prefix_text else ()
-        self._must_exist()
-
-        async def work(db: AsyncDatabase) -> int:
-            try:
-                async with db.watch(start, from_version=from_version) as changes:
-                    async for change in changes:
-                        write_bytes(self._change(change, changes.version) + b"\n")
-                        sys.stdout.flush()
-            except asyncio.CancelledError:
-                return ExitCode.INTERRUPTED  # Ctrl-C is how this command ends, and no reason for a message
-            return ExitCode.DONE
-
-        self._run(work, lasts=True)
+    async def changes(self, prefix: str, from_version: int | None) -> AsyncGenerator[bytes]:
+        start = self.read(prefix) if prefix else ()
+        self.target.must_exist()
+        async with self.database(lasts=True) as db, db.watch(start, from_version=from_version) as changes:
+            async for change in changes:
+                yield self._change(change, changes.version)
 
     def _change(self, change: Change, version: int | None) -> bytes:
         kind = "clear" if change.cleared else "delete" if change.value is None else "set"
-        value = self._decoded(change.key, change.value) if kind == "set" else {}
-        if self._json:
-            line = {"version": version, "type": kind} | self._object(change.key, **value)
+        value = self.decode(change.key, change.value) if kind == "set" else {}
+        if self.target.json:
+            line = {"version": version, "type": kind} | self.document(change.key, **value)
             line |= {"expired": True} if change.expired else {}
             return json.dumps(line, ensure_ascii=False).encode("utf-8", "backslashreplace")
-        return kind.encode() + b"\t" + self._line(change.key, value)
+        return kind.encode() + b"\t" + self.line(change.key, value)
 
 
 def _for_json(value: Any) -> Any:

@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import re
 import time
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from typing import TYPE_CHECKING, Annotated, Any, Final
 
-from kvorum.cli.encryption import using
+import typer
+
+from kvorum.cli.declare import Shared, command
 from kvorum.cli.notation import show_json
-from kvorum.cli.output import OutputFormat, console, fail, note, print_json, usage_error, write_bytes
-from kvorum.cli.program_keys import ProgramKeyCommand
+from kvorum.cli.output import console, fail, note, print_json, usage_error, write_bytes
+from kvorum.cli.program_keys import ProgramKeys
+from kvorum.cli.target import OUTPUT, Target, url_option
 from kvorum.cli.text import Encoding, for_json
 from kvorum.core.exit_codes import ExitCode
-from kvorum_client.database.url import parse
 from kvorum_client.recipes.queue import AsyncQueue
 
 if TYPE_CHECKING:
@@ -29,78 +31,78 @@ GROUP_MARGIN: Final = re.compile(r"^ +(?:\| |\+-.*)", re.MULTILINE)
 WRONG_PATH: Final = "its path must be that of the programs"
 COLUMNS: Final = ("name", "waiting", "delayed", "running", "dead", "done", "workers", "oldest_s")
 
+Name = Annotated[str, typer.Argument(help="Of the queue.")]
+Ids = Annotated[list[str] | None, typer.Argument(help="Of dead letters, as kvorum queue dead prints them.")]
+All = Annotated[bool, typer.Option("--all", help="Every dead letter of the queue.")]
+_URL: Final = url_option("The database, as the programs give it to connect.", required=True, envvar="KVORUM_URL")
+_QUEUES: Final = Shared(lambda context, **options: ProgramKeys(Target.of(context, **options)), (_URL, OUTPUT))
 
-class QueueCommand(ProgramKeyCommand):
-    """One command about queues."""
 
-    def __init__(self, url: str, output: OutputFormat) -> None:
-        try:
-            address = parse(url)
-        except ValueError as problem:
-            usage_error(str(problem))
-        with using(address):
-            super().__init__(url, timeout_s=address.timeout_s, output=output)
-        self._must_exist()
+@command("queue list", _QUEUES)
+async def list_queues(keys: ProgramKeys) -> None:
+    """Show each queue: its jobs by state, its workers, and the age of the first job that waits."""
+    keys.target.must_exist()
+    rows = []
+    async with keys.database() as db:
+        for name in await AsyncQueue.names(db):
+            *counts, oldest = await AsyncQueue(db, name).stats()
+            age = None if oldest is None else round(max(time.time() - oldest.due_at, 0), 1)
+            rows.append((name, *counts, age))
+    if keys.target.json:
+        print_json([dict(zip(COLUMNS, row, strict=True)) for row in rows])
+    elif rows:
+        _print_table(rows)
+    else:
+        note(f"there is no queue at this URL; {WRONG_PATH}")
 
-    def list(self) -> NoReturn:
-        """Print the counts of each queue."""
 
-        async def work(db: AsyncDatabase) -> int:
-            rows = []
-            for name in await AsyncQueue.names(db):
-                *counts, oldest = await AsyncQueue(db, name).stats()
-                age = None if oldest is None else round(max(time.time() - oldest.due_at, 0), 1)
-                rows.append((name, *counts, age))
-            if self._json:
-                print_json([dict(zip(COLUMNS, row, strict=True)) for row in rows])
-            elif rows:
-                _print_table(rows)
-            else:
-                note(f"there is no queue at this URL; {WRONG_PATH}")
-            return ExitCode.DONE
+@command("queue dead", _QUEUES)
+async def dead(
+    keys: ProgramKeys, name: Name, limit: Annotated[int, typer.Option(help="At most so many; 0: all.", min=0)] = 100
+) -> int:
+    """Show dead letters, one a line: id, attempts, value and error. JSON has the whole value, and the traceback."""
+    keys.target.must_exist()
+    letters: list[dict[str, Any]] = []
+    async with keys.database() as db:
+        async for job in _dead_letters(await _existing(db, name)):
+            if 0 < limit == len(letters):
+                note(f"there are more dead letters than these {limit:,}: --limit 0 shows all")
+                break
+            value = keys.decode(job.id, job.value).get("value", job.value)
+            shown = for_json(Encoding.TEXT, value=value) if isinstance(value, bytes) else {"value": value}
+            letters.append({"id": job.id, "attempts": job.attempt, "due_at": job.due_at, "error": job.error} | shown)
+    if keys.target.json:
+        print_json(letters)
+    else:
+        write_bytes("".join(map(_line, letters)).encode("utf-8", "backslashreplace"))
+    return keys.ending
 
-        self._run(work)
 
-    def dead(self, name: str, limit: int) -> NoReturn:
-        """Print dead letters."""
+@command("queue retry", _QUEUES)
+async def retry(keys: ProgramKeys, name: Name, ids: Ids = None, every: All = False) -> int:
+    """Put dead letters back into their queue; exit code 3 if one is not there."""
+    return await _unbury(keys, name, ids or [], every=every, again=True)
 
-        async def work(db: AsyncDatabase) -> int:
-            letters: list[dict[str, Any]] = []
-            async for job in _dead_letters(await _existing(db, name)):
-                if 0 < limit == len(letters):
-                    note(f"there are more dead letters than these {limit:,}: --limit 0 shows all")
-                    break
-                letters.append(self._letter(job))
-            if self._json:
-                print_json(letters)
-            else:
-                write_bytes("".join(map(_line, letters)).encode("utf-8", "backslashreplace"))
-            return self._ending
 
-        self._run(work)
+@command("queue discard", _QUEUES)
+async def discard(keys: ProgramKeys, name: Name, ids: Ids = None, every: All = False) -> int:
+    """Delete dead letters; exit code 3 if one is not there."""
+    return await _unbury(keys, name, ids or [], every=every, again=False)
 
-    def _letter(self, job: Job) -> dict[str, Any]:
-        value = self._decoded(job.id, job.value).get("value", job.value)
-        shown = for_json(Encoding.TEXT, value=value) if isinstance(value, bytes) else {"value": value}
-        return {"id": job.id, "attempts": job.attempt, "due_at": job.due_at, "error": job.error} | shown
 
-    def unbury(self, name: str, ids: Sequence[str], *, again: bool) -> NoReturn:
-        """Put these dead letters back, or delete them; without ids, all."""
-
-        async def work(db: AsyncDatabase) -> int:
-            queue, count = await _existing(db, name), 0
-            for job_id in ids or [job.id async for job in _dead_letters(queue)]:
-                if await (queue.retry if again else queue.discard)(job_id):
-                    count += 1
-                elif ids:
-                    note(f"there is no dead letter {job_id}")
-            if self._json:
-                print_json({"retried" if again else "discarded": count})
-            else:
-                print(count, "put back" if again else "deleted")
-            return ExitCode.NO_KEY if count < len(ids) else ExitCode.DONE
-
-        self._run(work)
+async def _unbury(keys: ProgramKeys, name: str, ids: list[str], *, every: bool, again: bool) -> int:
+    if bool(ids) == every:
+        usage_error("give the ids of dead letters, or --all")
+    keys.target.must_exist()
+    async with keys.database() as db:
+        queue, count = await _existing(db, name), 0
+        for job_id in ids or [job.id async for job in _dead_letters(queue)]:
+            if await (queue.retry if again else queue.discard)(job_id):
+                count += 1
+            elif ids:
+                note(f"there is no dead letter {job_id}")
+    keys.target.print(f"{count} {'put back' if again else 'deleted'}", {"retried" if again else "discarded": count})
+    return ExitCode.NO_KEY if count < len(ids) else ExitCode.DONE
 
 
 async def _existing(db: AsyncDatabase, name: str) -> AsyncQueue:

@@ -6,49 +6,72 @@ import asyncio
 import os
 import sys
 from functools import partial
-from typing import TYPE_CHECKING
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
 
-from kvorum.app.relocate import relocate
+import typer
+
+from kvorum.cli.declare import command
 from kvorum.cli.nodes import ask
-from kvorum.cli.output import OutputFormat, fail, print_json
-from kvorum.config.load import Flags, load_settings
+from kvorum.cli.output import fail, print_json
+from kvorum.cli.target import OUTPUT, Target, target_from
 from kvorum.core.errors import KvorumError, StartupError
 from kvorum.core.exit_codes import ExitCode
-from kvorum.storage.data_directory import DataDirectory
 from kvorum_client import NodeStatus
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
-    from pathlib import Path
 
     from kvorum.config.settings import Settings
     from kvorum.core.cluster import Member
 
 
-def relocate_nodes(config: Path | None, flags: Flags, *, force: bool, output: OutputFormat) -> None:
-    """Relocate the node that flags or settings name, or else every listed one whose data is on this machine."""
+@command("member relocate", target_from(OUTPUT))
+def relocate_members(
+    target: Target,
+    config: Annotated[
+        Path | None, typer.Option("--config", "-c", help="TOML configuration file with the new addresses.")
+    ] = None,
+    node_id: Annotated[
+        int | None, typer.Option("--node-id", "-n", help="Only this node; default: all whose data is here.", min=0)
+    ] = None,
+    db_path: Annotated[Path | None, typer.Option("--db-path", "-d", help="Its data directory, used as it is.")] = None,
+    force: Annotated[bool, typer.Option("--force", help="Do it although a node answers at an old address.")] = False,
+) -> None:
+    """
+    Let a stopped cluster start at new addresses. Run it on the data directory of every member, with the same list.
+
+    The nodes keep their ids and all data. The cluster gets a new id, so nodes that were not relocated stay out.
+    """
+    from kvorum.app.relocate import relocate
+
     done = []
     try:
-        here = _nodes_here(config, flags)
+        here = _nodes_here(config, node_id, db_path)
         for settings in here:
-            cluster_id, changed = relocate(settings, (lambda _: None) if force else _must_be_stopped)
+            cluster_id, changed = relocate(settings, (lambda _: None) if force else partial(_must_be_stopped, target))
             path, node_id = str(settings.data_directory), settings.node_id
             done.append(
                 {"node_id": node_id, "data_directory": path, "cluster_id": cluster_id.hex(), "changed": changed}
             )
-            if output is OutputFormat.TEXT:
+            if not target.json:
                 state = "now" if changed else "already"
                 print(f"{path} is {state} node {node_id} at {settings.advertise_endpoint}, cluster {cluster_id.hex()}")
     except KvorumError as problem:
         fail(str(problem))
-    if output is OutputFormat.JSON:
+    if target.json:
         print_json({"nodes": done})
     elif any(each["changed"] for each in done):
         others = "do the same for every other member, with the same list; then "
         print(f"next: {others if len(here) < len(here[0].client_endpoints) else ''}start all nodes")
 
 
-def _nodes_here(config: Path | None, flags: Flags) -> list[Settings]:
+def _nodes_here(config: Path | None, node_id: int | None, db_path: Path | None) -> list[Settings]:
+    """The node that flags or settings name, or else every listed one whose data is on this machine."""
+    from kvorum.config.load import Flags, load_settings
+    from kvorum.storage.data_directory import DataDirectory
+
+    flags = Flags(node_id=node_id, db_path=db_path)
     load = partial(load_settings, config_file=config, environment=os.environ)
     try:
         first, warnings = load(flags=flags)
@@ -69,9 +92,9 @@ def _nodes_here(config: Path | None, flags: Flags) -> list[Settings]:
     return here
 
 
-def _must_be_stopped(moving: Sequence[Member]) -> None:
+def _must_be_stopped(target: Target, moving: Sequence[Member]) -> None:
     """Refuse while the cluster runs at its old addresses: this directory is a copy, or would be cut off."""
-    for endpoint, answer in asyncio.run(ask([member.client_endpoint for member in moving])).items():
+    for endpoint, answer in asyncio.run(ask(target, [member.client_endpoint for member in moving])).items():
         if isinstance(answer, NodeStatus):
             fail(
                 f"node {answer.node_id} still answers at the old address {endpoint}: stop all nodes first. To move "

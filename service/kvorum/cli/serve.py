@@ -3,31 +3,54 @@
 from __future__ import annotations
 
 import os
-from typing import TYPE_CHECKING
+from pathlib import Path
+from typing import Annotated
 
+import typer
+
+from kvorum.cli.declare import command
 from kvorum.cli.output import fail
+from kvorum.config.load import Flags, load_settings
+from kvorum.core.errors import StartupError
 
-if TYPE_CHECKING:
-    from pathlib import Path
-    from typing import NoReturn
+Config = Annotated[Path | None, typer.Option("--config", "-c", help="TOML configuration file.")]
 
 
+@command("serve")
 def serve(
-    *,
-    port: int | None,
-    config: Path | None,
-    node_id: int | None,
-    db_path: Path | None,
-    log_dir: Path | None,
-    http_port: int | None,
-    verbose: bool,
-    form_without: tuple[int, ...],
-) -> NoReturn:
-    """Run a node until it is told to stop."""
+    port: Annotated[
+        int | None, typer.Option("--port", "-p", help="Client port; THRIFT_PORT wins.", min=1, max=65535)
+    ] = None,
+    config: Config = None,
+    node_id: Annotated[
+        int | None, typer.Option("--node-id", "-n", help="This node's index in replica_endpoints.", min=0)
+    ] = None,
+    db_path: Annotated[Path | None, typer.Option("--db-path", "-d", help="Data directory, used as it is.")] = None,
+    log_dir: Annotated[
+        Path | None, typer.Option("--log-dir", help="Directory for log files; default logs; - for none.")
+    ] = None,
+    http_port: Annotated[
+        int | None,
+        typer.Option("--http-port", help="Port of metrics and health; default client port - 1000.", min=1, max=65535),
+    ] = None,
+    verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Log at debug level.")] = False,
+    form_without: Annotated[
+        list[int] | None,
+        typer.Option(
+            "--form-without",
+            help="On the first node of a new cluster: form it without this node, which will never start. Any data on "
+            "it is given up. May be repeated, for less than half of the nodes.",
+        ),
+    ] = None,
+) -> int:
+    """
+    Run one node until SIGTERM.
+
+    Without a configuration file, the node runs alone on port 9090, with its data below the current directory. Peers use
+    the client port - 2000.
+    """
     from kvorum.app.run import run
-    from kvorum.config.load import Flags, load_settings
     from kvorum.console import on_node
-    from kvorum.core.errors import StartupError
 
     flags = Flags(
         port=port,
@@ -36,20 +59,27 @@ def serve(
         log_dir=log_dir,
         http_port=http_port,
         verbose=verbose,
-        form_without=form_without,
+        form_without=tuple(form_without or ()),
     )
     try:
         settings, warnings = load_settings(config_file=config, environment=os.environ, flags=flags)
     except StartupError as problem:
         fail(str(problem))
-    raise SystemExit(run(settings, warnings, on_node))
+    return run(settings, warnings, on_node)
 
 
-def check_config(config: Path | None, node_id: int | None) -> NoReturn:
-    """Check the configuration file and the environment; exit code 1 if a node could not start with them."""
-    from kvorum.config.load import Flags, load_settings
-    from kvorum.core.errors import StartupError
+@command("check-config")
+def check_config(
+    config: Config = None,
+    node_id: Annotated[
+        int | None, typer.Option("--node-id", "-n", help="The node's index in replica_endpoints.", min=0)
+    ] = None,
+) -> None:
+    """
+    Check whether a node could start with this file and environment; nothing is started or written.
 
+    Its data directory is looked at too, except for a pod: the check may run without the pod's volume.
+    """
     try:
         settings, warnings = load_settings(config_file=config, environment=os.environ, flags=Flags(node_id=node_id))
         if settings.pod is None:  # whatever checks the file of a pod need not have its volume
@@ -67,4 +97,3 @@ def check_config(config: Path | None, node_id: int | None) -> NoReturn:
     )
     print(f"good: node {settings.node_id} at {settings.advertise_endpoint}, ports {ports}")
     print(f"data directory: {settings.data_directory.absolute()}")
-    raise SystemExit(0)

@@ -5,23 +5,26 @@ from __future__ import annotations
 import re
 import sys
 from contextlib import closing, redirect_stdout
+from pathlib import Path
 from time import monotonic
-from typing import IO, TYPE_CHECKING, Final, cast
+from typing import IO, TYPE_CHECKING, Annotated, Final, cast
+
+import typer
 
 from kvorum.backup.chunks import SnapshotFileError, read_chunks
 from kvorum.backup.destination import Destination
 from kvorum.backup.folders import Directory, name_is_taken
 from kvorum.backup.names import backups_in, doubt
 from kvorum.backup.retention import Retention, parse_age
-from kvorum.cli.admin_client import AdminClient, http_endpoints
+from kvorum.cli.declare import command
 from kvorum.cli.last_backup import report_backup
 from kvorum.cli.output import OutputFormat, fail, note, usage_error
 from kvorum.cli.progress import progress
 from kvorum.cli.snapshot_output import one_line_if_it_fails, print_summary
+from kvorum.cli.target import Target, cluster
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
-    from pathlib import Path
 
     from kvorum.backup.destination import Saved
     from kvorum.backup.names import Listed
@@ -30,6 +33,97 @@ READ_TIMEOUT_S: Final = 60.0
 """How long a node may send nothing before the transfer counts as broken."""
 
 _INTERRUPTED: Final = "interrupted; no file was written"
+
+
+PLACES = "A file, - or a URL (s3://, gs://, az://, file://)."
+Dest = Annotated[
+    str, typer.Argument(metavar="DEST", help=f"{PLACES} With / at its end, the backup gets a name of its own there.")
+]
+CloudCredentials = Annotated[
+    bool,
+    typer.Option(
+        "--cloud-credentials",
+        envvar="KVORUM_CLOUD_CREDENTIALS",
+        help="Without keys in the environment, use the cloud's identity of this machine or pod.",
+    ),
+]
+Recipients = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--encrypt-to",
+        envvar="KVORUM_ENCRYPT_TO",
+        metavar="RECIPIENT",
+        help="Encrypt for this public age key; repeat it, or separate several by commas.",
+    ),
+]
+Keep = Annotated[
+    int | None,
+    typer.Option(
+        "--keep", envvar="KVORUM_KEEP", min=1, help="Afterwards delete this cluster's backups in DEST/ but so many."
+    ),
+]
+KeepFor = Annotated[
+    str | None,
+    typer.Option(
+        "--keep-for",
+        envvar="KVORUM_KEEP_FOR",
+        metavar="TIME",
+        help="Afterwards delete those older than this, for example 30d. With --keep, what either keeps stays.",
+    ),
+]
+
+
+@command("snapshot save", cluster())
+def save_snapshot(
+    target: Target,
+    file: Dest,
+    encrypt_to: Recipients = None,
+    keep: Keep = None,
+    keep_for: KeepFor = None,
+    cloud_credentials: CloudCredentials = False,
+    force: Annotated[bool, typer.Option("--force", help="Replace a file of that name.")] = False,
+    take_over: Annotated[
+        bool,
+        typer.Option(
+            "--take-over",
+            help="This cluster was restored at other addresses, and replaces the one whose backups are in DEST/.",
+        ),
+    ] = False,
+    stale: Annotated[
+        bool,
+        typer.Option(
+            "--stale",
+            help="Save the data of the first node that answers, even if no majority confirms that it is complete: "
+            "acknowledged writes may be missing. For a cluster that has lost its majority.",
+        ),
+    ] = False,
+    from_directory: Annotated[
+        Path | None,
+        typer.Option(
+            "--from-directory",
+            help="Read this data directory instead of asking a node; no node may run on it. Everything in its log is "
+            "saved, which may include writes that were never acknowledged.",
+        ),
+    ] = None,
+    up_to: Annotated[
+        int | None,
+        typer.Option(
+            "--up-to",
+            help="With --from-directory: last log entry to include, for a cluster that cannot apply the next one.",
+            min=0,
+        ),
+    ] = None,
+) -> None:
+    """Write the data of the cluster to a file or bucket while it goes on serving. All checksums are checked."""
+    if up_to is not None and from_directory is None:
+        usage_error("--up-to needs --from-directory: a running node always saves its current data")
+    save = SaveCommand(
+        file, encrypt_to or [], keep, keep_for, target.output, force=force, cloud=cloud_credentials, take_over=take_over
+    )
+    if from_directory is not None:
+        save.from_directory(from_directory, up_to)
+    else:
+        save.from_cluster(target, stale=stale)
 
 
 class SaveCommand:
@@ -66,9 +160,9 @@ class SaveCommand:
         if isinstance(folder, Directory) and name:
             must_be_writable(folder.path / name, force=force)
 
-    def from_cluster(self, endpoints: str, https: str | None, *, stale: bool) -> None:
+    def from_cluster(self, target: Target, *, stale: bool) -> None:
         """Save the data of the cluster; with ``stale``, whatever the first node that answers has."""
-        client, began = AdminClient(http_endpoints(endpoints, https), READ_TIMEOUT_S), monotonic()
+        client, began = target.admin(READ_TIMEOUT_S), monotonic()
         path = "/snapshot?stale=true" if stale else "/snapshot"
         with one_line_if_it_fails(_INTERRUPTED), client.open("GET", path) as response:
             saved = self._write(read_chunks(cast("IO[bytes]", response)))

@@ -10,24 +10,40 @@ import sys
 import tempfile
 from contextlib import closing
 from pathlib import Path
-from typing import TYPE_CHECKING, NoReturn
+from typing import TYPE_CHECKING, Annotated
+
+import typer
 
 from kvorum.backup.names import backups_in
 from kvorum.backup.places import PIPE, locate
 from kvorum.backup.source import NoBackupError, find_backup
-from kvorum.cli.output import OutputFormat, fail, print_json, usage_error
+from kvorum.cli.declare import command
+from kvorum.cli.nodes import ask
+from kvorum.cli.output import fail, print_json, usage_error
 from kvorum.cli.progress import progress
 from kvorum.cli.snapshot_output import one_line_if_it_fails, print_list, print_summary
+from kvorum.cli.snapshot_save import PLACES, CloudCredentials
+from kvorum.cli.target import OUTPUT, Target, target_from
 from kvorum.config.endpoints import join_endpoint
 from kvorum.core.errors import StartupError
 from kvorum.core.exit_codes import ExitCode
 from kvorum.core.life import BIRTH_TERM
+from kvorum_client import NodeStatus
 
 if TYPE_CHECKING:
     from kvorum.backup.chunks import SnapshotSummary
     from kvorum.backup.source import Backup
     from kvorum.config.settings import Flags, Settings
     from kvorum.core.snapshot import Manifest
+
+
+Source = Annotated[str, typer.Argument(metavar="SOURCE", help=f"{PLACES} With / at its end, the newest backup there.")]
+Identities = Annotated[
+    list[Path] | None,
+    typer.Option(
+        "--identity", envvar="KVORUM_IDENTITY", help="File with the secret age key of an encrypted backup; repeatable."
+    ),
+]
 
 
 def found(source: str, identities: list[Path] | None, *, cloud: bool) -> Backup:
@@ -41,23 +57,43 @@ def found(source: str, identities: list[Path] | None, *, cloud: bool) -> Backup:
             usage_error(str(problem))
 
 
-def list_backups(prefix: str, output: OutputFormat, *, cloud: bool) -> None:
-    """Print the backups in a directory or under a prefix."""
+@command("snapshot list", target_from(OUTPUT))
+def list_snapshots(
+    target: Target,
+    prefix: Annotated[str, typer.Argument(help="A directory, or the URL of a prefix.")],
+    cloud_credentials: CloudCredentials = False,
+) -> None:
+    """Show the backups that were saved to PREFIX/, oldest first, without reading them."""
     with one_line_if_it_fails():
-        folder, _ = locate((prefix or ".").removesuffix("/") + "/", cloud_credentials=cloud)
-        print_list(folder, backups_in(folder), output)
+        folder, _ = locate((prefix or ".").removesuffix("/") + "/", cloud_credentials=cloud_credentials)
+        print_list(folder, backups_in(folder), target.output)
 
 
-def status(backup: Backup, output: OutputFormat) -> None:
-    """Check a backup completely, and print what it holds."""
+@command("snapshot status", target_from(OUTPUT))
+def show_snapshot(
+    target: Target, file: Source, identity: Identities = None, cloud_credentials: CloudCredentials = False
+) -> None:
+    """Check a backup completely, and show what it holds. Exit code 1 if it is damaged."""
+    backup = found(file, identity, cloud=cloud_credentials)
     summary = _verified(backup)
-    print_summary(backup.name, backup.size or 0, summary, output)
+    print_summary(backup.name, backup.size or 0, summary, target.output)
 
 
-def prove(backup: Backup, scratch: Path | None, output: OutputFormat) -> None:
-    """Restore a backup for a moment, and print what it holds."""
+@command("snapshot prove", target_from(OUTPUT))
+def prove_snapshot(
+    target: Target,
+    file: Source,
+    scratch: Annotated[
+        Path | None,
+        typer.Option("--scratch", help="Where to restore for the while; default: the temporary directory."),
+    ] = None,
+    identity: Identities = None,
+    cloud_credentials: CloudCredentials = False,
+) -> None:
+    """Restore a backup in a scratch directory. Exit code 1 unless its hash is that of the saved store."""
     from kvorum.app.proof import prove as restored_hash
 
+    backup = found(file, identity, cloud=cloud_credentials)
     with (
         one_line_if_it_fails(),
         tempfile.TemporaryDirectory(prefix="kvorum-prove-", dir=scratch) as directory,
@@ -67,7 +103,7 @@ def prove(backup: Backup, scratch: Path | None, output: OutputFormat) -> None:
         state_hash = restored_hash(chunks, Path(directory))
     assert backup.summary is not None
     note = f"proven: the restored store has the hash of the saved one; state hash {state_hash}"
-    print_summary(backup.name, backup.size or 0, backup.summary, output, note, state_hash=state_hash)
+    print_summary(backup.name, backup.size or 0, backup.summary, target.output, note, state_hash=state_hash)
 
 
 def _verified(backup: Backup) -> SnapshotSummary:
@@ -75,25 +111,50 @@ def _verified(backup: Backup) -> SnapshotSummary:
         return backup.verify(advanced)
 
 
-def restore(
-    backup: Backup,
-    *,
-    config: Path | None,
-    node_id: int | None,
-    port: int | None,
-    db_path: Path | None,
-    force: bool,
-    keep_expired: bool,
-    output: OutputFormat,
-) -> NoReturn:
-    """Fill the data directory of a new cluster's first node; the flags are those with which the node will start."""
+@command("snapshot restore", target_from(OUTPUT))
+def restore_snapshot(
+    target: Target,
+    file: Source,
+    identity: Identities = None,
+    cloud_credentials: CloudCredentials = False,
+    config: Annotated[
+        Path | None, typer.Option("--config", "-c", help="TOML configuration file of the new node.")
+    ] = None,
+    node_id: Annotated[
+        int | None, typer.Option("--node-id", "-n", help="Its index in replica_endpoints.", min=0)
+    ] = None,
+    port: Annotated[int | None, typer.Option("--port", "-p", help="Its client port.", min=1, max=65535)] = None,
+    db_path: Annotated[
+        Path | None, typer.Option("--db-path", "-d", help="Its data directory, used as it is; missing or empty.")
+    ] = None,
+    force: Annotated[
+        bool, typer.Option("--force", help="Do it although another listed node serves another cluster.")
+    ] = False,
+    keep_expired: Annotated[
+        bool,
+        typer.Option(
+            "--keep-expired",
+            help="Let keys go on with the time to live that they had left. By default the time since the snapshot "
+            "counts, and keys that ran out meanwhile are gone.",
+        ),
+    ] = False,
+) -> None:
+    """
+    Create a new cluster from a backup, in the empty data directory of one node.
+
+    Restore on one node only; start the others with empty data directories: they copy the data.
+    """
     from kvorum.config.settings import Flags
 
+    backup = found(file, identity, cloud=cloud_credentials)
     settings = _settings(config, Flags(port=port, node_id=node_id, db_path=db_path))
-    directory = settings.data_directory
-    _must_be_free(directory)
+    _must_be_free(settings.data_directory)
     if not force:
-        _must_be_alone(settings)
+        _must_be_alone(target, settings)
+    _restore(target, backup, settings, keep_expired=keep_expired)
+
+
+def _restore(target: Target, backup: Backup, settings: Settings, *, keep_expired: bool) -> None:
     if backup.is_local:  # find damage before anything is written; other backups are fetched only once
         summary = _verified(backup)
         if summary.newer is not None:
@@ -104,7 +165,7 @@ def restore(
     summary = backup.summary
     document = {
         "from": backup.name,
-        "data_directory": str(directory),
+        "data_directory": str(settings.data_directory),
         "node_id": settings.node_id,
         "cluster_id": manifest.cluster_id.hex(),
         "index": manifest.index,
@@ -112,13 +173,12 @@ def restore(
         "from_cluster_id": summary.manifest.cluster_id.hex(),
         "from_index": summary.manifest.index,
     }
-    if output is OutputFormat.JSON:
+    if target.json:
         print_json(document)
     else:
         _print_restored(
             document, settings.node_id, others=len(settings.client_endpoints) > 1 or settings.pod is not None
         )
-    raise SystemExit(ExitCode.DONE)
 
 
 def _fill(backup: Backup, settings: Settings, *, keep_expired: bool) -> Manifest:
@@ -171,13 +231,10 @@ def _must_be_free(directory: Path) -> None:
         )
 
 
-def _must_be_alone(settings: Settings) -> None:
+def _must_be_alone(target: Target, settings: Settings) -> None:
     """Refuse if another listed node serves a cluster: clients would use both, and writes would seem to be lost."""
-    from kvorum.cli.nodes import ask
-    from kvorum_client import NodeStatus
-
     others = _other_nodes(settings)
-    for endpoint, answer in asyncio.run(ask(others)).items() if others else ():
+    for endpoint, answer in asyncio.run(ask(target, others)).items() if others else ():
         # Empty nodes, which wait to be added, are at most in the birth term.
         if isinstance(answer, NodeStatus) and answer.term > BIRTH_TERM:
             fail(

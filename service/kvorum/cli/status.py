@@ -6,10 +6,11 @@ from dataclasses import asdict
 from itertools import combinations
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum.cli.declare import command
 from kvorum.cli.last_backup import backup_lines
 from kvorum.cli.members import SILENT_S
 from kvorum.cli.nodes import Asked, newest_view, without_leader
-from kvorum.cli.output import OutputFormat, console, print_json, run_async, show_behind
+from kvorum.cli.output import console, print_json, show_behind
 from kvorum.cli.status_pages import (
     access,
     access_lines,
@@ -19,13 +20,13 @@ from kvorum.cli.status_pages import (
     read_pages,
     reasons,
 )
+from kvorum.cli.target import Target, cluster
 from kvorum.config.compat import like_first_release
 from kvorum.core.exit_codes import ExitCode
 from kvorum_client import NodeStatus, PermissionDeniedError
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
-    from typing import NoReturn
 
     from kvorum.cli.nodes import Node
     from kvorum_client import KvorumError
@@ -74,34 +75,32 @@ def two_leaders(answers: Answers) -> str | None:
     return None
 
 
-def show_status(endpoints: str, https: str | None, output: OutputFormat) -> NoReturn:
-    """Print the table, and the problem if there is no leader or more than one cluster."""
-    asked = Asked(endpoints, https)
+@command("status", cluster())
+async def status(target: Target) -> int:
+    """
+    Show the role, term and progress of all members; one endpoint is enough to find them.
 
-    async def work() -> int:
-        nodes = await asked.find_nodes()
-        answers = {node.endpoint: node.answer for node in nodes}
-        pages = await read_pages(nodes)
-        leader = leader_of(answers)
-        problem = different_clusters(pages) or two_leaders(answers)
-        if output is OutputFormat.JSON:
-            _print_json(nodes, leader, pages, problem)
-        else:
-            _print_table(nodes, pages)
-            versions = cluster_version(pages, None if leader is None else leader.endpoint)
-            for line in (
-                () if like_first_release() else [*versions, *access_lines(*access(pages)), *backup_lines(pages)]
-            ):
-                console().print(line, markup=False)
-            _print_reasons(nodes, leader, pages)
-            if problem is not None:
-                console().print(problem, style="red", markup=False)
+    Exit code 4 if there is no leader or its disk is full, 1 if the nodes belong to different clusters.
+    """
+    nodes = await Asked(target).find_nodes()
+    answers = {node.endpoint: node.answer for node in nodes}
+    pages = await read_pages(nodes)
+    leader = leader_of(answers)
+    problem = different_clusters(pages) or two_leaders(answers)
+    if target.json:
+        _print_json(nodes, leader, pages, problem)
+    else:
+        _print_table(nodes, pages)
+        versions = cluster_version(pages, None if leader is None else leader.endpoint)
+        for line in () if like_first_release() else [*versions, *access_lines(*access(pages)), *backup_lines(pages)]:
+            console().print(line, markup=False)
+        _print_reasons(nodes, leader, pages)
         if problem is not None:
-            return ExitCode.FAILED
-        serves = leader is not None and not is_full(pages.get(leader.endpoint, {}))
-        return ExitCode.DONE if serves else ExitCode.NO_CLUSTER
-
-    run_async(work())
+            console().print(problem, style="red", markup=False)
+    if problem is not None:
+        return ExitCode.FAILED
+    serves = leader is not None and not is_full(pages.get(leader.endpoint, {}))
+    return ExitCode.DONE if serves else ExitCode.NO_CLUSTER
 
 
 def _print_json(nodes: Sequence[Node], leader: NodeStatus | None, pages: Pages, problem: str | None) -> None:

@@ -7,8 +7,7 @@ import json
 from http.client import HTTPConnection, HTTPException
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum.cli.admin_client import CONNECT_TIMEOUT_S, HTTPS_ONLY, AdminError
-from kvorum.cli.encryption import NodeConnection
+from kvorum.cli.admin_client import CONNECT_TIMEOUT_S, HTTPS_ONLY, AdminError, NodeConnection
 from kvorum_client import KvorumError
 
 if TYPE_CHECKING:
@@ -28,7 +27,7 @@ def visit(node: Node, timeout_s: float = PAGE_TIMEOUT_S) -> tuple[HTTPConnection
     """
     problems = []
     for http in node.https:
-        connection = NodeConnection(http, CONNECT_TIMEOUT_S)
+        connection = NodeConnection(http, CONNECT_TIMEOUT_S, node.tls)
         try:
             connection.connect()
             connection.sock.settimeout(timeout_s)

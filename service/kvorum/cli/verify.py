@@ -10,16 +10,17 @@ from http.client import HTTPException
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from kvorum.cli.admin_client import HTTP_HINT, AdminError
+from kvorum.cli.declare import command
 from kvorum.cli.nodes import Asked
-from kvorum.cli.output import OutputFormat, console, print_json, run_async
+from kvorum.cli.output import console, print_json
 from kvorum.cli.status import two_leaders
 from kvorum.cli.status_pages import must_be_one_cluster, visit
+from kvorum.cli.target import Target, cluster
 from kvorum.core.exit_codes import ExitCode
 from kvorum_client import KvorumError, UnavailableError
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
-    from typing import NoReturn
 
     from kvorum.cli.nodes import Node
 
@@ -136,31 +137,31 @@ async def _of_each(
     return found
 
 
-def verify(endpoints: str, http_endpoints: str | None, output: OutputFormat) -> NoReturn:
-    """Print the hash of each member, and the members that could not be asked."""
-    asked = Asked(endpoints, http_endpoints)
+@command("verify", cluster())
+async def verify(target: Target) -> int:
+    """
+    Compare the data of all members by a hash at one applied index; one endpoint is enough to find them.
 
-    async def work() -> int:
-        nodes = await asked.find_nodes()
-        if problem := two_leaders({node.endpoint: node.answer for node in nodes}):
-            raise KvorumError(problem)
-        verdict = await compare(nodes)
-        if output is OutputFormat.JSON:
-            print_json(
-                {
-                    "applied_index": verdict.applied_index,
-                    "equal": verdict.equal,
-                    "hashes": verdict.hashes,
-                    "not_asked": verdict.not_asked,
-                }
-            )
-        else:
-            _print(verdict)
-        if verdict.equal is None:
-            return ExitCode.INCOMPLETE
-        return ExitCode.DONE if verdict.equal else ExitCode.FAILED
-
-    run_async(work())
+    Exit code 1 if they differ, 6 if not every member could be asked.
+    """
+    nodes = await Asked(target).find_nodes()
+    if problem := two_leaders({node.endpoint: node.answer for node in nodes}):
+        raise KvorumError(problem)
+    verdict = await compare(nodes)
+    if target.json:
+        print_json(
+            {
+                "applied_index": verdict.applied_index,
+                "equal": verdict.equal,
+                "hashes": verdict.hashes,
+                "not_asked": verdict.not_asked,
+            }
+        )
+    else:
+        _print(verdict)
+    if verdict.equal is None:
+        return ExitCode.INCOMPLETE
+    return ExitCode.DONE if verdict.equal else ExitCode.FAILED
 
 
 def _print(verdict: Verdict) -> None:

@@ -1,21 +1,30 @@
-"""``kvorum wal``: shows what a log directory holds, and repairs a damaged one as a last resort."""
+"""``kvorum wal`` and ``kvorum reclaim``: show and repair a log directory, and make nodes free their disks."""
 
 from __future__ import annotations
 
 from dataclasses import asdict
-from typing import TYPE_CHECKING, NoReturn
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated
 
-from kvorum.cli.output import OutputFormat, console, fail, print_json, usage_error
+import typer
+
+from kvorum.cli.admin_client import NO_CLUSTER, AdminError, http_endpoints
+from kvorum.cli.declare import command
+from kvorum.cli.members import ANSWER_MARGIN_S
+from kvorum.cli.output import console, fail, print_json, usage_error
+from kvorum.cli.target import OUTPUT, Target, cluster, target_from, timeout_option
 from kvorum.core.exit_codes import ExitCode
 
 if TYPE_CHECKING:
-    from pathlib import Path
-
     from kvorum.storage.wal.inspect import LogDescription, SegmentDescription
 
 
-def inspect(directory: Path, output: OutputFormat) -> NoReturn:
-    """Print what a log directory holds; exit code 1 if a node would refuse to start with it."""
+Directory = Annotated[Path, typer.Argument(help="The log directory: log below a node's data directory.")]
+
+
+@command("wal inspect", target_from(OUTPUT))
+def inspect_wal(target: Target, directory: Directory) -> int:
+    """Show what a log directory holds: segments, entries, terms, votes, and any damage."""
     from kvorum.storage.wal.inspect import inspect_log
 
     if not directory.is_dir():
@@ -28,15 +37,21 @@ def inspect(directory: Path, output: OutputFormat) -> NoReturn:
         inside = directory / "log"
         hint = f"; did you mean {inside}?" if inside.is_dir() else ""
         fail(f"{directory} holds no log segments{hint}")
-    if output is OutputFormat.JSON:
+    if target.json:
         print_json(_plain(asdict(description)))
     else:
         _print(description)
-    raise SystemExit(ExitCode.FAILED if description.error else ExitCode.DONE)
+    return ExitCode.FAILED if description.error else ExitCode.DONE
 
 
-def repair(directory: Path, *, drop_last_group: bool) -> None:
-    """Cut off the damaged last group, if the user has asked for exactly that."""
+@command("wal repair")
+def repair_wal(
+    directory: Directory,
+    drop_last_group: Annotated[
+        bool, typer.Option("--drop-last-group", help="Give up what it holds: a vote, or acknowledged writes.")
+    ] = False,
+) -> None:
+    """Cut off the damaged end of a node's log, if no majority is left from which to rebuild the node."""
     from kvorum.app.repair import drop_last_group as drop
     from kvorum.core.errors import KvorumError
 
@@ -49,6 +64,47 @@ def repair(directory: Path, *, drop_last_group: bool) -> None:
     except KvorumError as problem:
         fail(str(problem))
     print("\n".join(notes) or f"{directory} is not damaged; nothing was dropped")
+
+
+@command("wal compact", cluster(timeout_option(30.0, "Seconds for each node.")))
+def compact_wal(target: Target) -> int:
+    """Cut the logs of the given nodes as far as possible now; nodes also do this by themselves."""
+    text = "the log begins after index {:,}"
+    refusals, all_refused = _ask_each(target, "/admin/log/compact", "base_index", text)
+    if all_refused and NO_CLUSTER.issuperset(refusals):
+        return ExitCode.NO_CLUSTER
+    return ExitCode.FAILED if refusals else ExitCode.DONE
+
+
+@command("reclaim", cluster(timeout_option(600.0, "Seconds for each node.")))
+def reclaim(target: Target) -> int:
+    """Remove what is past retention from the disks of the given nodes now; they also do this by themselves."""
+    text = "the store has {:,} bytes; it keeps what was deleted within the retention"
+    refusals, all_refused = _ask_each(target, "/admin/reclaim", "bytes", text)
+    if not NO_CLUSTER.issuperset(refusals):
+        return ExitCode.FAILED
+    if "TIMEOUT" in refusals:
+        return ExitCode.UNKNOWN
+    return ExitCode.NO_CLUSTER if all_refused else ExitCode.INCOMPLETE if refusals else ExitCode.DONE
+
+
+def _ask_each(target: Target, path: str, field: str, text: str) -> tuple[list[str], bool]:
+    """Post to each node, and print one number of its answer; returns the codes of refusals, and whether all refused."""
+    answers: dict[str, object] = {}
+    refusals: list[str] = []
+    for http in http_endpoints(target.endpoints, target.http_endpoints):
+        try:
+            client = target.admin(target.timeout + ANSWER_MARGIN_S, [http])
+            answers[http] = client.post(path, {"timeout_s": target.timeout})[field]
+        except AdminError as problem:
+            refusals.append(problem.code)
+            answers[http] = str(problem)
+    if target.json:
+        print_json(answers)
+    else:
+        for http, answer in answers.items():
+            print(f"{http}: {text.format(answer) if isinstance(answer, int) else answer}")
+    return refusals, len(refusals) == len(answers)
 
 
 def _plain(value: object) -> object:

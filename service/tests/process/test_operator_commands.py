@@ -9,9 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 import pytest
 
-from kvorum.backup.source import find_backup
-from kvorum.cli.output import OutputFormat
-from kvorum.cli.snapshots import restore
+from kvorum.cli.commands import app
 from kvorum.testing import LocalCluster, LocalNode, find_free_ports
 from tests.support.harness import kvorum
 from tests.support.waiting import until
@@ -238,16 +236,7 @@ def restore_in_a_pod_beside(node: LocalNode, file: Path, monkeypatch: pytest.Mon
         pod.setenv("POD_NAME", "kv-0")
         pod.setenv("POD_NAMESPACE", "shop")
         with pytest.raises(SystemExit):
-            restore(
-                find_backup(str(file)),
-                config=None,
-                node_id=None,
-                port=int(node.endpoint.rpartition(":")[2]),
-                db_path=file.parent / "pod",
-                force=False,
-                keep_expired=False,
-                output=OutputFormat.TEXT,
-            )
+            app(["snapshot", "restore", str(file), "--port", str(node.port), "--db-path", str(file.parent / "pod")])
     assert not (file.parent / "pod").exists()
 
 

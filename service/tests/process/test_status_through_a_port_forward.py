@@ -7,8 +7,8 @@ import json
 
 import pytest
 
-from kvorum.cli import members, nodes, status
-from kvorum.cli.output import OutputFormat
+from kvorum.cli import members, nodes
+from kvorum.cli.commands import app
 from kvorum_client import UnavailableError
 from tests.support.waiting import eventually
 
@@ -22,16 +22,18 @@ async def test_members_that_a_follower_hears_are_not_called_unreachable(make_clu
     near, far = await cluster.followers()
     forwarded, ask = f"localhost:{near.port}", nodes.ask
 
-    async def only_forwarded(endpoints):
-        return await ask(endpoints) if endpoints == [forwarded] else dict.fromkeys(endpoints, UnavailableError("no"))
+    async def only_forwarded(target, endpoints):
+        if endpoints == [forwarded]:
+            return await ask(target, endpoints)
+        return dict.fromkeys(endpoints, UnavailableError("no"))
 
     def shown(output):
         with pytest.raises(SystemExit):
-            status.show_status(forwarded, None, output)
+            app(["status", "-e", forwarded, "-o", output])
         return capsys.readouterr().out
 
     async def counts():
-        table = await asyncio.to_thread(shown, OutputFormat.TEXT)
+        table = await asyncio.to_thread(shown, "text")
         return table.count("in contact "), table.count("unreachable")
 
     async def until_counts(*wanted):
@@ -44,7 +46,7 @@ async def test_members_that_a_follower_hears_are_not_called_unreachable(make_clu
     await until_counts(2, 0)
     far.kill()
     await until_counts(1, 1)
-    rows = json.loads(await asyncio.to_thread(shown, OutputFormat.JSON))["nodes"]
+    rows = json.loads(await asyncio.to_thread(shown, "json"))["nodes"]
     assert not next(row for row in rows if row["endpoint"] == far.endpoint).get("in_contact")
 
 

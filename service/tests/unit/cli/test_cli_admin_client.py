@@ -9,11 +9,12 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import TYPE_CHECKING, Any
 
 import pytest
+from typer.testing import CliRunner
 
 from kvorum.cli.admin_client import AdminClient, AdminError, http_endpoints
-from kvorum.cli.members import MemberCommand
+from kvorum.cli.commands import app
 from kvorum.cli.nodes import Node as Asked
-from kvorum.cli.output import OutputFormat, show_behind
+from kvorum.cli.output import show_behind
 from kvorum.cli.status_pages import different_clusters, read_pages, reasons
 from kvorum_client import UnavailableError
 
@@ -160,15 +161,14 @@ def test_admin_client_finds_http_ports_beside_client_ports() -> None:
     [(False, None, True), (False, "00000000000000ab", False), (True, "00000000000000ab", False), (True, None, False)],
 )
 def test_member_add_says_to_start_empty_only_for_a_seat_that_waits(
-    node: Node, capsys: pytest.CaptureFixture[str], incarnation: str | None, *, voter: bool, told: bool
+    node: Node, nobody: str, incarnation: str | None, *, voter: bool, told: bool
 ) -> None:
     """Whoever adds a running member by mistake must not be told to empty its data directory."""
     member = {"node_id": 3, "voter": voter, "incarnation": incarnation}
     node.body = json.dumps({"text": "node 3 is a member", "node_id": 3, "members": [member]}).encode()
-    with pytest.raises(SystemExit) as ended:
-        MemberCommand("a:9093", node.endpoint, 1.0, OutputFormat.TEXT).add("a:9093", None, None)
-    assert ended.value.code == 0
-    assert ("empty data directory" in capsys.readouterr().out) is told
+    result = CliRunner().invoke(app, ["member", "add", "a:9093", "-e", nobody, "--http-endpoints", node.endpoint])
+    assert result.exit_code == 0
+    assert ("empty data directory" in result.stdout) is told
 
 
 @pytest.mark.parametrize(
@@ -182,15 +182,14 @@ def test_member_add_says_to_start_empty_only_for_a_seat_that_waits(
     ],
 )
 def test_member_list_calls_nobody_healthy_who_says_nothing(
-    node: Node, capsys: pytest.CaptureFixture[str], health: str, incarnation: str | None, heard: float, shown: str
+    node: Node, health: str, incarnation: str | None, heard: float, shown: str
 ) -> None:
     """The health that a silent member last had is no news."""
     member = {"node_id": 1, "client_endpoint": "a:9091", "peer_endpoint": "a:7091", "voter": True, "health": health}
     member |= {"incarnation": incarnation, "last_contact_s": heard}
     node.body = json.dumps({"leader_id": 0, "members": [member]}).encode()
-    with pytest.raises(SystemExit):
-        MemberCommand("a:9091", node.endpoint, 1.0, OutputFormat.TEXT).list_members()
-    row = next(line for line in capsys.readouterr().out.splitlines() if "a:9091" in line)
+    result = CliRunner().invoke(app, ["member", "list", "--http-endpoints", node.endpoint])
+    row = next(line for line in result.stdout.splitlines() if "a:9091" in line)
     assert row.split("│")[6].strip() == shown
 
 

@@ -13,10 +13,10 @@ from typer.testing import CliRunner
 import kvorum
 from kvorum.cli.access import check_place
 from kvorum.cli.commands import app
-from kvorum.cli.encryption import tls
 from kvorum.cli.escapes import escape, unescape
 from kvorum.cli.notation import read_json
 from kvorum.cli.output import read_endpoints
+from kvorum.cli.target import tls_of_environment
 from kvorum.core.errors import StartupError
 from kvorum.security.certificates import Credentials, Files
 from tests.support.certificates import Authority
@@ -157,4 +157,4 @@ def test_certificate_whose_name_looks_like_a_comment_is_found(tmp_path, monkeypa
     """The flags go through these variables too."""
     (tmp_path / "ca #2.pem").touch()
     monkeypatch.setenv("KVORUM_TLS__CA_FILE", f"{tmp_path}/ca #2.pem")
-    assert tls().ca_file == f"{tmp_path}/ca #2.pem"
+    assert tls_of_environment().ca_file == f"{tmp_path}/ca #2.pem"

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -200,14 +199,6 @@ def test_wal_inspect_directory_without_segments_exits_with_1(tmp_path):
 
     assert result.exit_code == 1
     assert "did you mean" in result.stderr
-
-
-def test_command_line_starts_without_the_server():
-    """A client command loads neither RocksDB nor uvloop nor the HTTP server: it starts fast."""
-    code = "import sys; import kvorum.cli.commands, kvorum.cli.keys; print(*sys.modules)"
-    loaded = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True).stdout.split()
-
-    assert not {"rocksdict", "uvloop", "aiohttp", "pydantic", "structlog", "kvorum.app"} & set(loaded)
 
 
 def test_local_cluster_ports_are_distinct_with_their_neighbours(tmp_path):

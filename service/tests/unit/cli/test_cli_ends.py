@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -11,7 +12,8 @@ import pytest
 import typer
 from typer.testing import CliRunner
 
-from kvorum.cli.commands import app
+from kvorum.cli.commands import _NEWER_CODES, app
+from kvorum.cli.locked_run import BY_SIGNAL, CANNOT_RUN, NOT_FOUND
 from kvorum.cli.output import run_async
 from kvorum.core.exit_codes import ExitCode
 from kvorum_client import InvalidRequestError, OutcomeUnknownError, ReadTimeoutError
@@ -33,6 +35,16 @@ def test_every_command_documents_every_exit_code(path):
     missing = [code for code in ExitCode if f"{code:>3}  {code.meaning}" not in shown]
 
     assert missing == []
+
+
+def test_manual_has_every_exit_code():
+    """Its table says what the help says, and the sentences below it name the other numbers."""
+    page = (Path(__file__).parents[4] / "docs/command.md").read_text(encoding="utf-8")
+    *_, of_lock, of_first_release = page.strip().split("\n\n")
+
+    assert re.findall(r"^\| (\d+) \| (.+?) \|", page, re.MULTILINE) == [(str(code), code.meaning) for code in ExitCode]
+    assert re.findall(r"\d+", of_lock) == [*map(str, (BY_SIGNAL, CANNOT_RUN, NOT_FOUND))]
+    assert re.findall(r" (\d+)", of_first_release) == [*map(str, (*_NEWER_CODES, ExitCode.FAILED))]
 
 
 @pytest.mark.parametrize(

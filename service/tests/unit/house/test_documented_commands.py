@@ -44,6 +44,8 @@ def code_of(page):
 
 def complaint(words, *, whole):
     """What the parser says against these arguments, if anything."""
+    if len(words) == 1 and words[0].endswith("-completion"):  # parsing it would write into the home directory
+        return None if any(words[0] in each.opts for each in CLI.params) else "no such option"
     command, context = CLI, None
     try:
         while words or whole:

@@ -1,0 +1,196 @@
+"""The notation of the key commands without a URL, in which keys and values are kept byte for byte; and that of 0.1."""
+
+# ruff: noqa: ARG002, D102 - the notations share the methods that `Keys` describes
+
+from __future__ import annotations
+
+import json
+import sys
+from collections.abc import AsyncGenerator
+from contextlib import AbstractAsyncContextManager
+from typing import Any, Final
+
+from kvorum.cli.escapes import escape, unescape
+from kvorum.cli.output import note, print_json, usage_error, write_bytes
+from kvorum.cli.target import Target
+from kvorum.cli.text import Encoding, decode, encode, for_json, for_terminal, from_argument
+from kvorum.config.text import decode_text
+from kvorum.core.exit_codes import ExitCode
+from kvorum.core.limits import KEY_BYTES_CEILING
+from kvorum_client import KvorumClient, WatchEvent
+from kvorum_client.watch import end_of_prefix
+
+STDIN: Final = "-"
+BEHIND_ALL_KEYS: Final = b"\xff" * (KEY_BYTES_CEILING + 1)
+
+STDIN_BYTES_MAX: Final = 64 * 1024 * 1024
+"""Larger than any allowed value, even in hexadecimal. Stops reading an endless stream."""
+
+
+def read_stdin() -> bytes:
+    """What stdin holds; ends the command if no value can be that long."""
+    if sys.stdin is None:
+        usage_error("stdin is closed: give the value as an argument, or < FILE")
+    data = sys.stdin.buffer.read(STDIN_BYTES_MAX + 1)
+    if len(data) > STDIN_BYTES_MAX:
+        usage_error(f"stdin holds more than {STDIN_BYTES_MAX >> 20} MiB, which no value may have")
+    return data
+
+
+class Keys:
+    """How a command reads, stores and shows keys and values. The other notations override what they do otherwise."""
+
+    INDENT: int | None = None
+    """Of the pairs of a range in JSON; None: each is one line."""
+    WHAT_TO_DELETE = "give one of KEY, --prefix PREFIX and --range BEGIN END"
+    ALL_KEYS = "--range with both ends"
+
+    def __init__(self, target: Target, family: str | None = None, encoding: Encoding = Encoding.TEXT) -> None:
+        self.target = target
+        self.family = family
+        self.ending = ExitCode.DONE
+        self._encoding = encoding
+        self._escapes = encoding is Encoding.TEXT and sys.stdout.isatty()
+
+    def open(self, consistency: str | None = None, *, lasts: bool = False) -> AbstractAsyncContextManager[KvorumClient]:
+        """A client; ``lasts`` says that the command may run for long, as behind a pager."""
+        return self.target.client(consistency=consistency)
+
+    def read(self, text: str) -> Any:
+        """The key that an argument names."""
+        try:
+            return from_argument(text, self._encoding)
+        except ValueError as problem:
+            usage_error(str(problem))
+
+    def read_value(self, text: str) -> Any:
+        """The value that an argument names; ``-`` is what stdin holds."""
+        if text != STDIN:
+            return self.read(text)
+        try:
+            data = read_stdin()
+            return data if self._encoding is Encoding.TEXT else decode(decode_text(data).encode(), self._encoding)
+        except ValueError as problem:
+            usage_error(f"stdin: {problem}")
+
+    def bounds(self, begin: str, end: str | None, prefix: str | None) -> tuple[bytes, bytes | None]:
+        """First key of a range, and the first one after it."""
+        if prefix is None:
+            return self.read(begin), None if end is None else self.read(end)
+        if begin or end is not None:
+            usage_error("--prefix says where the range begins and ends: leave BEGIN and END out")
+        first = self.read(prefix)
+        return first, end_of_prefix(first) or BEHIND_ALL_KEYS
+
+    def pack(self, key: Any) -> bytes:
+        """A key as it is stored."""
+        return bytes(key)
+
+    def unpack(self, packed: bytes) -> Any:
+        """Inverse of `pack`; raises ValueError if this notation has no such key."""
+        return packed
+
+    def encode(self, value: Any) -> bytes:
+        """A value as it is stored."""
+        return bytes(value)
+
+    def decode(self, key: Any, stored: bytes) -> dict[str, Any]:
+        """The fields that show a stored value."""
+        return {"value": stored}
+
+    def cannot_show(self, message: str) -> None:
+        """Say so and go on; the command will end with exit code 1."""
+        note(message)
+        self.ending = ExitCode.FAILED
+
+    def _shown(self, data: bytes, *, one_line: bool = True) -> bytes:
+        if self._escapes:
+            return for_terminal(data, one_line=one_line).encode()
+        return encode(data, self._encoding)
+
+    def line(self, key: Any, fields: dict[str, Any]) -> bytes:
+        """A key and the fields of its value as text."""
+        return b"\t".join(map(self._shown, (key, *fields.values())))
+
+    def document(self, key: Any, **fields: Any) -> dict[str, Any]:
+        """The same for JSON."""
+        return self._object(key=key, **fields)
+
+    def _object(self, **fields: bytes | None) -> dict[str, str | None]:
+        return for_json(self._encoding, **fields)
+
+    def print_value(self, key: Any, stored: bytes | None) -> None:
+        """Print a value exactly; a terminal gets a line break after it."""
+        if self.target.json:
+            print_json(self.document(key, value=stored) | {"found": stored is not None})
+        elif stored is not None:
+            shown = self._shown(stored, one_line=False)
+            exact = self._encoding is Encoding.TEXT and not self._escapes
+            write_bytes(shown if exact or shown.endswith(b"\n") else shown + b"\n")
+        else:
+            note("no such key; keys of Python programs need --url")
+
+    def acknowledge(self, key: Any) -> None:
+        """Say that a key was written or deleted."""
+        self.target.print("OK", self.document(key) | {"ok": True})
+
+    async def clear(self, prefix: str | None, span: tuple[str, str] | None) -> None:
+        """Delete a range, and say so."""
+        first, behind = span or ("", None)
+        begin, end = self.bounds(first, behind, prefix)
+        if end is not None and begin >= end:
+            usage_error("BEGIN must come before END, or nothing lies between them")
+        end = None if end == BEHIND_ALL_KEYS else end
+        async with self.open() as client, client.transaction() as transaction:
+            transaction.clear_range(begin, end, family=self.family)
+        if self.target.json:
+            print_json(self._object(begin=begin, end=end) | {"ok": True})
+        else:
+            extent = b"on" if end is None else b"up to " + self._shown(end)
+            write_bytes(b"OK: deleted every key from " + self._shown(begin) + b" " + extent + b"\n")
+
+    async def changes(self, prefix: str, from_version: int | None) -> AsyncGenerator[bytes]:
+        """A line for each change."""
+        start = self.read(prefix)
+        if from_version is not None and from_version < 0:
+            usage_error("--from-version must not be negative")
+        async with self.open() as client:
+            async for event in client.watch(start, family=self.family, from_version=from_version):
+                yield self._event(event)
+
+    def _event(self, event: WatchEvent) -> bytes:
+        fields = {"value": event.value or b""} if event.type == "set" else {}
+        fields |= {} if event.end is None else {"end": event.end}
+        if not self.target.json:
+            return event.type.encode() + b"\t" + self.line(event.key, fields)
+        shown = {"version": event.version, "type": event.type, "family": event.family}
+        line = shown | self.document(event.key, **fields) | ({"expired": True} if event.expired else {})
+        return json.dumps(line, ensure_ascii=False).encode()
+
+
+class FirstReleaseKeys(Keys):
+    """The same as release 0.1 did it: escapes in arguments and in all output, and ``-`` is a value like any other."""
+
+    INDENT = 2
+
+    def read(self, text: str) -> bytes:
+        data = super().read(text)
+        try:
+            return unescape(data) if self._encoding is Encoding.TEXT else data
+        except ValueError as problem:
+            usage_error(str(problem))
+
+    def read_value(self, text: str) -> bytes:
+        return self.read(text)
+
+    def _shown(self, data: bytes, *, one_line: bool = True) -> bytes:
+        return escape(data) if self._encoding is Encoding.TEXT else encode(data, self._encoding)
+
+    def _object(self, **fields: bytes | None) -> dict[str, str | None]:
+        return {name: None if data is None else self._shown(data).decode() for name, data in fields.items()}
+
+    def print_value(self, key: bytes, stored: bytes | None) -> None:
+        if self.target.json:
+            print_json(self._object(key=key) | {"found": stored is not None} | self._object(value=stored))
+        elif stored is not None:
+            write_bytes(self._shown(stored) + b"\n")

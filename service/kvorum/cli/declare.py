@@ -1,0 +1,62 @@
+"""Makes a command of a function. Options that commands share are declared once, and reach it as one object."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable
+from typing import Annotated, Any, NamedTuple
+
+import typer
+from typer.core import TyperCommand
+
+from kvorum.cli.output import run_async
+
+
+class Shared(NamedTuple):
+    """Options, and what makes a command's first argument from their values and typer's context."""
+
+    make: Callable[..., object]
+    options: tuple[inspect.Parameter, ...]
+
+
+class Command(NamedTuple):
+    """What `commands` looks for in a module."""
+
+    words: list[str]
+    run: Callable[..., None]
+    parser: type[TyperCommand] | None
+
+
+def option(name: str, kind: object, default: object, *flags: str, **how: Any) -> inspect.Parameter:
+    """A shared option; ``flags`` and ``how`` are for `typer.Option`."""
+    annotation = Annotated[kind, typer.Option(*flags, **how)]  # type: ignore[valid-type]
+    return inspect.Parameter(name, inspect.Parameter.KEYWORD_ONLY, default=default, annotation=annotation)
+
+
+def command(
+    words: str, shared: Shared | None = None, parser: type[TyperCommand] | None = None
+) -> Callable[[Callable[..., Any]], Command]:
+    """
+    Declare ``kvorum WORDS``. The function's docstring is its help, and its parameters are its own options.
+
+    The function may be async, and may return an exit code.
+    """
+
+    def declare(function: Callable[..., Any]) -> Command:
+        def run(context: typer.Context, **given: Any) -> None:
+            first = [shared.make(context, **{o.name: given.pop(o.name) for o in shared.options})] if shared else []
+            result = function(*first, **given)
+            if inspect.iscoroutine(result):
+                run_async(result)
+            raise SystemExit(result or 0)
+
+        keyword = inspect.Parameter.KEYWORD_ONLY
+        own = [each.replace(kind=keyword) for each in inspect.signature(function, eval_str=True).parameters.values()]
+        parameters = [inspect.Parameter("context", keyword, annotation=typer.Context)]
+        parameters += [*own[1:], *shared.options] if shared else own
+        run.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined]
+        run.__annotations__ = {each.name: each.annotation for each in parameters}
+        run.__doc__ = function.__doc__
+        return Command(words.split(), run, parser)
+
+    return declare

@@ -1,0 +1,158 @@
+"""What a command talks to and how it prints: `Target`, and the options from which it is made."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass, field, replace
+from inspect import Parameter
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import typer
+
+from kvorum.cli.admin_client import AdminClient, http_endpoints
+from kvorum.cli.declare import Shared, option
+from kvorum.cli.output import OutputFormat, fail, note, print_json, read_endpoints, say_waiting, usage_error
+from kvorum.config.text import clean_path
+from kvorum_client import KvorumClient, Tls, Token
+
+if TYPE_CHECKING:
+    from kvorum_client.database import AsyncDatabase
+    from kvorum_client.database.url import Address
+
+LOCALHOST: Final = "localhost:9090"
+TIMEOUT_S: Final = 15.0
+
+
+@dataclass(frozen=True)
+class Target:
+    """The flags, the URL and the environment of one command, read once."""
+
+    endpoints: str = LOCALHOST
+    """As they were given; they are checked when they are used."""
+    http_endpoints: str | None = None
+    timeout: float = TIMEOUT_S
+    output: OutputFormat = OutputFormat.TEXT
+    tls: Tls | None = None
+    """None: connections are plain."""
+    token: Token | None = field(default_factory=Token.of_environment)
+    address: Address | None = None
+    """Of the URL, if there is one, with the timeout and the files above."""
+
+    @classmethod
+    def of(cls, context: typer.Context, url: str | None = None, **options: Any) -> Target:
+        """A URL wins over ``--endpoints`` and the environment; these give only what it leaves out."""
+        files = tls_of_environment()
+        if url is None:
+            if "endpoints" in options and os.environ.get("KVORUM_URL"):
+                note('KVORUM_URL is set, and ignored; to use it, add --url "$KVORUM_URL"')
+            return cls(**options, tls=files if files.ca_file else None)
+
+        from kvorum_client.database.url import parse
+
+        try:
+            address = parse(url)
+        except ValueError as problem:
+            usage_error(str(problem))
+        if "http_endpoints" in options and not address.endpoints:
+            hint = "; give its directory node_0 with --from-directory" if "from_directory" in context.params else ""
+            usage_error(f"this command asks a cluster, and the URL names a database without a server{hint}")
+        typed = {name for name in options if getattr(context.get_parameter_source(name), "name", "") == "COMMANDLINE"}
+        if "endpoints" in typed:
+            note("--endpoints is ignored beside --url")
+        options["endpoints"] = ",".join(address.endpoints)
+        if "http_endpoints" not in typed:
+            options["http_endpoints"] = None  # those of the environment belong to its endpoints
+        if "timeout" not in typed and address.timeout_s != TIMEOUT_S:
+            options["timeout"] = address.timeout_s
+        if address.token_file:
+            options["token"] = Token(file=address.token_file)
+        if address.tls is not None:
+            own = files if address.tls.cert_file is None else address.tls
+            options["tls"] = Tls(address.tls.ca_file or files.ca_file, own.cert_file, own.key_file)
+        address = replace(address, tls=options.get("tls"), timeout_s=options.get("timeout", TIMEOUT_S))
+        return cls(**options, address=address)
+
+    @property
+    def json(self) -> bool:
+        """Whether the output is JSON."""
+        return self.output is OutputFormat.JSON
+
+    def client(self, endpoints: list[str] | None = None, **options: Any) -> KvorumClient:
+        """A client of the cluster, or of some of its nodes."""
+        if endpoints is None:
+            endpoints, options["on_wait"] = read_endpoints(self.endpoints), say_waiting
+        return KvorumClient(endpoints, timeout_s=self.timeout, tls=self.tls, token=self.token, **options)
+
+    def database(self, **changes: Any) -> AsyncDatabase:
+        """The database of the URL, with these changes to its `Address`. Values are not decoded."""
+        from kvorum_client.database.aio import open_database
+
+        assert self.address is not None
+        return open_database(replace(self.address, values="bytes", **changes), on_wait=say_waiting)
+
+    def must_exist(self) -> None:
+        """End the command where a program would make a new database."""
+        directory = self.address and self.address.directory
+        if directory and not (Path(directory) / "node_0").is_dir():
+            fail(f"there is no database in {directory}")
+
+    def admin(self, timeout_s: float, https: list[str] | None = None) -> AdminClient:
+        """A client of the nodes' HTTP ports, or of some of them."""
+        https = https or http_endpoints(self.endpoints, self.http_endpoints)
+        return AdminClient(https, timeout_s, self.tls, self.token)
+
+    def print(self, text: object, document: object) -> None:
+        """Print the result as a line or as JSON."""
+        print_json(document) if self.json else print(text)
+
+
+def tls_of_environment() -> Tls:
+    """The files that nodes read too; ``--ca-file`` and its like set these variables."""
+    found = (os.environ.get(f"KVORUM_TLS__{name}_FILE", "") for name in ("CA", "CERT", "KEY"))
+    return Tls(*(clean_path(each) or None for each in found))
+
+
+def url_option(text: str, *, required: bool = False, envvar: str | None = None) -> Parameter:
+    """``--url`` with this help."""
+    kind, default = (str, Parameter.empty) if required else (str | None, None)
+    return option("url", kind, default, "--url", "-u", metavar="URL", envvar=envvar, help=text)
+
+
+def timeout_option(default: float, text: str, most: float | None = 600.0) -> Parameter:
+    """``--timeout`` with this help."""
+    return option("timeout", float, default, "--timeout", help=text, min=0.1, max=most)
+
+
+ENDPOINTS: Final = option(
+    "endpoints",
+    str,
+    LOCALHOST,
+    "--endpoints",
+    "-e",
+    envvar="KVORUM_ENDPOINTS",
+    help="Client endpoints of the nodes, host:port separated by commas.",
+)
+TIMEOUT: Final = timeout_option(TIMEOUT_S, "Seconds that the command may take.", None)
+OUTPUT: Final = option("output", OutputFormat, OutputFormat.TEXT, "--output", "-o", help="Form of the output.")
+_CLUSTER_URL: Final = url_option(
+    "Instead of --endpoints: the nodes, certificates and token that this URL names. Its path does not count."
+)
+_HTTP_ENDPOINTS: Final = option(
+    "http_endpoints",
+    str | None,
+    None,
+    "--http-endpoints",
+    envvar="KVORUM_HTTP_ENDPOINTS",
+    help="HTTP endpoints of these nodes, in the same order; default client port - 1000.",
+)
+
+
+def target_from(*options: Parameter) -> Shared:
+    """Gives a command these options, and a `Target` as its first argument."""
+    return Shared(Target.of, options)
+
+
+def cluster(*timeout: Parameter) -> Shared:
+    """The same for a command that asks the nodes of a cluster, also over HTTP."""
+    return target_from(_CLUSTER_URL, ENDPOINTS, _HTTP_ENDPOINTS, *timeout, OUTPUT)
