@@ -45,7 +45,7 @@ def _log_as_at_start() -> None:
 @pytest.fixture(scope="session", autouse=True)
 def _nodes_are_forked() -> Iterator[None]:
     def spawn(process, command, environment, output):
-        return fork_server.spawn(command, environment, output, output, process.cwd)
+        return fork_server.spawn(command, env=environment, stdout=output, stderr=output, cwd=process.cwd)
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Process, "_spawn", spawn)

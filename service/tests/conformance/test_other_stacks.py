@@ -21,13 +21,14 @@ import pytest
 
 from tests.conformance.contract_cases import ABSENT, SOME, Saved, Step, Struct, steps
 from tests.support.harness import Cluster
+from tests.support.npm import installed
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
 IDL = Path(__file__).parents[3] / "client" / "kvorum_idl" / "kvstore.thrift"
 STACKS = Path(__file__).parent / "stacks"
-NODE_LIBRARY = "thrift@0.22.0"
+NODE_LIBRARY = "thrift", "0.22.0"
 
 DIALECTS = [
     (stack, transport, protocol)
@@ -67,8 +68,7 @@ def command(stack: str, made: dict[str, list[str]]) -> list[str]:
     else:
         needs("thrift", "node", "npm")
         subprocess.run(["thrift", "-o", folder, "--gen", "js:node", str(IDL)], check=True, timeout=60)
-        install = ["npm", "install", "--silent", "--no-audit", "--no-fund", "--prefix", folder, NODE_LIBRARY]
-        subprocess.run(install, check=True, timeout=280, cwd=folder)
+        Path(folder, "node_modules").symlink_to(installed(*NODE_LIBRARY))
         made[stack] = ["node", str(STACKS / "node_client.js"), folder]
     return made[stack]
 

@@ -20,6 +20,7 @@ from kvorum.security.handshakes import Handshakes
 from kvorum_sim.loop import VirtualLoop
 from kvorum_sim.network import SimulatedNetwork
 from tests.support.certificates import Authority
+from tests.support.waiting import eventually
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Coroutine
@@ -196,16 +197,10 @@ class Node:
         return self.links.statistics()[peer]["up"] == 1
 
 
-async def until(condition: Callable[[], bool]) -> None:
-    """Wait for a condition; the story as a whole has a time limit."""
-    while not condition():
-        await asyncio.sleep(0.002)
-
-
 async def pair(world: World) -> tuple[Node, Node]:
     """Two nodes with links both ways."""
     a, b = Node(world, 0).start(), Node(world, 1).start()
-    await until(lambda: a.is_up(1) and b.is_up(0))
+    await eventually(lambda: a.is_up(1) and b.is_up(0))
     return a, b
 
 
@@ -233,7 +228,7 @@ def test_frames_of_all_sizes_arrive_in_order_and_intact(world: World) -> None:
         sizes += [draw.randrange(300_000) for _ in range(40)]
         payloads = [draw.randbytes(size) for size in sizes]
         assert all(a.send(1, payload, kind=16 + i) for i, payload in enumerate(payloads))
-        await until(lambda: len(b.heard.frames) == len(payloads))
+        await eventually(lambda: len(b.heard.frames) == len(payloads))
         assert [(0, 100, 16 + i, payload) for i, payload in enumerate(payloads)] == b.heard.frames
         figures = a.links.statistics()[1]
         assert len(payloads) == figures["frames_sent"]
@@ -252,7 +247,7 @@ def test_handler_that_answers_from_within_frame_received_is_served(world: World)
         a.heard.on_frame = lambda peer, kind, payload: a.links.send(peer, kind, (payload, b"x")) and None
         b.heard.on_frame = lambda peer, kind, payload: b.links.send(peer, kind, (payload, b"y")) and None
         a.send(1, b"")
-        await until(lambda: len(a.heard.frames) >= 500)
+        await eventually(lambda: len(a.heard.frames) >= 500)
         assert b"yxyxyxy" == a.heard.frames[3][3]
         await a.links.stop()
         await b.links.stop()
@@ -280,14 +275,14 @@ def test_caller_that_is_refused_gets_no_link_until_it_is_admitted(world: World) 
         b.heard.refusal = "member 100 is not the data directory that holds seat 0"
         a.start()
         b.start()
-        await until(lambda: a.links.statistics()[1]["dials_failed"] >= 2)
+        await eventually(lambda: a.links.statistics()[1]["dials_failed"] >= 2)
         assert a.send(1, b"hello") is False
         assert [] == a.heard.up == b.heard.up
         assert (1, b.heard.refusal) in a.heard.away
         b.heard.refusal = None
-        await until(lambda: a.is_up(1) and b.is_up(0))
+        await eventually(lambda: a.is_up(1) and b.is_up(0))
         assert a.send(1, b"hello") is True
-        await until(lambda: len(b.heard.frames) == 1)
+        await eventually(lambda: len(b.heard.frames) == 1)
         assert [] == a.heard.down == b.heard.down
         await a.links.stop()
         await b.links.stop()
@@ -301,13 +296,13 @@ def test_peer_that_restarts_is_reported_down_and_up_with_its_new_greeting(world:
     async def story() -> None:
         a, b = await pair(world)
         await b.links.stop()
-        await until(lambda: a.heard.down == [1])
+        await eventually(lambda: a.heard.down == [1])
         assert a.send(1, b"lost") is False
         b = Node(world, 1, incarnation=777).start()
-        await until(lambda: a.is_up(1) and b.is_up(0))
+        await eventually(lambda: a.is_up(1) and b.is_up(0))
         assert 777 == a.heard.up[-1][1].incarnation
         assert b.send(0, b"back") is True
-        await until(lambda: len(a.heard.frames) == 1)
+        await eventually(lambda: len(a.heard.frames) == 1)
         assert (1, 777, KIND, b"back") == a.heard.frames[0]
         await a.links.stop()
         await b.links.stop()
@@ -323,7 +318,7 @@ def test_urgent_frame_passes_waiting_bulk_and_bulk_keeps_its_order(world: World)
         payloads = [bytes([i]) * MIB for i in range(16)]
         assert all(a.send(1, payload) for payload in payloads)
         assert a.send(1, b"heartbeat", kind=17, urgent=True) is True
-        await until(lambda: len(b.heard.frames) == 17)
+        await eventually(lambda: len(b.heard.frames) == 17)
         kinds = [kind for _, _, kind, _ in b.heard.frames]
         assert kinds.index(17) < 12
         assert payloads == [payload for _, _, kind, payload in b.heard.frames if kind == KIND]
@@ -345,9 +340,9 @@ def test_peer_that_falls_behind_the_bound_loses_its_link_and_gets_a_new_one(worl
             assert taken * len(payload) <= PEER_QUEUE_BYTES_MAX + 16 * MIB
         assert a.send(1, b"after") is False
         assert [] == a.heard.down
-        await until(lambda: a.heard.down == [1] and len(a.heard.up) == 2)
+        await eventually(lambda: a.heard.down == [1] and len(a.heard.up) == 2)
         assert a.send(1, b"again") is True
-        await until(lambda: bool(b.heard.frames) and b.heard.frames[-1][3] == b"again")
+        await eventually(lambda: bool(b.heard.frames) and b.heard.frames[-1][3] == b"again")
         assert len(b.heard.frames) <= taken + 1
         await a.links.stop()
         await b.links.stop()
@@ -365,7 +360,7 @@ def test_frame_that_must_not_be_sent_is_a_defect_of_the_caller(world: World) -> 
         with pytest.raises(LocalError, match="largest"):
             a.links.send(1, KIND, (bytes(PEER_FRAME_BYTES_MAX), b"x"))
         assert a.send(1, b"fine") is True
-        await until(lambda: len(b.heard.frames) == 1)
+        await eventually(lambda: len(b.heard.frames) == 1)
         await a.links.stop()
         await b.links.stop()
 
@@ -393,12 +388,12 @@ def test_three_nodes_have_six_links(world: World) -> None:
 
     async def story() -> None:
         nodes = [Node(world, i).start() for i in range(3)]
-        await until(lambda: all(node.is_up(p) for node in nodes for p in range(3) if p != node.node_id))
+        await eventually(lambda: all(node.is_up(p) for node in nodes for p in range(3) if p != node.node_id))
         for node in nodes:
             for peer in range(3):
                 if peer != node.node_id:
                     assert node.send(peer, bytes([node.node_id])) is True
-        await until(lambda: all(len(node.heard.frames) == 2 for node in nodes))
+        await eventually(lambda: all(len(node.heard.frames) == 2 for node in nodes))
         for node in nodes:
             senders = sorted(frame[0] for frame in node.heard.frames)
             assert [peer for peer in range(3) if peer != node.node_id] == senders
@@ -419,15 +414,15 @@ def test_peer_that_is_set_later_gets_links_both_ways_and_one_that_leaves_is_repo
         a.links.set_peers(world.endpoints(0))
         assert a.send(1, b"to nobody") is False
         assert [] == a.heard.down
-        await until(lambda: a.heard.down == [1])
+        await eventually(lambda: a.heard.down == [1])
         assert 1 not in a.links.statistics()
         # The former peer's own link is cut as well; whether it may come back is the handler's decision.
-        await until(lambda: b.heard.down[:1] == [0])
+        await eventually(lambda: b.heard.down[:1] == [0])
         c = Node(world, 2).start()
         a.links.set_peers(world.endpoints(0, 1, 2))
-        await until(lambda: a.is_up(1) and a.is_up(2) and b.is_up(0) and c.is_up(0))
+        await eventually(lambda: a.is_up(1) and a.is_up(2) and b.is_up(0) and c.is_up(0))
         assert a.send(1, b"hello again") is True
-        await until(lambda: len(b.heard.frames) == 1)
+        await eventually(lambda: len(b.heard.frames) == 1)
         assert [1, 1, 2] == sorted(peer for peer, _ in a.heard.up)
         for node in (a, b, c):
             await node.links.stop()
@@ -444,10 +439,10 @@ def test_peer_that_leaves_and_returns_at_once_is_reported_down_before_it_is_up(w
             a.links.set_peers(world.endpoints(0))
             a.links.set_peers(world.endpoints(0, 1))
             a.links.set_peers(world.endpoints(0, 1))
-        await until(lambda: a.is_up(1) and b.is_up(0) and len(a.heard.order) >= 3)
+        await eventually(lambda: a.is_up(1) and b.is_up(0) and len(a.heard.order) >= 3)
         assert ["up", "down"] * (len(a.heard.order) // 2) + ["up"] == a.heard.order
         assert a.send(1, b"hello") is True
-        await until(lambda: len(b.heard.frames) == 1)
+        await eventually(lambda: len(b.heard.frames) == 1)
         await a.links.stop()
         await b.links.stop()
 
@@ -478,7 +473,7 @@ def test_stream_of_many_items_arrives_whole_and_in_order_beside_frames(world: Wo
             assert [item_of(number, size) for number in range(count)] == await fetching
         assert (0, 100, b"40 0") == b.heard.asked[0]
         assert 4 == b.heard.closed
-        await until(lambda: len(b.heard.frames) == 4)
+        await eventually(lambda: len(b.heard.frames) == 4)
         assert [] == a.heard.down == b.heard.down
         await a.links.stop()
         await b.links.stop()
@@ -498,7 +493,7 @@ def test_stream_that_is_taken_slowly_is_made_slowly(world: World) -> None:
         # Socket buffers of both ends hold some mebibytes at most; the stream as a whole has 250.
         assert 3 <= b.heard.made < 100
         await items.aclose()  # type: ignore[attr-defined]
-        await until(lambda: b.heard.closed == 1)
+        await eventually(lambda: b.heard.closed == 1)
         assert b.heard.made < 100
         await a.links.stop()
         await b.links.stop()
@@ -538,7 +533,7 @@ def test_stream_from_a_peer_that_goes_away_or_is_away_raises(world: World) -> No
         with pytest.raises(RemoteError, match="node 1"):
             await take(items)
         await stopping
-        await until(lambda: b.heard.closed == 1)
+        await eventually(lambda: b.heard.closed == 1)
         with pytest.raises(RemoteError, match="node 1"):
             await take(a.links.fetch(1, b"1 1"))
         await a.links.stop()
@@ -558,7 +553,7 @@ def test_stream_of_a_node_that_stops_ends_with_an_error_there(world: World) -> N
             await take(items)
         with pytest.raises(RemoteError, match="node 1"):
             await take(a.links.fetch(1, b"1 1"))
-        await until(lambda: b.heard.closed == 1)
+        await eventually(lambda: b.heard.closed == 1)
         await b.links.stop()
 
     world.run(story())
@@ -575,7 +570,7 @@ def test_more_streams_than_a_node_serves_at_once_are_refused_until_one_ends(worl
                 await anext(items)
             with pytest.raises(RemoteError, match="serves 4 streams already"):
                 await take(a.links.fetch(1, b"1 1"))
-        await until(lambda: b.heard.closed == 4)
+        await eventually(lambda: b.heard.closed == 4)
         await asyncio.sleep(0.05)
         assert [item_of(0, 1)] == await take(a.links.fetch(1, b"1 1"))
         await a.links.stop()

@@ -12,7 +12,6 @@ import random
 import shutil
 import signal
 import socket
-import subprocess
 import sys
 import threading
 import time
@@ -30,6 +29,7 @@ from kvorum.observe import admin
 from kvorum.testing import Certificates, LocalCluster, Process
 from kvorum.testing.process import wait_for
 from tests.support.bad_link import Proxy, Relay, Weather
+from tests.support.fork_server import kvorum_with, run
 from tests.support.object_store import BUCKET, MISSING, WEED, Weed
 
 pytestmark = pytest.mark.skipif(WEED is None, reason=MISSING)
@@ -79,12 +79,13 @@ def test_backup_is_saved_and_restored_through_a_bad_link(weed, tmp_path):
     """
     size = int(os.environ.get("KVORUM_TEST_BACKUP_MB", "40"))
     weather, chance, prefix = Weather(40 * MB, 37 * MB), random.Random(1), f"s3://{BUCKET}/weather/"
+    program = kvorum_with("kvorum.backup.buckets", **({} if size >= 1000 else {"PAUSE_S_MAX": 0.2}))
 
     def across(*arguments):
         weather.plan_outage(size * MB // 2, 60 if size >= 1000 else 2)
-        command = [sys.executable, "-m", "kvorum", "snapshot", *map(str, arguments), "-o", "json"]
+        command = [*program, "snapshot", *map(str, arguments), "-o", "json"]
         began = time.monotonic()
-        done = subprocess.run(command, env=os.environ | proxy.variables, capture_output=True, text=True, check=False)
+        done = run(command, env=os.environ | proxy.variables)
         assert done.returncode == 0, done.stderr
         assert (weather.breaks > 1, weather.refusals > 0) == (True, True)
         print(

@@ -9,8 +9,6 @@ import resource
 import select
 import signal
 import socket
-import subprocess
-import sys
 import threading
 import time
 from contextlib import contextmanager, suppress
@@ -23,6 +21,7 @@ import zstandard
 import kvorum as library
 from kvorum.testing import Certificates, LocalCluster, Process
 from kvorum.testing.process import wait_for
+from tests.support.fork_server import KVORUM, kvorum_with, run
 from tests.support.harness import kvorum
 from tests.support.object_store import BUCKET, MISSING, SECRET, WEED, Weed
 from tests.support.tunnel import tunnel
@@ -33,10 +32,7 @@ GAUGE = "kvorum_last_backup_timestamp_seconds"
 VALUES = {f"big/{number}": random.Random(number).randbytes(90_000) for number in range(330)}
 """30 MB that do not compress: two parts of an upload, and more after `HELD_AT` than sockets buffer."""
 HELD_AT = 19_000_000
-IMPATIENT = (
-    "import kvorum.backup.buckets as b; b.PATIENCE_S, b.PAUSE_S_MAX = 1, 0.2; "
-    "import runpy; runpy.run_module('kvorum', run_name='__main__')"
-)
+IMPATIENT = kvorum_with("kvorum.backup.buckets", PATIENCE_S=1, PAUSE_S_MAX=0.2)
 """The command, with little patience for a store that is down."""
 
 
@@ -127,13 +123,15 @@ def test_encrypted_backup_in_a_bucket_is_shown_proven_and_restored(weed, cluster
 
 def test_backup_goes_through_a_pipe(cluster, tmp_path) -> None:
     """Standard output carries nothing but the backup, which plain zstd opens."""
-    command = [sys.executable, "-m", "kvorum", "snapshot"]
-    saved = subprocess.run([*command, "save", "-", "--url", cluster.url, "-o", "json"], capture_output=True, check=True)
+    command = [*KVORUM, "snapshot"]
+    saved = run([*command, "save", "-", "--url", cluster.url, "-o", "json"], text=False)
+    saved.check_returncode()
     restore = [*command, "restore", "-", "-d", str(tmp_path / "data"), "-o", "json"]
 
-    cut = subprocess.run(restore, input=saved.stdout[:3_000_000], capture_output=True, check=False)
+    cut = run(restore, input=saved.stdout[:3_000_000], text=False)
     assert (cut.returncode, cut.stderr.count(b"\n"), b"cut short" in cut.stderr) == (1, 1, True)
-    restored = subprocess.run(restore, input=saved.stdout, capture_output=True, check=True)
+    restored = run(restore, input=saved.stdout, text=False)
+    restored.check_returncode()
 
     assert json.loads(restored.stdout)["rows"] == json.loads(saved.stderr)["rows"]
     (tmp_path / "plain").write_bytes(zstandard.ZstdDecompressor().decompressobj().decompress(saved.stdout))
@@ -188,7 +186,7 @@ def half_way(node, place, folder):
     with socket.create_server(("127.0.0.1", 0)) as listener:
         threading.Thread(target=relay, args=(listener,), daemon=True).start()
         flags = ["--keep", "1", "--http-endpoints", f"127.0.0.1:{listener.getsockname()[1]}"]
-        save = Process([sys.executable, "-c", IMPATIENT, "snapshot", "save", place], flags, folder / "save.out")
+        save = Process([*IMPATIENT, "snapshot", "save", place], flags, folder / "save.out")
         save.start()
         try:
             wait_for(held.is_set, "half of a backup", [save])

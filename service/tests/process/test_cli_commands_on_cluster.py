@@ -8,7 +8,6 @@ import json
 import os
 import signal
 import subprocess
-import sys
 
 import pytest
 from typer.testing import CliRunner, Result
@@ -17,6 +16,7 @@ import kvorum as kvorum_package
 from kvorum.cli.commands import app
 from kvorum.testing import LocalCluster, wait_for
 from kvorum_client import ConflictError, KvorumClient
+from tests.support.fork_server import KVORUM, spawn
 from tests.support.harness import kvorum
 
 pytestmark = pytest.mark.process
@@ -151,10 +151,10 @@ def test_keys_of_programs_are_read_and_written_with_their_url(endpoints):
         assert here("set", "--url", url, "('user', 43)", '["Bo", 7]').exit_code == 0
         assert here("set", "--url", url, "2024", '"5"').exit_code == 0
         assert (db.get(("user", 43)), db.get("2024")) == (["Bo", 7], "5")
-        command = [sys.executable, "-m", "kvorum", "watch", "--url", url, "user", "-o", "json"]
+        command = [*KVORUM, "watch", "--url", url, "user", "-o", "json"]
         with (
             db.watch() as changes,
-            subprocess.Popen([*command, "--from-version", str(changes.version)], stdout=-1) as w,
+            spawn([*command, "--from-version", str(changes.version)], stdout=-1) as w,
         ):
             db.set(("user", 44), "Cy")
             seen = json.loads(w.stdout.readline())
@@ -172,10 +172,10 @@ def test_watch_prints_changes_as_they_come_until_interrupted(endpoints):
     """Byte for byte to a pipe, or one JSON object a line; it ends without a word."""
     begin = json.loads(here("status", "-e", endpoints, "-o", "json").stdout)["nodes"][0]["applied_index"]
     options = ["-e", endpoints, "--from-version", str(begin)]
-    command = [sys.executable, "-m", "kvorum", "watch", "seen/", *options]
+    command = [*KVORUM, "watch", "seen/", *options]
     every = bytes(range(256))
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
-    with subprocess.Popen(command, **pipes) as plain, subprocess.Popen([*command, "-o", "json"], **pipes) as objects:
+    with spawn(command, **pipes) as plain, spawn([*command, "-o", "json"], **pipes) as objects:
         assert CliRunner().invoke(app, ["set", "seen/a", "-", "-e", endpoints], input=every).exit_code == 0
         assert here("set", "unseen", "x", "-e", endpoints).exit_code == 0
         assert here("delete", "seen/a", "-e", endpoints).exit_code == 0

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import subprocess
 import sys
 import threading
 import time
@@ -14,6 +13,9 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 import kvorum
+from kvorum_client.attempts import Attempts
+from tests.support.fork_server import run
+from tests.support.programs import PYTHON
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -117,8 +119,10 @@ def test_reads_with_an_age_are_never_older_and_never_go_back(url: str) -> None:
         assert [db.get("n", max_age=60) for _ in range(6)] == ["mine"] * 6
 
 
-def test_conflict_names_the_key_that_lost(url: str) -> None:
-    """As the program writes it, on both faces."""
+def test_conflict_names_the_key_that_lost(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """As the program writes it, on both faces. Two attempts end it: a short timeout would also cut single calls."""
+    begin = Attempts.__init__
+    monkeypatch.setattr(Attempts, "__init__", lambda *given, **limits: begin(*given, **limits | {"attempts": 2}))
     with kvorum.connect(url) as db:
         part = db / "stock"
         part.set(("tea", 1), 3)
@@ -130,7 +134,7 @@ def test_conflict_names_the_key_that_lost(url: str) -> None:
             tr.set("sold", 1)
 
         with pytest.raises(kvorum.ConflictError, match=r"Others wrote the key \('tea', 1\)") as caught:
-            part.run(disturbed, timeout=0.2)
+            part.run(disturbed)
         assert caught.value.key == ("tea", 1)
 
     async def asynchronously() -> None:
@@ -142,7 +146,7 @@ def test_conflict_names_the_key_that_lost(url: str) -> None:
                 tr.set("m", 1)
 
             with pytest.raises(kvorum.ConflictError) as caught:
-                await db.run(disturbed, timeout=0.2)
+                await db.run(disturbed)
             assert caught.value.key == "n"
 
     asyncio.run(asynchronously())
@@ -479,18 +483,12 @@ async def test_block_that_outlived_its_lease_unnoticed_says_so_at_its_end(tmp_pa
             await work()
 
 
-MAY_FORK = "-Wignore:This process:DeprecationWarning"
-"""From 3.12 on, Python warns if a process with threads forks."""
-
-
 def test_exclusive_directory_belongs_to_one_process(tmp_path: Path) -> None:
     """A second one is told who has it and what to do; a forked child touches nothing, and ends as it wants to."""
     with kvorum.connect(f"file:{tmp_path}/data?exclusive=true") as db:
         db.set("x", 1)
         again = f"import kvorum; kvorum.connect('file:{tmp_path}/data')"
-        refused = subprocess.run(
-            [sys.executable, "-c", again], capture_output=True, text=True, timeout=120, check=False
-        )
+        refused = run([sys.executable, "-c", again])
         assert f"DatabaseInUseError: process {os.getpid()} has opened" in refused.stderr
         assert "kvorum serve" in refused.stderr
     program = f"""
@@ -505,9 +503,7 @@ if not os.fork():
     sys.exit(7)
 print(os.waitstatus_to_exitcode(os.wait()[1]), db.get("x"))
 """
-    ended = subprocess.run(
-        [sys.executable, MAY_FORK, "-c", program], capture_output=True, text=True, timeout=120, check=False
-    )
+    ended = run([*PYTHON, program])
     assert ended.stdout.splitlines()[-1] == "7 1", ended.stderr
     assert "connect again after the fork" in ended.stdout
     assert "RocksDB does not survive that" in ended.stdout
@@ -528,10 +524,7 @@ db.add("pushed")
 if child:
     print(os.waitstatus_to_exitcode(os.wait()[1]), db.get("pushed"))
 """
-    ended = subprocess.run(
-        [sys.executable, MAY_FORK, "-c", program, f"kvorum://{cluster.nodes[0].endpoint}/app?timeout=60"],
-        capture_output=True, text=True, timeout=120, check=False,
-    )  # fmt: skip
+    ended = run([*PYTHON, program, f"kvorum://{cluster.nodes[0].endpoint}/app?timeout=60"])
     assert (ended.returncode, ended.stdout, ended.stderr) == (0, "0 2\n", "")
 
 
@@ -544,7 +537,7 @@ db.set("x", 1)
 rows, changes = db.items(), db.watch()
 print(next(rows))
 """
-    ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=120, check=False)
+    ended = run([sys.executable, "-c", program])
 
     assert (ended.returncode, ended.stdout, ended.stderr) == (0, "('x', 1)\n", "")
 
@@ -552,7 +545,7 @@ print(next(rows))
 def test_memory_is_gone_with_its_process() -> None:
     """No file stays, also if nobody closes it."""
     program = "import kvorum; db = kvorum.connect('memory:'); db.set('x', 1); print(db.db.client._node.directory)"
-    ended = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=120, check=False)
+    ended = run([sys.executable, "-c", program])
 
     assert (ended.returncode, ended.stderr) == (0, "")
     assert not os.path.exists(ended.stdout.strip())  # noqa: PTH110

@@ -7,7 +7,6 @@ import gc
 import os
 import shutil
 import subprocess
-import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -19,6 +18,8 @@ import kvorum
 from kvorum.app import embedded
 from kvorum.app.embedded import _from_environment
 from kvorum.testing import LocalCluster
+from tests.support.programs import PYTHON
+from tests.support.waiting import until
 
 
 @pytest.fixture(scope="module")
@@ -32,19 +33,15 @@ def server(tmp_path_factory):
 
 
 def run(program, *arguments):
-    """The lines on standard output of a program that ends well, and its standard error."""
-    command = [sys.executable, "-Wignore:This process:DeprecationWarning", "-c", program, *map(str, arguments)]
+    """The lines on standard output of a program that ends well in a fresh interpreter, and its standard error."""
+    command = [*PYTHON, program, *map(str, arguments)]
     ended = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
     assert ended.returncode == 0, ended.stderr
     return ended.stdout.splitlines(), ended.stderr
 
 
-def until(condition):
-    end = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < end
-        gc.collect()
-        time.sleep(0.05)
+def collected(condition):
+    until(lambda: (gc.collect(), condition())[1], "what was dropped is freed")
 
 
 def sockets():
@@ -58,7 +55,7 @@ def test_dropped_databases_free_their_sockets(server):
     async def dropped_in_a_loop():
         before = sockets()
         await kvorum.connect_async(server).get("k")
-        await asyncio.to_thread(until, lambda: sockets() <= before)
+        await asyncio.to_thread(collected, lambda: sockets() <= before)
 
     before = sockets()
     for _ in range(5):
@@ -68,7 +65,7 @@ def test_dropped_databases_free_their_sockets(server):
         assert next(changes).value == 1
     assert not sockets() <= before
     del db, changes
-    until(lambda: sockets() <= before)
+    collected(lambda: sockets() <= before)
     asyncio.run(dropped_in_a_loop())
 
 
@@ -97,7 +94,7 @@ def test_dropped_database_lives_as_long_as_anything_of_it(keep, use, tmp_path):
     assert use(kept)
     assert tmp_path in embedded._nodes
     del kept
-    until(lambda: tmp_path not in embedded._nodes)
+    collected(lambda: tmp_path not in embedded._nodes)
 
 
 def test_program_ends_quietly_while_its_dropped_databases_close(tmp_path):

@@ -107,8 +107,7 @@ async def test_two_nodes_down_refuse_writes_and_serve_local_reads(
     calls = [set_key(b"down%d" % i, b"x") for i in range(10)] + [delete_key(b"k-never")]
     first = asyncio.gather(*(last.call(call) for call in calls))
     local = await last.call(get(b"k", "local"))
-    await asyncio.sleep(3)
-    await eventually(lambda: _does_not_lead(last), "it has noticed that it does not lead")
+    await eventually(lambda: _knows_no_leader(last), "it has noticed that nobody leads")
     # kvorum_client says what is wrong, early and at the end, while another write waits.
     told: list[str] = []
     everybody = [node.endpoint for node in cluster.nodes]
@@ -186,8 +185,9 @@ async def test_short_deadline_is_kept_without_a_quorum(make_cluster: Callable[..
     await eventually(lambda: _has_quorum(cluster), "a leader again")
 
 
-async def _does_not_lead(node: Node) -> bool:
-    return (await node.call(get_status())).text(5) != "leader"
+async def _knows_no_leader(node: Node) -> bool:
+    status = await node.call(get_status())
+    return status.text(5) != "leader" and 7 not in status.fields
 
 
 async def _has_quorum(cluster: Cluster) -> bool:

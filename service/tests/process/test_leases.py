@@ -170,13 +170,13 @@ async def test_keys_with_a_time_of_their_own_survive_a_dead_leader_and_then_end(
     await cluster.serve()
     async with client_of(cluster) as client:
         for number in range(200):
-            await client.set(b"session/%d" % number, b"v", ttl_s=6)
+            await client.set(b"session/%d" % number, b"v", ttl_s=3)
         sent = time.monotonic()
-        await client.set(b"session/0", b"again", ttl_s=12)
+        await client.set(b"session/0", b"again", ttl_s=6)
         (await cluster.leader()).kill()
         await cluster.ready()
-        while time.monotonic() < sent + 12:
-            assert await client.get(b"session/0") == b"again" or time.monotonic() >= sent + 12
+        while time.monotonic() < sent + 6:
+            assert await client.get(b"session/0") == b"again" or time.monotonic() >= sent + 6
             await asyncio.sleep(0.1)
 
         async def gone() -> bool:

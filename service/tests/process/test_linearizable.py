@@ -26,7 +26,6 @@ CLIENTS = 12
 KEYS = 60
 OPERATIONS = 20_000
 LEADER_KILLS = 6
-PAUSE_BETWEEN_KILLS_S = 1.0
 
 
 class Recorder:
@@ -84,10 +83,11 @@ class Recorder:
         return Outcome.OK
 
 
-async def kill_leaders(cluster: Cluster) -> None:
+async def kill_leaders(cluster: Cluster, history: list[Operation]) -> None:
     """Kill whoever leads, let the others elect, start it again, several times."""
     for _ in range(LEADER_KILLS):
-        await asyncio.sleep(PAUSE_BETWEEN_KILLS_S)
+        wanted = len(history) + OPERATIONS // (2 * LEADER_KILLS)
+        await eventually(lambda wanted=wanted: len(history) >= wanted, "more operations", pause=0.01)
         leader = await cluster.leader()
         leader.kill()
         await cluster.leader()
@@ -110,7 +110,7 @@ async def test_history_through_all_nodes_across_leader_kills_is_linearizable(
     async with asyncio.TaskGroup() as group:
         for client in range(CLIENTS):
             group.create_task(recorder.run(client))
-        await kill_leaders(cluster)
+        await kill_leaders(cluster, recorder.history)
         await eventually(enough, f"{OPERATIONS} operations")
         recorder.stop.set()
     verdict = await asyncio.to_thread(check, recorder.history)

@@ -13,6 +13,7 @@ from contextlib import ExitStack
 import pytest
 
 import kvorum
+from tests.support.fork_server import KVORUM, spawn
 
 STUBBORN = "trap '' TERM; sleep 600 & echo running; wait"
 """A command with a child; both ignore SIGTERM, and keep their output open while they live."""
@@ -32,10 +33,10 @@ def db(url):
 @pytest.fixture
 def start(url, db, request):
     def start(*options, script=None):
-        command = [sys.executable, "-m", "kvorum", "lock", request.node.name, "--url", url, *options]
+        command = [*KVORUM, "lock", request.node.name, "--url", url, *options]
         command += ["--", "sh", "-c", script] if script else []
         pipe = subprocess.PIPE
-        process = ends.enter_context(subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, text=True))
+        process = ends.enter_context(spawn(command, stdin=pipe, stdout=pipe, stderr=pipe, text=True))
         ends.callback(process.kill)
         return process
 
@@ -136,9 +137,9 @@ def test_a_line_for_a_shell_is_told_to_take_one(start):
 def test_a_wait_at_a_terminal_names_the_holder(url, lock, request):
     """Else the command seems to hang."""
     screen, terminal = os.openpty()
-    command = [sys.executable, "-m", "kvorum", "lock", request.node.name, "--url", url, "--", "true"]
+    command = [*KVORUM, "lock", request.node.name, "--url", url, "--", "true"]
     with os.fdopen(screen) as shown, ExitStack() as ends, lock:
-        process = ends.enter_context(subprocess.Popen(command, stderr=terminal))
+        process = ends.enter_context(spawn(command, stderr=terminal))
         os.close(terminal)
         assert shown.readline() == f"kvorum: waiting: the lock is held by {lock.holder().name}\n"
     assert process.returncode == 0

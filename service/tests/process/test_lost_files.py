@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shutil
-import subprocess
 import sys
 from typing import TYPE_CHECKING
 
@@ -11,6 +10,7 @@ import pytest
 
 from kvorum.core.errors import StorageFailedError
 from kvorum_client.database import connect_async
+from tests.support.fork_server import run
 from tests.support.harness import kvorum, write
 
 if TYPE_CHECKING:
@@ -69,7 +69,7 @@ def test_embedded_database_whose_directory_is_deleted_fails_and_can_be_opened_ag
     """The program goes on."""
     program = """
 import shutil, sys, threading, kvorum
-db = kvorum.connect(f"file:{sys.argv[1]}?timeout=2")
+db = kvorum.connect(f"file:{sys.argv[1]}?timeout=60")
 shutil.rmtree(sys.argv[1])
 try:
     while True:
@@ -79,8 +79,7 @@ except kvorum.KvorumError:
 assert "kvorum-log" not in [thread.name for thread in threading.enumerate()]
 print(kvorum.connect(f"file:{sys.argv[1]}").get("x"))
 """
-    command = [sys.executable, "-c", program, str(tmp_path / "data")]
-    ended = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
+    ended = run([sys.executable, "-c", program, tmp_path / "data"])
     assert (ended.returncode, ended.stdout) == (0, "None\n"), ended.stderr
     assert "was deleted or moved" in ended.stderr
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import os
+import random
 from typing import TYPE_CHECKING
 
 from tests.support.waiting import eventually
@@ -33,7 +33,7 @@ async def test_full_quota_lets_deletes_pass_and_ends_by_itself(make_cluster: Cal
 
     async def refused() -> bool:
         key = b"key%d" % len(keys)
-        reply = await follower.call(set_key(key, os.urandom(VALUE_BYTES)))
+        reply = await follower.call(set_key(key, random.Random(key).randbytes(VALUE_BYTES)))
         if reply.ok:
             keys.append(key)
         else:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-import os
+import random
 from typing import TYPE_CHECKING
 
 from tests.support.harness import kvorum
@@ -18,6 +18,7 @@ if TYPE_CHECKING:
     from tests.support.harness import Cluster, Node
 
 RETENTION_S = 2
+RANDOM = random.Random(1)
 KEYS = 500
 VALUE_BYTES = 800
 WRITES = 30_000
@@ -28,7 +29,7 @@ SETTINGS = f"[mvcc]\nretention_seconds = {RETENTION_S}\n\n[rocksdb]\nwrite_buffe
 async def _overwrite(node: Node, writes: int) -> None:
     async with await node.connect() as connection:
         for first in range(0, writes, 500):
-            values = [os.urandom(VALUE_BYTES) for _ in range(500)]
+            values = [RANDOM.randbytes(VALUE_BYTES) for _ in range(500)]
             calls = [set_key(b"key-%d" % ((first + n) % KEYS), value) for n, value in enumerate(values)]
             replies = await asyncio.gather(*(connection.submit(call) for call in calls))
             assert all(reply.ok for reply in replies)
@@ -68,7 +69,7 @@ async def test_reclaim_removes_a_deleted_value_from_the_files_of_every_node(make
     """Store and log; the command ends when the stores are done."""
     cluster = make_cluster(settings="[mvcc]\nretention_seconds = 1\n")
     leader = await cluster.serve()
-    secret = os.urandom(64)
+    secret = random.Random(2).randbytes(64)
     for value in (secret, b"other"):
         assert (await leader.call(set_key(b"key", value))).ok
 

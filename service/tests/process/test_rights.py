@@ -20,6 +20,7 @@ from kvorum_client.subspace import Subspace
 from kvorum_idl import ConflictRange, Operation, WatchRange
 from tests.support.harness import Cluster
 from tests.support.harness import kvorum as command
+from tests.support.waiting import until
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -236,7 +237,7 @@ def test_a_right_ends_on_every_node(closed: Closed) -> None:
 
     with ThreadPoolExecutor(len(nodes)) as pool:
         waiting = [pool.submit(wait, node) for node in nodes]
-        time.sleep(1.5)
+        until(lambda: all(node.metrics()["kvorum_watches"] for node in nodes), "every watch waits")
         assert not any(each.done() for each in waiting)
         before = time.monotonic()
         closed.run("revoke", "ana", "read", "app")
@@ -249,8 +250,7 @@ def test_a_right_ends_on_every_node(closed: Closed) -> None:
     with closed.client(nodes[0]) as client:
         closed.authenticate(client, "ana")
         closed.run("user", "remove", "ana")
-        time.sleep(0.5)
-        assert call(client, "get", {"key": KEY}).error_code == "UNAUTHENTICATED"
+        until(lambda: call(client, "get", {"key": KEY}).error_code == "UNAUTHENTICATED", "the token is refused")
 
 
 def test_node_that_hears_no_leader_trusts_no_right(closed: Closed) -> None:
@@ -264,15 +264,11 @@ def test_node_that_hears_no_leader_trusts_no_right(closed: Closed) -> None:
         for node in others:
             node.pause()
         try:
-            time.sleep(2.5)
-            assert call(client, "snapshotGet", past).error_code == "UNAVAILABLE"
+            assert until(lambda: call(client, "snapshotGet", past).error_code, "a refusal") == "UNAVAILABLE"
         finally:
             for node in others:
                 node.resume()
-        end = time.monotonic() + 20
-        while call(client, "snapshotGet", past).error_code is not None:
-            assert time.monotonic() < end, "its rights do not come back"
-            time.sleep(0.1)
+        until(lambda: call(client, "snapshotGet", past).error_code is None, "its rights come back")
 
 
 def test_node_that_starts_allows_nothing_before_it_knows(closed: Closed) -> None:

@@ -11,9 +11,9 @@ import signal
 import socket
 import stat
 import subprocess
-import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
@@ -21,17 +21,21 @@ import kvorum
 from kvorum.app import embedded, owner_socket
 from kvorum.consensus.standing import Silence
 from kvorum.testing import NodeProcess, find_free_ports
+from tests.support import fork_server
+from tests.support.fork_server import KVORUM, spawn
 from tests.support.programs import PYTHON, owner_of
 from tests.support.waiting import until
 
 
 def run(program, *arguments):
     """The lines on standard output of a program that ends well, and quietly."""
-    ended = subprocess.run(
-        [*PYTHON, program, *map(str, arguments)], capture_output=True, text=True, timeout=180, check=False
-    )
+    ended = fork_server.run([*PYTHON, program, *map(str, arguments)])
     assert (ended.returncode, ended.stderr) == (0, "")
     return ended.stdout.splitlines()
+
+
+def is_stopped(process):
+    return all(") T " in each.read_text() for each in Path(f"/proc/{process.pid}/task").glob("*/stat"))
 
 
 def tell(process, statement):
@@ -42,7 +46,6 @@ def test_four_workers_count_exactly_while_the_owner_is_killed_twenty_times(tmp_p
     """The owner is a worker, killed between two of its own calls and during those of the others; a new one follows."""
     program = """
 import multiprocessing, os, signal, sys, time, kvorum
-import kvorum.app.shared, kvorum.raft.machine, kvorum.storage.rocksdict_engine, kvorum_client.database  # once for all
 fork, url = multiprocessing.get_context("fork"), f"file:{sys.argv[1]}?timeout=120"
 counts, victim, done = fork.RawArray("q", 4), fork.RawValue("q"), fork.RawValue("b")
 def work(number):
@@ -112,7 +115,7 @@ def test_locks_leases_and_watches_outlast_the_owner(end, tmp_path):
 def test_processes_that_start_at_once_and_leave_one_by_one_lose_no_write(tmp_path):
     """They race for a directory that is not there yet, and each hands it on to whoever is still busy."""
     program = """
-import multiprocessing, sys, kvorum, kvorum.app.shared
+import multiprocessing, sys, kvorum
 fork, url = multiprocessing.get_context("fork"), f"file:{sys.argv[1]}/new/data?timeout=120"
 start = fork.Barrier(8)
 def work(number):
@@ -152,7 +155,11 @@ print(kvorum.connect(url).get("n"))
     assert run(program, tmp_path, closed) == ["130"]
 
 
-@pytest.mark.parametrize("hooks", ["", "os.register_at_fork = lambda **hooks: None"], ids=["by Python", "by C"])
+@pytest.mark.parametrize(
+    "hooks",
+    ["", pytest.param("os.register_at_fork = lambda **hooks: None", marks=pytest.mark.fresh_interpreter)],
+    ids=["by Python", "by C"],
+)
 def test_forked_child_outlives_the_owner(hooks, tmp_path):
     """It goes on with the inherited database, and leaves the directory free when it has closed that."""
     program = f"""
@@ -193,7 +200,7 @@ def test_stopped_owner_is_named_and_holds_up_neither_close_nor_later_calls(tmp_p
     url = f"file:{tmp_path}"
     with owner_of(url) as owner, kvorum.connect(f"{url}?timeout=60") as patient:
         owner.send_signal(signal.SIGSTOP)
-        os.waitpid(owner.pid, os.WUNTRACED)
+        until(lambda: is_stopped(owner))
         with kvorum.connect(f"{url}?timeout=0.3") as db, pytest.raises(kvorum.UnavailableError) as raised:
             db.get("k")
         assert f"process {owner.pid} owns {tmp_path} and does not answer" in str(raised.value)
@@ -227,9 +234,9 @@ asyncio.run(main())
 """
     url = f"file:{tmp_path}?timeout=120"
     db = kvorum.connect(url)
-    with subprocess.Popen([*PYTHON, program, url], stdout=subprocess.PIPE, text=True) as reader:
+    with spawn([*PYTHON, program, url], stdout=subprocess.PIPE, text=True) as reader:
         try:
-            os.waitpid(reader.pid, os.WUNTRACED)
+            until(lambda: is_stopped(reader))
             db.get("large")
             db.close()
         finally:
@@ -435,7 +442,7 @@ def test_command_that_lasts_is_not_the_owner(words, tmp_path):
         with db.watch() as changes:
             words = [str(changes.version) if "--from-version" in words and word == "0" else word for word in words]
         db.set("k", 1)
-    with subprocess.Popen([sys.executable, "-m", "kvorum", *words, url], stdout=subprocess.PIPE) as command:
+    with spawn([*KVORUM, *words, url], stdout=subprocess.PIPE) as command:
         try:
             assert command.stdout.readline()
             assert holder(tmp_path) not in (command.pid, os.getpid())
@@ -456,8 +463,7 @@ def test_lock_on_a_directory_is_revoked_by_command(tmp_path):
     """The commands make no database where there is none."""
 
     def lease(*words):
-        command = [sys.executable, "-m", "kvorum", "lease", *words, "--url", f"file:{tmp_path}"]
-        ended = subprocess.run(command, capture_output=True, text=True, timeout=180, check=False)
+        ended = fork_server.run([*KVORUM, "lease", *words, "--url", f"file:{tmp_path}"])
         return ended.returncode, ended.stdout
 
     assert lease("list") == (1, "")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import time
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -114,15 +113,15 @@ async def test_connect_and_close_probes_during_start_do_no_harm(make_cluster: Ca
     """Whoever knocks and leaves, at any moment, on any port, causes no warning and no delay."""
     cluster = make_cluster()
     cluster.start()
-    until = time.monotonic() + 2
-    while time.monotonic() < until:
+    ready = asyncio.create_task(cluster.ready())
+    while not ready.done():
         for node in cluster.nodes:
             for port in (node.port, node.port - 1000, node.port - 2000):
                 with contextlib.suppress(OSError):
                     async with raw_connection(port):
                         pass
 
-    await cluster.ready()
+    await ready
     assert all('"level": "error"' not in node.text for node in cluster.nodes)
 
 

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import subprocess
 import sys
 import time
 
 import pytest
 
 import kvorum
+from tests.support.fork_server import run
 
 DIES_WITH_LOCK = """
 import kvorum, os, sys
@@ -23,7 +23,7 @@ with kvorum.connect(sys.argv[1]) as db, db.lock("job", ttl=1), db.lease(ttl=3600
 def test_file_has_lost_what_ran_out_while_it_was_closed(tmp_path):
     """The lock of a program that was killed is free for the first who asks."""
     url = f"file:{tmp_path}/db"
-    assert subprocess.run([sys.executable, "-c", DIES_WITH_LOCK, url], check=False).returncode == -9
+    assert run([sys.executable, "-c", DIES_WITH_LOCK, url]).returncode == -9
     time.sleep(1.05)
     with kvorum.connect(url) as db:
         assert [key for key, _ in db.items()] == ["leased", "long"]

@@ -18,6 +18,7 @@ from kvorum.peers.frames import HandshakeKind, encode_greeting, encode_handshake
 from kvorum_client import PermissionDeniedError
 from tests.process.metrics_page import PAGE, documented, exported
 from tests.support.certificates import Authority
+from tests.support.fork_server import kvorum_with
 from tests.support.harness import kvorum as kvorum_command
 from tests.support.harness import says
 from tests.support.waiting import eventually
@@ -44,6 +45,8 @@ async def test_certificates_change_under_open_connections(make_cluster: Callable
     """New connections see the new certificate, open ones go on; a file that is no certificate changes nothing."""
     authority = Authority(tmp_path / "tls")
     cluster = make_cluster(settings=authority.settings("localhost"))
+    for node in cluster.nodes:
+        node.program = kvorum_with("kvorum.app.encryption", LOOK_S=0.1)
     leader = await cluster.serve()
     async with await Connection.open(leader.endpoint, authority.trusted()) as secure:
         assert (await secure.call(set_key(b"k", b"v"))).ok
@@ -55,10 +58,14 @@ async def test_certificates_change_under_open_connections(make_cluster: Callable
 
         await eventually(changed, "the new certificate is in use")
         second = serial_of(leader, authority)
-        (authority.folder / "tls.crt").write_text("nothing\n")
+        failures = leader.metrics()[
+            "kvorum_tls_reload_failures_total"
+        ]  # it may have met a new key without its certificate
+        (authority.folder / "nothing").write_text("nothing\n")
+        (authority.folder / "nothing").replace(authority.folder / "tls.crt")
 
         async def refused() -> bool:
-            return (await asyncio.to_thread(leader.metrics))["kvorum_tls_reload_failures_total"] == 1
+            return (await asyncio.to_thread(leader.metrics))["kvorum_tls_reload_failures_total"] == failures + 1
 
         await eventually(refused, "the damaged file is noticed")
         assert serial_of(leader, authority) == second
@@ -164,6 +171,7 @@ async def test_nodes_take_up_encryption_one_after_the_other(
             while not stop.is_set():
                 await db.set(("n", written), written)
                 written += 1
+                await asyncio.sleep(0.005)
 
     writer = asyncio.create_task(write())
     for step in ("accept", "use", "require"):

@@ -9,6 +9,7 @@ import pytest
 
 from kvorum_client import HistoryGoneError, KvorumClient
 from tests.support.harness import kvorum, restore, save
+from tests.support.waiting import eventually
 from tests.support.wire import get_read_version, watch
 
 if TYPE_CHECKING:
@@ -36,13 +37,17 @@ async def test_watch_ends_where_no_leader_is_heard_and_where_the_node_was_remove
         assert (reply.code, "removed" in (reply.error or "")) == ("UNAVAILABLE", True), reply
 
     other, last = (node for node in cluster.nodes if node is not follower)
+
+    def arrived() -> bool:
+        return waiting.done() or last.metrics()["kvorum_watches"] > 0
+
     async with await last.connect() as connection:
         waiting = connection.submit(watch(version + 1000, timeout_ms=60_000))
-        await asyncio.sleep(0.2)
+        await eventually(arrived, "the watch has reached the node")
         other.kill()
         assert "STALE" == (await asyncio.wait_for(waiting, 30)).code
         waiting = connection.submit(watch(version + 1000, timeout_ms=60_000))
-        await asyncio.sleep(0.2)
+        await eventually(arrived, "the watch has reached the node")
         assert await asyncio.to_thread(last.stop) == 0
         assert (await waiting).code in {"UNAVAILABLE", "STALE"}, "a watch that runs out has no error code"
 

@@ -29,7 +29,7 @@ if TYPE_CHECKING:
 
 WATCHERS = 100
 LEADER_KILLS = 4
-PAUSE_BETWEEN_KILLS_S = 3.0
+
 
 Event = tuple[str, bytes, bytes | None]
 
@@ -82,13 +82,16 @@ async def collect(watch: Watch, seen: list[Event]) -> None:
 
 
 @pytest.mark.parametrize(
-    ("watched", "writer_count", "pause_s"),
-    [pytest.param(WATCHERS, 10, 1 / 30, id="300 writes a second"), pytest.param(0, 100, 0.0, id="at full speed")],
+    ("watched", "writer_count", "pause_s", "step"),
+    [
+        pytest.param(WATCHERS, 10, 1 / 30, 300, id="300 writes a second"),
+        pytest.param(0, 100, 0.0, 1500, id="at full speed"),
+    ],
 )
 async def test_every_watcher_has_the_exact_history_of_its_ranges(
-    make_cluster: Callable[..., Cluster], watched: int, writer_count: int, pause_s: float
+    make_cluster: Callable[..., Cluster], watched: int, writer_count: int, pause_s: float, step: int
 ) -> None:
-    """One for each watched prefix, and one that sees everything; they go on at other nodes by themselves."""
+    """One for each watched prefix, and one that sees everything. Each kill and each start follows ``step`` changes."""
     cluster = make_cluster()
     await cluster.serve()
     prefixes = [b"%02d/" % number for number in range(WATCHERS)]
@@ -101,11 +104,20 @@ async def test_every_watcher_has_the_exact_history_of_its_ranges(
         watchers = [asyncio.create_task(collect(watch, seen[prefix])) for prefix, watch in watches.items()]
         writers = [Writer(client, prefixes[number::writer_count]) for number in range(writer_count)]
         writing = [asyncio.create_task(writer.run(pause_s)) for writer in writers]
+
+        def changes() -> int:
+            assert not any(each.done() for each in writing), writing
+            return sum(len(events) for writer in writers for events in writer.history.values())
+
+        async def progress() -> None:
+            wanted = changes() + step
+            await eventually(lambda: changes() >= wanted, "more changes", pause=0.01)
+
         for _ in range(LEADER_KILLS):
-            await asyncio.sleep(PAUSE_BETWEEN_KILLS_S)
+            await progress()
             leader = await cluster.leader()
             leader.kill()
-            await asyncio.sleep(PAUSE_BETWEEN_KILLS_S)
+            await progress()
             leader.start()
         for writer in writers:
             writer.stop()

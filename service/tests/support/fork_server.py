@@ -1,8 +1,9 @@
 """
-Starts `python -m kvorum` in milliseconds: a server has imported everything, and forks a process for each command.
+Starts `python -m kvorum` and `python -c PROGRAM` in milliseconds: a server has imported everything, and forks.
 
-Imports are most of what a node or a command costs a test. The process is a real one, with its own id, directory,
-environment and output, and it ends as an interpreter does. Only its parent differs, so the exit code comes by a socket.
+Imports are most of what a node, a command or a program costs a test. The process is a real one, with its own id,
+directory, environment and streams. Only its parent differs, so the exit code comes by a socket. Each way of calling
+Python, such as that of an earlier release, has a server of its own.
 """
 
 from __future__ import annotations
@@ -23,60 +24,85 @@ import sys
 import threading
 from functools import cache
 from pathlib import Path
+from types import ModuleType
 
 KVORUM = [sys.executable, "-m", "kvorum"]
+PACKAGES = ("kvorum.cli", "kvorum.app", "kvorum.backup", "kvorum.console", "kvorum.security", "kvorum_client")
 IMPORTED = (
     "aiohttp.web",
+    "encodings.idna",
+    "importlib.resources.readers",
     "kvorum.observe.http",
+    "kvorum.observe.metering",
     "kvorum.storage.rocksdict_engine",
     "kvorum.raft.machine",
     "rich.console",
     "rich.table",
 )
-"""Beside the packages `kvorum.cli` and `kvorum.app`: what they import late."""
+"""Beside the modules of `PACKAGES`: what they import late."""
 MESSAGE_BYTES = 1 << 18
-_READ_LATER = ("KVORUM_", "THRIFT_PORT", "PYTEST_", "AWS_")
-
-
-def _read_at_import(environment):
-    """The variables by which Python or a library may have set itself up."""
-    return {name: v for name, v in environment.items() if not name.startswith(_READ_LATER)}
-
-
-ENVIRONMENT = _read_at_import(os.environ)
+READ_AT_START = ("PATH", "PYTHON", "LANG", "LC_", "TZ", "LD_", "SSL_", "TMPDIR", "TERM", "NO_COLOR", "FORCE_COLOR")
+"""How the variables begin by which Python or a library sets itself up. Each set of their values has its own server."""
 enabled = True
 """False during a test with the marker `fresh_interpreter`."""
 _starting = threading.Lock()
 
 
-def spawn(command, environment, stdout, stderr, cwd=None):
-    """A process without input: forked if the server can stand in for the command, else executed."""
-    if enabled and command[: len(KVORUM)] == KVORUM and _read_at_import(environment) == ENVIRONMENT:
-        return Forked(command, environment, stdout, stderr, cwd)
-    return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=stdout, stderr=stderr, env=environment, cwd=cwd)
+def spawn(command, *, env=None, stdin=subprocess.DEVNULL, **options):
+    """As `subprocess.Popen`: forked if a server can stand in for the command, else executed."""
+    command, env = [*map(os.fspath, command)], dict(os.environ if env is None else env)
+    return (Forked if enabled and _interpreter(command) else subprocess.Popen)(command, env=env, stdin=stdin, **options)
+
+
+def run(command, *, input=None, text=True, **options):  # noqa: A002 - as in subprocess
+    """As `subprocess.run`, with the output captured."""
+    pipe = subprocess.PIPE
+    with spawn(command, stdin=pipe, stdout=pipe, stderr=pipe, text=text, **options) as process:
+        try:
+            stdout, stderr = process.communicate(input)
+        finally:
+            process.kill()
+    return subprocess.CompletedProcess(command, process.returncode, stdout, stderr)
+
+
+def kvorum_with(module, **constants):
+    """The command, with other values for constants of one of its modules."""
+    change = f"import {module} as module; vars(module).update({constants!r})"
+    return [sys.executable, "-c", f"{change}; import runpy; runpy.run_module('kvorum', run_name='__main__')"]
+
+
+def _interpreter(command):
+    """The words that call Python, if `-m kvorum` or `-c` follows them."""
+    if command[0] in {sys.executable, "env"}:
+        for at, word in enumerate(command):
+            if word == "-c" or command[at : at + 2] == KVORUM[1:]:
+                return tuple(command[:at])
+    return ()
 
 
 @cache
-def _server():
+def _server(interpreter, variables):
     ours, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
     with theirs:
-        command = [sys.executable, "-P", __file__]
-        process = subprocess.Popen(command, stdin=theirs, stdout=subprocess.DEVNULL, env=ENVIRONMENT)
+        command = [*interpreter, "-P", __file__]
+        process = subprocess.Popen(command, stdin=theirs, stdout=theirs, env=dict(variables))  # unseekable, as pipes
     atexit.register(lambda: (ours.close(), process.kill(), process.wait()))
     return ours
 
 
-class Forked:
-    """As much of `subprocess.Popen` as the tests need."""
+class Forked(subprocess.Popen):
+    """A child of a server. Of the options only the streams, `env` and `cwd` count."""
 
-    def __init__(self, command, environment, stdout, stderr, cwd):
-        self.args = command
-        self.returncode = None
+    def _execute_child(self, command, _executable, _preexec, _close, _pass, cwd, env, _info, _flags, _shell, *more):
+        pipes, interpreter = more[:6], _interpreter(command)
+        streams = [own if given == -1 else given for own, given in enumerate((pipes[0], pipes[3], pipes[5]))]
+        early = frozenset(item for item in env.items() if item[0].startswith(READ_AT_START))
+        late = dict(env.items() - early)
+        request = json.dumps([command[len(interpreter) :], late, str(Path(cwd or ".").absolute())]).encode()
         self._line, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
-        self._reading = threading.Lock()
-        request = [command[len(KVORUM) :], environment, str(Path(cwd or ".").absolute())]
         with theirs, _starting:
-            socket.send_fds(_server(), [json.dumps(request).encode()], [f.fileno() for f in (theirs, stdout, stderr)])
+            socket.send_fds(_server(interpreter, early), [request], [theirs.fileno(), *streams])
+        self._close_pipe_fds(*pipes)
         self.pid = int(self._line.recv(32))
 
     def __del__(self):
@@ -85,10 +111,8 @@ class Forked:
     def _look(self, seconds):
         readable = select.poll()
         readable.register(self._line, select.POLLIN)
-        if self.returncode is None and readable.poll(None if seconds is None else seconds * 1000):
-            with self._reading:
-                if self.returncode is None:
-                    self.returncode = int(self._line.recv(32))
+        if self.returncode is None and readable.poll(None if seconds is None else max(0, seconds) * 1000):
+            self.returncode = int(self._line.recv(32, socket.MSG_PEEK))  # another thread may be waiting too
         return self.returncode
 
     def poll(self):
@@ -99,62 +123,83 @@ class Forked:
             raise subprocess.TimeoutExpired(self.args, timeout)
         return self.returncode
 
-    def send_signal(self, number):
-        if self.poll() is None:
-            with contextlib.suppress(ProcessLookupError):  # its exit code is on the way
-                os.kill(self.pid, number)
 
-    def terminate(self):
-        self.send_signal(signal.SIGTERM)
-
-    def kill(self):
-        self.send_signal(signal.SIGKILL)
-
-
-def _serve():
-    """Fork for each request until the tests end; returns only in a new process, which is set up to run its command."""
-    requests = socket.socket(fileno=os.dup(0))
-    os.dup2(nothing := os.open(os.devnull, os.O_RDONLY), 0)
-    os.close(nothing)
-    signal.signal(signal.SIGCHLD, signal.SIG_IGN)
-    while True:
-        request, files, _, _ = socket.recv_fds(requests, MESSAGE_BYTES, 3)
-        if not request:
-            os._exit(0)
-        if not os.fork():
-            break
-        for file in files:
-            os.close(file)
-    requests.close()
-    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
-    line, stdout, stderr = files
-    if pid := os.fork():  # this process stays behind to report the end
-        try:
-            os.write(line, b"%d" % pid)
-            os.write(line, b"%d" % os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
-        finally:
-            os._exit(0)
-    os.dup2(stdout, 1)
-    os.dup2(stderr, 2)
-    for file in files:
-        os.close(file)
-    sys.argv[1:], environment, directory = json.loads(request)
-    os.environ.update(environment)
-    os.chdir(directory)
-    signal.signal(signal.SIGINT, signal.default_int_handler)
-
-
-if __name__ == "__main__":
-    for package in map(importlib.import_module, ("kvorum.cli", "kvorum.app")):
-        for module in pkgutil.iter_modules(package.__path__):
-            if module.name != "pytest_plugin":
-                importlib.import_module(f"{package.__name__}.{module.name}")
-    for name in IMPORTED:
-        importlib.import_module(name)
+def _import_everything():
+    own = [f"kvorum.{each.name}" for each in pkgutil.iter_modules(importlib.import_module("kvorum").__path__)]
+    for name in (*PACKAGES, *IMPORTED):
+        if name.startswith("kvorum.") and not name.startswith(tuple(own)):
+            continue  # an editable install would give an earlier release today's package
+        with contextlib.suppress(ModuleNotFoundError):  # an earlier release lacks some modules
+            package = importlib.import_module(name)
+            for module in pkgutil.iter_modules(package.__path__) if name in PACKAGES else ():
+                if module.name not in {"pytest_plugin", "backends", "telemetry"}:
+                    importlib.import_module(f"{name}.{module.name}")
     assert len([*Path("/proc/self/task").iterdir()]) == 1, "a fork would lose threads"
     typer, commands = sys.modules["typer.main"], sys.modules["kvorum.cli.commands"]
     typer.get_command = cache(typer.get_command)  # builds the parser of all commands
     typer.get_command(commands.app)
+
+
+def _serve():
+    """Fork for each request until the tests end. Returns only in a new process: what follows `python` in its call."""
+    requests, lines, (woken, wake) = socket.socket(fileno=os.dup(0)), {}, socket.socketpair()
+    wake.setblocking(False)
+    signal.set_wakeup_fd(wake.fileno())
+    signal.signal(signal.SIGCHLD, lambda *_: None)
+    while True:
+        if woken in select.select([requests, woken], [], [])[0]:
+            woken.recv(4096)
+            while lines and (ended := os.waitpid(-1, os.WNOHANG))[0]:
+                with lines.pop(ended[0]) as line, contextlib.suppress(OSError):
+                    line.send(b"%d" % os.waitstatus_to_exitcode(ended[1]))
+            continue
+        request, files, _, _ = socket.recv_fds(requests, MESSAGE_BYTES, 4)
+        if not request:
+            os._exit(0)
+        line, streams = socket.socket(fileno=files[0]), files[1:]
+        if not (pid := os.fork()):
+            break
+        lines[pid] = line
+        line.send(b"%d" % pid)
+        for stream in streams:
+            os.close(stream)
+    signal.set_wakeup_fd(-1)
+    for each in (requests, woken, wake, line, *lines.values()):
+        each.close()
+    for number, stream in enumerate(streams):
+        os.dup2(stream, number)
+        os.close(stream)
+    signal.signal(signal.SIGCHLD, signal.SIG_DFL)
+    signal.signal(signal.SIGINT, signal.default_int_handler)
+    words, environment, directory = json.loads(request)
+    os.environ.update(environment)
+    os.chdir(directory)
+    return words
+
+
+def _main():
+    """
+    Serve; in each new process, run its command or program.
+
+    A command ends after its threads and exit handlers, without freeing its modules: that would copy all of the server's
+    memory. A program ends as in any interpreter.
+    """
+    codes = []
+    atexit.register(lambda: codes and (sys.stdout.flush(), sys.stderr.flush(), os._exit(codes[0])))
+    _import_everything()
     gc.freeze()
-    _serve()
-    runpy.run_module("kvorum", run_name="__main__")
+    option, source, *arguments = _serve()
+    sys.argv = [option, *arguments]
+    if option == "-c":
+        program = sys.modules["__main__"] = ModuleType("__main__")
+        exec(source, vars(program))
+        return
+    try:
+        runpy.run_module(source, run_name="__main__")
+    except SystemExit as end:
+        codes += [end.code] if isinstance(end.code, int) else []
+        raise
+
+
+if __name__ == "__main__":
+    _main()

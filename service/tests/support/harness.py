@@ -4,20 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import signal
-import subprocess
-import tempfile
 import urllib.request
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Self
 
 from kvorum.testing import LocalCluster, NodeProcess, find_free_ports
-from tests.support.fork_server import KVORUM, spawn
+from tests.support.fork_server import KVORUM, run
 from tests.support.waiting import PATIENCE_S, eventually
 from tests.support.wire import Connection, ConnectionLost, get, get_status, set_key
 
 if TYPE_CHECKING:
+    import subprocess
     from collections.abc import Sequence
     from pathlib import Path
 
@@ -26,15 +24,7 @@ if TYPE_CHECKING:
 
 def kvorum(*arguments: str) -> subprocess.CompletedProcess[str]:
     """Run one command to its end."""
-    with tempfile.TemporaryFile("w+") as stdout, tempfile.TemporaryFile("w+") as stderr:
-        process = spawn([*KVORUM, *arguments], dict(os.environ), stdout, stderr)
-        try:
-            code = process.wait(240)
-        finally:
-            process.kill()
-        stdout.seek(0)
-        stderr.seek(0)
-        return subprocess.CompletedProcess(process.args, code, stdout.read(), stderr.read())
+    return run([*KVORUM, *arguments])
 
 
 async def save(file: Path, *flags: str) -> int:
@@ -302,6 +292,9 @@ class Outcomes:
 
 
 CERTAINLY_NOT_APPLIED = {"UNAVAILABLE", "OVERLOADED", "NOT_LEADER"}
+AHEAD = 10
+"""Writes of each client at full speed after a wait, so that what the test does next meets some under way."""
+WRITER_PAUSE_S = 0.02
 
 
 async def write(node: Node, count: int, prefix: bytes = b"w") -> dict[bytes, bytes]:
@@ -312,13 +305,18 @@ async def write(node: Node, count: int, prefix: bytes = b"w") -> dict[bytes, byt
 
 
 class Writers:
-    """Clients that write one key after the other through given nodes until told to stop; each key once."""
+    """
+    Clients that write one key after the other through given nodes until told to stop; each key once.
+
+    They write at full speed while `acknowledged` waits, and with pauses while the test waits for something else.
+    """
 
     def __init__(self, nodes: Sequence[Node], clients: int = 6, prefix: bytes = b"w") -> None:
         self._nodes = nodes
         self._clients = clients
         self._prefix = prefix
         self._stop = asyncio.Event()
+        self._wanted = 0
         self._tasks: list[asyncio.Task[None]] = []
         self.outcomes = Outcomes({}, set(), set())
 
@@ -340,8 +338,8 @@ class Writers:
 
     async def acknowledged(self, more: int) -> None:
         """Wait for so many further acknowledgements."""
-        wanted = len(self) + more
-        await eventually(lambda: len(self) >= wanted, f"{more} more acknowledged writes", pause=0.005)
+        self._wanted = wanted = len(self) + more
+        await eventually(lambda: len(self) >= wanted, f"{more} more acknowledged writes", pause=0.002)
 
     async def _write(self, client: int) -> None:
         connection: Connection | None = None
@@ -362,6 +360,8 @@ class Writers:
                 if not await self._one(connection, key, b"value of " + key):
                     await connection.close()
                     connection = None
+                if len(self) >= self._wanted + self._clients * AHEAD:
+                    await asyncio.sleep(WRITER_PAUSE_S)
         finally:
             if connection is not None:
                 await connection.close()

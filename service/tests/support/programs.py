@@ -6,8 +6,10 @@ import contextlib
 import subprocess
 import sys
 
-PYTHON = [sys.executable, "-Wignore:This process:DeprecationWarning", "-c"]
+from tests.support.fork_server import spawn
 
+PYTHON = [sys.executable, "-Wignore:This process:DeprecationWarning", "-c"]
+"""From 3.12 on, Python warns if a process with threads forks."""
 
 OWNER = """
 import os, sys, kvorum
@@ -20,8 +22,8 @@ exec(sys.stdin.readline())
 
 @contextlib.contextmanager
 def owner_of(url):
-    """A process that has opened the directory, and does what `tell` says."""
-    with subprocess.Popen([*PYTHON, OWNER, url], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+    """A process that has opened the directory with k = 1, and carries out one line of its input."""
+    with spawn([*PYTHON, OWNER, url], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         try:
             assert process.stdout.readline() == "open\n"
             yield process

@@ -18,18 +18,18 @@ NO_ANSWER = (OSError, HTTPException)
 """What a condition may raise while the process that it asks is not there."""
 
 
-def _pauses(what, seconds, longest):
+def _pauses(what, seconds, longest, clock):
     """Pauses that grow with the wait: a short wait ends soon, and a long one costs little. Fails when time is up."""
-    began = time.monotonic()
+    began = clock()
     while True:
-        waited = time.monotonic() - began
+        waited = clock() - began
         assert waited < seconds, f"not within {seconds} s: {what}"
         yield min(longest, 0.005 + waited / 3)
 
 
 def until(condition, what="the condition holds", seconds=PATIENCE_S, pause=0.1):
     """Block until a function returns something true, and return that."""
-    pauses = _pauses(what, seconds, pause)
+    pauses = _pauses(what, seconds, pause, time.monotonic)
     while True:
         with contextlib.suppress(*NO_ANSWER):
             if found := condition():
@@ -39,7 +39,7 @@ def until(condition, what="the condition holds", seconds=PATIENCE_S, pause=0.1):
 
 async def eventually(condition, what="the condition holds", seconds=PATIENCE_S, pause=0.1):
     """Wait until a function, plain or async, returns something true, and return that."""
-    pauses = _pauses(what, seconds, pause)
+    pauses = _pauses(what, seconds, pause, asyncio.get_running_loop().time)
     while True:
         with contextlib.suppress(*NO_ANSWER):
             found = condition()

@@ -4,9 +4,7 @@ Chromium, axe-core, and a closed cluster of three nodes.
 Playwright occupies the event loop of the main thread, so it ends with each file, before a test of asyncio can run.
 """
 
-import fcntl
 import shutil
-import subprocess
 from pathlib import Path
 from urllib.parse import urljoin
 
@@ -15,7 +13,8 @@ from playwright.sync_api import sync_playwright
 
 import kvorum
 from kvorum.testing import LocalCluster, wait_for
-from tests.process.browser.tab import TOKENS, Tab
+from tests.process.browser.tab import TOKENS, WIDE, Tab
+from tests.support.npm import installed
 
 AXE_VERSION = "4.14.1"
 ACCESS = """
@@ -32,20 +31,21 @@ def browser():
     if not (shutil.which("chromium") and shutil.which("npm")):
         pytest.skip("this needs Chromium and npm (Debian: apt install chromium npm)")
     with sync_playwright() as playwright:
-        yield playwright.chromium.launch(executable_path=shutil.which("chromium"))
+        yield playwright.chromium.launch(executable_path=shutil.which("chromium"), args=["--disable-gpu"])
 
 
 @pytest.fixture(scope="module")
-def axe(browser, pytestconfig):
-    """The source of axe-core, which is installed into build/ once."""
-    folder = pytestconfig.rootpath / "build" / f"axe-core-{AXE_VERSION}"
-    folder.mkdir(parents=True, exist_ok=True)
-    with (folder / "lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
-        if not (folder / "package-lock.json").exists():
-            options = ["--no-audit", "--no-fund", "--ignore-scripts", "--prefix", folder]
-            subprocess.run(["npm", "install", *options, f"axe-core@{AXE_VERSION}"], check=True)
-    return (folder / "node_modules/axe-core/axe.min.js").read_text() + ";null"
+def window(browser):
+    """It stays open for all tabs of a file: a new one costs Chromium a second."""
+    context = browser.new_context(viewport=WIDE)
+    context.new_page()
+    return context
+
+
+@pytest.fixture(scope="module")
+def axe(browser):
+    """The source of axe-core."""
+    return (installed("axe-core", AXE_VERSION) / "axe-core/axe.min.js").read_text() + ";null"
 
 
 @pytest.fixture(scope="module")
@@ -75,11 +75,13 @@ def root(nodes):
 
 
 @pytest.fixture
-def open_tab(browser, axe):
+def open_tab(window, axe):
     """After the test, no tab has had an error, or has asked another origin, or has put a token into a URL."""
     tabs = []
-    yield lambda address: tabs.append(Tab(browser, axe, address)) or tabs[-1]
+    yield lambda address: tabs.append(Tab(window, axe, address)) or tabs[-1]
     for tab in tabs:
+        if not tab.page.is_closed() and tab.page.url.startswith("http"):
+            tab.page.evaluate("localStorage.clear()")
         tab.page.close()
     for tab in tabs:
         assert tab.errors == []

@@ -25,10 +25,10 @@ expect.set_options(timeout=PATIENCE_MS)
 
 
 class Tab:
-    def __init__(self, browser, axe, address):
+    def __init__(self, window, axe, address):
         self.address, self._axe = address, axe
         self.errors, self.requests = [], []
-        self.page = browser.new_page(viewport=WIDE)
+        self.page = window.new_page()
         self.page.set_default_timeout(PATIENCE_MS)
         self.page.on("console", lambda line: line.type in {"error", "warning"} and self.errors.append(line.text))
         self.page.on("pageerror", lambda error: self.errors.append(error.stack))

@@ -116,6 +116,13 @@ def _functions(path: str) -> list[ast.FunctionDef | ast.AsyncFunctionDef]:
     return [node for node in nodes if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)]
 
 
+def test_house_no_file_imports_from_a_test_file() -> None:
+    """What tests share is in service/tests/support, or in a module beside them."""
+    imports = re.compile(r"^\s*(from|import) (\.*|tests\b.*)\btest_\w+", re.MULTILINE)
+
+    assert [path for path in _files(".py") if imports.search(_text(path))] == []
+
+
 def test_house_functions_are_short() -> None:
     """No function of the product has more than 60 lines, decorators not counted."""
     too_long = {
