@@ -55,10 +55,16 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None]:
     items.sort(key=lambda item: [not item.get_closest_marker(name) for name in ("process", "slow")])
 
 
-def pytest_collection_finish() -> None:
-    """Spare every later garbage collection the million objects of modules and tests."""
-    gc.collect()
-    gc.freeze()
+@pytest.hookimpl(wrapper=True)
+def pytest_collection() -> Generator[None, object, object]:
+    """Let one garbage collection walk the million objects of modules and tests, and spare all others."""
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.collect()
+        gc.freeze()
+        gc.enable()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import os
 from typing import TYPE_CHECKING
 
@@ -54,10 +53,7 @@ def _nodes_are_forked() -> Iterator[None]:
 
 @pytest.hookimpl(wrapper=True)
 def pytest_runtestloop() -> Iterator[object]:
-    """Modules and collected tests stay to the end: no garbage collection needs to walk them again."""
-    gc.collect()
-    gc.freeze()
-    # Hypothesis also draws the literals of imported modules. What earlier tests import must not change its examples.
+    """Hypothesis also draws the literals of imported modules: what tests import must not change its examples."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(providers, "_get_local_constants", lambda: providers._local_constants)
         return (yield)

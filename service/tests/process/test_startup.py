@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from kvorum.testing import find_free_ports
+from tests.support import fork_server
 from tests.support.harness import Cluster, Node
 from tests.support.waiting import eventually
 from tests.support.wire import ConnectionLost, get, get_cluster_health, get_read_version, ping, raw_connection, set_key
@@ -148,6 +149,7 @@ async def test_standalone_node_needs_nothing_but_a_port(tmp_path: Path, alone: C
         assert (facts[2], facts[3], facts[5]) == (1, 1, b"healthy")
         assert {entry.name for entry in node.folder.iterdir()} >= {"data"}
         assert listening(node) == {node.port}
+    fork_server.enabled = True  # a restart shows nothing more of an interpreter
     for node in nodes:
         node.kill()
         node.start()
@@ -180,6 +182,7 @@ async def test_sigterm_ends_every_node_cleanly(make_cluster: Callable[..., Clust
     for node in cluster.nodes:
         assert node.stop(GRACE_S) == 0, node.last_words
 
+    fork_server.enabled = True
     await cluster.serve()
     await cluster.holds({b"k": b"v"})
 
