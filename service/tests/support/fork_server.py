@@ -136,8 +136,8 @@ def _import_everything():
                     importlib.import_module(f"{name}.{module.name}")
     assert len([*Path("/proc/self/task").iterdir()]) == 1, "a fork would lose threads"
     typer, commands = sys.modules["typer.main"], sys.modules["kvorum.cli.commands"]
-    typer.get_command = cache(typer.get_command)  # builds the parser of all commands
-    typer.get_command(commands.app)
+    typer.get_command = cache(typer.get_command)
+    dict(typer.get_command(commands.app).commands)  # builds the parser of each command
 
 
 def _serve():

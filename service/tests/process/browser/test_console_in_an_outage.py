@@ -44,12 +44,12 @@ def test_console_tells_of_a_lost_leader_and_a_lost_quorum(open_tab, nodes, root,
     keys.inspect("stale")
 
     nodes.start()
+    expect(search.cell("price", "Value")).to_have_text("6")  # a search is loaded once, and does not follow changes
     db.set("price", 7)
     expect(keys.cell("price", "Value")).to_have_text("7")
     expect(keys.main).not_to_contain_text("stale")
     expect(cluster.value).to_have_text("7")
     expect(cluster.rows.locator(".preview")).to_have_text(["7", "6", "5"])
-    expect(search.cell("price", "Value")).to_have_text("7")
     cluster.follow("Cluster")
     expect(cluster.main.locator(".chart")).to_have_count(3)
     expect(cluster.row("healthy")).to_have_count(3)
