@@ -85,8 +85,8 @@ class Watch:
         self._position = from_version
         """The same for what has arrived."""
         self._events: deque[Any] = deque()
+        self._connection: Connection | None = None  # `__del__` reads it, also if the next line raises
         self._loop = asyncio.get_running_loop()
-        self._connection: Connection | None = None
         self.endpoint = ""
         """The node that was asked last."""
         self._reply: asyncio.Future[Any] | None = None

@@ -262,3 +262,14 @@ async def test_watch_takes_a_prefix_or_ranges(everybody) -> None:
         everybody.watch(5)
     with pytest.raises(TypeError):
         everybody.watch(ranges=[WatchRange(5)])
+
+
+def test_watch_made_without_a_loop_raises_only_once(monkeypatch) -> None:
+    """Its finalizer adds no error to the one that a recipe gets when it forgets `on_loop`."""
+    unraisable = []
+    monkeypatch.setattr("sys.unraisablehook", unraisable.append)
+    with pytest.raises(RuntimeError, match="no running event loop"):
+        watch.Watch(None, [], None)
+    gc.collect()
+
+    assert not [each for each in unraisable if each.object is watch.Watch.__del__]
