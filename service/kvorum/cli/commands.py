@@ -40,10 +40,10 @@ PAGE: Final = {
         "check-config": ("serve", "Check whether a node could start."),
         "check": ("check", "Write and read through every voter."),
         "member": ("members relocate", "Members of the cluster: list, add, promote, remove, replace, relocate."),
-        "leader": ("members", "The leader: show or move it."),
+        "leader": ("members", "The leader: show, move."),
     },
     "Backups": {
-        "snapshot": ("snapshot_save snapshots", "Backups of a cluster: save, list, check, prove, restore."),
+        "snapshot": ("snapshot_save snapshots", "Backups of a cluster: save, list, status, prove, restore."),
         "export": ("exports", "Write the keys of a subspace as JSON Lines."),
         "import": ("imports", "Write the keys of an export into a subspace."),
     },
@@ -58,7 +58,7 @@ PAGE: Final = {
     "Maintenance": {
         "verify": ("verify", "Compare the data of all members."),
         "reclaim": ("wal", "Free the disk space of what is past retention."),
-        "wal": ("wal", "A node's consensus log: inspect, cut or repair it."),
+        "wal": ("wal", "A node's consensus log: inspect, repair, compact."),
         "version": ("commands", "Print kvorum's version."),
     },
 }

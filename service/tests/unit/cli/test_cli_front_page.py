@@ -26,6 +26,13 @@ def test_help_has_groups_and_begins_with_the_everyday_commands():
     assert listed[0][1][:2] == ["get", "set"]
 
 
+def test_summary_of_a_group_ends_with_its_sub_commands():
+    """A reader types these words."""
+    for found in get_command(app).commands.values():
+        if hasattr(found, "commands"):
+            assert found.help.rpartition(": ")[2] == ", ".join(found.commands) + "."
+
+
 def test_every_declared_command_can_be_called():
     """One whose module the front page does not name would be missing without a sound."""
     modules = [import_module(each.name) for each in iter_modules(kvorum.cli.__path__, "kvorum.cli.")]
