@@ -96,7 +96,7 @@ def _open(directory: str | None, opener: Callable[[ModuleType], object]) -> Embe
         # By name: the client can be installed without the service.
         module = import_module("kvorum.app.shared")
     except ModuleNotFoundError as error:
-        msg = f"a database in this process needs the whole of kvorum ({error}): pip install '.[server]' in the clone"
+        msg = f"a database in this process needs the whole of kvorum ({error}): pip install 'kvorum[server]'"
         raise ImportError(msg) from error
     try:
         return cast("EmbeddedNode", opener(module))

@@ -43,7 +43,7 @@ class CronLine:
         try:
             from cronsim import CronSim, CronSimError  # noqa: PLC0415 - an extra
         except ImportError as error:
-            msg = f"a schedule needs the library cronsim ({error}): pip install '.[cron]' in the clone"
+            msg = f"a schedule needs the library cronsim ({error}): pip install 'kvorum[cron]'"
             raise ImportError(msg) from error
         try:
             readings = CronSim(self._line, start, reverse=reverse)

@@ -27,7 +27,7 @@ def main() -> None:
     except ModuleNotFoundError as problem:
         if problem.name is None or problem.name.partition(".")[0].startswith("kvorum"):
             raise
-        _end(f"{problem.name} is not installed; the command needs it. In the clone: pip install '.[server]'")
+        _end(f"{problem.name} is not installed; the command needs it: pip install 'kvorum[server]'")
     except KeyboardInterrupt:
         raise SystemExit(ExitCode.INTERRUPTED) from None
     except BrokenPipeError:

@@ -98,6 +98,4 @@ def test_installed_without_the_server_extra_names_it():
     found = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
 
     assert found.returncode == 1
-    assert (
-        found.stderr == "kvorum: typer is not installed; the command needs it. In the clone: pip install '.[server]'\n"
-    )
+    assert found.stderr == "kvorum: typer is not installed; the command needs it: pip install 'kvorum[server]'\n"

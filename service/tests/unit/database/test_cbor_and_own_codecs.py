@@ -127,7 +127,7 @@ def test_cbor_without_its_library_says_what_to_install(monkeypatch):
     """At `connect`."""
     monkeypatch.setitem(sys.modules, "cbor2", None)
     monkeypatch.delitem(sys.modules, "kvorum_client.database.cbor")
-    with pytest.raises(ImportError, match=r"pip install '\.\[cbor\]'"):
+    with pytest.raises(ImportError, match=r"pip install 'kvorum\[cbor\]'"):
         kvorum.connect("memory:", codec="cbor")
 
 
