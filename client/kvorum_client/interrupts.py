@@ -8,32 +8,17 @@ anything, so an ``except`` in a caller's thread that does not raise the same err
 from __future__ import annotations
 
 import _thread
-import inspect
 import sys
 from typing import TYPE_CHECKING, Generic, TypeVar
+
+from kvorum_idl.interrupts import is_interrupt, pass_on
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+__all__ = ["Outcome", "is_interrupt", "pass_on", "sheltered"]
+
 T = TypeVar("T")
-
-
-def is_interrupt(error: BaseException) -> bool:
-    """Whether a signal handler has raised it: only such a function is given the frame below its own."""
-    step = error.__traceback__
-    while step is not None and (above := step.tb_next) is not None:
-        names, rest, _, values = inspect.getargvalues(above.tb_frame)
-        more = values.get(rest or "")
-        if any(given is step.tb_frame for given in (*map(values.get, names), *(more if type(more) is tuple else ()))):
-            return True
-        step = above
-    return False
-
-
-def pass_on(error: BaseException) -> None:
-    """Raise a caught error again if it is that of a signal handler."""
-    if is_interrupt(error):
-        raise error
 
 
 class Outcome(Generic[T]):

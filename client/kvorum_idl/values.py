@@ -10,6 +10,8 @@ import json
 import operator
 from typing import TYPE_CHECKING, Final
 
+from kvorum_idl.interrupts import pass_on
+
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
 
@@ -58,7 +60,8 @@ def is_counter(value: bytes) -> bool:
         return True  # no text ends like this, and nearly every integer does
     try:
         json.loads(value)
-    except (json.JSONDecodeError, UnicodeDecodeError):  # not ValueError: a client's signal handler may raise that
+    except ValueError as error:
+        pass_on(error)
         return True
     return False
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import gc
+import json
 import subprocess
 import sys
 import threading
@@ -184,6 +185,20 @@ def test_exception_at_any_line_is_raised_and_leaves_the_client_usable(db):
     finally:
         gc.enable()
     assert len(struck) > 100
+
+
+@pytest.mark.parametrize("alarm", [json.JSONDecodeError("bad", "", 0), UnicodeDecodeError("utf-8", b"", 0, 1, "bad")])
+def test_exception_of_a_parser_in_a_handler_does_not_turn_text_into_a_counter(db, alarm):
+    """Eight bytes are a counter if they are no JSON, and a handler that reads a file may fail in the same way."""
+    db.set("eight bytes", "abcdef")
+
+    def handler(frame):
+        if frame.f_code is json.loads.__code__:
+            raise alarm
+
+    with pytest.raises(ValueError, match="bad") as raised:
+        traced(partial(db.get, "eight bytes"), handler)
+    assert raised.value is alarm
 
 
 def test_exception_ends_the_wait_for_a_lock_instead_of_passing_for_its_timeout(db):
