@@ -47,6 +47,9 @@ RATE_KEPT: Final = 0.92
 PAUSE_MIN_S: Final = 0.05
 """Pauses for the store add up to this before one is made: it lasts until a tick, too long for a small write."""
 
+PAUSE_MAX_S: Final = 1.0
+"""The longest one: well below the time for which a write waits for a leader."""
+
 SKIPPED_MAX: Final = 255
 """After a wait in vain, a rule skips one chance; after the next one three, then seven, and so on up to this."""
 
@@ -141,7 +144,7 @@ class Grouping:
 
     def pause_after(self, appended_bytes: int) -> None:
         """Make the next writes wait for the store."""
-        pause_s = appended_bytes * self.pause_s_per_byte
+        pause_s = min(appended_bytes * self.pause_s_per_byte, PAUSE_MAX_S)
         self._paused_until = max(self._clock(), self._paused_until) + pause_s
         self.paced_s_total += pause_s
 

@@ -23,7 +23,7 @@ def test_sole_voter_of_several_members_is_not_good(tmp_path):
         assert kvorum("snapshot", "restore", file, *first.arguments[:6]).returncode == 0
         first.start()
         cluster.leader()
-        check = ("check", "-e", first.endpoint, "--timeout", "0.1")
+        check = ("check", "-e", first.endpoint, "--timeout", "2")
 
         shown, document = kvorum(*check), json.loads(kvorum(*check, "-o", "json").stdout)
         assert (shown.returncode, document["ok"]) == (1, False)

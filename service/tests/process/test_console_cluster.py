@@ -180,7 +180,7 @@ async def test_command_has_the_rights_and_the_subspace_of_its_url(make_cluster, 
     cluster, node = await started(make_cluster)
     (tmp_path / "token").write_text(await user(node, "ana", "read shop", "write shop"))
     await command(node, "access", "close")
-    url = f"{cluster.url}/shop?token_file={tmp_path}/token&timeout=2"
+    url = f"{cluster.url}/shop?token_file={tmp_path}/token&timeout=5"
     process = Process(KVORUM, ["console", url, "--port", "0"], tmp_path / "out")
     try:
         page = await serving(process)

@@ -47,6 +47,8 @@ def test_leader_spreads_a_load_out_while_compactions_are_behind(monkeypatch):
         began = world.now()
         await world.read(leader.node_id, "nothing", lambda _: None, "read_index")
         assert world.now() - began < 0.05
+        await behind_by(100 * 1024 * MEBIBYTE)
+        assert 1.9 < await seconds_for(world, leader, LARGE, 3) < 2.2, "no pause is longer than a second"
         await behind_by(0)
         assert await seconds_for(world, leader, LARGE, 9) < 0.5
 
