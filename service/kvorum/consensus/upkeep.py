@@ -31,8 +31,12 @@ STEP_S: Final = 0.002
 STEPS_MAX: Final = 5
 """A sweep that writes are overtaking gets up to so many times as much."""
 
-GARBAGE_SHARE: Final = 0.25
-"""Of the store. So each byte of garbage costs about three bytes of rewriting."""
+GARBAGE_SHARE: Final = 0.2
+"""Of the store. So each byte of garbage costs about four bytes of rewriting."""
+
+GARBAGE_SHARE_BUSY: Final = 0.25
+BUSY_BYTES_PER_S: Final = 10 * MEBIBYTE
+"""The same where that would mean more rewriting than this on average: the processor is then scarcer than space."""
 
 GARBAGE_SHARE_MIN: Final = 0.02
 """The same when space is short."""
@@ -168,7 +172,8 @@ class Upkeep:
         if sweeper.garbage.bytes < GARBAGE_BYTES_MIN:
             return False
         half_of_room = max(GARBAGE_SHARE_MIN, self.room_bytes / 2 / max(1, files.bytes))
-        return sweeper.garbage_share() >= min(GARBAGE_SHARE * self._early, half_of_room)
+        share = GARBAGE_SHARE if files.rested_s * BUSY_BYTES_PER_S >= files.bytes else GARBAGE_SHARE_BUSY
+        return sweeper.garbage_share() >= min(share * self._early, half_of_room)
 
     def _sweep_for(self, seconds: float) -> bool:
         """Returns whether the sweep goes on."""

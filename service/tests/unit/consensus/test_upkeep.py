@@ -135,6 +135,18 @@ def test_overwrites_keep_the_store_within_its_bound_and_cost_by_what_was_written
     assert 3 <= sweeps <= 6  # one and a half times the store was written
 
 
+def test_store_that_was_just_rewritten_waits_for_more_garbage(node):
+    """Until it has rested by its size."""
+    files = node.upkeep.files
+    node.upkeep.files = lambda: files()._replace(rested_s=1.0)
+    node.overwrite(range(KEYS * 29 // 100))
+    assert node.settle() == 0
+    node.upkeep.files = files
+    node.rest(2)
+
+    assert node.settle() == 1
+
+
 @pytest.mark.parametrize("how", ["deletes", "clear", "a few large values"])
 def test_space_of_what_was_deleted_comes_back_at_once(node, how):
     """If it is a good share of the store, however few changes that were."""
