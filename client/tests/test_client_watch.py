@@ -214,6 +214,7 @@ async def test_watch_finds_the_cluster_after_all_nodes_it_was_given_are_replaced
                 while later.endpoint not in tracker._spares:
                     changes.write(b"before")
                     await anext(events)
+                    await asyncio.sleep(0.1)  # the clock of these tests hardly moves while the loop is busy
             for node in nodes:
                 await node.stop()
             changes.write(b"after")
