@@ -46,8 +46,6 @@ ALSO_S: Final = {"transcripts": 5.0, "cores": 3.0, "stories": 4.0, "tests": 0.0}
 BUG_WALL_S: Final = 600.0
 """A process that takes longer than this is ended. Normally the limits above end it much earlier."""
 
-WANTED: Final = 0.95
-
 
 @dataclass(slots=True)
 class Result:
@@ -227,7 +225,7 @@ def report(results: list[Result], alarms: list[Catch], checked: int, trial: raft
 
 
 def main(arguments: list[str]) -> int:
-    """Run the campaign; returns 0 if enough bugs were caught, without false alarms, and raftos failed as expected."""
+    """Run the campaign; returns 0 if all bugs were caught, without false alarms, and raftos failed as expected."""
     parser = argparse.ArgumentParser(prog="python -m kvorum_sim.seeded_bugs.campaign", description="Hunt seeded bugs.")
     parser.add_argument("--only", action="append", help="try only bugs whose name contains this")
     parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1)
@@ -271,8 +269,7 @@ def main(arguments: list[str]) -> int:
         _say(f"PROBLEM: {problem}")
     _say(f"{found['minutes']:.1f} minutes, {found['processor_minutes']:.1f} of a processor")
     _say(found["summary"])
-    enough = len(results) - sum(result.caught for result in results) <= (1 - WANTED) * len(results)
-    return 0 if enough and not alarms and not (trial and trial.problems) else 1
+    return 0 if all(result.caught for result in results) and not alarms and not (trial and trial.problems) else 1
 
 
 if __name__ == "__main__":
