@@ -56,12 +56,10 @@ REWRITTEN_BYTES_PER_S: Final = 40 * MEBIBYTE
 """The most that the quota, or a short time for erasure, may cause on average."""
 
 UNMERGED_BYTES_FREE: Final = 640 * MEBIBYTE
-PAUSE_S_PER_MIB_AND_GIB: Final = 0.5
-"""
-With more unmerged files than the one, a leader pauses after each MiB of writes by the other for each GiB too many.
+"""Beyond this a leader paces writes, or compactions would grow until RocksDB stops all writes for a minute."""
 
-Else each compaction would take longer than the one before, until RocksDB stops all writes for a minute.
-"""
+PAUSE_S_PER_MIB_AND_GIB: Final = 0.5
+"""The pause after each MiB of writes, for each GiB of unmerged files too many."""
 
 
 class Upkeep:
