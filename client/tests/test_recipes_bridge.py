@@ -1,3 +1,4 @@
+import importlib
 import threading
 
 import pytest
@@ -12,7 +13,7 @@ def test_handlers_run_in_the_thread_of_the_caller(inline, monkeypatch):
     with kvorum.connect("memory:") as db:
         bridge = Bridge(db)
         if not inline:
-            monkeypatch.setattr(bridge._thread, "selector", None)
+            monkeypatch.setattr(bridge.thread, "selector", None)
 
         def count(tr):
             tr.set("n", tr.get("n", 0) + 1)
@@ -36,7 +37,7 @@ def test_an_interrupt_returns_once_the_logic_has_cleaned_up(inline, monkeypatch)
     with kvorum.connect("memory:") as db:
         bridge, cleaned = Bridge(db), []
         if not inline:
-            monkeypatch.setattr(bridge._thread, "selector", None)
+            monkeypatch.setattr(bridge.thread, "selector", None)
 
         def interrupted():
             raise KeyboardInterrupt
@@ -51,3 +52,15 @@ def test_an_interrupt_returns_once_the_logic_has_cleaned_up(inline, monkeypatch)
         with pytest.raises(KeyboardInterrupt):
             bridge.drive(logic())
         assert cleaned
+
+
+def test_recipe_of_an_earlier_release_finds_what_it_imports():
+    """These modules have moved."""
+    bridge = importlib.import_module("kvorum_client.recipes.bridge")
+    counters = importlib.import_module("kvorum_client.database.counters")
+
+    with kvorum.connect("memory:") as db:
+        made = bridge.Bridge(db)
+        made.thread.run(bridge.must_be_async(made.db).set("k", 7))
+        assert db.get("k") == 7
+    assert counters.is_counter(counters.as_counter(7))

@@ -40,25 +40,25 @@ class Bridge:
         """For the logic."""
 
     @property
-    def _thread(self) -> LoopThread:
+    def thread(self) -> LoopThread:
         """The loop of this process."""
         return self._blocking._thread  # noqa: SLF001 - of this package
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
         """Run logic that calls no handler: in this thread, where that is possible."""
-        return self._thread.run(work)
+        return self.thread.run(work)
 
     def call(self, work: Coroutine[Any, Any, T]) -> T:
         """Run all of it on the loop; an interrupt cancels it."""
-        return self._thread.call(work)
+        return self.thread.call(work)
 
     async def arun(self, work: Coroutine[Any, Any, T]) -> T:
         """Like `call`, for a caller on any event loop."""
-        return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, self._thread.loop))
+        return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, self.thread.loop))
 
     def iterate(self, items: AsyncIterator[T]) -> Iterator[T]:
         """Go through an async iterator on the loop; it stays with this process."""
-        thread = self._thread
+        thread = self.thread
 
         async def following() -> list[T]:
             async for item in items:
@@ -70,11 +70,11 @@ class Bridge:
 
     def lock(self, lock: AsyncLock) -> Lock:
         """The same lock for code without asyncio."""
-        return Lock(lock, self._thread)
+        return Lock(lock, self.thread)
 
     def drive(self, work: Coroutine[Any, Any, T]) -> T:
         """Like `run`, for logic that awaits a `handler`; it must not do that inside of `on_loop`."""
-        thread = self._thread
+        thread = self.thread
         if thread.selector is not None:
             return thread.run(work)
         task, errands = thread.call(_begin(work))  # beside gevent, and on Windows
@@ -99,7 +99,7 @@ class Bridge:
 
         def blocking(*arguments: Any) -> T:
             result = function(
-                *(Transaction(a, OneAtATime(self._thread)) if isinstance(a, AsyncTransaction) else a for a in arguments)
+                *(Transaction(a, OneAtATime(self.thread)) if isinstance(a, AsyncTransaction) else a for a in arguments)
             )
             if inspect.iscoroutine(result) or inspect.isgenerator(result):
                 result.close()
