@@ -1220,6 +1220,7 @@ int main(int count, char **arguments) {
     uint64_t end = options.preload ? UINT64_MAX : begin + (uint64_t)(options.seconds * 1e9);
     measured_from = begin, measured_until = end;
     uint64_t finished = drive(connections, poller, begin, end);
+    close(pace.timer);              /* its last tick may be unread, and would count as news for ever */
     hear_all(poller, answered);
     double seconds = (double)(finished - begin) / 1e9;
     print_figures(&whole, seconds);

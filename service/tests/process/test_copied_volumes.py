@@ -27,6 +27,7 @@ async def test_copies_refuse_to_start_beside_the_originals_and_become_a_cluster_
     """Each says how; the originals hear nothing of it."""
     originals, copies = make_cluster(), make_cluster()
     written = await write(await originals.serve(), 20)
+    await originals.holds(written)  # a majority acknowledges, and any one copy is to make a cluster
     originals.kill()
     shutil.copytree(originals.folder / "data", copies.folder / "data")
     originals.start()
