@@ -44,12 +44,12 @@ def test_import_alone_brings_no_client():
 
 def nodes_of(*, users):
     """The syntax of the recipes and back ends, or of the rest of the client."""
-    paths = [path for path in PACKAGE.rglob("*.py") if (path.parent.name in {"recipes", "backends"}) == users]
+    paths = [path for path in PACKAGE.rglob("*.py") if (path.parent.name in {"recipes", "backends", "tasks"}) == users]
     return [(path, node) for path in paths for node in ast.walk(ast.parse(path.read_text(encoding="utf-8")))]
 
 
 def test_recipes_and_back_ends_import_only_public_names():
-    """Beside those of their own package. So a program can do whatever they do."""
+    """Beside those of their own package; tasks build on both. So a program can do whatever they do."""
     public = {module.__name__: module.__all__ for module in (kvorum_client, database, recipes, toolkit)}
     public["kvorum_client.tuples"] = ["pack", "unpack"]
     imported = set()
@@ -57,7 +57,8 @@ def test_recipes_and_back_ends_import_only_public_names():
         if isinstance(node, ast.Import | ast.ImportFrom):
             source = f"{node.module}." if isinstance(node, ast.ImportFrom) else ""
             names = {source + each.name for each in node.names}
-            imported |= {name for name in names if not name.startswith(f"kvorum_client.{path.parent.name}.")}
+            own = ("recipes", "backends", "tasks") if path.parent.name == "tasks" else (path.parent.name,)
+            imported |= {name for name in names if not name.startswith(tuple(f"kvorum_client.{o}." for o in own))}
     ours = {name for name in imported if name.startswith("kvorum")}
     assert "kvorum_client.toolkit.Bridge" in ours
     assert not ours - {f"{module}.{name}" for module, names in public.items() for name in names}
@@ -78,4 +79,4 @@ def test_recipes_and_back_ends_use_no_private_attribute_of_the_client():
         or (isinstance(node, ast.Constant) and node.value in private)
     }
     assert {"_caller", "_writes", "_lease"} <= private
-    assert {each for each in used if not each.endswith("._replace")} == of_recipes  # that of any named tuple
+    assert {each for each in used if not each.endswith(("._replace", "._fields"))} == of_recipes  # of named tuples

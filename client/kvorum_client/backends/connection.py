@@ -83,6 +83,14 @@ class Connection:
         bridge = self._bridge
         return cast("AsyncDatabase", self.source) if bridge is None else bridge.db
 
+    @property
+    def blocking(self) -> Database:
+        """The same for code without asyncio."""
+        if self._bridge is None or self._bridged is None:
+            msg = "this needs a URL, or what connect gives; not what connect_async gives"
+            raise TypeError(msg)
+        return self._bridged[0]
+
     def open(self) -> None:
         """Open the database now, so that a wrong source is refused where it is given."""
         _ = self.db

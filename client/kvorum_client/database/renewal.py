@@ -76,6 +76,11 @@ class KeptLease:
     def _end(self) -> float:
         return self._sent + self._ttl * (1 - DRIFT)
 
+    @property
+    def certain_until(self) -> float:
+        """The time of the event loop before which the cluster does not let it run out."""
+        return self._end
+
     def _plan_renewal(self) -> float:
         self._due = max(self._loop.time() + PAUSE_S, self._sent + self._ttl / RENEWALS)
         return self._due

@@ -1,0 +1,26 @@
+"""
+Functions that workers run later; docs/tasks.md is the manual.
+
+`app` and `handles` are what programs use. `store` has the stored format and each step of a job. A worker is an `engine`
+that claims jobs from the `line`, and an executor that hands each to `running`. `eager` runs them in a test.
+"""
+
+from __future__ import annotations
+
+from kvorum_client.tasks.app import Task, Tasks
+from kvorum_client.tasks.handles import JobFailedError, JobHandle, JobNotFoundError, TaskQueue
+from kvorum_client.tasks.records import JobInfo, TaskQueueStats
+from kvorum_client.tasks.running import RetryTask, current_job
+
+__all__ = [
+    "JobFailedError",
+    "JobHandle",
+    "JobInfo",
+    "JobNotFoundError",
+    "RetryTask",
+    "Task",
+    "TaskQueue",
+    "TaskQueueStats",
+    "Tasks",
+    "current_job",
+]

@@ -1,0 +1,339 @@
+"""`Tasks` and `Task`: a program's functions as tasks, and how their jobs are enqueued."""
+
+from __future__ import annotations
+
+import copy
+import functools
+import inspect
+import json
+import sys
+from datetime import datetime
+from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Protocol, Self, TypeVar, overload
+
+from kvorum_client.backends.connection import Connection, Source
+from kvorum_client.database import AsyncDatabase, AsyncTransaction, Database, Subspace, Transaction
+from kvorum_client.recipes import jobs
+from kvorum_client.recipes.checks import must_be
+from kvorum_client.recipes.queue import KEY_BYTES_MAX, must_be_name
+from kvorum_client.tasks.handles import JobHandle, TaskQueue
+from kvorum_client.tasks.records import KEEP_S, Options
+from kvorum_client.tasks.schedules import Schedule
+from kvorum_client.tasks.store import COMMON, Store
+from kvorum_client.toolkit import KEY_TTL, check_url, current_task, encode_value, must_be_awaited, seconds_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine, Mapping, Sequence
+    from contextlib import AbstractContextManager
+    from datetime import tzinfo
+
+    from kvorum_client.tasks.records import JobInfo, Record
+    from kvorum_client.toolkit import Key, Seconds
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+PRIORITY_MAX: Final = 100
+LIMIT_MAX: Final = 1000
+
+
+class Task(Generic[P, R]):
+    """A function that workers run. `Tasks.task` makes it."""
+
+    def __init__(self, app: Tasks, function: Callable[..., Any], name: str, options: Options) -> None:
+        if not callable(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            msg = f"a task is a function that returns, not {function!r}; give options by name, as in task(name=...)"
+            raise TypeError(msg)
+        functools.update_wrapper(self, function, updated=())
+        self.app, self.function, self.name, self.options = app, function, must_be_name(name), options
+        self.is_async = inspect.iscoroutinefunction(function)
+        parameters = [*inspect.signature(function).parameters.values()]
+        self.takes_tr = bool(parameters) and parameters[0].name == "tr"
+        self.signature = inspect.Signature(parameters[self.takes_tr :])
+        """Of the arguments that a job has."""
+        self._using: dict[str, Any] = {"queue": options.queue, "priority": options.priority}
+
+    def __repr__(self) -> str:
+        return f"Task({self.name!r})"
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        """Call the plain function, here and now."""
+        return self.function(*args, **kwargs)
+
+    def using(
+        self,
+        *,
+        tr: Transaction | AsyncTransaction | None = None,
+        delay: Seconds | None = None,
+        at: datetime | float | None = None,
+        key: Key = None,
+        priority: int | None = None,
+        queue: str | None = None,
+        meta: Mapping[str, Any] | None = None,
+    ) -> Self:
+        """
+        The same task, with options for the jobs that are enqueued through it.
+
+        Args:
+            tr: Enqueue if and when this transaction commits.
+            delay: Seconds before the job may run.
+            at: When it may run: a datetime with a time zone, or as `time.time` counts.
+            key: While a job of this task with this key is unfinished, enqueue nothing and give that one.
+            priority: Instead of the task's.
+            queue: Instead of the task's.
+            meta: A little JSON for `JobInfo.meta`.
+        """
+        if isinstance(at, datetime) and at.utcoffset() is None:
+            msg = f"at needs a time zone, as in datetime.now(UTC); {at} has none"
+            raise ValueError(msg)
+        at = at.timestamp() if isinstance(at, datetime) else at
+        given = {
+            "tr": tr,
+            "delay": None if delay is None else _seconds("delay", delay),
+            "at": None if at is None else _seconds("at", at, most=jobs.wall() + KEY_TTL[1]),
+            "key": None if key is None else _short("key", Subspace().pack(key)).hex(),
+            "priority": None if priority is None else _whole("priority", priority, -PRIORITY_MAX, PRIORITY_MAX),
+            "queue": None if queue is None else must_be_name(queue),
+            "meta": None if meta is None else json.loads(_short("meta", json.dumps(dict(meta)).encode())),
+        }
+        other = copy.copy(self)
+        other._using = using = self._using | {name: each for name, each in given.items() if each is not None}  # noqa: SLF001 - a copy
+        if "delay" in using and "at" in using:
+            msg = "give delay or at, not both"
+            raise ValueError(msg)
+        return other
+
+    def job_for(self, args: Sequence[Any], kwargs: Mapping[str, Any], codec: Any) -> tuple[dict[str, Any], bytes]:
+        """The fields and the stored arguments of a new job; raises TypeError if the function cannot take these."""
+        self.check(args, kwargs)
+        now, using = jobs.wall(), self._using
+        due = max(using.get("at", 0), now + using.get("delay", 0))
+        fields = {name: using[name] for name in ("queue", "priority", "key", "meta") if name in using}
+        fields |= {"task": self.name, "state": "delayed" if due > now else "waiting", "enqueued": now, "due": due}
+        fields |= {"lane": self.name if self.options.limit else COMMON, "keep": self.options.keep}
+        return fields | _trace(), encode_value(codec, self.name, [list(args), dict(kwargs)])
+
+    def check(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
+        """Raise TypeError if the function cannot take these arguments."""
+        try:
+            self.signature.bind(*args, **kwargs)
+        except TypeError as problem:
+            msg = f"the arguments do not fit the task {self.name}{self.signature}: {problem}"
+            raise TypeError(msg) from None
+
+    async def _put(self, job: tuple[Record, bytes], tr: AsyncTransaction | None) -> JobHandle[R]:
+        store, client = self.app.store, self.app.connection.db.client
+        if tr is None:
+            return JobHandle(self.app, await client.run(lambda own: store.put(own, *job)))
+        if not client.owns(tr.client):
+            await self.app.check_database(tr)
+        return JobHandle(self.app, await store.put(tr.client, *job))
+
+    def enqueue(self, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
+        """Have a worker call it with these arguments."""
+        job, tr = self.job_for(args, kwargs, self.app.store.codec), self._using.get("tr")
+        if tr is not None:
+            must_be(tr, Transaction, "enqueue needs the tr of a blocking db.run; in async code, await aenqueue")
+        return self.app.connection.run(self._put(job, tr and tr.transaction))
+
+    def aenqueue(self, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, JobHandle[R]]:
+        """See `enqueue`. A transaction does not commit if ``await`` is forgotten."""
+        job, tr = self.job_for(args, kwargs, self.app.store.codec), self._using.get("tr")
+        if tr is None:
+            return self.app.connection.arun(self._put(job, None))
+        must_be(tr, AsyncTransaction, "aenqueue needs the tr of an async db.run; in blocking code, call enqueue")
+        return must_be_awaited(tr, "aenqueue", self._put(job, tr))
+
+
+class Decorator(Protocol):
+    """What `Tasks.task` is: a job has the function's arguments without ``tr``, and its awaited result."""
+
+    @overload
+    def __call__(
+        self, function: Callable[Concatenate[AsyncTransaction, P], Coroutine[Any, Any, R]], /
+    ) -> Task[P, R]: ...  # type: ignore[overload-overlap]
+    @overload
+    def __call__(self, function: Callable[Concatenate[Transaction, P], R], /) -> Task[P, R]: ...
+    @overload
+    def __call__(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R]: ...
+    @overload
+    def __call__(self, function: Callable[P, R], /) -> Task[P, R]: ...
+    @overload
+    def __call__(
+        self,
+        *,
+        name: str | None = None,
+        queue: str = "default",
+        priority: int = 0,
+        attempts: int = 5,
+        backoff: Seconds = 1.0,
+        final: type[BaseException] | tuple[type[BaseException], ...] = (),
+        timeout: Seconds | None = None,
+        limit: int | None = None,
+        keep: Seconds = KEEP_S,
+    ) -> Decorator: ...
+
+
+class Tasks:
+    """
+    The tasks and schedules of a program.
+
+    ::
+
+        app = kvorum.Tasks("kvorum://localhost/shop")
+
+        @app.task
+        def add(a: int, b: int) -> int:
+            return a + b
+
+        add.enqueue(1, 2).result()
+
+    Args:
+        source: A URL, which is opened at the first use, or a database. By default KVORUM_URL.
+    """
+
+    def __init__(self, source: Source = None) -> None:
+        if isinstance(source, str):
+            check_url(source)
+        elif not isinstance(source, Database | AsyncDatabase | None):
+            must_be(source, str, "Tasks needs a URL or a database")
+        self.connection = Connection(source)
+        self.tasks: dict[str, Task[..., Any]] = {}
+        self.schedules: dict[str, Schedule] = {}
+        self.around: list[Callable[[JobInfo], AbstractContextManager[object]]] = []
+        """Each attempt runs inside of what these give, the first outermost; they see what the task raises."""
+        self.resolve: Callable[[str], Task[..., Any] | None] = lambda _: None
+        """Asked for a task that is not registered; None leaves its jobs to other workers."""
+        self.task: Decorator = self._task
+        """Makes a function a task, as ``@app.task`` or ``@app.task(attempts=3)``; docs/tasks.md has the options."""
+        self._store: tuple[AsyncDatabase, Store] | None = None
+        self._probe = jobs.new_id()
+
+    @property
+    def db(self) -> Database:
+        """The blocking database of the tasks, for the program's own keys and transactions."""
+        return self.connection.blocking
+
+    @property
+    def store(self) -> Store:
+        """The stored jobs."""
+        db, known = self.connection.db, self._store
+        if known is None or known[0] is not db:
+            known = self._store = db, Store(db.space, db.codec)
+        return known[1]
+
+    def _task(self, function: Any = None, /, *, name: str | None = None, **options: Any) -> Any:
+        rules = options_of(**options)
+        if function is None:
+            return functools.partial(self._task, name=name, **options)
+        task = Task[..., Any](self, function, name or _name_of(function), rules)
+        known = self.tasks.get(task.name)
+        if known is not None and _name_of(known.function) != _name_of(function):
+            msg = f"there is a task {task.name!r} already: give one of them another name"
+            raise ValueError(msg)
+        self.tasks[task.name] = task
+        return task
+
+    def find(self, name: str) -> Task[..., Any] | None:
+        """The task of this name, if this program has it."""
+        return self.tasks.get(name) or self.resolve(name)
+
+    def schedule(
+        self,
+        name: str,
+        task: Task[..., Any],
+        *,
+        cron: str | None = None,
+        every: Seconds | None = None,
+        args: Sequence[Any] = (),
+        kwargs: Mapping[str, Any] | None = None,
+        timezone: str | tzinfo = "UTC",
+        overlap: bool = False,
+    ) -> None:
+        """Have the workers of a task's queue enqueue it at each due time; with ``overlap`` also beside the last job."""
+        must_be(task, Task, "a schedule needs a function with @app.task")
+        task.check(args, kwargs or {})
+        if (cron is None) == (every is None):
+            msg = "a schedule needs either cron or every"
+            raise ValueError(msg)
+        when = cron if cron is not None else _seconds("every", every, least=0.1)
+        task = task if overlap else task.using(key=("kvorum.schedule", name))
+        queue = task._using["queue"]  # noqa: SLF001 - of this module
+        self.schedules[must_be_name(name)] = Schedule(name, task, queue, (args, kwargs or {}), when, timezone)
+
+    def job(self, job_id: str) -> JobHandle[Any]:
+        """The job with this id; nothing is read yet."""
+        must_be(job_id, str, "this needs job.id, which is a string")
+        return JobHandle(self, job_id)
+
+    def queue(self, name: str = "default") -> TaskQueue:
+        """The queue of this name."""
+        return TaskQueue(self, must_be_name(name))
+
+    async def check_database(self, tr: AsyncTransaction) -> None:
+        """Refuse a transaction of another connection unless it sees what this one writes: the job would be lost."""
+        key = self.store.key("probe", self._probe)
+        if await tr.client.ttl_many([key]) == [None]:
+            write = self.connection.db.client.set(key, b"true", ttl_s=3600)
+            await (write if current_task() is None else self.connection.arun(write))
+            if await tr.client.ttl_many([key]) == [None]:
+                msg = "the transaction is of another database than the tasks"
+                raise ValueError(msg)
+
+
+def options_of(**given: Any) -> Options:
+    """The options of `Tasks.task`, checked."""
+    raw = Options(**given)
+    final = raw.final if isinstance(raw.final, tuple | list) else (raw.final,)
+    if not all(isinstance(each, type) and issubclass(each, BaseException) for each in final):
+        msg = f"final must be classes of exceptions, not {raw.final!r}"
+        raise TypeError(msg)
+    return Options(
+        must_be_name(raw.queue),
+        _whole("priority", raw.priority, -PRIORITY_MAX, PRIORITY_MAX),
+        _whole("attempts", raw.attempts, 1, 10**9),
+        _seconds("backoff", raw.backoff),
+        tuple(final),
+        None if raw.timeout is None else _seconds("timeout", raw.timeout, least=0.001),
+        None if raw.limit is None else _whole("limit", raw.limit, 1, LIMIT_MAX),
+        _seconds("keep", raw.keep, least=1),
+    )
+
+
+def _name_of(function: Any) -> str:
+    """A script has the name under which a worker imports it."""
+    module = getattr(function, "__module__", None)
+    if module == "__main__":
+        main = sys.modules[module]
+        module = getattr(main.__spec__, "name", None) or inspect.getmodulename(getattr(main, "__file__", "")) or module
+    return f"{module}.{getattr(function, '__qualname__', type(function).__name__)}"
+
+
+def _whole(name: str, given: Any, least: int, most: int) -> int:
+    if type(given) is not int or not least <= given <= most:
+        msg = f"{name} must be a whole number from {least} to {most}, not {given!r}"
+        raise ValueError(msg)
+    return given
+
+
+def _seconds(name: str, given: Any, least: float = 0, most: float = KEY_TTL[1]) -> float:
+    if not least <= (seconds := seconds_of(name, given)) <= most:
+        msg = f"{name} must be from {least:g} s to ten years, not {given!r}"
+        raise ValueError(msg)
+    return seconds
+
+
+def _short(name: str, packed: bytes) -> bytes:
+    if len(packed) > KEY_BYTES_MAX:
+        msg = f"a job's {name} may have {KEY_BYTES_MAX} bytes, not {len(packed)}"
+        raise ValueError(msg)
+    return packed
+
+
+def _trace() -> Record:
+    """The present trace context, if the program uses OpenTelemetry."""
+    carrier: dict[str, str] = {}
+    if "opentelemetry.trace" in sys.modules:
+        from opentelemetry import propagate  # noqa: PLC0415 - an extra
+
+        propagate.inject(carrier)
+    return {"trace": carrier} if carrier else {}

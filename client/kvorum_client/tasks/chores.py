@@ -1,0 +1,86 @@
+"""What every worker does beside its jobs: it lines up delayed ones, runs schedules, and clears up after the dead."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+from functools import partial
+from typing import TYPE_CHECKING, Final
+
+from kvorum_client import WatchRange
+from kvorum_client.recipes import jobs
+from kvorum_client.recipes.taker import CLOCK_S
+from kvorum_client.tasks import steps
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Sequence
+
+    from kvorum_client import KvorumClient, Transaction
+    from kvorum_client.tasks.schedules import Schedule
+    from kvorum_client.tasks.store import Store
+
+SWEEP_S: Final = 3600.0
+
+
+class Chores:
+    """Each chore is a transaction that says when it is due again; a watch brings that time forward."""
+
+    def __init__(self, client: KvorumClient, store: Store, queues: Sequence[str], schedules: list[Schedule]) -> None:
+        self._client, self._store, self._queues = client, store, queues
+        self._chores: dict[tuple[str, str], Callable[[Transaction], Awaitable[float]]] = {("reap", ""): self._reap}
+        self._chores |= {("delayed", queue): partial(self._promote, queue) for queue in queues}
+        self._chores |= {("schedule", each.name): partial(each.tick, store) for each in schedules}
+        self._chores |= {("sweep", queue): partial(self._sweep, queue) for queue in queues}
+        self._due = dict.fromkeys(self._chores, 0.0)
+        """By the wall clock."""
+        self._changed = asyncio.Event()
+
+    async def _reap(self, tr: Transaction) -> float:
+        return 0 if await steps.reap(self._store, tr) else jobs.wall() + CLOCK_S
+
+    async def _promote(self, queue: str, tr: Transaction) -> float:
+        return await steps.promote(self._store, tr, queue, jobs.wall())
+
+    async def _sweep(self, queue: str, tr: Transaction) -> float:
+        return 0 if await steps.sweep(self._store, tr, queue) else jobs.wall() + SWEEP_S
+
+    def _bring_forward(self, name: tuple[str, str], due: float) -> None:
+        if due < self._due[name]:
+            self._due[name] = due
+            self._changed.set()
+
+    async def step(self) -> None:
+        """Do the chores that are due, then wait for the next."""
+        for name, chore in self._chores.items():
+            if self._due[name] <= jobs.wall():
+                self._due[name], due = math.inf, jobs.wall() + 1  # one that fails lets the others have their turn
+                try:
+                    due = await self._client.run(chore)
+                finally:
+                    self._bring_forward(name, due)
+        self._changed.clear()
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(min(min(self._due.values()) - jobs.wall() + 0.001, CLOCK_S)):
+                await self._changed.wait()
+
+    async def listen(self, worker: str, check: Callable[[], None]) -> None:
+        """Hear of delayed jobs and dead workers; ``check`` is called if others may have changed this worker's jobs."""
+        store = self._store
+        spans = [store.space.range("worker"), *(store.span(queue, "delayed") for queue in self._queues)]
+        async with self._client.watch(ranges=[WatchRange(*span) for span in spans]) as watch:
+            check()
+            for name in self._due:
+                self._bring_forward(name, 0)
+            async for event in watch:
+                if event.type == "clear":
+                    return
+                parts = store.parts(event.key)
+                if parts[0] == "queue":
+                    if event.value is not None:
+                        self._bring_forward(("delayed", parts[1]), parts[3] / 1e6)
+                elif parts[1] == worker:
+                    if event.value is None or parts[2:] == ("check",):
+                        check()
+                elif event.value is None and parts[2:] == ("alive",):
+                    self._bring_forward(("reap", ""), 0)

@@ -1,0 +1,192 @@
+"""A job and a queue by their names. Each call has a twin for asyncio, whose name begins with ``a``."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+from functools import partial
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+
+from kvorum_client import WatchRange
+from kvorum_client.database import HistoryGoneError, KvorumError, QuotaExceededError
+from kvorum_client.recipes.stop import PAUSE_S
+from kvorum_client.tasks.records import FINISHED, JobInfo
+from kvorum_client.tasks.store import PAGE, Store, inline
+from kvorum_client.toolkit import on_loop, timeout_of
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from kvorum_client.tasks.app import Tasks
+    from kvorum_client.tasks.records import TaskQueueStats
+    from kvorum_client.toolkit import Seconds
+
+R = TypeVar("R")
+T = TypeVar("T")
+
+
+class JobNotFoundError(KvorumError):
+    """There is no such job: it has expired or was purged, or its transaction has not committed."""
+
+
+class JobFailedError(KvorumError):
+    """The job has no result: it is a dead letter, or was cancelled."""
+
+
+async def _step(app: Tasks, step: Callable[..., Awaitable[T]], *args: Any, **kwargs: Any) -> T:
+    return await app.connection.db.client.run(lambda tr: step(app.store, tr, *args, **kwargs))
+
+
+class JobHandle(Generic[R]):
+    """One call of a task; `Task.enqueue` and `Tasks.job` give it."""
+
+    def __init__(self, app: Tasks, job_id: str) -> None:
+        self.id = job_id
+        self._app = app
+
+    def __repr__(self) -> str:
+        return f"JobHandle({self.id!r})"
+
+    async def _info(self) -> JobInfo:
+        return self._found(await _step(self._app, Store.info, self.id))
+
+    def _found(self, info: JobInfo | None) -> JobInfo:
+        if info is None:
+            msg = f"there is no job {self.id!r}: it has expired or was purged, or its transaction has not committed"
+            raise JobNotFoundError(msg)
+        return info
+
+    async def _finished(self) -> JobInfo:
+        client, store = self._app.connection.db.client, self._app.store
+        key, tr = store.key("job", self.id), client.transaction()
+        if (info := self._found(await store.info(tr, self.id))).state in FINISHED:
+            return info
+        watch = client.watch(ranges=[WatchRange(key, key + b"\x00")], from_version=await tr.get_read_version())
+        with contextlib.closing(watch):
+            async for event in watch:
+                if event.value is None:
+                    break
+                record = json.loads(event.value)
+                if record["state"] in FINISHED:
+                    if record.get("result") is True:
+                        break
+                    return JobInfo(record, store.codec, None, inline(record, "result"))
+        return await self._finished()
+
+    async def _result(self, seconds: float | None) -> R:
+        info = await self._info() if seconds is not None and seconds <= 0 else await self._wait(seconds)
+        if info is None or info.state not in FINISHED:
+            msg = f"job {self.id} has not finished within {seconds:g} s"
+            raise TimeoutError(msg)
+        if info.state != "done":
+            why = "was cancelled" if info.state == "cancelled" else f"is a dead letter: {info.error}"
+            msg = f"job {self.id} of {info.task} {why}"
+            raise JobFailedError(msg)
+        return cast("R", info.result)
+
+    async def _wait(self, seconds: float | None) -> JobInfo | None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                while True:
+                    try:
+                        return await self._finished()
+                    except KvorumError as problem:
+                        has_answered = self._app.connection.db.client.cluster_version is not None
+                        if not (isinstance(problem, HistoryGoneError) or (problem.transient and has_answered)):
+                            raise
+                    await asyncio.sleep(PAUSE_S)
+        return None
+
+    def info(self) -> JobInfo:
+        """Its state, attempts, error, times and result; raises JobNotFoundError."""
+        return self._app.connection.run(self._info())
+
+    async def ainfo(self) -> JobInfo:
+        """See `info`."""
+        return await self._app.connection.arun(self._info())
+
+    def result(self, timeout: Seconds | None = None) -> R:
+        """Wait for what the task returns, through outages; raises JobFailedError, JobNotFoundError or TimeoutError."""
+        return self._app.connection.run(on_loop(self._result(timeout_of(timeout))))
+
+    async def aresult(self, timeout: Seconds | None = None) -> R:  # noqa: ASYNC109 - the twin of `result`
+        """See `result`."""
+        return await self._app.connection.arun(self._result(timeout_of(timeout)))
+
+    def cancel(self) -> bool:
+        """End it, unless it has finished; after True it gets no result, and no write to its ``tr`` commits."""
+        return self._app.connection.run(_step(self._app, Store.cancel, self.id))
+
+    async def acancel(self) -> bool:
+        """See `cancel`."""
+        return await self._app.connection.arun(_step(self._app, Store.cancel, self.id))
+
+    def retry(self) -> bool:
+        """Line it up now, if it is dead, cancelled or delayed; returns whether it was."""
+        return self._app.connection.run(_step(self._app, Store.retry, self.id))
+
+    async def aretry(self) -> bool:
+        """See `retry`."""
+        return await self._app.connection.arun(_step(self._app, Store.retry, self.id))
+
+
+class TaskQueue:
+    """The jobs that workers take under one name; `Tasks.queue` gives it."""
+
+    def __init__(self, app: Tasks, name: str) -> None:
+        self.name = name
+        self._app = app
+
+    async def _purge(self, states: tuple[str, ...]) -> int:
+        total = 0
+        for state in states or ("waiting", "delayed"):
+            step, count = partial(_step, self._app, Store.purge, self.name, state), PAGE
+            while count == PAGE:
+                try:
+                    count = await step()
+                except QuotaExceededError:
+                    step = partial(step, at_quota=True)
+                    count = await step()
+                total += count
+        return total
+
+    def stats(self) -> TaskQueueStats:
+        """How many jobs there are in each state."""
+        return self._app.connection.run(_step(self._app, Store.stats, self.name))
+
+    async def astats(self) -> TaskQueueStats:
+        """See `stats`."""
+        return await self._app.connection.arun(_step(self._app, Store.stats, self.name))
+
+    def jobs(self, state: str, limit: int = 100) -> list[JobInfo]:
+        """The first jobs in a state; of finished ones, the latest."""
+        return self._app.connection.run(_step(self._app, Store.page, self.name, state, limit=limit))[0]
+
+    async def ajobs(self, state: str, limit: int = 100) -> list[JobInfo]:
+        """See `jobs`."""
+        return (await self._app.connection.arun(_step(self._app, Store.page, self.name, state, limit=limit)))[0]
+
+    def pause(self) -> None:
+        """Have workers claim no more of its jobs; those that they have go on."""
+        self._app.connection.run(_step(self._app, Store.pause, self.name))
+
+    async def apause(self) -> None:
+        """See `pause`."""
+        await self._app.connection.arun(_step(self._app, Store.pause, self.name))
+
+    def resume(self) -> None:
+        """Undo `pause`."""
+        self._app.connection.run(_step(self._app, Store.pause, self.name, paused=False))
+
+    async def aresume(self) -> None:
+        """See `resume`."""
+        await self._app.connection.arun(_step(self._app, Store.pause, self.name, paused=False))
+
+    def purge(self, *states: str) -> int:
+        """Delete the jobs in these states, by default waiting and delayed; returns how many. It works at the quota."""
+        return self._app.connection.run(self._purge(states))
+
+    async def apurge(self, *states: str) -> int:
+        """See `purge`."""
+        return await self._app.connection.arun(self._purge(states))

@@ -1,0 +1,147 @@
+"""What is known of a job, as plain values that can be sent to another process."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias
+
+from kvorum_client.toolkit import decode_value
+
+if TYPE_CHECKING:
+    from kvorum_client.database import Codec
+
+Record: TypeAlias = dict[str, Any]
+"""A job as it is stored."""
+
+UNFINISHED: Final = ("waiting", "delayed", "running")
+FINISHED: Final = ("done", "dead", "cancelled")
+STATES: Final = UNFINISHED + FINISHED
+KEEP_S: Final = 86_400.0
+
+
+@dataclass(frozen=True)
+class Options:
+    """The rules of a task; see `Tasks.task`."""
+
+    queue: str = "default"
+    priority: int = 0
+    attempts: int = 5
+    backoff: float = 1.0
+    final: tuple[type[BaseException], ...] = ()
+    timeout: float | None = None
+    limit: int | None = None
+    keep: float = KEEP_S
+
+
+class Claim(NamedTuple):
+    """A worker's right to run a job once."""
+
+    record: Record
+    arguments: bytes
+    version: int
+    """Of the commit that made it."""
+
+
+class Outcome(NamedTuple):
+    """How an attempt has ended."""
+
+    kind: Literal["done", "committed", "failed", "returned"]
+    """``committed``: the task's transaction has ended the job. ``returned``: it goes back, and keeps its attempt."""
+    result: bytes = b""
+    error: str = ""
+    error_type: str | None = None
+    final: bool = False
+    """No further attempt, however many are left."""
+    after: float | None = None
+    """Seconds until the next attempt, instead of the back-off."""
+
+
+class JobInfo:
+    """A job at one moment. Times are as `time.time` counts."""
+
+    def __init__(self, record: Record, codec: Codec, arguments: bytes | None, result: bytes | None = None) -> None:
+        self.id: str = record["id"]
+        self.task: str = record["task"]
+        self.queue: str = record["queue"]
+        self.state: str = record["state"]
+        """``waiting``, ``delayed``, ``running``, ``done``, ``dead`` or ``cancelled``."""
+        self.priority: int = record["priority"]
+        self.attempts: int = record["attempts"]
+        """How many have begun. Inside a task, the number of the present one."""
+        self.error: str | None = record.get("error")
+        """Why the latest failed attempt failed."""
+        self.error_type: str | None = record.get("error_type")
+        """The module and name of its exception, if there was one."""
+        self.enqueued_at: float = record["enqueued"]
+        self.due_at: float = record["due"]
+        """When the next or the latest attempt is or was due."""
+        self.started_at: float | None = record.get("started")
+        """When the latest attempt was claimed."""
+        self.finished_at: float | None = record.get("finished")
+        self.worker: str | None = record.get("worker")
+        """Which has claimed the latest attempt."""
+        self.trace: dict[str, str] = record.get("trace", {})
+        """The producer's trace context, for ``opentelemetry.propagate.extract``."""
+        self.meta: dict[str, Any] = record.get("meta", {})
+        self.stored_arguments = arguments
+        """As the codec wrote them; None in a list of jobs, if they are large. The same holds for the result."""
+        self.stored_result = result
+        self._codec = codec
+
+    @property
+    def arguments(self) -> tuple[list[Any], dict[str, Any]]:
+        """Those by position, and those by name."""
+        args, kwargs = decode_value(self._codec, self.id, self.stored_arguments or b"")
+        return args, kwargs
+
+    @property
+    def result(self) -> Any:
+        """What the task has returned; None until it is done."""
+        return None if self.stored_result is None else decode_value(self._codec, self.id, self.stored_result)[0]
+
+    def __repr__(self) -> str:
+        return f"JobInfo(id={self.id!r}, task={self.task!r}, state={self.state!r}, attempts={self.attempts})"
+
+
+class TaskQueueStats(NamedTuple):
+    """A queue of tasks at one moment."""
+
+    waiting: int
+    delayed: int
+    """One that is due counts as delayed until a worker sees it."""
+    running: int
+    dead: int
+    done: int
+    """Since the queue was made, as are `cancelled` and `failures`."""
+    cancelled: int
+    failures: int
+    """Attempts that have failed."""
+    paused: bool
+    oldest_due_at: float | None
+    """The earliest due time of a job that is next in line, or is delayed and overdue."""
+
+
+class WorkerInfo(NamedTuple):
+    """A worker that has not left."""
+
+    id: str
+    name: str
+    """Its host and process."""
+    queues: list[str]
+    slots: int
+    started_at: float
+    alive: bool
+    """If not, the next worker removes it and brings its jobs back."""
+
+
+class ScheduleInfo(NamedTuple):
+    """A schedule, as the last worker that ran it knew it."""
+
+    name: str
+    task: str
+    queue: str
+    when: str
+    last_at: float | None
+    """The latest due time that got a job."""
+    next_at: float | None
+    job: str | None

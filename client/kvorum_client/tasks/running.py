@@ -1,0 +1,172 @@
+"""One attempt of one job: its arguments, its hooks, the call, and the commit of a task that takes ``tr``."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import inspect
+import traceback
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any, Final
+
+from kvorum_client.database import KvorumError, TooLargeError
+from kvorum_client.recipes.jobs import ERROR_CHARACTERS, JobLostError
+from kvorum_client.recipes.stop import outlasted, watch_task
+from kvorum_client.tasks import steps
+from kvorum_client.tasks.records import JobInfo, Outcome
+from kvorum_client.tasks.store import Store
+from kvorum_client.toolkit import Bridge, encode_value, seconds_of, sleep
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Iterator
+
+    from kvorum_client.database import AsyncDatabase, AsyncTransaction
+    from kvorum_client.tasks.app import Task, Tasks
+    from kvorum_client.tasks.records import Claim
+    from kvorum_client.toolkit import Seconds
+
+RESULT_BYTES_MAX: Final = 1024 * 1024
+OUTAGE_PAUSE_S: Final = 0.5
+
+_current: Final[ContextVar[JobInfo | None]] = ContextVar("kvorum job", default=None)
+
+
+class RetryTask(Exception):  # noqa: N818 - a request, no error
+    """Raise it in a task to have the next attempt ``after`` so many seconds, if one is left."""
+
+    def __init__(self, *args: object, after: Seconds | None = None) -> None:
+        super().__init__(*args)
+        self.after = None if after is None else max(0.0, seconds_of("after", after))
+
+
+def current_job() -> JobInfo | None:
+    """The job whose task is running here; None outside of one."""
+    return _current.get()
+
+
+class _Attempt:
+    def __init__(self, app: Tasks, claim: Claim, db: AsyncDatabase) -> None:
+        self._app, self._claim, self._db = app, claim, db
+        self._store = Store(db.space, db.codec)
+        self._job = JobInfo(claim.record, db.codec, claim.arguments)
+        self._is_final = True
+        """Outside of the task and its hooks, another attempt would fail alike."""
+        self.task = app.find(self._job.task)
+        self.outcome = steps.RETURNED
+
+    @contextlib.contextmanager
+    def watched(self, passes: Callable[[BaseException], bool]) -> Iterator[None]:
+        """Make an outcome of whatever is raised, unless it ``passes``."""
+        token = _current.set(self._job)
+        try:
+            yield
+        except BaseException as problem:
+            if passes(problem):
+                raise
+            if self.outcome.kind != "committed":
+                final = self._is_final or isinstance(problem, self.task.options.final if self.task else ())
+                self.outcome = failure(problem, final=final)
+        finally:
+            _current.reset(token)
+
+    def begin(self, hooks: contextlib.ExitStack) -> tuple[Task[..., Any], list[Any], dict[str, Any]]:
+        """Check the arguments, and enter the hooks."""
+        if self.task is None:
+            self._is_final = False
+            msg = f"this process has no task {self._job.task!r}"
+            raise LookupError(msg)
+        args, kwargs = self._job.arguments
+        self.task.check(args, kwargs)
+        self._is_final = False
+        for hook in self._app.around:
+            hooks.enter_context(hook(self._job))
+        return self.task, args, kwargs
+
+    def done(self, result: object) -> Outcome:
+        """Encode a result."""
+        self._is_final = True
+        if inspect.iscoroutine(result):
+            result.close()
+            msg = "the task has returned a call that nobody awaited: make it async def, and await that"
+            raise TypeError(msg)
+        stored = encode_value(self._db.codec, "result", [result])
+        if len(stored) > RESULT_BYTES_MAX:
+            msg = f"a task's result may have {RESULT_BYTES_MAX} bytes, not {len(stored)}"
+            raise TooLargeError(msg)
+        self._is_final = False
+        return Outcome("done", stored)
+
+    async def commit(self, call: Callable[[AsyncTransaction], Awaitable[object]]) -> None:
+        """Commit the task's writes together with the end of its job, if that is still this claim's."""
+        record, entry = self._claim.record, self._store.entry(self._claim.record)
+        lost = JobLostError(f"job {record['id']} was cancelled, or went back to the queue; nothing was written")
+
+        async def body(tr: AsyncTransaction) -> Outcome:
+            tr.client.on_failure = _wait_out
+            outcome = self.done(await call(tr))
+            if tr.client.closed:  # by `tr.cancel()`
+                return outcome
+            tr.client.require(entry, otherwise=lost, seen_at=self._claim.version)
+            self._store.move(tr.client, [(record, steps.ended(self._store, tr.client, record, outcome))])
+            return Outcome("committed")
+
+        try:
+            self.outcome = await self._db.run(body)
+        except JobLostError as problem:
+            if problem is not lost:
+                raise
+            self.outcome = Outcome("committed")  # or by an earlier try, whose reply was lost
+
+
+async def _wait_out(problem: KvorumError) -> bool:
+    """Reads and the commit wait through an outage. The commit deletes a key that it requires, so it is done once."""
+    if waits := outlasted(problem) and not problem.retry_transaction:
+        await sleep(OUTAGE_PAUSE_S)
+    return waits
+
+
+def run_job(app: Tasks, claim: Claim) -> Outcome:
+    """Run a blocking task in this thread, an async one on the client's loop. Only KeyboardInterrupt comes out."""
+    bridge = Bridge(app.db)
+    attempt = _Attempt(app, claim, bridge.db)
+    if attempt.task is not None and attempt.task.is_async:
+        return bridge.call(arun_job(app, claim, bridge.db))
+    with attempt.watched(lambda problem: isinstance(problem, KeyboardInterrupt)), contextlib.ExitStack() as hooks:
+        task, args, kwargs = attempt.begin(hooks)
+        if task.takes_tr:
+            bridge.drive(attempt.commit(bridge.handler(lambda tr: task.function(tr, *args, **kwargs))))
+        else:
+            attempt.outcome = attempt.done(task.function(*args, **kwargs))
+    return attempt.outcome
+
+
+async def arun_job(app: Tasks, claim: Claim, db: AsyncDatabase) -> Outcome:
+    """Run an async task; ``db`` is of this loop. Only KeyboardInterrupt and the cancellation of this call come out."""
+    attempt, is_cancelled = _Attempt(app, claim, db), watch_task()
+
+    def passes(problem: BaseException) -> bool:
+        is_ours = isinstance(problem, asyncio.CancelledError | GeneratorExit) and is_cancelled()
+        return is_ours or isinstance(problem, KeyboardInterrupt)
+
+    with attempt.watched(passes), contextlib.ExitStack() as hooks:
+        task, args, kwargs = attempt.begin(hooks)
+        if task.takes_tr:
+            await attempt.commit(lambda tr: task.function(tr, *args, **kwargs))
+        else:
+            attempt.outcome = attempt.done(await task.function(*args, **kwargs))
+    return attempt.outcome
+
+
+def failure(problem: BaseException, *, final: bool = False) -> Outcome:
+    """The outcome of an exception, with the end of its traceback from the task's own frame on."""
+    frames, kind, most = problem.__traceback__, type(problem), ERROR_CHARACTERS // 2
+    while frames is not None and frames.tb_frame.f_globals.get("__name__", "").startswith("kvorum_client."):
+        frames = frames.tb_next
+    parts = [
+        part if len(part) <= most else part[:most] + "...\n"
+        for part in traceback.format_exception(kind, problem, frames)
+    ]
+    error, name = "".join(parts).strip()[-ERROR_CHARACTERS:], f"{kind.__module__}.{kind.__qualname__}"
+    if isinstance(problem, RetryTask):
+        return Outcome("failed", error=error, error_type=name, after=problem.after)
+    return Outcome("failed", error=error, error_type=name, final=final)

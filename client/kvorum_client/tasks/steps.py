@@ -1,0 +1,138 @@
+"""What workers do to the stored jobs, as parts of a transaction."""
+
+from __future__ import annotations
+
+import math
+import zlib
+from typing import TYPE_CHECKING, Final
+
+from kvorum_client.recipes import jobs
+from kvorum_client.tasks.records import FINISHED, Options, Outcome, Record
+from kvorum_client.tasks.store import DEAD_S, PAGE, Store, encode
+from kvorum_client.toolkit import KEY_TTL
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from kvorum_client import Transaction
+
+RETURNED: Final = Outcome("returned")
+LAPSED: Final = Outcome("failed", error=jobs.LAPSED, after=0)
+
+
+def claimed(record: Record, options: Options, worker: str, claim: int, *, ahead: bool = False) -> Record:
+    """A waiting job as a running one. It carries its rules, for a worker that ends it without knowing its task."""
+    rules = {"attempts_max": options.attempts, "backoff": options.backoff, "keep": options.keep}
+    run = {"state": "running", "worker": worker, "claim": claim, "ahead": ahead, "started": jobs.wall()}
+    return record | rules | run | {"attempts": record["attempts"] + 1}
+
+
+def slot_key(store: Store, record: Record) -> bytes:
+    """Counts against the limit of a task from a claim until its run has really ended, also after `Store.cancel`."""
+    return store.key("slot", record["task"], record["worker"], record["claim"])
+
+
+def pause_s(record: Record, outcome: Outcome) -> float | None:
+    """The time until the next attempt of a job that has failed; None if there is none."""
+    if outcome.final or record["attempts"] >= record["attempts_max"]:
+        return None
+    if outcome.after is not None:
+        return min(outcome.after, KEY_TTL[1])
+    longest: float = record["backoff"] * 2 ** min(record["attempts"] - 1, 40)
+    jitter = zlib.crc32(f"{record['id']}{record['attempts']}".encode()) / 2**32
+    return float(min(longest, max(jobs.BACKOFF_S_MAX, record["backoff"])) * (1 - jitter / 2))
+
+
+def ended(store: Store, tr: Transaction, record: Record, outcome: Outcome) -> Record:
+    """What an outcome makes of a running job."""
+    now = jobs.wall()
+    if outcome.kind == "done":
+        return store.attach(tr, record, "result", outcome.result) | {"state": "done", "finished": now}
+    if outcome.kind == "returned":
+        return record | {"state": "waiting", "attempts": record["attempts"] - 1}
+    failure = {"error": outcome.error, "error_type": outcome.error_type, "failures": record.get("failures", 0) + 1}
+    if (pause := pause_s(record, outcome)) is None:
+        return record | failure | {"state": "dead", "finished": now}
+    return record | failure | ({"state": "delayed", "due": now + pause} if pause else {"state": "waiting"})
+
+
+async def end(store: Store, tr: Transaction, ends: list[tuple[Record, Outcome]], version: int | None = None) -> None:
+    """End the attempts that still hold their jobs. The ``version`` of their common claim spares a read."""
+    ends = [(record, outcome) for record, outcome in ends if outcome.kind != "committed"]
+    keys = [store.entry(record) for record, _ in ends]
+    if version is None:
+        ends = [each for each, held in zip(ends, await tr.get_many(keys), strict=True) if held is not None]
+    else:
+        tr.set_read_version(version)
+        for key in keys:
+            tr.add_read_conflict_key(key)
+    store.move(tr, [(record, ended(store, tr, record, outcome)) for record, outcome in ends])
+
+
+def sign(store: Store, tr: Transaction, worker: str, lease: int, about: Record) -> None:
+    """Count among the workers for as long as a lease lasts. A claim that is still on its way will conflict."""
+    tr.set(store.key("worker", worker), encode(about))
+    tr.set(store.key("worker", worker, "alive"), b"true", lease=lease)
+    for queue in about["queues"]:
+        tr.add(store.key("count", queue, "waiting"), 0)  # so that `Store.queues` has it
+
+
+async def held_by(
+    store: Store, tr: Transaction, worker: str, queues: Iterable[str]
+) -> tuple[list[Record], list[bytes]]:
+    """The running jobs of a worker, and its slots."""
+    entries = [pair for queue in queues for pair in await tr.get_range(*store.span(queue, "running", worker))]
+    slots = await tr.snapshot.get_range(*store.space.range("slot"))
+    return await store.records(tr, entries), [key for key, _ in slots if store.parts(key)[2] == worker]
+
+
+async def dismiss(store: Store, tr: Transaction, worker: str, queues: Iterable[str], *, died: bool) -> None:
+    """
+    Remove a worker, and put its jobs back; if it has more than `PAGE`, only so many of those.
+
+    A job that it had claimed ahead may not have begun, and keeps its attempt. But it may have killed the worker, so it
+    is never claimed ahead again.
+    """
+    for key in (store.key("worker", worker), store.key("worker", worker, "alive")):
+        tr.add_read_conflict_key(key)
+    records, slots = await held_by(store, tr, worker, queues)
+    moves = []
+    for record in records[:PAGE]:
+        new = ended(store, tr, record, LAPSED if died and not record["ahead"] else RETURNED)
+        moves.append((record, new | {"suspect": True} if died else new))
+    store.move(tr, moves)
+    if len(records) <= PAGE:
+        for key in (*slots, *(store.key("worker", worker, *sign) for sign in ((), ("alive",), ("check",)))):
+            tr.delete(key)
+
+
+async def reap(store: Store, tr: Transaction) -> bool:
+    """Dismiss a dead worker; returns whether there was one."""
+    for worker in await store.workers(tr):
+        if not worker.alive:
+            await dismiss(store, tr, worker.id, worker.queues, died=True)
+            return True
+    return False
+
+
+async def promote(store: Store, tr: Transaction, queue: str, now: float) -> float:
+    """Line up delayed jobs that are due; returns when the next one is."""
+    entries = await tr.snapshot.get_range(*store.span(queue, "delayed"), limit=PAGE + 1)
+    dues: list[float] = [*(store.parts(key)[3] / 1e6 for key, _ in entries), math.inf]
+    count = sum(due <= now for due in dues[:PAGE])
+    store.move(tr, [(each, each | {"state": "waiting"}) for each in await store.records(tr, entries[:count])])
+    return dues[count]
+
+
+async def sweep(store: Store, tr: Transaction, queue: str) -> bool:
+    """Delete old dead letters, and finished jobs whose time to live an import has dropped; True if there were any."""
+    entries = [
+        pair for state in FINISHED for pair in await tr.snapshot.get_range(*store.span(queue, state), limit=PAGE)
+    ]
+    old = [
+        record
+        for record in await store.records(tr, entries)
+        if record["finished"] + (DEAD_S if record["state"] == "dead" else record["keep"] + 60) < jobs.wall()
+    ]
+    store.move(tr, [(record, None) for record in old])
+    return bool(old)

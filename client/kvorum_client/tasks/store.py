@@ -1,0 +1,319 @@
+"""
+How tasks are stored (docs/formats/tasks.md), and what producers and operators do, as parts of a transaction.
+
+A job is one record under its id, and one entry in the list of its queue and state. Only `Store.move` changes them.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import math
+from collections import Counter
+from typing import TYPE_CHECKING, Any, Final, cast
+
+from kvorum_client.database import KvorumError
+from kvorum_client.recipes import jobs
+from kvorum_client.tasks.records import (
+    FINISHED,
+    STATES,
+    UNFINISHED,
+    JobInfo,
+    Record,
+    ScheduleInfo,
+    TaskQueueStats,
+    WorkerInfo,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from kvorum_client import KeyValue, Transaction
+    from kvorum_client.database import Codec, Subspace
+
+TASKS: Final = "kvorum.tasks"
+FORMAT: Final = 1
+PAGE: Final = 200
+"""Jobs that one transaction moves."""
+DEAD_S: Final = 30 * 86_400.0
+"""How long a dead letter stays."""
+COUNTED: Final = (*UNFINISHED, "dead")
+"""States whose count falls when a job leaves; the others count all that ever came."""
+COMMON: Final = ""
+"""The lane of jobs that any worker may take. Each task has another, for jobs that would block this one."""
+
+
+class Store:
+    """The tasks in the subspace of a database. It needs none of the program's code."""
+
+    def __init__(self, space: Subspace, codec: Codec) -> None:
+        self.space = space / TASKS
+        self.codec = codec
+        self._format_known = False
+
+    def key(self, *parts: Any) -> bytes:
+        """The bytes of a key."""
+        return self.space.pack(parts)
+
+    def parts(self, key: bytes) -> tuple[Any, ...]:
+        """The elements of a key that has several."""
+        return cast("tuple[Any, ...]", self.space.unpack(key))
+
+    def span(self, queue: str, state: str, *more: Any) -> tuple[bytes, bytes]:
+        """The range of a list. That of waiting jobs begins with the `pause_key`."""
+        return self.space.range(("queue", queue, state, *more))
+
+    def pause_key(self, queue: str) -> bytes:
+        """It stands first in line, so that a worker learns of it without another read."""
+        return self.key("queue", queue, "waiting", None)
+
+    def entry(self, record: Record) -> bytes:
+        """A job's key in the list of its state."""
+        state = record["state"]
+        if state == "running":
+            return self.key("queue", record["queue"], state, record["worker"], record["claim"])
+        time = round(record["finished" if state in FINISHED else "due"] * 1e6)
+        rank = (record["lane"], -record["priority"]) if state == "waiting" else ()
+        return self.key("queue", record["queue"], state, *rank, time, record["id"])
+
+    async def check_format(self, tr: Transaction, *, mark: bool = False) -> None:
+        """Refuse the tasks of a later release; with ``mark``, say how these are stored."""
+        if not self._format_known:
+            found = number(await tr.stored(self.key("format")))
+            if found > FORMAT:
+                msg = f"tasks are stored in format {found}, and this release knows {FORMAT}: upgrade kvorum here"
+                raise KvorumError(msg)
+            self._format_known = found == FORMAT
+            if mark and not found:
+                tr.max(self.key("format"), FORMAT)
+
+    def move(
+        self, tr: Transaction, moves: Iterable[tuple[Record | None, Record | None]], *, count: bool = True
+    ) -> None:
+        """Replace records by others; None is no job. The caller makes the transaction depend on the old ones."""
+        counts: Counter[tuple[str, str]] = Counter()
+        for old, new in moves:
+            if old is not None:
+                tr.delete(self.entry(old))
+                counts[old["queue"], old["state"]] -= old["state"] in COUNTED
+                if "key" in old and old["state"] in UNFINISHED and (new is None or new["state"] in FINISHED):
+                    tr.delete(self._unique(old))
+                if new is None:
+                    for key in (self.key("job", old["id"]), *self._large(old)):
+                        tr.delete(key)
+            if new is not None:
+                self._write(tr, new)
+                counts[new["queue"], new["state"]] += 1
+                counts[new["queue"], "failures"] += new.get("failures", 0) - (old or new).get("failures", 0)
+        for name, amount in counts.items():
+            if amount and count:
+                tr.add(self.key("count", *name), amount)
+
+    def _write(self, tr: Transaction, record: Record) -> None:
+        stored, ttl_s = encode(record), None if record["state"] in COUNTED else record["keep"]
+        tr.set(self.key("job", record["id"]), stored, ttl_s=ttl_s)
+        is_next = record["state"] == "waiting"  # a claim then needs no second read
+        tr.set(self.entry(record), stored if is_next else encode({"id": record["id"]}), ttl_s=ttl_s)
+        for key in self._large(record) if ttl_s else ():
+            tr.expire(key, ttl_s)
+
+    def _unique(self, record: Record) -> bytes:
+        return self.key("key", record["task"], bytes.fromhex(record["key"]))
+
+    def _large(self, record: Record) -> list[bytes]:
+        return [self.key(part, record["id"]) for part in ("arguments", "result") if record.get(part) is True]
+
+    def attach(self, tr: Transaction, record: Record, part: str, stored: bytes) -> Record:
+        """A record with its arguments or its result. Large ones get a key of their own."""
+        if len(stored) <= jobs.INLINE_BYTES:
+            return record | {part: base64.b64encode(stored).decode()}
+        tr.set(self.key(part, record["id"]), stored)
+        return record | {part: True}
+
+    async def attached(self, tr: Transaction, record: Record, part: str) -> bytes | None:
+        """What `attach` was given."""
+        return await tr.stored(self.key(part, record["id"])) if record.get(part) is True else inline(record, part)
+
+    async def record(self, tr: Transaction, job_id: str) -> Record | None:
+        """A job as it is stored."""
+        await self.check_format(tr)
+        return cast("Record | None", json.loads(await tr.get(self.key("job", job_id)) or "null"))
+
+    async def records(self, tr: Transaction, entries: Iterable[KeyValue]) -> list[Record]:
+        """The jobs of a list's entries."""
+        keys = [self.key("job", json.loads(value)["id"]) for _, value in entries]
+        return [json.loads(stored) for stored in await tr.get_many(keys) if stored is not None]
+
+    async def lanes(self, tr: Transaction, queue: str, limit: int) -> dict[str, list[KeyValue]] | None:
+        """The first jobs of each lane, with one read for each long one; None while the queue is paused."""
+        (begin, end), lanes = self.span(queue, "waiting"), dict[str, list["KeyValue"]]()
+        while True:
+            page = await tr.snapshot.get_range(begin, end, limit=limit)
+            if page and page[0].key == self.pause_key(queue):
+                return None
+            fresh: dict[str, list[KeyValue]] = {}
+            for pair in page:
+                fresh.setdefault(self.parts(pair.key)[3], []).append(pair)
+            lanes |= fresh
+            if len(page) < limit:
+                return lanes
+            # A lane that the page has cut short is read again from its start.
+            begin = self.span(queue, "waiting", [*fresh][-1])[len(fresh) == 1]
+
+    # --- producers ---
+
+    async def put(self, tr: Transaction, fields: Record, arguments: bytes) -> str:
+        """Add a job, unless an unfinished one of its task has its key; returns the id of whichever it is."""
+        await self.check_format(tr, mark=True)
+        record = fields | {"id": jobs.new_id(), "attempts": 0}
+        if "key" in record:
+            if (holder := await tr.get(self._unique(record))) is not None:
+                return str(json.loads(holder))
+            tr.set(self._unique(record), encode(record["id"]))
+        self.move(tr, [(None, self.attach(tr, record, "arguments", arguments))])
+        return str(record["id"])
+
+    # --- operators ---
+
+    async def info(self, tr: Transaction, job_id: str) -> JobInfo | None:
+        """A job with its arguments and its result; None if there is none, or it has expired."""
+        if (record := await self.record(tr, job_id)) is None:
+            return None
+        return JobInfo(record, self.codec, *[await self.attached(tr, record, each) for each in ("arguments", "result")])
+
+    async def cancel(self, tr: Transaction, job_id: str) -> bool:
+        """End a job that is not finished; returns whether it was such a one. Its worker is told to stop it."""
+        record = await self.record(tr, job_id)
+        if record is None or record["state"] in FINISHED:
+            return False
+        self.move(tr, [(record, record | {"state": "cancelled", "finished": jobs.wall()})])
+        if record["state"] == "running":
+            tr.set(self.key("worker", record["worker"], "check"), b"true")
+        return True
+
+    async def retry(self, tr: Transaction, job_id: str) -> bool:
+        """Line up a dead or cancelled job with all its attempts, or a delayed one now; False for any other."""
+        old = await self.record(tr, job_id)
+        if old is None or old["state"] not in {"dead", "cancelled", "delayed"}:
+            return False
+        new = old | {"state": "waiting", "due": jobs.wall()}
+        if old["state"] in FINISHED:
+            new["attempts"] = 0
+            del new["finished"]
+            if "key" in new and await tr.get(self._unique(new)) is not None:
+                del new["key"]
+            elif "key" in new:
+                tr.set(self._unique(new), encode(job_id))
+            for key in self._large(new):
+                tr.expire(key, None)
+        self.move(tr, [(old, new)])
+        return True
+
+    async def pause(self, tr: Transaction, queue: str, *, paused: bool = True) -> None:
+        """Have no job of a queue claimed from now on, or again."""
+        await self.check_format(tr, mark=paused)
+        if paused:
+            tr.set(self.pause_key(queue), b"true")
+            tr.add(self.key("count", queue, "waiting"), 0)  # so that `queues` has it
+        else:
+            tr.delete(self.pause_key(queue))
+
+    def _listed(self, queue: str, state: str) -> tuple[bytes, bytes]:
+        if state not in STATES:
+            msg = f"there is no state {state!r}, but {', '.join(STATES)}"
+            raise ValueError(msg)
+        begin, end = self.span(queue, state)
+        return self.pause_key(queue) + b"\x00" if state == "waiting" else begin, end
+
+    async def purge(self, tr: Transaction, queue: str, state: str, *, at_quota: bool = False) -> int:
+        """
+        Delete up to `PAGE` jobs that are not running; returns how many.
+
+        The quota lets only deletes pass. So the count then stays too high until the last page, which deletes it.
+        """
+        await self.check_format(tr)
+        if state == "running":
+            msg = "running jobs cannot be purged: cancel them"
+            raise ValueError(msg)
+        span = self._listed(queue, state)
+        entries = await tr.snapshot.get_range(*span, limit=PAGE)
+        self.move(tr, [(record, None) for record in await self.records(tr, entries)], count=not at_quota)
+        if at_quota and len(entries) < PAGE and state in COUNTED:
+            tr.add_read_conflict_range(*span)
+            tr.delete(self.key("count", queue, state))
+        return len(entries)
+
+    async def page(
+        self, tr: Transaction, queue: str, state: str, *, after: str | None = None, limit: int = 50
+    ) -> tuple[list[JobInfo], str | None]:
+        """Jobs in one state, finished ones latest first; and the ``after`` of the next page, if there may be one."""
+        await self.check_format(tr)
+        (begin, end), reverse = self._listed(queue, state), state in FINISHED
+        stem = self.key("queue", queue, state)
+        if after is not None:
+            last = stem + bytes.fromhex(after)
+            begin, end = (begin, min(last, end)) if reverse else (max(last + b"\x00", begin), end)
+        entries = await tr.get_range(begin, max(begin, end), limit=limit, reverse=reverse)
+        found = await self.records(tr, entries)
+        infos = [JobInfo(each, self.codec, inline(each, "arguments"), inline(each, "result")) for each in found]
+        return infos, entries[-1].key.removeprefix(stem).hex() if len(entries) == limit else None
+
+    async def queues(self, tr: Transaction) -> list[str]:
+        """All that ever had a job or a worker."""
+        await self.check_format(tr)
+        return sorted({self.parts(key)[1] for key, _ in await tr.get_range(*self.space.range("count"))})
+
+    async def stats(self, tr: Transaction, queue: str) -> TaskQueueStats:
+        """Count without walking through the jobs."""
+        await self.check_format(tr)
+        names = TaskQueueStats._fields[:-2]
+        *counts, paused = await tr.get_many([*(self.key("count", queue, n) for n in names), self.pause_key(queue)])
+        (begin, end), dues = self._listed(queue, "waiting"), []
+        while len(dues) < PAGE and (first := await tr.get_range(begin, end, limit=1)):
+            *rank, due, _ = self.parts(first[0].key)[3:]
+            dues.append(due / 1e6)
+            begin = self.span(queue, "waiting", *rank)[1]
+        for key, _ in await tr.get_range(*self.span(queue, "delayed"), limit=1):
+            dues += [due for due in [self.parts(key)[3] / 1e6] if due <= jobs.wall()]
+        found: list[Any] = [*map(number, counts), paused is not None, min(dues, default=None)]
+        return TaskQueueStats(*found)
+
+    async def workers(self, tr: Transaction) -> list[WorkerInfo]:
+        """All that have not left, oldest first. An import may have brought a sign of life without its lease."""
+        await self.check_format(tr)
+        found = {self.parts(key)[1:]: value for key, value in await tr.snapshot.get_range(*self.space.range("worker"))}
+        names = [parts[0] for parts in found if len(parts) == 1]
+        left = await tr.ttl_many([self.key("worker", name, "alive") for name in names]) if names else []
+        return [
+            WorkerInfo(name, *fields(found[name,], WorkerInfo._fields[1:-1]), ttl not in {None, math.inf})  # type: ignore[call-arg]
+            for name, ttl in zip(names, left, strict=True)
+        ]
+
+    async def schedules(self, tr: Transaction) -> list[ScheduleInfo]:
+        """All that a worker has run, by name."""
+        await self.check_format(tr)
+        found = await tr.get_range(*self.space.range("schedule"))
+        return [ScheduleInfo(self.parts(key)[1], *fields(value, ScheduleInfo._fields[1:])) for key, value in found]
+
+
+def fields(stored: bytes, names: Iterable[str]) -> list[Any]:
+    """Some fields of a stored object."""
+    return [*map(json.loads(stored).get, names)]
+
+
+def inline(record: Record, part: str) -> bytes | None:
+    """The arguments or the result of a job, if its record holds them."""
+    return base64.b64decode(record[part]) if isinstance(record.get(part), str) else None
+
+
+encode_json: Final = json.JSONEncoder(separators=(",", ":")).encode
+
+
+def encode(value: object) -> bytes:
+    """Compact JSON."""
+    return encode_json(value).encode()
+
+
+def number(stored: bytes | None) -> int:
+    """The value of a counter."""
+    return int.from_bytes(stored or b"", "little", signed=True)
