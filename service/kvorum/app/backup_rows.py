@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum.core.engines import DEFAULT
 from kvorum.statemachine.executor import KvStoreExecutor
-from kvorum.statemachine.expiry import lease_index
+from kvorum.statemachine.expiry import NO_BACKLOG, lease_index
 from kvorum.statemachine.ranges import RangeQuery, RangeResult
 from kvorum.statemachine.transfer import Import
 from kvorum.storage.engines import open_engine
@@ -34,6 +34,7 @@ class Unpacked:
             batch.put(key, row)
         engine.write(batch)
         self._store = KvStoreExecutor(engine)
+        self._store.lifetimes.backlog = NO_BACKLOG  # keys that are due have no time left
 
     def pages(self, family: bytes, begin: bytes, end: bytes) -> Iterator[list[tuple[bytes, bytes, float | None]]]:
         """Key, value, and the seconds that it had left; None for a key of a lease."""

@@ -32,6 +32,7 @@ from kvorum.core.limits import (
     WAITING_PROPOSAL_BYTES_MAX,
 )
 from kvorum.core.machine import Proposed
+from kvorum.statemachine.overdue import NOT_YET
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -260,13 +261,17 @@ class Proposals:
     def _append(self, room: int) -> None:
         queue, outstanding, term, over_quota = self._queue, self._outstanding, self._sent_term, self.over_quota
         payloads: list[bytes] = []
-        total = 0
+        total, hides_keys = 0, self._timekeeper.hides_keys
         while queue and len(payloads) < room and total < APPEND_BYTES_MAX:
             item = queue.popleft()
             payload = item.payload
             if over_quota and not passes_quota(payload, TAG_BYTES):
                 self._queue_bytes -= len(payload)
                 self._refuse(item, _QUOTA)
+                continue
+            if hides_keys and self._timekeeper.meets_overdue(payload):
+                self._queue_bytes -= len(payload)
+                self._refuse(item, NOT_YET)
                 continue
             total += len(payload)
             payloads.append(payload)

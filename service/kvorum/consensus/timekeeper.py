@@ -2,8 +2,9 @@
 On the leader: counts the time of leases and keys, and proposes what has run out (docs/design.md#expiry).
 
 What is counted here is lost with the leadership. The next leader gives leases their whole time again, and adds the
-downtime to the clock of the keys. It serves nothing until what ran out meanwhile has ended; nor does one that stood
-still. An EXPIRY entry is proposed once, in the term in which it was made; if it gets lost, so does what it knew.
+downtime to the clock of the keys. It serves nothing until what ran out meanwhile has ended or is hidden; nor does one
+that stood still. An EXPIRY entry is proposed once, in the term in which it was made; if it gets lost, so does what it
+knew.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from kvorum.consensus.key_clock import KeyClock
 from kvorum.consensus.lease_times import LeaseTimes
 from kvorum.consensus.wall_clocks import AGREE_MS
 from kvorum.core.cluster_version import DOWNTIME
+from kvorum.core.codec import TAG_BYTES, decode_operation
 from kvorum.core.entries import EntryKind
 from kvorum.core.expiry import CLOCK_AGE_MS, CLOCK_STEP_MS, Expiry
 from kvorum.statemachine.expiry import renewed_ms
@@ -62,6 +64,7 @@ class Timekeeper:
         clock: Callable[[], float],
         propose: Callable[[int, bytes], None],
         on_current: Callable[[], object],
+        peers_hide: Callable[[], bool],
     ) -> None:
         """
         Begin without a leadership.
@@ -74,6 +77,7 @@ class Timekeeper:
             clock: Monotonic seconds.
             propose: Appends an entry of this kind as the leader.
             on_current: Called when `is_current` has become true.
+            peers_hide: Whether all connected nodes hide overdue keys from their readers, as this one does.
         """
         self._standing = standing
         self._state = state
@@ -82,6 +86,7 @@ class Timekeeper:
         self._clock = clock
         self._propose_entry = propose
         self._on_current = on_current
+        self._peers_hide = peers_hide
         self._real = clock()
         self._time = 0.0
         self._term: Term | None = None
@@ -135,7 +140,7 @@ class Timekeeper:
     # --- downtime -----------------------------------------------------------------------------------------------------
 
     def is_current(self, now: float) -> bool:
-        """Whether this node leads, and all has ended that ran out while nobody counted; only then may it serve."""
+        """Whether this node leads, and nothing shows that ran out while nobody counted; only then may it serve."""
         standing = self._standing
         if now < standing.current_until and standing.may_serve:
             return True
@@ -148,6 +153,8 @@ class Timekeeper:
         if now - self._looked > STOOD_STILL_S:
             self._behind_ms = self._keys.now_ms()
         self._looked = now
+        if self._behind_ms is None and (backlog := self._state.lifetimes.backlog).is_open and not self._peers_hide():
+            self._behind_ms = backlog.clock_ms
         if self._behind_ms is not None:
             if self._is_behind(self._behind_ms):
                 standing.current_until, self._current_at = -inf, (-inf, 0)
@@ -222,7 +229,19 @@ class Timekeeper:
         lifetimes = self._state.lifetimes
         if lifetimes.deadlines and clock_ms - lifetimes.clock_ms > CLOCK_AGE_MS + CLOCK_STEP_MS:
             return True
-        return self._state.keys_due(clock_ms)
+        backlog = lifetimes.backlog
+        is_hidden = backlog.is_open and backlog.witnessed and backlog.clock_ms >= clock_ms and self._peers_hide()
+        # `connect` waits for an embedded node, and then no call has to.
+        return self._state.keys_due(clock_ms) and (self._settings.machine_clock or not is_hidden)
+
+    @property
+    def hides_keys(self) -> bool:
+        """Whether writes must be shown to `meets_overdue` before they are appended."""
+        return self._state.lifetimes.backlog.is_open
+
+    def meets_overdue(self, payload: bytes) -> bool:
+        """Whether a write would find a key that reads miss already."""
+        return self._state.meets_overdue(decode_operation(payload, TAG_BYTES))
 
     def _used_s(self, lease_id: Index) -> float:
         """How much of its time a lease had before this leadership: none, unless the machine's clock decides."""

@@ -89,5 +89,13 @@ class WriteStalledError(KvorumError):
     """The storage engine asks to wait; nothing was written and the batch is spent: build it again later."""
 
 
+class RequestRefusedError(KvorumError):
+    """The request is refused before anything was done."""
+
+    def __init__(self, code: str, text: str) -> None:
+        super().__init__(text)
+        self.refusal = Refusal(code, text)
+
+
 class StartupError(KvorumError):
     """The node cannot start; the text says why and what to do. The CLI prints it without a traceback."""

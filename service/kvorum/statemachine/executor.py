@@ -12,8 +12,9 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from kvorum.core.cluster_version import ACCESS_CONTROL, BASE, decode_version, encode_version, too_new
-from kvorum.core.errors import REBUILD, ErrorCode, LocalError, Refusal, StartupError
+from kvorum.core.errors import REBUILD, ErrorCode, LocalError, Refusal, RequestRefusedError, StartupError
 from kvorum.core.operations import AccessChange, MutationKind
+from kvorum.statemachine import overdue
 from kvorum.statemachine.access import ACCESS_KEY, AccessRecords
 from kvorum.statemachine.clears import Clears, PastView, value_before
 from kvorum.statemachine.expiry import LEASES_MAX, Lifetimes, binding_of, leased_keys
@@ -53,7 +54,7 @@ if TYPE_CHECKING:
 
     from kvorum.core.entries import Entry
     from kvorum.core.ids import Index
-    from kvorum.core.operations import Applied
+    from kvorum.core.operations import Applied, WriteOperation
     from kvorum.core.ports import EngineFiles, StorageEngine, View
     from kvorum.statemachine.expiry import Lease
     from kvorum.statemachine.journal import JournalBounds
@@ -302,7 +303,7 @@ class KvStoreExecutor:
         else:
             current_key = CURRENT_DEFAULT + key
         row = self._read_row(current_key)
-        if row is None:
+        if row is None or (self.applied_index < self.lifetimes.backlog.until and self._hides(current_key, row)):
             return None
         if not row[0]:
             return row[ROW_HEAD_BYTES:]
@@ -321,8 +322,26 @@ class KvStoreExecutor:
         row = self._read_row(current_key)
         if row is None:
             # It may have existed before its range was cleared.
-            return value_before(self._engine, current_key, version, self._clears.remembered) if self._clears else None
+            value = value_before(self._engine, current_key, version, self._clears.remembered) if self._clears else None
+            if value is not None:
+                self._refuse_in_backlog(version)
+            return value
+        if version < self.lifetimes.backlog.until and self._hides(current_key, row, version):
+            return None
         return value_at(self._engine, current_key, row if whole else emptied(row), version, self._clears.remembered)
+
+    def _hides(self, current_key: bytes, row: bytes, version: Index | None = None) -> bool:
+        backlog, version = self.lifetimes.backlog, self.applied_index if version is None else version
+        return version >= backlog.since and overdue.hides(backlog, self._engine, current_key, row, version)
+
+    def _refuse_in_backlog(self, version: Index) -> None:
+        """Whether a cleared key was overdue is not known any more."""
+        if self.lifetimes.backlog.since <= version < self.lifetimes.backlog.until:
+            raise RequestRefusedError(*overdue.FORGOTTEN[:2])
+
+    def meets_overdue(self, operation: WriteOperation) -> bool:
+        """Whether a write has to wait for the end of a backlog that is open."""
+        return overdue.would_meet(self.lifetimes.backlog, self._engine, self._families.by_name, operation)
 
     def time_left(self, family: bytes, key: bytes, wall_ms: int) -> tuple[Index | None, int | None]:
         """Of a key that exists: its lease and the whole time of that, or None and its own time in ms, if it has one."""
@@ -387,9 +406,13 @@ class KvStoreExecutor:
         view, now = self._engine.snapshot(), self.applied_index
         clears = self._clears.within(begin, end) if version is not None and self._clears else ()
         if version is not None and clears and clears[-1].version > version:
+            self._refuse_in_backlog(version)
             past = PastView(view, clears, version)
             return scan_range(past, query, past.iterate(begin, end, reverse=query.reverse), None)
-        rows = self._gaps.rows(view, begin, end, now if version is None else version, now, reverse=query.reverse)
+        at, backlog = now if version is None else version, self.lifetimes.backlog
+        rows = self._gaps.rows(view, begin, end, at, now, reverse=query.reverse)
+        if backlog.since <= at < backlog.until:
+            rows = overdue.without_overdue(backlog, view, rows, at)
         return scan_range(view, query, rows, version, clears)
 
     def leases(self, after: Index, limit: int) -> list[tuple[Index, Lease]]:

@@ -43,6 +43,7 @@ from kvorum.statemachine.layout import (
     KIND_EXPIRED,
     META,
     TOMBSTONE,
+    VERSION_LIMIT,
     family_varint,
     pack_u32,
     pack_u64,
@@ -152,6 +153,27 @@ AT_DEADLINE: Final = 1
 ENDLESS: Final = Binding(0, 0)
 
 
+class Backlog(NamedTuple):
+    """Keys that ran out during downtime, and are more than one entry deletes (`overdue`). Only memory has this."""
+
+    since: Index
+    """The entry that counted the downtime."""
+    clock_ms: int
+    """What it set the clock to."""
+    until: Index = VERSION_LIMIT
+    """The entry that deleted the last of them."""
+    witnessed: bool = True
+    """False: the store was opened with keys that are due, for whatever reason."""
+
+    @property
+    def is_open(self) -> bool:
+        """Whether some are left."""
+        return self.until == VERSION_LIMIT
+
+
+NO_BACKLOG: Final = Backlog(0, 0, until=0)
+
+
 _Ending: TypeAlias = tuple[bytes, bytes]
 """Family id and key of one whose lease or time has ended, and the version that bound it; a later write spares it."""
 
@@ -204,6 +226,10 @@ class Lifetimes:
         passed = DEADLINE_PREFIX + pack_u64(self.clock_ms + 1)
         self.looked_to = next((key for key, _ in view.iterate(DEADLINE_PREFIX, passed)), passed)
         """No deadline lies below this key: without it a look would step over the remains of all that have passed."""
+        self.backlog = NO_BACKLOG
+        """The latest one."""
+        if self.looked_to != passed:
+            self.backlog = Backlog(applied_index, self.clock_ms, witnessed=False)
         self.leases_ended_total = 0
         self.keys_expired_total = 0
 
@@ -299,7 +325,7 @@ class StagedLifetimes:
         """Of those that the group has granted."""
         self._count = len(known.leases)
         self.clock_ms, self._deadlines, self._looked_to = known.clock_ms, known.deadlines, known.looked_to
-        self._clock_at_ms = known.clock_at_ms
+        self._clock_at_ms, self._backlog = known.clock_at_ms, known.backlog
         self._leases_ended = 0
         self.keys_expired = 0
         """Keys that the group has ended so far."""
@@ -537,6 +563,9 @@ class StagedLifetimes:
         for lease_id in expiry.leases:
             if self._lease(lease_id) is not None:
                 yield from self._end_lease(lease_id, ending)
+        index = int.from_bytes(version, "big")
+        if expiry.clock_ms - self.clock_ms > CLOCK_AGE_MS + CLOCK_STEP_MS:
+            self._backlog = Backlog(index, expiry.clock_ms)
         self.clock_ms = max(self.clock_ms, expiry.clock_ms)
         self._clock_at_ms = time_ms if self.cluster_version >= DOWNTIME else 0
         for lease_id in expiry.renewed:
@@ -551,6 +580,9 @@ class StagedLifetimes:
         yield from self._end_keys(ending, version)
         if expiry.tidy_from is not None:
             self._tidy(expiry.tidy_from)
+        behind_backlog = DEADLINE_PREFIX + pack_u64(self._backlog.clock_ms + 1)
+        if self._backlog.is_open and (not self._deadlines or self._looked_to >= behind_backlog):
+            self._backlog = self._backlog._replace(until=index)
 
     def _retire_deadlines(self, due: Sequence[tuple[bytes, bytes]]) -> None:
         """`_retire_row` for many deadlines, with the rows that lead to them."""
@@ -652,7 +684,7 @@ class StagedLifetimes:
                 known.leases.pop(lease_id, None)
                 known.owners.pop(lease_id, None)
         known.clock_ms, known.deadlines, known.looked_to = self.clock_ms, self._deadlines, self._looked_to
-        known.clock_at_ms = self._clock_at_ms
+        known.clock_at_ms, known.backlog = self._clock_at_ms, self._backlog
         known.leases_ended_total += self._leases_ended
         known.keys_expired_total += self.keys_expired
 

@@ -3,15 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
+from kvorum_sim.linearizability import Outcome
 
+from kvorum.cluster.peers import Peers
 from kvorum.core.cluster_version import NEWEST
 from kvorum.core.codec import encode_operation
 from kvorum.core.operations import AtomicCommit, Mutation, MutationKind, bound
 from kvorum.statemachine import expiry
 from kvorum_sim.world import World
+
+ONE = (1).to_bytes(8, "little")
 
 
 async def started(world):
@@ -43,24 +48,58 @@ def test_idle_nodes_tick_once_per_heartbeat_and_keep_their_leader(seed):
     world.run(story())
 
 
+async def after_downtime(world, count):
+    """Have so many counters run out while all nodes are down."""
+    keys = [bound(Mutation(MutationKind.SET, b"", b"%03d" % number, ONE), ttl_ms=10_000) for number in range(count)]
+    await started(world)
+    await world.write(world.leader().node_id, "keys", encode_operation(AtomicCommit(0, tuple(keys), (), ())))
+    await world.until(world.converged, within_s=5, what="all have the keys")
+    for node_id in world.node_ids:
+        world.crash(node_id)
+    await asyncio.sleep(30)
+    return [world.start(node_id) for node_id in world.node_ids]
+
+
 @pytest.mark.parametrize("seed", range(3))
-def test_no_node_is_ready_while_keys_that_ran_out_in_downtime_are_being_ended(seed, monkeypatch):
-    """Followers learn it from their leader."""
+def test_all_nodes_serve_while_keys_that_ran_out_in_downtime_are_deleted(seed, monkeypatch):
+    """None shows one, and none lets an addition bring one back."""
     monkeypatch.setattr(expiry, "DUE_KEYS_MAX", 1)
     world = World(seed)
-    keys = [bound(Mutation(MutationKind.SET, b"", b"%d" % number, b""), ttl_ms=10_000) for number in range(800)]
+    add = encode_operation(AtomicCommit(0, (Mutation(MutationKind.ADD, b"", b"799", ONE),)))
 
     async def story():
-        await started(world)
-        await world.write(world.leader().node_id, "keys", encode_operation(AtomicCommit(0, tuple(keys), (), ())))
-        await world.until(world.converged, within_s=5, what="all have the keys")
+        nodes = await after_downtime(world, 800)
+        await world.until(lambda: all(map(is_ready, nodes)), within_s=60, what="all are ready")
         for node_id in world.node_ids:
-            world.crash(node_id)
-        await asyncio.sleep(30)
-        nodes = [world.start(node_id) for node_id in world.node_ids]
+            read = await world.get(0, node_id, b"799")
+            assert (read.outcome, read.result) == (Outcome.OK, None)
+            assert (await world.write(node_id, "add", add))[0] == Outcome.FAILED
+            assert (await world.set(0, node_id, b"new", b"v")).outcome == Outcome.OK
+        assert world.leader().executor.lifetimes.keys_expired_total < 700
 
+        await world.until(lambda: not world.leader().executor.lifetimes.deadlines, within_s=60, what="all are gone")
+        assert (await world.write(world.node_ids[0], "add", add))[0] == Outcome.OK
+        assert (await world.get(0, world.node_ids[1], b"799")).result == ONE
+
+    world.run(story())
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_no_node_is_ready_before_that_if_one_runs_another_release(seed, monkeypatch):
+    """It might show such keys. Followers learn it from their leader."""
+    monkeypatch.setattr(expiry, "DUE_KEYS_MAX", 1)
+    greeting = Peers.greet
+
+    def of_other_releases(peers):
+        return replace(greeting(peers), version="0.3.0")
+
+    monkeypatch.setattr(Peers, "greet", of_other_releases)
+    world = World(seed)
+
+    async def story():
+        nodes = await after_downtime(world, 800)
         await world.until(lambda: any(map(is_ready, nodes)), within_s=60, what="a node is ready")
-        assert world.leader().executor.lifetimes.keys_expired_total == len(keys)
+        assert world.leader().executor.lifetimes.keys_expired_total == 800
         await world.until(lambda: all(map(is_ready, nodes)), within_s=5, what="all are ready")
 
     world.run(story())

@@ -12,11 +12,10 @@ from abc import ABC, abstractmethod
 from typing import TYPE_CHECKING, ClassVar, Final
 
 from kvorum.core.codec import identified
-from kvorum.core.errors import ErrorCode, Refusal
+from kvorum.core.errors import ErrorCode, Refusal, RequestRefusedError
 from kvorum.thrift.adapter.permissions import ForEverybody
 from kvorum.thrift.adapter.validation import (
     LEVELS,
-    RequestRefusedError,
     check_version,
     checked_level,
     deadline_of,

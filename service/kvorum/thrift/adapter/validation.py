@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NoReturn
 
 from kvorum.core.cluster_version import EXTENDED_OPERATIONS, RESULTS
-from kvorum.core.errors import ErrorCode, KvorumError, Refusal
+from kvorum.core.errors import ErrorCode, RequestRefusedError
 from kvorum.core.limits import FAMILY_BYTES_MAX, KEY_TTL_MS_MAX, KEY_TTL_MS_MIN, TTL_MS_MAX, TTL_MS_MIN
 from kvorum.core.operations import (
     BINDABLE_KINDS,
@@ -27,14 +27,6 @@ if TYPE_CHECKING:
 
 LEVELS: Final = {name.encode(): level for name, level in CONSISTENCY_ALIASES.items()}
 """The usual spellings of the consistency levels, as they are on the wire."""
-
-
-class RequestRefusedError(KvorumError):
-    """The request is refused before anything was done."""
-
-    def __init__(self, code: str, text: str) -> None:
-        super().__init__(text)
-        self.refusal = Refusal(code, text)
 
 
 def refuse(code: str, text: str) -> NoReturn:

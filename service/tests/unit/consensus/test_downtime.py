@@ -48,17 +48,6 @@ def test_first_read_of_a_time_to_live_counts_the_gap(time, gap, gap_s):
     assert node.read(b"k", look=time_left) / 1000 == pytest.approx(gap_s - 0.5, rel=0.003, abs=0.5)
 
 
-def test_first_write_finds_nothing_that_ran_out_meanwhile():
-    """Else an atomic operation would bring a counter back, without its time to live."""
-    node = Node()
-    node.commit(*(put(b"k%04d" % number, ONE, ttl_ms=60_000) for number in range(2500)))
-    node.down_for(90)
-    node.commit(Mutation(MutationKind.ADD, b"", b"k2499", ONE), put(b"new", ttl_ms=5000))
-
-    assert node.read(b"k2499") == ONE
-    assert node.run_until(lambda: node.state.get(b"", b"new") is None) >= 4.9
-
-
 @pytest.mark.parametrize("idle_s", [0.0, 0.2, 0.45, 7.0])
 @pytest.mark.parametrize("others", [False, True])
 @pytest.mark.parametrize(("down_s", "value"), [(2.7, b"v"), (3.05, None)])

@@ -152,8 +152,8 @@ def test_more_keys_than_one_entry_may_end_are_left_to_the_next(store, monkeypatc
     monkeypatch.setattr(expiry, "DUE_KEYS_MAX", 10)
     store.group(*[bound(store.set(b"%03d" % number, b"v"), ttl_ms=1000) for number in range(25)])
     left = []
-    while store.executor.lifetimes.due(store.engine, 9999):
-        store.one(Expiry(9999))
+    while store.executor.lifetimes.due(store.engine, 5000):
+        store.one(Expiry(5000))
         left.append(len(store.scan().pairs))
     assert left == [15, 5, 0]
 

@@ -4,9 +4,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvorum.core.codec import decode_operation, encode_operation
+from kvorum.core.errors import RequestRefusedError
 from kvorum.core.steps import finished
 from kvorum.thrift.adapter.commits import judge_commit
-from kvorum.thrift.adapter.validation import RequestRefusedError
 from kvorum.thrift.protocol.codec import tuple_type
 from kvorum.thrift.settings import ThriftSettings
 from kvorum_idl import AtomicCommitRequest, Operation

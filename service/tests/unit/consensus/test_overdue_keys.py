@@ -1,0 +1,155 @@
+"""What clients meet while a leader deletes the keys that ran out during downtime (docs/design.md#downtime)."""
+
+from __future__ import annotations
+
+import pytest
+
+from kvorum.core.codec import encode_operation
+from kvorum.core.errors import ErrorCode, RequestRefusedError
+from kvorum.core.operations import Applied, AtomicCommit, KeyRange, Mutation, MutationKind, bound
+from kvorum.statemachine import expiry
+from kvorum.statemachine.executor import KvStoreExecutor
+from kvorum.statemachine.ranges import RangeQuery
+from tests.support.alone import EMBEDDED, Node, Waiter, put
+
+ONE = (1).to_bytes(8, "little")
+LAST = b"k599"
+
+
+@pytest.fixture(autouse=True)
+def _slow_expiry(monkeypatch):
+    monkeypatch.setattr(expiry, "DUE_KEYS_MAX", 3)
+
+
+def after_downtime(**settings):
+    node = Node(**settings)
+    node.commit(*(put(b"k%03d" % number, ONE, ttl_ms=60_000) for number in range(600)))
+    node.commit(put(b"kept"), put(b"later", ttl_ms=3_600_000))
+    node.down_for(90)
+    node.run_until(lambda: all(holds for _, holds in node.subject.status.readiness()))
+    return node
+
+
+def drain(node):
+    node.run_until(lambda: not node.state.lifetimes.backlog.is_open)
+
+
+def outcome(node, *mutations, version=0, **conflicts):
+    waiter = Waiter()
+    body = encode_operation(AtomicCommit(version, mutations, **conflicts))
+    node.subject.proposals.propose(body, waiter, node.loop.now, node.loop.now + 5)
+    node.run_until(lambda: waiter.outcome is not None)
+    return waiter.outcome
+
+
+def keys(state, version=None, **query):
+    *_, page = state.scan(RangeQuery(**query), version)
+    return [key for key, _ in page.pairs]
+
+
+def refusal(read, *arguments):
+    with pytest.raises(RequestRefusedError) as raised:
+        read(*arguments)
+    return raised.value.refusal.code
+
+
+def test_node_is_ready_at_once_and_no_read_shows_what_ran_out():
+    """Points and ranges, the newest and at a version; the state from before the downtime still has the keys."""
+    node = after_downtime()
+    state = node.state
+    assert state.lifetimes.keys_expired_total < 100
+
+    assert (node.read(LAST), node.read(b"kept"), node.read(b"later")) == (None, b"v", b"v")
+    assert state.read_at(b"", LAST, state.applied_index) is None
+    assert keys(state) == keys(state, state.applied_index, limit=2) == [b"kept", b"later"]
+    assert keys(state, reverse=True, offset=1) == [b"kept"]
+    assert state.read_at(b"", LAST, state.lifetimes.backlog.since - 1) == ONE
+    drain(node)
+    assert state.lifetimes.keys_expired_total == 600
+    assert keys(state) == [b"kept", b"later"]
+
+
+def test_embedded_node_deletes_them_all_first():
+    """`connect` waits for it."""
+    assert after_downtime(time=EMBEDDED).state.lifetimes.keys_expired_total == 600
+
+
+@pytest.mark.parametrize(
+    "mutation",
+    [
+        Mutation(MutationKind.ADD, b"", LAST, ONE),
+        Mutation(MutationKind.ADD_TO_COUNTER, b"", LAST, ONE),
+        Mutation(MutationKind.IF_ABSENT, b"", LAST),
+        Mutation(MutationKind.REMOVE, b"", LAST),
+        bound(Mutation(MutationKind.INCREMENT, b"", LAST, ONE), ttl_ms=60_000),
+        bound(Mutation(MutationKind.EXPIRE, b"", LAST), ttl_ms=60_000),
+    ],
+)
+def test_write_that_looks_at_an_overdue_key_is_refused_until_it_is_deleted(mutation):
+    """Else it would bring the key back. The same write to another key passes."""
+    node = after_downtime()
+
+    assert outcome(node, mutation).code == ErrorCode.UNAVAILABLE
+    assert isinstance(outcome(node, mutation._replace(key=b"fresh")), Applied)
+    assert node.state.lifetimes.backlog.is_open
+    drain(node)
+    applied = outcome(node, mutation)
+    assert (applied.unmet, applied.existed) == (False, 0)
+    assert node.read(LAST) in (None, ONE)
+
+
+def test_transaction_replaces_a_key_that_it_has_missed():
+    """The new value stays, with its own time. One that read before the downtime may have seen the key."""
+    node = after_downtime()
+    before, now = node.state.lifetimes.backlog.since - 1, node.state.applied_index
+
+    for conflicts in ({"conflict_keys": (LAST,)}, {"conflict_ranges": (KeyRange(b"", b"k", b"l"),)}):
+        assert outcome(node, put(b"other"), version=before, **conflicts).code == ErrorCode.UNAVAILABLE
+    assert isinstance(outcome(node, put(LAST, b"new", ttl_ms=600_000), version=now, conflict_keys=(LAST,)), Applied)
+    assert node.read(LAST) == b"new"
+    drain(node)
+    assert node.read(LAST) == b"new"
+
+
+@pytest.mark.parametrize("how", ["expired", "overwritten", "cleared"])
+def test_version_at_which_a_key_was_missed_never_shows_it(how):
+    """Its deadline is gone by then, so the reader begins anew. Later writes are read as always."""
+    node = after_downtime()
+    state, version = node.state, node.commit(put(b"new", b"1"))
+    node.commit(put(b"new", b"2"))
+    if how == "expired":
+        drain(node)
+    else:
+        node.commit(put(LAST) if how == "overwritten" else Mutation(MutationKind.CLEAR_RANGE, b"", b"k0", b"k9"))
+
+    assert refusal(state.read_at, b"", LAST, version) == ErrorCode.TRANSACTION_TOO_OLD
+    assert refusal(keys, state, version) == ErrorCode.TRANSACTION_TOO_OLD
+    assert (state.read_at(b"", b"new", version), state.read_at(b"", b"kept", version)) == (b"1", b"v")
+
+
+def test_store_that_is_opened_meanwhile_refuses_reads_of_overdue_keys():
+    """It cannot know why they are due, nor whether its leader keeps writes from finding them."""
+    node = after_downtime()
+    opened = KvStoreExecutor(node.state._engine)
+
+    assert refusal(opened.get, b"", LAST) == ErrorCode.UNAVAILABLE
+    assert opened.get(b"", b"kept") == b"v"
+
+
+def test_next_leader_deletes_the_rest_before_it_serves():
+    """Keys that ran out during its election are not hidden."""
+    node = after_downtime()
+    node.down_for(2)
+
+    assert node.read(b"kept") == b"v"
+    assert node.state.lifetimes.keys_expired_total == 600
+
+
+def test_mass_expiry_under_a_leader_hides_and_refuses_nothing():
+    """Those keys end late, for reads and writes alike."""
+    node = Node()
+    node.commit(*(put(b"k%03d" % number, ONE, ttl_ms=20_000) for number in range(600)))
+    node.run_until(lambda: node.state.lifetimes.keys_expired_total)
+
+    assert node.read(LAST) == ONE
+    assert isinstance(outcome(node, Mutation(MutationKind.ADD, b"", LAST, ONE)), Applied)
