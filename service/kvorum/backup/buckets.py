@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import re
 import time
 from contextlib import contextmanager, suppress
@@ -64,11 +65,14 @@ class Bucket:
         self, scheme: str, bucket: str, prefix: str, environment: Mapping[str, str], *, cloud_credentials: bool
     ) -> None:
         self._url, self._prefix = f"{scheme}://{bucket}/", prefix
-        self._reached = False
+        self._reached, self._top = False, self
         with self._failing("", "opened"):
             self._config, self._options = store_settings(self._url, environment, cloud_credentials=cloud_credentials)
-            # The timeout covers a whole download, so it is silence that ends a request.
-            self._store = self._open({"max_retries": 0}, timeout="7d", read_timeout=timedelta(seconds=SILENCE_S))
+            self._store = self._connect()
+
+    def _connect(self) -> Any:
+        # The timeout covers a whole download, so it is silence that ends a request.
+        return self._open({"max_retries": 0}, timeout="7d", read_timeout=timedelta(seconds=SILENCE_S))
 
     def _open(self, retries: Any, **timeouts: object) -> Any:
         config: Any = self._config
@@ -176,6 +180,32 @@ class Bucket:
         """See `Folder`."""
         with self._failing(name, "deleted"), suppress(FileNotFoundError):
             self._ask(lambda: obstore.delete(self._store, self._prefix + name))
+
+    def below(self, name: str) -> Bucket:
+        """See `Folder`."""
+        inner = copy.copy(self)
+        inner._prefix += f"{name}/"  # noqa: SLF001 - of this class
+        return inner
+
+    def folders(self) -> list[str]:
+        """See `Folder`."""
+        with self._failing("", "listed"):
+            found = self._ask(lambda: obstore.list_with_delimiter(self._store, self._prefix or None))
+        return [path.rstrip("/").rpartition("/")[2] for path in found["common_prefixes"]]
+
+    def put(self, name: str, data: bytes) -> None:
+        """See `Folder`."""
+        with self._failing(name, "written"):
+            try:
+                self._ask(lambda: obstore.put(self._top._store, self._prefix + name, data, use_multipart=False))  # noqa: SLF001
+            except BaseError as problem:
+                if not self._adds_checksums(problem):
+                    raise
+                self._top._store = self._connect()  # noqa: SLF001 - for all folders below it
+                self.put(name, data)
+
+    def prune(self) -> None:
+        """See `Folder`. A prefix is gone with its last object."""
 
     def _ask(self, request: Callable[[], T]) -> T:
         patience = _Patience()

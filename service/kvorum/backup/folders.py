@@ -46,6 +46,18 @@ class Folder(Protocol):
     def delete(self, name: str) -> None:
         """It may be gone already."""
 
+    def below(self, name: str) -> Folder:
+        """A folder in it, which need not exist. No request is made."""
+
+    def folders(self) -> list[str]:
+        """Names of the folders directly in it; none if it does not exist."""
+
+    def put(self, name: str, data: bytes) -> None:
+        """`write` of little data, at the least cost. It replaces, and creates the folders that `below` named."""
+
+    def prune(self) -> None:
+        """Remove the folder itself if it is empty."""
+
 
 def name_is_taken(shown: str) -> PlaceError:
     """The error for a name that must not be replaced."""
@@ -55,11 +67,13 @@ def name_is_taken(shown: str) -> PlaceError:
 class Directory:
     """A `Folder` on a local disk. Only the owner may read what it writes."""
 
-    def __init__(self, path: Path) -> None:
-        self.path = path
+    def __init__(self, path: Path, above: Directory | None = None) -> None:
+        self.path, self._above = path, above
 
     def create(self) -> None:
         """Unless it exists. Its parent must, so that a mistyped mount point is noticed."""
+        if self._above is not None:
+            self._above.create()
         with self._failing("", "created"), suppress(FileExistsError):
             self.path.mkdir(0o700)
             sync_directory(self.path.parent)
@@ -70,6 +84,8 @@ class Directory:
 
     def sizes(self) -> dict[str, int]:
         """See `Folder`."""
+        if self._above is not None and not self.path.exists():
+            return {}  # as in a bucket; retention may just have removed it
         with self._failing("", "read"):
             names = [entry.name for entry in self.path.iterdir()]
         return {name: size for name in names if (size := self.size(name)) is not None}
@@ -109,6 +125,26 @@ class Directory:
         """See `Folder`."""
         with self._failing(name, "deleted"):
             (self.path / name).unlink(missing_ok=True)
+
+    def below(self, name: str) -> Directory:
+        """See `Folder`."""
+        return Directory(self.path / name, self)
+
+    def folders(self) -> list[str]:
+        """See `Folder`."""
+        with self._failing("", "read"), suppress(FileNotFoundError):
+            return [entry.name for entry in self.path.iterdir() if entry.is_dir()]
+        return []
+
+    def put(self, name: str, data: bytes) -> None:
+        """See `Folder`."""
+        self.create()
+        self.write(name, [data], replace=True)
+
+    def prune(self) -> None:
+        """See `Folder`."""
+        with suppress(OSError):
+            self.path.rmdir()
 
     def _linked(self, part: str, name: str) -> bool:
         """Give the file a name that is free; False if it is free, but the file system has no hard links."""

@@ -1,0 +1,117 @@
+"""One piece of the log archive: its name and its bytes (docs/formats/archive.md)."""
+
+from __future__ import annotations
+
+import hashlib
+import re
+import struct
+from contextlib import closing
+from typing import TYPE_CHECKING, Final, NamedTuple
+from zlib import crc32
+
+from kvorum.backup.age import WrongKeyError
+from kvorum.backup.chunks import SnapshotFileError
+from kvorum.backup.envelope import opened
+from kvorum.backup.folders import PlaceError
+from kvorum.core.entries import RecordDamagedError, parse_records
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+
+    from kvorum.backup.folders import Folder
+    from kvorum.core.entries import Entry
+
+FORMAT: Final = 1
+_MAGIC: Final = b"kvorumA"
+_HEADER: Final = struct.Struct(">7sB16sQQQQII")
+_DIGEST_BYTES: Final = 32
+_NAME: Final = re.compile(r"(\d{1,19})-(\d{1,19})-(\d{1,14})-(\d{1,14})-([0-9a-f]{8})\.log\.zst(\.age)?", re.ASCII)
+
+
+class ArchiveError(SnapshotFileError):
+    """The archive lacks an entry, or a piece of it is damaged or foreign."""
+
+
+class Piece(NamedTuple):
+    """Consecutive entries, as the name of their object describes them. Without entries, `first` is ``last + 1``."""
+
+    first: int
+    last: int
+    since_ms: int
+    """The state before its first entry is that of this time. No entry of it is older."""
+    until_ms: int
+    """Everything that was acknowledged until then is in it, or before it. No entry of it is newer."""
+    crc: int
+    """Of the record at `last`; 0 if that is not known."""
+    encrypted: bool = False
+    size: int = 0
+    """Bytes as stored."""
+    shelf: int = 0
+    """The folder that it lies in."""
+
+    @classmethod
+    def named(cls, name: str, size: int, shelf: int) -> Piece | None:
+        """None if that is no name of a piece."""
+        if (found := _NAME.fullmatch(name)) is None:
+            return None
+        first, last, since_ms, until_ms = map(int, found.groups()[:4])
+        return cls(first, last, since_ms, until_ms, int(found[5], 16), bool(found[6]), size, shelf)
+
+    @property
+    def name(self) -> str:
+        """In its shelf."""
+        ending = ".age" if self.encrypted else ""
+        return f"{self.first}-{self.last}-{self.since_ms}-{self.until_ms}-{self.crc:08x}.log.zst{ending}"
+
+
+def encode_piece(cluster_id: str, piece: Piece, crc_before: int, records: Sequence[bytes]) -> list[bytes]:
+    """The content, before it is compressed."""
+    header = _HEADER.pack(_MAGIC, FORMAT, bytes.fromhex(cluster_id), *piece[:5], crc_before)
+    digest = hashlib.sha256(header)
+    for block in records:
+        digest.update(block)
+    return [header, *records, digest.digest()]
+
+
+def read_piece(shelf: Folder, cluster_id: str, piece: Piece, identities: Sequence[object]) -> tuple[int, list[Entry]]:
+    """
+    The CRC of the record before the piece (0 if not known), and its entries.
+
+    Raises:
+        SnapshotFileError: It cannot be read or decrypted; `ArchiveError` if it is not what its name says.
+    """
+    try:
+        with closing(opened(shelf.read(piece.name), identities)) as plain:
+            return _decode(b"".join(plain), cluster_id, piece)
+    except PlaceError:
+        raise
+    except WrongKeyError as problem:
+        message = f"{shelf.show(piece.name)} cannot be opened: {problem}"
+        raise WrongKeyError(message) from problem
+    except (SnapshotFileError, RecordDamagedError) as problem:
+        message = f"{shelf.show(piece.name)} cannot be used: {problem}"
+        raise ArchiveError(message) from problem
+
+
+def _decode(data: bytes, cluster_id: str, piece: Piece) -> tuple[int, list[Entry]]:
+    end = len(data) - _DIGEST_BYTES
+    if end < _HEADER.size or not data.startswith(_MAGIC):
+        message = "it is damaged, or no piece of an archive"
+        raise ArchiveError(message)
+    _, version, cluster, *described, crc_before = _HEADER.unpack_from(data)
+    if version != FORMAT:
+        message = f"it has format {version}, and this release reads {FORMAT}; use the release that wrote it"
+    elif hashlib.sha256(memoryview(data)[:end]).digest() != data[end:]:
+        message = "it is damaged (its checksum is wrong)"
+    elif cluster.hex() != cluster_id:
+        message = f"it is of another cluster, {cluster.hex()}"
+    elif tuple(described) != piece[:5]:
+        message = f"it is another piece than its name says, that of versions {described[0]:,} to {described[1]:,}"
+    else:
+        entries = parse_records(data, _HEADER.size, end)
+        whole = [entry.index for entry in entries] == list(range(piece.first, piece.first + len(entries)))
+        crc = crc32(entries[-1].record) if entries else crc_before
+        if whole and len(entries) == piece.last - piece.first + 1 and crc == piece.crc:
+            return crc_before, entries
+        message = "it is damaged (an entry is missing or out of place)"
+    raise ArchiveError(message)
