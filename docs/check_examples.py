@@ -19,6 +19,7 @@ GUIDES: Final = (
     "README.md",
     "docs/client.md",
     "docs/queues.md",
+    "docs/tasks.md",
     "docs/recipes.md",
     "docs/data-modelling.md",
     "docs/migrate.md",

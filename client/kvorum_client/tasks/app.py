@@ -7,6 +7,7 @@ import functools
 import inspect
 import json
 import sys
+import weakref
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Protocol, Self, TypeVar, overload
 
@@ -40,7 +41,8 @@ class Task(Generic[P, R]):
     """A function that workers run. `Tasks.task` makes it."""
 
     def __init__(self, app: Tasks, function: Callable[..., Any], name: str, options: Options) -> None:
-        if not callable(function) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+        given: object = function
+        if not callable(given) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
             msg = f"a task is a function that returns, not {function!r}; give options by name, as in task(name=...)"
             raise TypeError(msg)
         functools.update_wrapper(self, function, updated=())
@@ -107,7 +109,7 @@ class Task(Generic[P, R]):
         self.check(args, kwargs)
         now, using = jobs.wall(), self._using
         due = max(using.get("at", 0), now + using.get("delay", 0))
-        fields = {name: using[name] for name in ("queue", "priority", "key", "meta") if name in using}
+        fields: Record = {name: using[name] for name in ("queue", "priority", "key", "meta") if name in using}
         fields |= {"task": self.name, "state": "delayed" if due > now else "waiting", "enqueued": now, "due": due}
         fields |= {"lane": self.name if self.options.limit else COMMON, "keep": self.options.keep}
         return fields | _trace(), encode_value(codec, self.name, [list(args), dict(kwargs)])
@@ -150,7 +152,7 @@ class Decorator(Protocol):
     @overload
     def __call__(
         self, function: Callable[Concatenate[AsyncTransaction, P], Coroutine[Any, Any, R]], /
-    ) -> Task[P, R]: ...  # type: ignore[overload-overlap]
+    ) -> Task[P, R]: ...
     @overload
     def __call__(self, function: Callable[Concatenate[Transaction, P], R], /) -> Task[P, R]: ...
     @overload
@@ -192,10 +194,9 @@ class Tasks:
     """
 
     def __init__(self, source: Source = None) -> None:
-        if isinstance(source, str):
-            check_url(source)
-        elif not isinstance(source, Database | AsyncDatabase | None):
+        if not isinstance(source, Database | AsyncDatabase | None):
             must_be(source, str, "Tasks needs a URL or a database")
+            check_url(source)
         self.connection = Connection(source)
         self.tasks: dict[str, Task[..., Any]] = {}
         self.schedules: dict[str, Schedule] = {}
@@ -207,6 +208,7 @@ class Tasks:
         """Makes a function a task, as ``@app.task`` or ``@app.task(attempts=3)``; docs/tasks.md has the options."""
         self._store: tuple[AsyncDatabase, Store] | None = None
         self._probe = jobs.new_id()
+        self._checked: weakref.WeakSet[object] = weakref.WeakSet()
 
     @property
     def db(self) -> Database:
@@ -272,18 +274,20 @@ class Tasks:
     async def check_database(self, tr: AsyncTransaction) -> None:
         """Refuse a transaction of another connection unless it sees what this one writes: the job would be lost."""
         key = self.store.key("probe", self._probe)
-        if await tr.client.ttl_many([key]) == [None]:
+        if tr.client not in self._checked and await tr.client.ttl_many([key]) == [None]:
             write = self.connection.db.client.set(key, b"true", ttl_s=3600)
             await (write if current_task() is None else self.connection.arun(write))
             if await tr.client.ttl_many([key]) == [None]:
                 msg = "the transaction is of another database than the tasks"
                 raise ValueError(msg)
+        self._checked.add(tr.client)
 
 
 def options_of(**given: Any) -> Options:
     """The options of `Tasks.task`, checked."""
     raw = Options(**given)
-    final = raw.final if isinstance(raw.final, tuple | list) else (raw.final,)
+    final = given.get("final", ())
+    final = final if isinstance(final, tuple | list) else (final,)
     if not all(isinstance(each, type) and issubclass(each, BaseException) for each in final):
         msg = f"final must be classes of exceptions, not {raw.final!r}"
         raise TypeError(msg)

@@ -28,6 +28,8 @@ class Chores:
 
     def __init__(self, client: KvorumClient, store: Store, queues: Sequence[str], schedules: list[Schedule]) -> None:
         self._client, self._store, self._queues = client, store, queues
+        for schedule in schedules:
+            schedule.job(store)  # now, and not at its first due time
         self._chores: dict[tuple[str, str], Callable[[Transaction], Awaitable[float]]] = {("reap", ""): self._reap}
         self._chores |= {("delayed", queue): partial(self._promote, queue) for queue in queues}
         self._chores |= {("schedule", each.name): partial(each.tick, store) for each in schedules}

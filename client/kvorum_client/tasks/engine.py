@@ -123,14 +123,14 @@ class Engine:
         self._claiming = asyncio.Lock()
         self._held: dict[int, _Held] = {}
         self._spare: deque[_Held] = deque()
-        self._running: set[_Held] = set()
+        self._running: list[_Held] = []
         self._ended: list[_Held] = []
         self._ahead = 0
         self._room, self._has_ends, self._doubt, self._stop, self._idle = (asyncio.Event() for _ in range(5))
         self._grace = asyncio.timeout(None)
         self._deadline = math.inf
         self._draining = False
-        self._warned_at = -math.inf
+        self._warned_at: dict[str, float] = {}
 
     @property
     def connected(self) -> bool:
@@ -173,6 +173,8 @@ class Engine:
         await self._stop.wait()
         for task in sources:
             task.cancel()
+        if self._claiming.locked():
+            self._doubt.set()
         self._return_spare(math.inf)
         with contextlib.suppress(TimeoutError):
             async with self._grace:
@@ -215,13 +217,22 @@ class Engine:
             except KvorumError as problem:
                 if not (outlasted(problem) or isinstance(problem, LeaseNotFoundError)):
                     raise
-                if monotonic() > self._warned_at + 60:
-                    self._warned_at = monotonic()
-                    log.warning("the worker waits for the cluster: %s", problem)
+                self._warn("the worker waits for the cluster: %s", problem)
                 await asyncio.sleep(pause_s := min(pause_s + PAUSE_S, 1))
 
+    def _warn(self, text: str, *arguments: object) -> None:
+        if monotonic() > self._warned_at.get(text, -math.inf) + 60:
+            self._warned_at[text] = monotonic()
+            log.warning(text, *arguments)
+
     def _rules(self, name: str) -> Options | None:
-        task = self._app.find(name)
+        try:
+            task = self._app.find(name)
+        except (Exception, SystemExit) as problem:  # noqa: BLE001 - else one job would end every worker
+            self._warn("the task %s cannot be loaded: %r", name, problem)
+            task = None
+        if task is None:
+            self._warn("jobs of %s wait for a worker that has this task", name)
         return None if task is None else task.options
 
     # --- the lease, and what the store says of this worker ---
@@ -316,7 +327,7 @@ class Engine:
         taken: list[tuple[Record, bytes, Options]] = []
         for record in chosen:
             options, ahead = self._rules(record["task"]), len(moves) >= free
-            if options is None or (ahead and (options.limit or record.get("suspect"))):
+            if options is None or (ahead and (options.limit or record.get("suspect") or record["arguments"] is True)):
                 self._line.dry, self._ahead = False, 0
                 break
             self._claims += 1
@@ -353,7 +364,7 @@ class Engine:
                 self._finish(held, steps.RETURNED)
                 continue
             held.task = asyncio.create_task(self._executor.run(held.claim))
-            self._running.add(held)
+            self._running.append(held)
             timer = None
             if (seconds := held.options.timeout) is not None:
                 late = failure(TimeoutError(f"the task ran for longer than its timeout of {seconds:g} s"))

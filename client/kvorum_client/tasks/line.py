@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum_client import WatchRange
 from kvorum_client.recipes import jobs
+from kvorum_client.tasks.records import urgency
 from kvorum_client.tasks.store import COMMON, PAGE
 from kvorum_client.toolkit import monotonic
 
@@ -57,7 +58,7 @@ class Line:
         event, self._announced = self._announced, None
         if event is not None and event.value is not None:
             tr.set_read_version(event.version)
-            found, self.dry = [json.loads(event.value)], True
+            found, self.dry, self._looked = [json.loads(event.value)], True, event.version
         else:
             found = await self._read(tr, count)
         chosen: list[Record] = []
@@ -94,7 +95,7 @@ class Line:
                     if lane == COMMON and limit < PAGE and any(self._rules(each["task"]) is None for each in records):
                         self._spread = WINDOW_MAX / (count + 1)  # so that many are moved aside at once
         self._looked = await tr.get_read_version()
-        return sorted(found, key=lambda record: (-record["priority"], record["due"], record["id"]))
+        return sorted(found, key=urgency)
 
     async def _free(self, tr: Transaction, task: str) -> float:
         """How many more jobs of a task may run. The claim conflicts with any other that takes a slot meanwhile."""

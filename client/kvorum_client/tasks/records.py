@@ -19,6 +19,11 @@ STATES: Final = UNFINISHED + FINISHED
 KEEP_S: Final = 86_400.0
 
 
+def urgency(record: Record) -> tuple[int, float, str]:
+    """Sorts jobs into the order in which they are claimed."""
+    return -record["priority"], record["due"], record["id"]
+
+
 @dataclass(frozen=True)
 class Options:
     """The rules of a task; see `Tasks.task`."""
@@ -142,6 +147,6 @@ class ScheduleInfo(NamedTuple):
     queue: str
     when: str
     last_at: float | None
-    """The latest due time that got a job."""
+    """When it last enqueued a job."""
     next_at: float | None
     job: str | None

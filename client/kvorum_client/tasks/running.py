@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import inspect
+import itertools
 import traceback
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.database import KvorumError, TooLargeError
+from kvorum_client.recipes import jobs
 from kvorum_client.recipes.jobs import ERROR_CHARACTERS, JobLostError
 from kvorum_client.recipes.stop import outlasted, watch_task
 from kvorum_client.tasks import steps
@@ -52,7 +54,7 @@ class _Attempt:
         self._is_final = True
         """Outside of the task and its hooks, another attempt would fail alike."""
         self.task = app.find(self._job.task)
-        self.outcome = steps.RETURNED
+        self.outcome = Outcome("failed", error="a hook of app.around has swallowed the task's exception")
 
     @contextlib.contextmanager
     def watched(self, passes: Callable[[BaseException], bool]) -> Iterator[None]:
@@ -101,12 +103,17 @@ class _Attempt:
         record, entry = self._claim.record, self._store.entry(self._claim.record)
         lost = JobLostError(f"job {record['id']} was cancelled, or went back to the queue; nothing was written")
 
+        tries = itertools.count()
+
         async def body(tr: AsyncTransaction) -> Outcome:
             tr.client.on_failure = _wait_out
+            if next(tries) and await tr.client.stored(entry) is None:
+                raise lost
             outcome = self.done(await call(tr))
             if tr.client.closed:  # by `tr.cancel()`
                 return outcome
-            tr.client.require(entry, otherwise=lost, seen_at=self._claim.version)
+            is_recent = abs(jobs.wall() - record["started"]) < 1  # a cluster that was restored has other versions
+            tr.client.require(entry, otherwise=lost, seen_at=self._claim.version if is_recent else None)
             self._store.move(tr.client, [(record, steps.ended(self._store, tr.client, record, outcome))])
             return Outcome("committed")
 
@@ -153,7 +160,8 @@ async def arun_job(app: Tasks, claim: Claim, db: AsyncDatabase) -> Outcome:
         if task.takes_tr:
             await attempt.commit(lambda tr: task.function(tr, *args, **kwargs))
         else:
-            attempt.outcome = attempt.done(await task.function(*args, **kwargs))
+            result = task.function(*args, **kwargs)
+            attempt.outcome = attempt.done(await result if task.is_async else result)
     return attempt.outcome
 
 

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 
     from kvorum_client import Transaction
     from kvorum_client.tasks.app import Task
+    from kvorum_client.tasks.records import Record
     from kvorum_client.tasks.store import Store
 
 FORGET_S: Final = 7 * 86_400.0
@@ -41,7 +42,12 @@ class Schedule:
     def _after(self, time: float) -> float:
         if isinstance(self._times, CronLine):
             return next(self._times.after(time), math.inf)
-        return (math.floor(time / self._times + 1e-4) + 1) * self._times
+        passed = math.floor(time / self._times)
+        return next(due for more in (1, 2) if (due := (passed + more) * self._times) > time)
+
+    def job(self, store: Store) -> tuple[Record, bytes]:
+        """What `Store.put` needs; raises TypeError if the codec cannot write the arguments."""
+        return self.task.job_for(*self._call, store.codec)
 
     async def tick(self, store: Store, tr: Transaction) -> float:
         """Enqueue one job if any due time has passed since the last one; returns the next due time."""
@@ -50,8 +56,8 @@ class Schedule:
         old = json.loads(await tr.get(key) or "{}")
         new = {"since": now} | old
         if self._after(new["since"]) <= now:
-            job = await store.put(tr, *self.task.job_for(*self._call, store.codec))
-            new |= {"since": now, "last_at": now, "job": job}
+            job = await store.put(tr, *self.job(store))
+            new |= {"since": now} | ({} if job == old.get("job") else {"last_at": now, "job": job})
         following = self._after(new["since"])
         next_at = None if following == math.inf else following
         new |= {"task": self.task.name, "queue": self.queue, "when": self.when, "next_at": next_at}

@@ -16,6 +16,8 @@ if TYPE_CHECKING:
 
     from kvorum_client import Transaction
 
+ERROR_BYTES_MAX: Final = 6000
+"""As JSON, so that a `PAGE` of failed jobs fits into one commit."""
 RETURNED: Final = Outcome("returned")
 LAPSED: Final = Outcome("failed", error=jobs.LAPSED, after=0)
 
@@ -50,7 +52,10 @@ def ended(store: Store, tr: Transaction, record: Record, outcome: Outcome) -> Re
         return store.attach(tr, record, "result", outcome.result) | {"state": "done", "finished": now}
     if outcome.kind == "returned":
         return record | {"state": "waiting", "attempts": record["attempts"] - 1}
-    failure = {"error": outcome.error, "error_type": outcome.error_type, "failures": record.get("failures", 0) + 1}
+    error = outcome.error[-jobs.ERROR_CHARACTERS :]
+    while len(encode(error)) > ERROR_BYTES_MAX:
+        error = error[len(error) // 8 :]
+    failure = {"error": error, "error_type": outcome.error_type, "failures": record.get("failures", 0) + 1}
     if (pause := pause_s(record, outcome)) is None:
         return record | failure | {"state": "dead", "finished": now}
     return record | failure | ({"state": "delayed", "due": now + pause} if pause else {"state": "waiting"})

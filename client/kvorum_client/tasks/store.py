@@ -132,17 +132,20 @@ class Store:
 
     async def attached(self, tr: Transaction, record: Record, part: str) -> bytes | None:
         """What `attach` was given."""
-        return await tr.stored(self.key(part, record["id"])) if record.get(part) is True else inline(record, part)
+        return await tr.snapshot.get(self.key(part, record["id"])) if record.get(part) is True else inline(record, part)
 
     async def record(self, tr: Transaction, job_id: str) -> Record | None:
         """A job as it is stored."""
         await self.check_format(tr)
         return cast("Record | None", json.loads(await tr.get(self.key("job", job_id)) or "null"))
 
-    async def records(self, tr: Transaction, entries: Iterable[KeyValue]) -> list[Record]:
-        """The jobs of a list's entries."""
-        keys = [self.key("job", json.loads(value)["id"]) for _, value in entries]
-        return [json.loads(stored) for stored in await tr.get_many(keys) if stored is not None]
+    async def records(self, tr: Transaction, entries: list[KeyValue], *, tidy: bool = True) -> list[Record]:
+        """The jobs of a list's entries. With ``tidy``, entries that have lost their job are deleted."""
+        found = await tr.get_many(self.key("job", json.loads(value)["id"]) for _, value in entries)
+        for (key, _), stored in zip(entries, found, strict=True):
+            if stored is None and tidy:
+                tr.delete(key)
+        return [json.loads(stored) for stored in found if stored is not None]
 
     async def lanes(self, tr: Transaction, queue: str, limit: int) -> dict[str, list[KeyValue]] | None:
         """The first jobs of each lane, with one read for each long one; None while the queue is paused."""
@@ -254,7 +257,7 @@ class Store:
             last = stem + bytes.fromhex(after)
             begin, end = (begin, min(last, end)) if reverse else (max(last + b"\x00", begin), end)
         entries = await tr.get_range(begin, max(begin, end), limit=limit, reverse=reverse)
-        found = await self.records(tr, entries)
+        found = await self.records(tr, entries, tidy=False)
         infos = [JobInfo(each, self.codec, inline(each, "arguments"), inline(each, "result")) for each in found]
         return infos, entries[-1].key.removeprefix(stem).hex() if len(entries) == limit else None
 
@@ -268,7 +271,7 @@ class Store:
         await self.check_format(tr)
         names = TaskQueueStats._fields[:-2]
         *counts, paused = await tr.get_many([*(self.key("count", queue, n) for n in names), self.pause_key(queue)])
-        (begin, end), dues = self._listed(queue, "waiting"), []
+        (begin, end), dues = self._listed(queue, "waiting"), list[float]()
         while len(dues) < PAGE and (first := await tr.get_range(begin, end, limit=1)):
             *rank, due, _ = self.parts(first[0].key)[3:]
             dues.append(due / 1e6)

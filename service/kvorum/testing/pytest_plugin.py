@@ -17,7 +17,17 @@ from kvorum.testing.process import START_S
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterator
 
-__all__ = ["START_S", "ClusterOfTest", "kvorum_async_db", "kvorum_backends", "kvorum_cluster", "kvorum_db"]
+    from kvorum_client.tasks.eager import EagerWorker
+
+__all__ = [
+    "START_S",
+    "ClusterOfTest",
+    "kvorum_async_db",
+    "kvorum_backends",
+    "kvorum_cluster",
+    "kvorum_db",
+    "kvorum_tasks",
+]
 
 
 class ClusterOfTest:
@@ -59,6 +69,14 @@ def kvorum_backends() -> Iterator[Callable[[str | None], kvorum.Database]]:
 
     with in_memory():
         yield shared_database
+
+
+@pytest.fixture
+def kvorum_tasks(kvorum_backends: object) -> EagerWorker:  # noqa: ARG001 - for its effect
+    """Each `kvorum.Tasks` with a URL has an empty database in memory; ``kvorum_tasks.run(app)`` runs its jobs here."""
+    from kvorum_client.tasks.eager import EagerWorker  # noqa: PLC0415 - loads the client
+
+    return EagerWorker()
 
 
 try:

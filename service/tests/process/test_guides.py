@@ -25,7 +25,9 @@ PRINTS = re.compile(r"^ *print\(.*\)  # (.+)", re.MULTILINE)
 """A comment behind a print says what it prints."""
 
 
-@pytest.mark.parametrize("guide", ["client.md", "queues.md", "recipes.md", "data-modelling.md", "migrate.md"])
+@pytest.mark.parametrize(
+    "guide", ["client.md", "tasks.md", "queues.md", "recipes.md", "data-modelling.md", "migrate.md"]
+)
 async def test_programs_of_a_guide_run_as_they_stand(make_cluster: Callable[..., Cluster], guide: str) -> None:
     """Only the port is another one. They run one after the other on the same data, as a reader runs them."""
     programs = PROGRAM.findall((DOCS / guide).read_text(encoding="utf-8"))

@@ -1,0 +1,93 @@
+"""Runs jobs in the caller's own thread, one after the other: a worker for tests."""
+
+from __future__ import annotations
+
+import json
+import math
+from typing import TYPE_CHECKING, Final
+
+from kvorum_client.database import AsyncDatabase
+from kvorum_client.recipes import jobs
+from kvorum_client.tasks import steps
+from kvorum_client.tasks.records import Claim, JobInfo, Outcome, Record, urgency
+from kvorum_client.tasks.running import arun_job, run_job
+from kvorum_client.tasks.store import PAGE
+
+if TYPE_CHECKING:
+    from kvorum_client import Transaction
+    from kvorum_client.tasks.app import Tasks
+
+ATTEMPTS_MAX: Final = 1000
+
+
+class EagerWorker:
+    """What the pytest fixture ``kvorum_tasks`` gives. It runs no schedules, and enforces no timeouts."""
+
+    def __init__(self) -> None:
+        self._claims = 0
+
+    def run(self, app: Tasks, *, delayed: bool = True, most: int = ATTEMPTS_MAX) -> list[JobInfo]:
+        """
+        Run jobs until none is left, also those that they enqueue; returns each job as it was after each attempt.
+
+        Args:
+            app: Whose jobs; those of paused queues and of unknown tasks stay.
+            delayed: Whether to run delayed jobs and retries too, in their order, without waiting.
+            most: After so many attempts it raises RuntimeError: a task may enqueue itself for ever.
+        """
+        seen: list[JobInfo] = []
+        while (claim := app.connection.run(self._claim(app, most - len(seen), delayed=delayed))) is not None:
+            seen += app.connection.run(_end(app, claim, run_job(app, claim)))
+        return seen
+
+    async def arun(self, app: Tasks, *, delayed: bool = True, most: int = ATTEMPTS_MAX) -> list[JobInfo]:
+        """See `run`. Async tasks run on the caller's loop; those that take ``tr``, on the loop of the database."""
+        seen: list[JobInfo] = []
+        while (claim := await app.connection.arun(self._claim(app, most - len(seen), delayed=delayed))) is not None:
+            task = app.find(claim.record["task"])
+            if task is not None and not task.is_async and not isinstance(app.connection.source, AsyncDatabase):
+                outcome = run_job(app, claim)
+            else:
+                running = arun_job(app, claim, app.connection.db)
+                outcome = await (app.connection.arun(running) if task and task.takes_tr else running)
+            seen += await app.connection.arun(_end(app, claim, outcome))
+        return seen
+
+    async def _claim(self, app: Tasks, left: int, *, delayed: bool) -> Claim | None:
+        store = app.store
+
+        async def claim(tr: Transaction) -> tuple[Record, bytes, Transaction] | None:
+            waiting, later = await _candidates(app, tr)
+            now = math.inf if delayed and not waiting else jobs.wall()
+            due = sorted((each for each in later if each["due"] <= now), key=lambda each: each["due"])
+            record = min(waiting + (due[:1] if now == math.inf else due), key=urgency, default=None)
+            if record is None or (task := app.find(record["task"])) is None:
+                return None
+            if left <= 0:
+                msg = f"the jobs do not end, and {record['task']} is next: pass delayed=False, or a larger most"
+                raise RuntimeError(msg)
+            self._claims += 1
+            tr.add_read_conflict_key(store.entry(record))
+            store.move(tr, [(record, running := steps.claimed(record, task.options, "test", self._claims))])
+            return running, await store.attached(tr, record, "arguments") or b"", tr
+
+        found = await app.connection.db.client.run(claim)
+        return None if found is None else Claim(found[0], found[1], found[2].committed_version or 0)
+
+
+async def _candidates(app: Tasks, tr: Transaction) -> tuple[list[Record], list[Record]]:
+    """The first waiting jobs, and the first delayed ones."""
+    store, waiting, later = app.store, list[Record](), list[Record]()
+    for queue in await store.queues(tr):
+        if (lanes := await store.lanes(tr, queue, PAGE)) is not None:
+            waiting += [json.loads(value) for pairs in lanes.values() for _, value in pairs]
+            later += await store.records(tr, await tr.get_range(*store.span(queue, "delayed"), limit=PAGE))
+    return [each for each in waiting if app.find(each["task"])], [each for each in later if app.find(each["task"])]
+
+
+async def _end(app: Tasks, claim: Claim, outcome: Outcome) -> list[JobInfo]:
+    async def end(tr: Transaction) -> JobInfo | None:
+        await steps.end(app.store, tr, [(claim.record, outcome)])
+        return await app.store.info(tr, claim.record["id"])
+
+    return [info] if (info := await app.connection.db.client.run(end)) else []
