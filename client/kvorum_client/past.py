@@ -5,13 +5,13 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from kvorum_client.batches import PAGE_KEYS
+from kvorum_client.batches import PAGE_KEYS, look_up
 from kvorum_client.errors import InvalidRequestError
 from kvorum_client.transaction import means_unknown_family
 from kvorum_client.wire import new_struct
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator
+    from collections.abc import AsyncIterator, Sequence
 
     from kvorum_client.client import KvorumClient
 
@@ -80,6 +80,16 @@ class Past:
             if not page.has_more:
                 return
             fields["begin_key"] = page.next_key
+
+    async def rows(self, keys: Sequence[bytes]) -> AsyncIterator[list[Row]]:
+        """Like `pages`, for these keys; one that is missing has no time to live, like one of a lease."""
+        fields = {"column_family": self._family, "read_version": self._version, "with_ttl": True}
+        for first in range(0, len(keys), PAGE_KEYS):
+            page = keys[first : first + PAGE_KEYS]
+            results = zip(page, await look_up(self._call, page, fields), strict=True)
+            rows = [Row(key, each.value, _ttl_s(each)) if each.found else Row(key, b"", None) for key, each in results]
+            self.unknown += sum(row.ttl_s == UNKNOWN for row in rows)
+            yield rows
 
     async def _look_up(self, keys: list[bytes], **when: object) -> Any:
         fields = {"keys": keys, "column_family": self._family, "keys_only": True, "with_ttl": True}

@@ -29,7 +29,7 @@ TTL_S_MAX: Final = 3660 * 86_400
 _JSON: Final = JsonCodec()
 _dump: Final = json.JSONEncoder(ensure_ascii=False, separators=(",", ":")).encode
 _KEYS: Final = frozenset({"key", "key_base64"})
-_VALUES: Final = frozenset({"value", "text", "base64"})
+_VALUES: Final = frozenset({"value", "text", "base64", "deleted"})
 _FIELDS: Final = _KEYS | _VALUES | {"ttl"}
 _PACKED: Final = {
     b"\x1f\x8b": "compressed with gzip",
@@ -46,11 +46,11 @@ class LineError(ValueError):
 # --- writing ----------------------------------------------------------------------------------------------------------
 
 
-def first_line(subspace: str, family: str | None, version: int, time_s: float) -> bytes:
-    """Says what follows, and from when times to live count."""
+def first_line(subspace: str, family: str | None, version: int, time_s: float, since: int | None = None) -> bytes:
+    """Says what follows, and from when times to live count; ``since``: only the changes after this version."""
     time = datetime.fromtimestamp(time_s, UTC).isoformat(timespec="milliseconds")
     said = {"kvorum_export": FORMAT, "subspace": subspace, "family": family, "version": version, "time": time}
-    return (_dump(said) + "\n").encode()
+    return (_dump(said if since is None else said | {"since": since}) + "\n").encode()
 
 
 def last_line(keys: int) -> bytes:
@@ -58,8 +58,14 @@ def last_line(keys: int) -> bytes:
     return b'{"kvorum_end":%d}\n' % keys
 
 
-def line_of(key: bytes, value: bytes, ttl_s: float) -> bytes:
-    """One key, without the prefix of its subspace, in the most readable form that gives the same bytes back."""
+def line_of(key: bytes, value: bytes, ttl_s: float | None) -> bytes:
+    """
+    One key, without the prefix of its subspace, in the most readable form that gives the same bytes back.
+
+    If ``ttl_s`` is None, the key was deleted.
+    """
+    if ttl_s is None:
+        return b'{%s,"deleted":true}\n' % _shown_key(key)
     ttl = b"" if ttl_s == math.inf else b',"ttl":null' if ttl_s == UNKNOWN else b',"ttl":%r' % round(ttl_s, 3)
     return b"{%s,%s%s}\n" % (_shown_key(key), _shown_value(value), ttl)
 
@@ -105,6 +111,9 @@ class Reader:
         self.family: str | None = None
         self.subspaces: set[str] = set()
         """From which the exports were taken."""
+        self.version: object = None
+        self.has_changes = False
+        """Whether an export holds only the changes since another one."""
         self._is_open = False
 
     def __iter__(self) -> Iterator[Row]:
@@ -157,6 +166,7 @@ class Reader:
         moment = datetime.fromisoformat(time)
         self.time_s = moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()
         self.family, self._is_open = family, True
+        self.version, self.has_changes = fields.get("version"), self.has_changes or "since" in fields
         self.subspaces.add(str(fields.get("subspace") or ""))
 
 
@@ -190,6 +200,8 @@ def _row(fields: dict[str, Any]) -> Row:
         key = _decoded("key_base64", fields["key_base64"])
     if len(key) > KEY_BYTES_CEILING:
         _refuse(f"the key has {len(key):,} bytes")
+    if "deleted" in fields:
+        return Row(key, b"", None) if fields["deleted"] is True else _refuse("deleted must be true")
     if "value" in fields:
         value = _JSON.encode(fields["value"])
     elif "text" in fields:

@@ -16,7 +16,7 @@ import typer
 
 from kvorum.backup.folders import Directory
 from kvorum.cli.declare import command
-from kvorum.cli.export_lines import first_line, last_line, line_of
+from kvorum.cli.export_lines import LineError, Reader, first_line, last_line, line_of
 from kvorum.cli.notation import show_key
 from kvorum.cli.output import client_errors, fail, note, usage_error
 from kvorum.cli.progress import progress
@@ -58,6 +58,10 @@ def export(
     list_versions: Annotated[
         bool, typer.Option("--list-versions", help="Export nothing; list the commits to these keys that history has.")
     ] = False,
+    changes_since: Annotated[
+        Path | None,
+        typer.Option("--changes-since", help="An earlier export: write only what an import of it lacks by now."),
+    ] = None,
     family: Annotated[
         str | None, typer.Option("--family", "-f", help="Column family; the default one if absent.")
     ] = None,
@@ -74,13 +78,13 @@ def export(
     work = Export(file, subspace, family, force=force)
     target.must_exist()
     if backup is not None:
-        if version is not None or list_versions:
-            usage_error("a backup is exported as it was saved; --version and --list-versions need --url")
+        if version is not None or list_versions or changes_since:
+            usage_error("--version, --list-versions and --changes-since need --url")
         work.from_backup(found(backup, identity, cloud=cloud_credentials), scratch)
     elif list_versions:
         work.list_versions(target)
     else:
-        work.from_url(target, version)
+        work.from_url(target, version, changes_since)
 
 
 def path_of(subspace: str) -> tuple[str, ...]:
@@ -125,17 +129,20 @@ class Export:
         if file != PIPE:
             must_be_writable(Path(file), force=force, or_else="")
 
-    def from_url(self, target: Target, version: int | None) -> None:
-        """At a version, or the newest."""
+    def from_url(self, target: Target, version: int | None, earlier: Path | None) -> None:
+        """At a version, or the newest; all keys, or those that differ from an earlier export."""
         with opened(target, self._subspace) as (runner, db, subspace):
             newest = runner.run(db.client.get_read_version(consistency="read_index"))
             if version is not None and version > newest:
                 fail(f"there is no version {version} yet: the newest is {newest}")
             version = newest if version is None else version
             past, begun = Past(db.client, *span_of(db.space), self._family, version), time.time()
-            pages = ((page, time.time() - begun) for page in _steps(runner, past.pages()))
+            since, keys = (None, []) if earlier is None else self._changed(runner, db, subspace, earlier, version)
+            rows = _steps(runner, past.pages() if since is None else past.rows(keys))
+            first = first_line(subspace, self._family, version, begun, since)
             try:
-                self._write(first_line(subspace, self._family, version, begun), db.space, pages, version)
+                pages = ((page, time.time() - begun) for page in rows)
+                self._write(first, db.space, pages, version, deletes=since is not None)
             except TransactionTooOldError:
                 fail(
                     f"history does not reach back to version {version} any more. Export from a backup: "
@@ -147,6 +154,34 @@ class Export:
                 'or a time to live. Their lines end with "ttl":null, and an import keeps them for ever: take out those '
                 "that must not stay, or export from a backup"
             )
+
+    def _changed(
+        self, runner: asyncio.Runner, db: AsyncDatabase, subspace: str, earlier: Path, version: int
+    ) -> tuple[int, list[bytes]]:
+        """The version of an earlier export, and the keys that may be otherwise now."""
+        try:
+            with earlier.open("rb") as file:
+                reader = Reader(file)
+                # History does not tell of a time to live that was extended or removed.
+                keys = {db.space.prefix + row.key for row in reader if row.ttl_s not in {None, math.inf}}
+        except LineError as problem:
+            fail(f"{earlier}: {problem}")
+        since = reader.version
+        if (reader.subspaces, reader.family) != ({subspace}, self._family) or type(since) is not int or since > version:
+            usage_error(f"{earlier} is no earlier export of these keys from this cluster")
+        instead = "export all keys, and import them with --replace"
+
+        async def follow(after: int) -> None:
+            async for event in Past(db.client, *span_of(db.space), self._family, after).events(version):
+                if event.type == "clear":
+                    fail(f"a range of keys was cleared since {earlier}; {instead}")
+                keys.add(event.key)
+
+        try:
+            runner.run(follow(since))
+        except TransactionTooOldError:
+            fail(f"history does not reach back to {earlier} any more; raise mvcc.retention_seconds, or {instead}")
+        return since, sorted(keys)
 
     def from_backup(self, backup: Backup, scratch: Path | None) -> None:
         """As it was saved."""
@@ -166,7 +201,15 @@ class Export:
             pages = (([Row(*row) for row in page], 0.0) for page in store.pages(family, *span_of(space)))
             self._write(first, space, pages, saved.index)
 
-    def _write(self, first: bytes, space: Subspace, pages: Iterable[tuple[list[Row], float]], version: int) -> None:
+    def _write(
+        self,
+        first: bytes,
+        space: Subspace,
+        pages: Iterable[tuple[list[Row], float]],
+        version: int,
+        *,
+        deletes: bool = False,
+    ) -> None:
         """``pages``: each with the seconds between the time in the first line and that of its times to live."""
         keys = leased = 0
 
@@ -176,9 +219,9 @@ class Export:
                 yield first
                 for page, late_s in pages:
                     lines = [
-                        line_of(key[len(space.prefix) :], value, ttl_s + late_s if ttl_s > 0 else ttl_s)
+                        line_of(key[len(space.prefix) :], value, ttl_s + late_s if ttl_s and ttl_s > 0 else ttl_s)
                         for key, value, ttl_s in page
-                        if ttl_s is not None
+                        if deletes or ttl_s is not None
                     ]
                     keys, leased = keys + len(lines), leased + len(page) - len(lines)
                     yield (piece := b"".join(lines))

@@ -58,6 +58,7 @@ class _Write(NamedTuple):
     """Without the prefix of the target."""
     value: bytes
     ttl_s: float | None
+    """0 deletes the key."""
     family: str | None
 
 
@@ -143,7 +144,7 @@ class Import:
             usage_error("--replace needs a file, which is checked before anything is deleted")
         try:
             demands = _Demands()
-            size, families, origins = self._check(demands) if is_file else (None, set(), set())
+            size, families, origins = self._check(demands, replace=replace) if is_file else (None, set(), set())
             if replace and not families:
                 fail(f"{self._name} holds no keys, so --replace would only delete; check the subspace of the export")
             with opened(target, self._subspace) as (runner, db, subspace):
@@ -174,7 +175,7 @@ class Import:
     def _open(self) -> io.BufferedReader:
         return cast("io.BufferedReader", sys.stdin.buffer) if self._file == PIPE else Path(self._file).open("rb")
 
-    def _check(self, demands: _Demands) -> tuple[int, set[str | None], set[str]]:
+    def _check(self, demands: _Demands, *, replace: bool) -> tuple[int, set[str | None], set[str]]:
         """Characters of the file, the families that it writes to, and the subspaces that it was taken from."""
         with self._open() as file, progress("checking", Path(self._file).stat().st_size) as advanced:
             reader, done = Reader(file), 0
@@ -182,6 +183,8 @@ class Import:
                 demands.add(writes)
                 advanced(reader.characters - done)
                 done = reader.characters
+        if replace and reader.has_changes:
+            usage_error(f"{self._name} holds changes to an earlier export, whose keys --replace would delete")
         return reader.characters, {*self._families}, reader.subspaces
 
     def _commits(self, reader: Reader) -> Iterator[list[_Write]]:
@@ -189,15 +192,19 @@ class Import:
         size = self._expired = self._unknown = 0
         for key, value, ttl_s in reader:
             self._families.add(family := self._family or reader.family)
-            if self._persist or ttl_s in {math.inf, UNKNOWN}:
-                left_s = None
+            left_s: float | None = None
+            if ttl_s is None:
+                left_s = 0
+            elif self._persist or ttl_s in {math.inf, UNKNOWN}:
                 self._unknown += ttl_s == UNKNOWN and not self._persist
             else:
                 passed_s = 0.0 if self._keep_expired or reader.time_s is None else max(0, time.time() - reader.time_s)
-                left_s = min(cast("float", ttl_s) - passed_s, TTL_S_MAX)
+                left_s = min(ttl_s - passed_s, TTL_S_MAX)
                 if left_s < TTL_S_MIN:
                     self._expired += 1
-                    continue
+                    if not reader.has_changes:
+                        continue
+                    left_s = 0  # or the value of the earlier export would stay
             if len(writes) == COMMIT_KEYS or (writes and size + len(key) + len(value) > COMMIT_BYTES):
                 yield writes
                 writes, size = [], 0
@@ -220,7 +227,10 @@ class Import:
             for family in () if dry else self._to_clear:
                 transaction.clear_range(*span_of(db.space), family=family)
             for _, key, value, ttl_s, family in writes:
-                transaction.set(db.space.prefix + key, value, ttl_s=ttl_s, family=family)
+                if ttl_s == 0:
+                    transaction.delete(db.space.prefix + key, family=family)
+                else:
+                    transaction.set(db.space.prefix + key, value, ttl_s=ttl_s, family=family)
             await (Inspector(db.client).judge(transaction) if dry else transaction.commit())
         except (InvalidRequestError, TooLargeError) as problem:
             if not writes:

@@ -6,8 +6,10 @@ import gzip
 import io
 import json
 import math
+import re
 import time
 import uuid
+from pathlib import Path
 
 import pytest
 from hypothesis import given, settings
@@ -246,3 +248,43 @@ def test_export_says_which_lifetimes_a_restarted_node_cannot_tell(tmp_path):
     assert '1 keys with "ttl":null' in done("import", file, "--url", url).stderr
     with kvorum.connect(url) as db:
         assert db.ttl("deleted") == math.inf
+
+
+def test_subspace_moves_as_the_page_on_scaling_says(tmp_path):
+    """Only what has changed is copied during the pause, and the copy equals the original."""
+    page = (Path(__file__).parents[3] / "docs/operations/scale.md").read_text()
+    lines = re.findall(r"^    kvorum (..port) (\S+) (.*)", page, re.MULTILINE)
+    old, new = f"file:{tmp_path}/old", f"file:{tmp_path}/new"
+
+    def run(verb, file, rest):
+        rest = rest.replace("$OLD", f"{old} --subspace shop").replace("$NEW", f"{new} --subspace shop")
+        return done(verb, tmp_path / file, *rest.replace("all.jsonl", str(tmp_path / "all.jsonl")).split())
+
+    with kvorum.connect(old) as source, kvorum.connect(new) as target, source.lease(100) as lease:
+        shop, moved = source / "shop", target / "shop"
+        fill(shop)
+        shop.set("kept", 1, ttl=1000)
+        run(*lines[0]), run(*lines[1])
+        shop.increment("visits")
+        shop.remove(("item", 7))
+        shop.set(("item", 8), "leased", lease=lease)
+        shop.set("new", 1, ttl=2000)
+        shop.expire(("session", "ana"), 5000)
+        shop.persist("kept")
+        source.set("other", 1)
+        assert "exported 6 keys" in run(*lines[2]).stderr
+        run(*lines[3])
+        shop.remove(("item", 8))
+        assert everything(moved) == everything(shop)
+        assert (moved.ttl("kept"), moved.ttl("new") < 2001, moved.ttl(("session", "ana")) > 4000) == (math.inf, 1, 1)
+
+        rest, since = tmp_path / "rest.jsonl", ["--url", old, "--changes-since", str(tmp_path / "rest.jsonl")]
+        assert "--replace would delete" in command("import", str(rest), "--url", new, "--replace").stderr
+        assert "no earlier export of these keys" in command("export", *since).stderr
+        shop.clear()
+        assert "was cleared" in command("export", *since, "--subspace", "shop").stderr
+
+        head = {"kvorum_export": 1, "time": "2020-01-01T00:00:00Z", "since": 1}
+        rest.write_text("\n".join(map(json.dumps, [head, {"key": "kept", "value": 2, "ttl": 5}, {"kvorum_end": 1}])))
+        run(*lines[3])
+        assert moved.get("kept") is None
