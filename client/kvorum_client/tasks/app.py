@@ -193,6 +193,9 @@ class Tasks:
         source: A URL, which is opened at the first use, or a database. By default KVORUM_URL.
     """
 
+    task_class: type[Task[..., Any]] = Task
+    """What `task` makes; a framework has its own."""
+
     def __init__(self, source: Source = None) -> None:
         if not isinstance(source, Database | AsyncDatabase | None):
             must_be(source, str, "Tasks needs a URL or a database")
@@ -227,7 +230,7 @@ class Tasks:
         rules = options_of(**options)
         if function is None:
             return functools.partial(self._task, name=name, **options)
-        task = Task[..., Any](self, function, name or _name_of(function), rules)
+        task = self.task_class(self, function, name or _name_of(function), rules)
         known = self.tasks.get(task.name)
         if known is not None and _name_of(known.function) != _name_of(function):
             msg = f"there is a task {task.name!r} already: give one of them another name"

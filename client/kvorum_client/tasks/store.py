@@ -168,7 +168,7 @@ class Store:
     async def put(self, tr: Transaction, fields: Record, arguments: bytes) -> str:
         """Add a job, unless an unfinished one of its task has its key; returns the id of whichever it is."""
         await self.check_format(tr, mark=True)
-        record = fields | {"id": jobs.new_id(), "attempts": 0}
+        record = fields | {"id": fields.get("id") or jobs.new_id(), "attempts": 0}
         if "key" in record:
             if (holder := await tr.get(self._unique(record))) is not None:
                 return str(json.loads(holder))
