@@ -12,7 +12,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from kvorum.core.cluster_version import ACCESS_CONTROL, BASE, decode_version, encode_version, too_new
-from kvorum.core.errors import REBUILD, ErrorCode, LocalError, Refusal, RequestRefusedError, StartupError
+from kvorum.core.errors import REBUILD, ErrorCode, LocalError, Refusal, StartupError
 from kvorum.core.operations import AccessChange, MutationKind
 from kvorum.statemachine import overdue
 from kvorum.statemachine.access import ACCESS_KEY, AccessRecords
@@ -323,21 +323,19 @@ class KvStoreExecutor:
         if row is None:
             # It may have existed before its range was cleared.
             value = value_before(self._engine, current_key, version, self._clears.remembered) if self._clears else None
-            if value is not None:
-                self._refuse_in_backlog(version)
-            return value
+            return None if value is None or self._hides(current_key, None, version) else value
         if version < self.lifetimes.backlog.until and self._hides(current_key, row, version):
             return None
         return value_at(self._engine, current_key, row if whole else emptied(row), version, self._clears.remembered)
 
-    def _hides(self, current_key: bytes, row: bytes, version: Index | None = None) -> bool:
+    def _hides(self, current_key: bytes, row: bytes | None, version: Index | None = None) -> bool:
         backlog, version = self.lifetimes.backlog, self.applied_index if version is None else version
-        return version >= backlog.since and overdue.hides(backlog, self._engine, current_key, row, version)
+        is_within = backlog.since <= version < backlog.until
+        return is_within and overdue.hides(backlog, self._engine, self._read_row, current_key, row, version)
 
-    def _refuse_in_backlog(self, version: Index) -> None:
-        """Whether a cleared key was overdue is not known any more."""
-        if self.lifetimes.backlog.since <= version < self.lifetimes.backlog.until:
-            raise RequestRefusedError(*overdue.FORGOTTEN[:2])
+    def _newest_row(self, key: bytes) -> bytes | None:
+        """For a scan, which may outlast the engine that it began with."""
+        return self._read_row(key)
 
     def meets_overdue(self, operation: WriteOperation) -> bool:
         """Whether a write has to wait for the end of a backlog that is open."""
@@ -405,14 +403,17 @@ class KvStoreExecutor:
             return iter((RangeResult([]),))
         view, now = self._engine.snapshot(), self.applied_index
         clears = self._clears.within(begin, end) if version is not None and self._clears else ()
-        if version is not None and clears and clears[-1].version > version:
-            self._refuse_in_backlog(version)
-            past = PastView(view, clears, version)
-            return scan_range(past, query, past.iterate(begin, end, reverse=query.reverse), None)
         at, backlog = now if version is None else version, self.lifetimes.backlog
+        rows: Iterator[tuple[bytes, bytes] | None]
+        if version is not None and clears and clears[-1].version > version:
+            past = PastView(view, clears, version)
+            rows = past.iterate(begin, end, reverse=query.reverse)
+            if backlog.since <= at < backlog.until:
+                rows = overdue.without_overdue(backlog, view, self._newest_row, rows, at, past=True)
+            return scan_range(past, query, rows, None)
         rows = self._gaps.rows(view, begin, end, at, now, reverse=query.reverse)
         if backlog.since <= at < backlog.until:
-            rows = overdue.without_overdue(backlog, view, rows, at)
+            rows = overdue.without_overdue(backlog, view, self._newest_row, rows, at)
         return scan_range(view, query, rows, version, clears)
 
     def leases(self, after: Index, limit: int) -> list[tuple[Index, Lease]]:

@@ -23,7 +23,7 @@ The rows, all in the space of `layout.META`::
 from __future__ import annotations
 
 import struct
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from itertools import islice
 from math import inf
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
@@ -34,7 +34,7 @@ from kvorum.core.expiry import CLOCK_AGE_MS, CLOCK_STEP_MS
 from kvorum.core.limits import KEY_TTL_MS_MAX, TTL_MS_MAX
 from kvorum.core.operations import BOUND_BYTES, MutationKind
 from kvorum.statemachine.ages import AGES_KEY, Ages
-from kvorum.statemachine.former import FormerRows
+from kvorum.statemachine.former import FormerOverdue, FormerRows
 from kvorum.statemachine.layout import (
     CURRENT,
     FAMILY_ID_BYTES,
@@ -160,6 +160,7 @@ class Backlog(NamedTuple):
     """The entry that counted the downtime."""
     clock_ms: int
     """What it set the clock to."""
+    former: FormerOverdue
     until: Index = VERSION_LIMIT
     """The entry that deleted the last of them."""
     witnessed: bool = True
@@ -171,7 +172,7 @@ class Backlog(NamedTuple):
         return self.until == VERSION_LIMIT
 
 
-NO_BACKLOG: Final = Backlog(0, 0, until=0)
+NO_BACKLOG: Final = Backlog(0, 0, FormerOverdue(), until=0)
 
 
 _Ending: TypeAlias = tuple[bytes, bytes]
@@ -229,7 +230,7 @@ class Lifetimes:
         self.backlog = NO_BACKLOG
         """The latest one."""
         if self.looked_to != passed:
-            self.backlog = Backlog(applied_index, self.clock_ms, witnessed=False)
+            self.backlog = Backlog(applied_index, self.clock_ms, FormerOverdue(), witnessed=False)
         self.leases_ended_total = 0
         self.keys_expired_total = 0
 
@@ -475,9 +476,19 @@ class StagedLifetimes:
         if before is None:
             self._deadlines += 1
         else:
+            self._note_replaced(DEADLINE_PREFIX + before + key)
             self._rows.put(DEADLINE_PREFIX + before + key, None)
         self._rows.put(EXPIRES_PREFIX + key, deadline)
         self._rows.put(DEADLINE_PREFIX + deadline + key, version)
+
+    def _is_in_backlog(self, row: bytes) -> bool:
+        """Whether the row of a deadline belongs to a backlog that is open."""
+        return self._backlog.is_open and row < DEADLINE_PREFIX + pack_u64(self._backlog.clock_ms + 1)
+
+    def _note_replaced(self, row: bytes) -> None:
+        """The row of a deadline is about to go without ending its key: readers of a backlog may still ask for it."""
+        if self._is_in_backlog(row) and (written := self._rows.get(row)) is not None:
+            self._backlog.former.note(row[_DEADLINE_KEY_AT:], written, overdue=True)
 
     def binding(self, key: bytes) -> Binding | None:
         """What a key that exists, as it lies in `current`, ends with."""
@@ -564,24 +575,31 @@ class StagedLifetimes:
             if self._lease(lease_id) is not None:
                 yield from self._end_lease(lease_id, ending)
         index = int.from_bytes(version, "big")
-        if expiry.clock_ms - self.clock_ms > CLOCK_AGE_MS + CLOCK_STEP_MS:
-            self._backlog = Backlog(index, expiry.clock_ms)
+        jumps = expiry.clock_ms - self.clock_ms > CLOCK_AGE_MS + CLOCK_STEP_MS
         self.clock_ms = max(self.clock_ms, expiry.clock_ms)
         self._clock_at_ms = time_ms if self.cluster_version >= DOWNTIME else 0
         for lease_id in expiry.renewed:
             if self._lease(lease_id) is not None:
                 self._rows.put(TIME_PREFIX + pack_u64(lease_id), pack_u64(time_ms))
+        end, overdue = DEADLINE_PREFIX + pack_u64(self.clock_ms + 1), range(0)
         if self._deadlines:
-            end = DEADLINE_PREFIX + pack_u64(self.clock_ms + 1)
             due = self._take_due(end)
             self._deadlines -= len(due)
+            count = bisect_left(due, True, key=lambda each: not self._is_in_backlog(each[0]))
+            overdue = range(len(ending), len(ending) + count)
             ending += [(row[_DEADLINE_KEY_AT:], bound_at) for row, bound_at in due]
             self._retire_deadlines(due)
-        yield from self._end_keys(ending, version)
+        ended = yield from self._end_keys(ending, version)
+        if self._backlog.is_open:
+            self._backlog.former.entries.add(index)
+            for position, each in enumerate(ending):
+                if (position in overdue) != (each in ended):
+                    self._backlog.former.note(*each, overdue=position in overdue)
         if expiry.tidy_from is not None:
             self._tidy(expiry.tidy_from)
-        behind_backlog = DEADLINE_PREFIX + pack_u64(self._backlog.clock_ms + 1)
-        if self._backlog.is_open and (not self._deadlines or self._looked_to >= behind_backlog):
+        if jumps and self._deadlines and self._looked_to < end:
+            self._backlog = Backlog(index, self.clock_ms, FormerOverdue())
+        elif self._backlog.is_open and not (self._deadlines and self._is_in_backlog(self._looked_to)):
             self._backlog = self._backlog._replace(until=index)
 
     def _retire_deadlines(self, due: Sequence[tuple[bytes, bytes]]) -> None:
@@ -599,6 +617,7 @@ class StagedLifetimes:
         bound = self._still_bound([(row[_DEADLINE_KEY_AT:], version) for row, version in found])
         for row, version in found:
             if row[_DEADLINE_KEY_AT:] not in bound:
+                self._note_replaced(row)
                 self._retire_row(row, version)
                 self._rows.put(EXPIRES_PREFIX + row[_DEADLINE_KEY_AT:], None)
                 self._deadlines -= 1
@@ -635,8 +654,9 @@ class StagedLifetimes:
             if position % SLICE_ROWS == 0:
                 yield
 
-    def _end_keys(self, ending: Sequence[_Ending], version: bytes) -> Generator[None, None, None]:
-        """Delete those keys that are still what the bound writes made of them."""
+    def _end_keys(self, ending: Sequence[_Ending], version: bytes) -> Generator[None, None, set[_Ending]]:
+        """Delete those keys that are still what the bound writes made of them, and give them."""
+        ended: set[_Ending] = set()
         put, note, tombstone, suffix = self._put, self._changes.append, TOMBSTONE + version[1:], version + KIND_DELETE
         family = history = record = b""
         for start in range(0, len(ending), SLICE_ROWS):
@@ -651,13 +671,15 @@ class StagedLifetimes:
                 put(history + sized_key + suffix, b"")
                 note(record + sized_key)  # `layout.change_record`
             self.keys_expired += len(keys)
+            ended.update(keys.items())
             yield
+        return ended
 
-    def _still_bound(self, keys: Sequence[tuple[bytes, bytes]]) -> dict[bytes, None]:
+    def _still_bound(self, keys: Sequence[tuple[bytes, bytes]]) -> dict[bytes, bytes]:
         """Those of these keys whose newest version is the given one, in their order."""
         newest = self._versions([CURRENT + key for key, _ in keys])
         return {
-            key: None
+            key: version
             for (key, version), found in zip(keys, newest, strict=True)
             if found == int.from_bytes(version, "big")
         }

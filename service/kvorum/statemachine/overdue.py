@@ -23,7 +23,7 @@ from kvorum.statemachine.layout import (
 )
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Mapping
+    from collections.abc import Callable, Iterable, Iterator, Mapping
 
     from kvorum.core.ids import Index
     from kvorum.core.operations import WriteOperation
@@ -39,31 +39,56 @@ FORGOTTEN: Final = Refusal(
     "a key that was changed since may have run out during the downtime before this read version; take a new one",
 )
 
+_MISSED: Final = TOMBSTONE.ljust(ROW_HEAD_BYTES, b"\0")
 _LOOKING: Final = ATOMIC_KINDS | LOOKUP_KINDS | {MutationKind.ADD_TO_COUNTER}
 _UNBOUND: Final = ~(MutationKind.LEASED | MutationKind.EXPIRING)
 
 
-def _is_overdue(backlog: Backlog, view: View, key: bytes, row: bytes | None) -> bool:
-    if row is None or row[0] == FLAG_TOMBSTONE or (written := row_version(row)) >= backlog.since:
-        return False
-    binding = binding_of(view.get, key[1:], pack_u64(written))
+def _has_run_out(backlog: Backlog, get: Callable[[bytes], bytes | None], key: bytes, written: Index) -> bool:
+    """Whether the store has a deadline within the backlog for this write."""
+    binding = binding_of(get, key[1:], pack_u64(written)) if backlog.is_open else None
     return binding is not None and binding.kind == AT_DEADLINE and binding.number <= backlog.clock_ms
 
 
-def hides(backlog: Backlog, view: View, key: bytes, row: bytes | None, version: Index) -> bool:
+def _is_overdue(backlog: Backlog, get: Callable[[bytes], bytes | None], key: bytes, row: bytes | None) -> bool:
+    if row is None or row[0] == FLAG_TOMBSTONE or (written := row_version(row)) >= backlog.since:
+        return False
+    return _has_run_out(backlog, get, key, written)
+
+
+def _was_overdue(backlog: Backlog, view: View, key: bytes, version: Index) -> bool:
+    """The same for a key that may have changed after the version."""
+    prefix = history_prefix_of_current(key)
+    after = prefix + pack_u64(version + 1)
+    write, _ = next(iter(view.iterate(prefix, after, reverse=True)), (b"", b""))
+    if write[-1:] != KIND_SET or (written := history_version(write)) >= backlog.since:
+        return False
+    replaced = next((history_version(later) for later, _ in view.iterate(after, prefix + b"\xff")), 0)
+    overdue = backlog.former.was_overdue(key[1:], pack_u64(written), replaced)
+    if not overdue and _has_run_out(backlog, view.get, key, written):
+        overdue = True
+    if overdue is None or (overdue and not backlog.witnessed):
+        raise RequestRefusedError(*FORGOTTEN[:2])
+    return overdue
+
+
+def hides(
+    backlog: Backlog, view: View, newest: Callable[[bytes], bytes | None], key: bytes, row: bytes | None, version: Index
+) -> bool:
     """
-    Whether a read at a version of the backlog misses a key, given as it lies in `current`.
+    Whether a read at a version of the backlog misses a key, given as it lies in `current`; no row: ask its history.
+
+    ``newest`` reads a row of the store as it is now. A snapshot that lacks a deadline steps over all deleted ones after
+    it, so it is asked only for keys that have changed since it was taken.
 
     Raises:
         RequestRefusedError: This node cannot tell.
     """
-    if row is not None and row_version(row) > version:
-        prefix = history_prefix_of_current(key)
-        written, _ = next(iter(view.iterate(prefix, prefix + pack_u64(version + 1), reverse=True)), (b"", b""))
-        if written[-1:] == KIND_SET and history_version(written) < backlog.since:
-            raise RequestRefusedError(*FORGOTTEN[:2])  # a deadline goes with its write
-        return False
-    if not _is_overdue(backlog, view, key, row):
+    if row is None or row_version(row) > version:
+        if row is not None and backlog.witnessed and backlog.former.has_ended(key[1:], row_version(row)):
+            return True
+        return _was_overdue(backlog, view, key, version)
+    if not backlog.is_open or not _is_overdue(backlog, newest if newest(key) == row else view.get, key, row):
         return False
     if not backlog.witnessed:
         raise RequestRefusedError(*NOT_YET[:2])  # its leader may let writes find the key
@@ -71,12 +96,21 @@ def hides(backlog: Backlog, view: View, key: bytes, row: bytes | None, version: 
 
 
 def without_overdue(
-    backlog: Backlog, view: View, rows: Iterable[tuple[bytes, bytes] | None], version: Index
+    backlog: Backlog,
+    view: View,
+    newest: Callable[[bytes], bytes | None],
+    rows: Iterable[tuple[bytes, bytes] | None],
+    version: Index,
+    *,
+    past: bool = False,
 ) -> Iterator[tuple[bytes, bytes] | None]:
-    """The rows of a range, with a tombstone for each key that `hides`."""
+    """The rows of a range, with a tombstone for each key that `hides`. ``past``: they come from a `PastView`."""
     for found in rows:
-        hidden = found is not None and hides(backlog, view, *found, version)
-        yield (found[0], TOMBSTONE + found[1][1:ROW_HEAD_BYTES]) if found and hidden else found
+        if found is None or (past and found[1][0] == FLAG_TOMBSTONE):
+            yield found
+        else:
+            key, row = found
+            yield (key, _MISSED) if hides(backlog, view, newest, key, None if past else row, version) else found
 
 
 def would_meet(backlog: Backlog, view: View, families: Mapping[bytes, FamilyEntry], operation: WriteOperation) -> bool:
@@ -90,4 +124,4 @@ def would_meet(backlog: Backlog, view: View, families: Mapping[bytes, FamilyEntr
         for each in operation.mutations
         if each.kind & _UNBOUND in _LOOKING and each.family in families
     )
-    return any(_is_overdue(backlog, view, key, view.get(key)) for key in keys)
+    return any(_is_overdue(backlog, view.get, key, view.get(key)) for key in keys)

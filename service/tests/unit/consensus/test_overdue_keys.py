@@ -5,9 +5,11 @@ from __future__ import annotations
 import pytest
 
 from kvorum.core.codec import encode_operation
+from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.errors import ErrorCode, RequestRefusedError
-from kvorum.core.operations import Applied, AtomicCommit, KeyRange, Mutation, MutationKind, bound
-from kvorum.statemachine import expiry
+from kvorum.core.expiry import Expiry
+from kvorum.core.operations import Applied, AtomicCommit, GrantLease, KeyRange, Mutation, MutationKind, bound
+from kvorum.statemachine import expiry, former
 from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.statemachine.ranges import RangeQuery
 from tests.support.alone import EMBEDDED, Node, Waiter, put
@@ -111,16 +113,76 @@ def test_transaction_replaces_a_key_that_it_has_missed():
     assert node.read(LAST) == b"new"
 
 
-@pytest.mark.parametrize("how", ["expired", "overwritten", "cleared"])
-def test_version_at_which_a_key_was_missed_never_shows_it(how):
-    """Its deadline is gone by then, so the reader begins anew. Later writes are read as always."""
+CHANGES = {
+    "none": [],
+    "overwritten": [put(key) for key in (LAST, b"kept", b"later", b"soon")],
+    "given a new time": [put(key, ttl_ms=600_000) for key in (LAST, b"kept", b"later", b"soon")],
+    "deleted": [Mutation(MutationKind.DELETE, b"", key) for key in (LAST, b"kept", b"later")],
+    "cleared": [Mutation(MutationKind.CLEAR_RANGE, b"", b"k", b"z")],
+}
+
+
+@pytest.mark.parametrize("change", CHANGES)
+@pytest.mark.parametrize("count", [600, 1200])
+def test_version_of_a_backlog_stays_as_it_was_read(change, count):
+    """So a scan of many pages ends, whatever becomes of its keys. 1,200 keys are cleared as a range."""
+    node = Node()
+    node.commit(*(put(b"k%03d" % number, ONE, ttl_ms=60_000) for number in range(count)))
+    lease = node.write(GrantLease(1000))
+    node.commit(put(b"kept"), put(b"later", ttl_ms=3_600_000), put(b"soon", ttl_ms=92_000))
+    node.commit(bound(put(b"leased"), lease_id=lease))
+    node.down_for(90)
+    node.run_until(lambda: node.state.lifetimes.backlog.is_open)
+    state, version = node.state, node.state.applied_index
+    live = [b"kept", b"later", b"leased", b"soon"]
+
+    def check():
+        assert keys(state, version) == keys(state, version, reverse=True)[::-1] == live
+        assert [state.read_at(b"", key, version) for key in (LAST, *live)] == [None] + [b"v"] * 4
+
+    check()
+    assert isinstance(outcome(node, *CHANGES[change]), Applied)
+    assert state.lifetimes.backlog.is_open
+    check()
+    drain(node)
+    check()
+    node.run_until(lambda: state.get(b"", b"leased") is None)
+    check()
+
+
+def test_scan_that_outlasts_the_backlog_misses_the_same_keys():
+    """Their deadlines have left the store before it comes to them."""
+    node = after_downtime()
+    scan = node.state.scan(RangeQuery())
+    drain(node)
+
+    *_, page = scan
+    assert [key for key, _ in page.pairs] == [b"kept", b"later"]
+
+
+def test_entry_of_a_backlog_also_ends_keys_that_were_not_overdue():
+    """Those of a lease, and in the last entry those whose time came since. Earlier versions still show them."""
+    node = Node()
+    lease = node.write(GrantLease(3_600_000))
+    node.commit(*(put(b"k%d" % number, ttl_ms=60_000) for number in range(7)), put(b"soon", ttl_ms=95_000))
+    node.commit(bound(put(b"leased"), lease_id=lease))
+    state, clock_ms = node.state, node.state.lifetimes.clock_ms
+
+    for passed_ms, leases in ((92_000, ()), (93_000, (lease,)), (97_000, ()), (200_000, ())):
+        body = Expiry(clock_ms + passed_ms, leases).encode()
+        state.apply_group([Entry.create(state.applied_index + 1, 1, EntryKind.EXPIRY, 0, body)])
+
+    assert keys(state) == []
+    assert keys(state, state.applied_index - 3) == [b"leased", b"soon"]
+
+
+def test_reader_begins_anew_after_more_changes_than_a_node_remembers(monkeypatch):
+    """Later writes, and keys that have not changed, are read as always."""
+    monkeypatch.setattr(former, "EXCEPTION_BYTES_MAX", 0)
     node = after_downtime()
     state, version = node.state, node.commit(put(b"new", b"1"))
-    node.commit(put(b"new", b"2"))
-    if how == "expired":
-        drain(node)
-    else:
-        node.commit(put(LAST) if how == "overwritten" else Mutation(MutationKind.CLEAR_RANGE, b"", b"k0", b"k9"))
+    node.commit(put(b"new", b"2"), put(LAST))
+    drain(node)
 
     assert refusal(state.read_at, b"", LAST, version) == ErrorCode.TRANSACTION_TOO_OLD
     assert refusal(keys, state, version) == ErrorCode.TRANSACTION_TOO_OLD

@@ -9,6 +9,8 @@ from kvorum.core.codec import encode_operation, operation_flaw, passes_quota
 from kvorum.core.operations import GrantLease
 from kvorum.core.queues import place_key
 from kvorum.security.accounts import Account, Grant
+from kvorum.statemachine.expiry import Backlog
+from kvorum.statemachine.former import FormerOverdue
 from kvorum_client import tuples
 from kvorum_client.database.leases import LOCKS
 from kvorum_idl import Operation
@@ -38,6 +40,15 @@ async def test_places_are_given_in_order_and_end_with_their_leases(edge, line):
     assert (pair.key, pair.value) == (b"q" + tuples.pack((second.place,)), b"you")
     await line.call("revokeLease", lease_id=second.lease_id)
     assert (await join(line)).first
+
+
+async def test_place_is_granted_although_the_node_may_not_read_its_queue(edge, line):
+    """It has restarted among keys that are due, and one of them lies there. The client has to look for itself."""
+    rise(edge)
+    await line.call("setKey", key=b"q\x01", value=b"", column_family=LOCKS, ttl_ms=1000)
+    edge.executor.lifetimes.backlog = Backlog(edge.executor.applied_index + 1, 10**9, FormerOverdue(), witnessed=False)
+    reply = await join(line)
+    assert (reply.success, reply.first) == (True, None)
 
 
 async def test_what_is_out_of_shape_is_refused(edge, line):
