@@ -7,13 +7,13 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
-from kvorum_sim.linearizability import Outcome
 
 from kvorum.cluster.peers import Peers
 from kvorum.core.cluster_version import NEWEST
 from kvorum.core.codec import encode_operation
 from kvorum.core.operations import AtomicCommit, Mutation, MutationKind, bound
 from kvorum.statemachine import expiry
+from kvorum_sim.linearizability import Outcome
 from kvorum_sim.world import World
 
 ONE = (1).to_bytes(8, "little")
