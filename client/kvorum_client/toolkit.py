@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from kvorum_client.database.bridge import Bridge
 from kvorum_client.database.codecs import decode_value, encode_value
+from kvorum_client.database.embedded import never_own
 from kvorum_client.database.given import KEY_TTL, LEASE_TTL, Seconds, seconds_of, timeout_of, ttl_of
 from kvorum_client.database.leases import ELECTION, LOCKS, SEMAPHORE, SUBSCRIPTION, AsyncLock, Kind, holder_name
 from kvorum_client.database.renewal import the_loop
@@ -44,6 +45,7 @@ __all__ = [
     "is_interrupt",
     "monotonic",
     "must_be_awaited",
+    "never_own",
     "new_lock",
     "next_of",
     "on_loop",

@@ -6,6 +6,7 @@ import asyncio
 import functools
 import sys
 import threading
+import weakref
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, NoReturn, Protocol, cast
 
@@ -60,13 +61,25 @@ class EmbeddedNode(Protocol):
         ...
 
 
+_may_own = True
+_shared: weakref.WeakSet[Any] = weakref.WeakSet()
+
+
+def never_own() -> None:
+    """From now on this process uses directories as with ``?own=false``, also those that it has open as a client."""
+    global _may_own  # noqa: PLW0603 - a fact about the process
+    _may_own = False
+    for node in _shared:
+        node.decline()
+
+
 def embedded_client(address: Address, observer: Observer | None) -> EmbeddedClient:
     """The client of a ``file:`` or ``memory:`` URL; raises what `open_embedded` does."""
     if address.directory is None or address.exclusive:
         return EmbeddedClient(open_embedded(address.directory), timeout_s=address.timeout_s, observer=observer)
-    node = _open(
-        address.directory, lambda service: service.SharedNode(address.directory, address.timeout_s, own=address.own)
-    )
+    own = address.own and _may_own
+    node = _open(address.directory, lambda service: service.SharedNode(address.directory, address.timeout_s, own=own))
+    _shared.add(node)
     return _SharedClient(node, timeout_s=address.timeout_s, observer=observer)
 
 

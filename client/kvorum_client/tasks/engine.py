@@ -93,6 +93,7 @@ class Engine:
         queues: Their jobs are taken by priority, then by due time.
         ttl: Seconds after which the jobs of this worker come back if it dies.
         schedules: Whether to run the schedules of these queues.
+        async_slots: Async tasks have so many slots beside those of the executor; 0: they share those.
     """
 
     def __init__(
@@ -104,6 +105,7 @@ class Engine:
         queues: Sequence[str] = ("default",),
         ttl: float = 10.0,
         schedules: bool = True,
+        async_slots: int = 0,
     ) -> None:
         self.id = jobs.new_id()
         self.queues = [*dict.fromkeys(map(must_be_name, queues))]
@@ -124,6 +126,7 @@ class Engine:
         self._held: dict[int, _Held] = {}
         self._spare: deque[_Held] = deque()
         self._running: list[_Held] = []
+        self._async_slots, self._awaiting = async_slots, set[_Held]()
         self._ended: list[_Held] = []
         self._ahead = 0
         self._room, self._has_ends, self._doubt, self._stop, self._idle = (asyncio.Event() for _ in range(5))
@@ -294,13 +297,18 @@ class Engine:
 
     # --- claims ---
 
+    def _free(self) -> int:
+        """How many more jobs can begin, of whichever kind they are."""
+        free = self._executor.slots - len(self._running) + len(self._awaiting)
+        return min(free, self._async_slots - len(self._awaiting)) if self._async_slots else free
+
     def _wanted(self) -> int:
         """How many jobs to claim now. While it has many ahead, it waits until a commit is worth while."""
         if not self.ready.is_set() or self._doubt.is_set() or len(self._ended) > PAGE or self._stop.is_set():
             return 0
         if len(self._spare) > self._ahead // 2:
             return 0
-        return min(self._executor.slots + self._ahead - len(self._running) - len(self._spare), PAGE)
+        return min(self._free() + self._ahead - len(self._spare), PAGE)
 
     async def _claim(self) -> None:
         try:
@@ -322,7 +330,7 @@ class Engine:
     async def _commit_claim(self, count: int) -> None:
         store, tr = self._store, self._client.transaction()
         chosen = await self._line.choose(tr, count)
-        free = self._executor.slots - len(self._running) - len(self._spare)
+        free = self._free() - len(self._spare)
         moves: list[tuple[Record, Record]] = []
         taken: list[tuple[Record, bytes, Options]] = []
         for record in chosen:
@@ -358,13 +366,15 @@ class Engine:
     # --- runs ---
 
     def _start(self) -> None:
-        while self._spare and len(self._running) < self._executor.slots:
+        while self._spare and self._free() > 0:
             held = self._spare.popleft()
             if self._stop.is_set() or (held.options.limit and self._safe_s() <= 0):
                 self._finish(held, steps.RETURNED)
                 continue
             held.task = asyncio.create_task(self._executor.run(held.claim))
             self._running.append(held)
+            if self._async_slots and (task := self._app.find(held.claim.record["task"])) and task.is_async:
+                self._awaiting.add(held)
             timer = None
             if (seconds := held.options.timeout) is not None:
                 late = failure(TimeoutError(f"the task ran for longer than its timeout of {seconds:g} s"))
@@ -391,6 +401,7 @@ class Engine:
             outcome = held.stopped
         self._ahead = min(self._ahead + 1, AHEAD_MAX) if monotonic() < began + QUICK_S else self._ahead // 2
         self._running.remove(held)
+        self._awaiting.discard(held)
         self._finish(held, outcome)
         self._start()
 

@@ -113,6 +113,10 @@ class SharedNode:
                 return
             time.sleep(POLL_S)
 
+    def decline(self) -> None:
+        """Go on as without ``own``."""
+        self._own = False
+
     def _can_own(self) -> bool:
         return self._own and not embedded.is_inherited()
 

@@ -27,6 +27,10 @@ def main() -> None:
     except ModuleNotFoundError as problem:
         if problem.name is None or problem.name.partition(".")[0].startswith("kvorum"):
             raise
+        if problem.name == "typer" and sys.argv[1:2] == ["worker"]:
+            from kvorum_client.tasks import worker
+
+            raise SystemExit(worker.main(sys.argv[2:])) from None
         _end(f"{problem.name} is not installed; the command needs it: pip install 'kvorum[server]'")
     except KeyboardInterrupt:
         raise SystemExit(ExitCode.INTERRUPTED) from None

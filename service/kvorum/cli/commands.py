@@ -30,6 +30,7 @@ PAGE: Final = {
         "console": ("console_command", "Show a database in a browser."),
     },
     "Queues, locks and leases": {
+        "worker": ("worker", "Run the tasks and schedules of a program."),
         "queue": ("queues", "The job queues of programs: list, dead, retry, discard."),
         "lock": ("locked_run", "Run a command while holding a lock."),
         "lease": ("leases", "Leases, which end with their keys unless renewed: grant, renew, revoke, list."),

@@ -1,0 +1,172 @@
+"""The life of a worker's child: one blocking job after the other, or many async ones at a time."""
+
+from __future__ import annotations
+
+import asyncio
+import atexit
+import contextlib
+import os
+import pickle
+import sys
+from contextvars import ContextVar
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from kvorum_client.database import Database, connect_async
+from kvorum_client.tasks.running import arun_job, failure, run_job
+from kvorum_client.toolkit import Bridge, never_own
+
+if TYPE_CHECKING:
+    import socket
+    from collections.abc import Callable, Iterator
+    from contextvars import Context
+
+    from kvorum_client.database import AsyncDatabase
+    from kvorum_client.tasks.app import Tasks
+    from kvorum_client.tasks.records import Claim, JobInfo, Outcome
+
+BLOCKING, ASYNC = b"b", b"a"
+"""The first byte to a child. Then it gets claims by number, or None to cancel one, and answers with their outcomes."""
+
+_number: Final[ContextVar[int]] = ContextVar("number of the claim")
+
+
+class Messages:
+    """Pairs of a number and a value on a socket between a worker and its child."""
+
+    def __init__(self, line: socket.socket) -> None:
+        self._line, self._got = line, bytearray()
+
+    @staticmethod
+    def pack(number: int, value: Claim | Outcome | None) -> bytes:
+        """The bytes of one."""
+        body = pickle.dumps((number, value))
+        return len(body).to_bytes(4) + body
+
+    def read(self) -> list[tuple[int, Any]]:
+        """Receive once, and return those that are whole; raises EOFError."""
+        try:
+            chunk = self._line.recv(65_536)
+        except ConnectionError:
+            chunk = b""
+        if not chunk:
+            raise EOFError
+        self._got += chunk
+        whole = []
+        while len(self._got) >= (end := 4 + int.from_bytes(self._got[:4])):
+            whole.append(pickle.loads(self._got[4:end]))  # noqa: S301 - from a fork of this process
+            del self._got[:end]
+        return whole
+
+
+def serve(app: Tasks, line: socket.socket, note: memoryview) -> None:
+    """Run jobs until the worker closes the line. The ``note`` has the number of the claim that ran last."""
+    never_own()
+    atexit._clear()  # noqa: SLF001 - those of the import are the parent's
+    app.around.insert(0, _traced)
+    with contextlib.suppress(AttributeError, ValueError):
+        sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
+    line.setblocking(True)
+    child, source = _Child(app, line, note), app.connection.source
+    with contextlib.suppress(EOFError, ConnectionError):
+        if line.recv(1) != ASYNC:
+            child.run_blocking()
+        elif isinstance(source, Database):  # its transactions belong to the client's loop
+            Bridge(source).call(child.run_async(source.db))
+        else:
+            assert source is None or isinstance(source, str)
+            asyncio.SelectorEventLoop().run_until_complete(child.run_async(connect_async(source)))
+    atexit._run_exitfuncs()  # noqa: SLF001 - a forked process ends without them
+    if trace := sys.modules.get("opentelemetry.trace"):
+        getattr(trace.get_tracer_provider(), "force_flush", bool)()
+
+
+class _Child:
+    def __init__(self, app: Tasks, line: socket.socket, note: memoryview) -> None:
+        self._app, self._line, self._note = app, line, note
+        self._messages, self._pid = Messages(line), os.getpid()
+        self._tasks: dict[int, asyncio.Task[Outcome]] = {}
+
+    def _answer(self, number: int, outcome: Outcome) -> None:
+        if os.getpid() != self._pid:  # a fork of the task has returned from it
+            os._exit(outcome.kind == "failed")
+        self._line.sendall(Messages.pack(number, outcome))
+
+    def run_blocking(self) -> None:
+        while True:
+            for number, claim in self._messages.read():
+                self._note[0] = number
+                try:
+                    outcome = run_job(self._app, claim)
+                except (Exception, KeyboardInterrupt) as problem:  # noqa: BLE001 - it costs an attempt
+                    outcome = failure(problem)
+                self._answer(number, outcome)
+
+    async def run_async(self, db: AsyncDatabase) -> None:
+        loop, closed = asyncio.get_running_loop(), asyncio.Event()
+        self._note_steps(loop)
+
+        def read() -> None:
+            try:
+                for number, claim in self._messages.read():
+                    if claim is not None:
+                        self._tasks[number] = loop.create_task(self._run(number, claim, db))
+                        self._tasks[number].add_done_callback(partial(self._ran, number))
+                    elif number in self._tasks:
+                        self._tasks[number].cancel()
+            except EOFError:
+                closed.set()
+
+        loop.add_reader(self._line, read)
+        await closed.wait()
+        loop.remove_reader(self._line)
+
+    async def _run(self, number: int, claim: Claim, db: AsyncDatabase) -> Outcome:
+        _number.set(number)
+        self._note[0] = number
+        try:
+            return await arun_job(self._app, claim, db)
+        except (Exception, KeyboardInterrupt) as problem:  # noqa: BLE001 - it costs an attempt
+            return failure(problem)
+
+    def _ran(self, number: int, task: asyncio.Task[Outcome]) -> None:
+        del self._tasks[number]
+        self._answer(number, failure(asyncio.CancelledError()) if task.cancelled() else task.result())
+
+    def _note_steps(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Note whose step the loop runs, so that a crash is charged to the job that caused it."""
+        call_soon, note = loop.call_soon, self._note
+
+        def step(number: int, callback: Callable[..., object], *arguments: Any) -> None:
+            note[0] = number
+            callback(*arguments)
+
+        def noting(callback: Callable[..., object], *arguments: Any, context: Context | None = None) -> asyncio.Handle:
+            if context is not None and _number in context:
+                return call_soon(step, context[_number], callback, *arguments, context=context)
+            return call_soon(callback, *arguments, context=context)
+
+        vars(loop)["call_soon"] = noting
+
+
+@contextlib.contextmanager
+def _traced(job: JobInfo) -> Iterator[None]:
+    """A span for the attempt, below that of the producer, if the program uses OpenTelemetry."""
+    if "opentelemetry.trace" not in sys.modules:
+        yield
+        return
+    from opentelemetry import context, propagate, trace  # noqa: PLC0415 - an extra
+
+    attributes: dict[str, str | int] = {
+        "messaging.system": "kvorum",
+        "messaging.operation.type": "process",
+        "messaging.destination.name": job.queue,
+        "messaging.message.id": job.id,
+        "kvorum.job.attempt": job.attempts,
+    }
+    token, tracer = context.attach(propagate.extract(job.trace)), trace.get_tracer("kvorum_client")
+    try:
+        with tracer.start_as_current_span(job.task, kind=trace.SpanKind.CONSUMER, attributes=attributes):
+            yield
+    finally:
+        context.detach(token)

@@ -1,0 +1,343 @@
+"""``kvorum worker`` with its real processes. Each test has a queue of its own in one directory."""
+
+from __future__ import annotations
+
+import http.client
+import os
+import runpy
+import signal
+import sys
+from contextlib import closing
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from opentelemetry.sdk.trace import TracerProvider
+
+import kvorum
+from kvorum.testing import find_free_ports, wait_for
+from tests.support.fork_server import KVORUM, kvorum_with, run, spawn
+
+PROGRAM = Path(__file__).parents[1] / "support" / "worker_tasks.py"
+WAIT_S = 60
+PATIENT = kvorum_with("kvorum_client.tasks.children", CANCEL_S=600, EXIT_S=600)
+NO_TYPER = [sys.executable, "-c", "import sys; sys.modules['typer'] = None; import kvorum.cli; kvorum.cli.main()"]
+
+
+@pytest.fixture(scope="module")
+def url(tmp_path_factory):
+    return f"file:{tmp_path_factory.mktemp('tasks')}"
+
+
+@pytest.fixture(scope="module")
+def app(url):
+    with kvorum.connect(url) as db:
+        yield runpy.run_path(str(PROGRAM), {"db": db}, "worker_tasks")["app"]
+
+
+class Site:
+    def __init__(self, app, url, folder):
+        self.app, self.folder, self.queue, self.workers = app, folder, folder.name, []
+        self.environment = os.environ | {"KVORUM_URL": url}
+        (folder / PROGRAM.name).symlink_to(PROGRAM)
+
+    def start(self, *options, command=KVORUM, **variables):
+        command = [*command, "worker", "worker_tasks:app", "-q", self.queue, "-c", "2", *options]
+        with (self.folder / "output").open("ab") as output:
+            how = {"env": self.environment | variables, "cwd": self.folder, "stdout": output, "stderr": output}
+            self.workers.append(spawn(command, **how))
+        return self.workers[-1]
+
+    def enqueue(self, name, *arguments):
+        task = self.app.tasks.get(name) or self.app.tasks[f"worker_tasks.{name}"]
+        return task.using(queue=self.queue).enqueue(*arguments)
+
+    def call(self, name, *arguments):
+        return self.enqueue(name, *arguments).result(WAIT_S)
+
+    def dead(self, job):
+        with pytest.raises(kvorum.JobFailedError):
+            job.result(WAIT_S)
+        return job.info()
+
+    @property
+    def output(self):
+        return (self.folder / "output").read_text()
+
+    def told(self, name):
+        """The process ids that a task has written, once it has."""
+        return [*map(int, until(lambda: (self.folder / name).read_text().split()))]
+
+    def open(self, *names):
+        for name in names:
+            (self.folder / f"{name}.open").touch()
+
+
+@pytest.fixture
+def site(app, url, tmp_path):
+    yield (site := Site(app, url, tmp_path))
+    for worker in site.workers:
+        with worker:
+            worker.kill()
+    if site.workers:
+        sys.stdout.write(site.output)
+
+
+def until(look):
+    return wait_for(look, "such state", [SimpleNamespace(running=True, output="", tail=str)], WAIT_S)
+
+
+def stat(pid):
+    """A process's state and its parent."""
+    try:
+        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[:2]
+    except OSError:
+        return ["Z", 0]
+
+
+def all_end(pids):
+    return until(lambda: all(stat(pid)[0] == "Z" for pid in pids))
+
+
+def probe(port, path):
+    with closing(http.client.HTTPConnection("127.0.0.1", port, timeout=WAIT_S)) as connection:
+        connection.request("GET", path)
+        return connection.getresponse().status
+
+
+@pytest.mark.parametrize("variables", [{}, {"OPENED": "1"}])
+def test_tasks_of_each_kind_run_in_children(site, variables):
+    """With a URL, and with a database that the import has opened. Large values cross the sockets whole."""
+    worker, large = site.start(**variables), "x" * 900_000
+    pid, echo = site.call("pid", large)
+    site.call("count", site.queue)
+    site.call("acount", site.queue)
+    until(lambda: site.app.queue(site.queue).stats().done == 4)
+
+    assert (echo, site.app.db.get(site.queue)) == (large, 2)
+    assert pid != worker.pid
+
+
+def test_several_queues_and_their_schedules(site):
+    """Queues are named by repeating the option, or with commas."""
+    site.start("--queue", f"{site.queue}-2,{site.queue}-3", SCHEDULED=f"{site.queue}-3")
+
+    assert site.app.tasks["worker_tasks.pid"].using(queue=f"{site.queue}-2").enqueue().result(WAIT_S)
+    assert until(lambda: site.app.db.get("scheduled", 0) >= 2)
+
+
+def test_each_kind_has_its_concurrency(site):
+    """Async jobs share one child, and take no slot of the blocking ones."""
+    names = ["a1", "a2", "a3", "a4", "b1", "b2", "b3"]
+    jobs = [site.enqueue("agated" if name < "b" else "gated", name) for name in names]
+    site.start("--async-concurrency", "5")
+
+    pids = [site.told(name)[0] for name in names[:-1]]
+    assert (len({*pids[:4]}), len({*pids}), jobs[-1].info().state) == (1, 3, "waiting")
+    site.open(*names)
+    assert [job.result(WAIT_S) for job in jobs] == names
+
+
+@pytest.mark.parametrize("task", ["stuck", "astuck"])
+def test_cancel_ends_a_call_into_c_with_all_that_it_started(site, task):
+    """Meanwhile the worker goes on with other jobs."""
+    site.start()
+    job, pids = site.enqueue(task, "stuck"), site.told("stuck")
+    assert site.call("pid")
+
+    assert job.cancel()
+    assert all_end(pids)
+    assert site.call("acount", site.queue) is None
+
+
+def test_timeout_ends_a_call_into_c(site):
+    """Its slot is free again."""
+    site.start("-c", "1")
+
+    assert "timeout of 0.2 s" in site.dead(site.enqueue("late", "late")).error
+    assert site.call("pid")
+
+
+def test_cancel_of_an_async_task_spares_its_neighbours(site):
+    """It may clean up. What it has started ends with the last job of that child."""
+    site.start(command=PATIENT)
+    jobs = {
+        name: site.enqueue("aspawning" if name == "spawning" else "agated", name) for name in ("spawning", "a", "b")
+    }
+    pids, _, _ = map(site.told, jobs)
+
+    assert jobs["spawning"].cancel()
+    assert jobs["a"].cancel()
+    assert site.told("a.finally")
+    site.open("b")
+    assert jobs["b"].result(WAIT_S) == "b"
+    assert jobs["b"].info().attempts == 1
+    assert all_end(pids)
+
+
+@pytest.mark.parametrize(("how", "said"), [("exit", "exited with code 3"), ("kill", "killed by SIGKILL")])
+def test_crash_costs_one_attempt_of_one_job(site, how, said):
+    """What the child had started ends too."""
+    site.start()
+    other, _ = site.enqueue("gated", "other"), site.told("other")
+    info = site.dead(site.enqueue("crash", "crash", how))
+    site.open("other")
+
+    assert (info.attempts, len(site.told("crash"))) == (2, 6)
+    assert said in info.error
+    assert all_end(site.told("crash"))
+    assert (other.result(WAIT_S), len(site.told("other"))) == ("other", 1)
+
+
+def test_crash_among_async_jobs_is_charged_to_its_cause(site):
+    """The others, with a single attempt, run again."""
+    site.start()
+    others = [site.enqueue("agated", name) for name in "ab"]
+    site.told("a"), site.told("b")
+
+    assert site.dead(site.enqueue("acrash")).attempts == 2
+    site.open(*"ab")
+    assert [job.result(WAIT_S) for job in others] == ["a", "b"]
+
+
+def test_child_that_dies_before_it_begins_a_job_costs_nothing(site):
+    """The job was on its way to a child that stood still."""
+    site.start("-c", "1")
+    child, _ = site.call("pid")
+    os.kill(child, signal.SIGSTOP)
+    until(lambda: stat(child)[0] == "T")
+    job = site.enqueue("pid")
+    until(lambda: job.info().state == "running")
+    os.kill(child, signal.SIGKILL)
+
+    assert job.result(WAIT_S)[0] != child
+    assert job.info().attempts == 1
+
+
+def test_nothing_outlives_a_killed_parent(site):
+    """Neither children, nor what they have started, nor the fork server."""
+    worker = site.start()
+    site.enqueue("stuck", "blocking"), site.enqueue("astuck", "async")
+    pids = site.told("blocking") + site.told("async")
+    server = stat(pids[0])[1]
+    worker.kill()
+
+    assert all_end([*pids, server])
+
+
+def test_worker_ends_with_its_fork_server(site):
+    """So do the children, and their process groups."""
+    worker, _ = site.start(), site.enqueue("stuck", "stuck")
+    child, in_group, apart = site.told("stuck")
+    os.kill(int(stat(child)[1]), signal.SIGKILL)
+    os.kill(apart, signal.SIGKILL)
+
+    assert worker.wait(WAIT_S) == 1
+    assert all_end([child, in_group])
+    assert "fork server has died" in site.output
+
+
+def test_sigterm_lets_running_jobs_end(site):
+    """Also if it goes to every process. The worker is alive meanwhile, but not ready, and claims nothing."""
+    [port] = find_free_ports(1)
+    worker = site.start("--grace", "600", "--health", f"127.0.0.1:{port}")
+    job, [child] = site.enqueue("gated", "slow"), site.told("slow")
+    assert until(lambda: probe(port, "/readyz") == 200)
+    for pid in (worker.pid, int(stat(child)[1]), child):
+        os.kill(pid, signal.SIGTERM)
+    until(lambda: "takes no more jobs" in site.output)
+    later = site.enqueue("pid")
+
+    assert [probe(port, path) for path in ("/livez", "/readyz?verbose", "/")] == [200, 503, 404]
+    site.open("slow")
+    assert worker.wait(WAIT_S) == 0
+    assert (job.info().state, later.info().state) == ("done", "waiting")
+
+
+@pytest.mark.parametrize("signals", [[signal.SIGTERM], [signal.SIGTERM, signal.SIGINT]])
+def test_jobs_that_outlast_the_grace_period_keep_their_attempt(site, signals):
+    """Ctrl-C during that period ends it."""
+    worker = site.start("--grace", "0.1" if len(signals) == 1 else "600")
+    jobs = [site.enqueue("stuck", "blocking"), site.enqueue("agated", "async")]
+    pids = site.told("blocking") + site.told("async")
+    for number in signals:
+        worker.send_signal(number)
+        until(lambda: "takes no more jobs" in site.output)
+
+    assert worker.wait(WAIT_S) == 0
+    assert [(job.info().state, job.info().attempts) for job in jobs] == [("waiting", 0)] * 2
+    assert all_end(pids)
+
+
+def test_children_are_replaced_after_so_many_jobs(site):
+    """The old ones end."""
+    site.start("-c", "1", "--max-jobs", "2")
+    pids = [site.call("pid")[0] for _ in range(5)]
+
+    assert [pids.index(pid) for pid in pids] == [0, 0, 2, 2, 4]
+    assert all_end(pids[:4])
+
+
+def test_task_may_fork_and_exit(site):
+    """A fork that returns gives no result, SIGTERM ends a fork as usual, and SystemExit is a failure."""
+    site.start()
+
+    assert site.call("forking") == -signal.SIGTERM
+    assert "SystemExit: 5" in site.dead(site.enqueue("leaving")).error
+
+
+def test_child_owns_no_directory(site):
+    """Not even one that nobody else has open."""
+    site.start()
+
+    assert site.call("opening", f"file:{site.folder}/other") is False
+
+
+def test_logs_have_the_job_and_spans_the_trace_of_its_producer(site):
+    """A child that exits sends its last spans."""
+    worker = site.start(command=PATIENT, TRACED="1")
+    with TracerProvider(shutdown_on_exit=False).get_tracer("test").start_as_current_span("producer") as span:
+        job = site.enqueue("pid")
+    job.result(WAIT_S)
+    worker.terminate()
+
+    assert worker.wait(WAIT_S) == 0
+    assert f"WARNING shop [{job.id}] at work" in site.output
+    assert f'"parent_id": "0x{span.get_span_context().span_id:016x}"' in site.output
+    assert f'"messaging.message.id": "{job.id}"' in site.output
+
+
+@pytest.mark.fresh_interpreter
+def test_command_works_without_the_extra_server(site):
+    """Then argparse reads the same options."""
+    site.start("--max-jobs", "1", command=NO_TYPER)
+
+    assert site.call("pid") != site.call("pid")
+
+
+@pytest.mark.parametrize(
+    ("arguments", "given", "code", "said"),
+    [
+        ("worker_tasks", None, 2, "is not MODULE:NAME"),
+        ("worker_tasks.py:app", None, 2, "without .py"),
+        ("absent.tasks:app", None, 2, "there is no module 'absent'"),
+        ("worker_tasks:tell", None, 2, "no kvorum.Tasks named 'tell'; try worker_tasks:app"),
+        ("worker_tasks:tasks", None, 2, "no kvorum.Tasks named 'tasks'; try worker_tasks:app"),
+        ("broken:app", None, 1, "No module named 'absent'\nkvorum: broken:app cannot be imported"),
+        ("worker_tasks:app --lease 0", None, 2, "--lease must be from 1"),
+        ("worker_tasks:app --grace nan", None, 2, "--grace must be from 0"),
+        ("worker_tasks:app --log-level loud", None, 2, "--log-level is one of"),
+        ("worker_tasks:app --health 127.0.0.1:http", None, 2, "cannot listen there"),
+        ("worker_tasks:app", "", 2, "no URL"),
+        ("worker_tasks:app", "memory:", 2, "cannot share memory:"),
+        ("worker_tasks:app", "file:data?exclusive=true", 2, "or an exclusive directory"),
+    ],
+)
+def test_wrong_start_is_refused_with_its_reason(site, arguments, given, code, said):
+    """Only an error of the program's own import has a traceback."""
+    (site.folder / "broken.py").write_text("import absent")
+    environment = site.environment | ({} if given is None else {"KVORUM_URL": given})
+    ended = run([*KVORUM, "worker", *arguments.split()], env=environment, cwd=site.folder)
+
+    assert (ended.returncode, "Traceback" in ended.stderr) == (code, code == 1)
+    assert said in ended.stderr
