@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo quick test frameworks limits coverage e2e e2e-kind check fix bench programs queue queue-soak strategies calls steady endurance restart sim crash teeth abuse lock docs aiorocksdb raftos clean
+.PHONY: help install demo quick test frameworks limits coverage e2e e2e-kind check fix bench programs queue queue-soak tasks tasks-soak strategies calls steady endurance restart sim crash teeth abuse lock docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -95,6 +95,12 @@ queue: $(READY) ## measure the job queue beside RQ on Redis; QUEUE=--help
 
 queue-soak: $(READY) ## run 50,000 jobs while leaders and workers are killed and paused; QUEUE=--help
 	@$(MEASURE) job-queue-soak $(QUEUE)
+
+tasks: $(READY) ## measure a worker beside Celery and RQ on Redis; TASKS=--help
+	@$(MEASURE) tasks $(TASKS)
+
+tasks-soak: $(READY) ## run 50,000 tasks while children, parents and leaders are killed and paused; TASKS=--help
+	@$(MEASURE) tasks-soak $(TASKS)
 
 strategies: $(READY) ## read with every strategy and consistency level, on 1, 3 and 5 nodes
 	@$(MEASURE) strategies $(STRATEGIES)

@@ -74,6 +74,22 @@ def foreign_cpu_seconds(proc: Path = Path("/proc")) -> float:
     return total / os.sysconf("SC_CLK_TCK")
 
 
+def descendants(pid: int) -> list[int]:
+    """The processes below one, generation by generation."""
+    children, found = defaultdict(list), [pid]
+    for stat in Path("/proc").glob("[0-9]*/stat"):
+        with contextlib.suppress(OSError):
+            children[int(stat.read_bytes().rpartition(b")")[2].split()[1])].append(int(stat.parent.name))
+    for each in found:
+        found += children[each]
+    return found[1:]
+
+
+def proportional_mib(pid: int) -> float:
+    """A process's memory, with its share of the pages that it has in common with others (PSS)."""
+    return int(re.search(r"^Pss: +(\d+)", Path(f"/proc/{pid}/smaps_rollup").read_text(), re.MULTILINE)[1]) / 1024
+
+
 def _sample() -> tuple[float, float]:
     return time.monotonic(), foreign_cpu_seconds()
 

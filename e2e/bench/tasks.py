@@ -1,0 +1,89 @@
+"""
+`kvorum worker` on three nodes beside Celery and RQ on Redis, in alternating runs.
+
+A run fills a queue, starts a worker, and times it from its first task to its last. Then it takes the memory of all the
+worker's processes, and the time from enqueue to result of single tasks. Every result is stored, and read. Redis syncs
+every write, and has no replicas. Needs `redis-server` on PATH and the packages `celery`, `rq` and `hiredis`.
+"""
+
+import importlib
+import os
+import statistics
+import sys
+import time
+from functools import partial
+from pathlib import Path
+from types import ModuleType
+from typing import Final, NamedTuple
+
+from bench import machine
+from bench.clusters import BenchError, Kvorum, Redis
+from bench.runner import Harness, Parser, alternate
+from bench.verdicts import at_least, at_most
+from kvorum.testing import Process
+
+WAIT_S: Final = 120.0
+GAP_S: Final = 0.01
+
+
+class Figures(NamedTuple):
+    """Of one run."""
+
+    rate: float
+    wait_ms: float
+    mib: float
+
+
+TARGETS: Final = (("tasks/s", at_least, 1.5), ("ms from enqueue to result", at_most, 1), ("MiB", at_most, 1))
+"""For each of the `Figures`, as a multiple of Celery's."""
+
+
+def load(system: str, url: str) -> tuple[ModuleType, str]:
+    """A system's module, and its server."""
+    os.environ["BENCH_URL"] = url
+    return importlib.import_module(f"bench.task_apps.on_{system.lower()}"), url
+
+
+def measure(app: ModuleType, url: str, concurrency: int, jobs: int, calls: int, output: Path) -> Figures:
+    """One run."""
+    worker, ids, waits = Process([sys.executable], app.command(concurrency), output), app.enqueue(jobs), []
+    worker.environment["BENCH_URL"] = url
+    worker.start()
+    try:
+        times = [app.result(job, WAIT_S) for job in reversed(ids)]  # the last first, so no read disturbs the worker
+        mib = sum(map(machine.proportional_mib, [worker.pid, *machine.descendants(worker.pid)]))
+        for _ in range(calls):
+            time.sleep(GAP_S)
+            began = time.monotonic()
+            app.call(WAIT_S)
+            waits.append(time.monotonic() - began)
+    except Exception as error:
+        raise BenchError(f"{app.__name__}: {error!r}\n{worker.tail()}") from error
+    finally:
+        worker.stop()
+    return Figures((jobs - 1) / (max(times) - min(times)), 1000 * statistics.median(waits), mib)
+
+
+def add_options(parser: Parser) -> None:
+    """The numbers of jobs and runs."""
+    parser.number("--jobs", 2000, "of one run")
+    parser.numbers("--concurrency", [2, 8])
+    parser.number("--rounds", 3)
+    parser.number("--calls", 100, "single tasks of one run")
+
+
+def run(harness: Harness) -> None:
+    """Measure and judge."""
+    options, output = harness.options, harness.folder / "worker.out"
+    cluster, redis = harness.enter(Kvorum(harness.folder)), harness.enter(Redis(harness.folder, nodes=1))
+    urls = {"Celery": f"redis://{redis.leader}/0", "kvorum": cluster.url, "RQ": f"redis://{redis.leader}/1"}
+    apps = {system: load(system, url) for system, url in urls.items()}
+    for concurrency in options.concurrency:
+        work = (concurrency, options.jobs, options.calls, output)
+        runs = alternate({system: partial(measure, *app, *work) for system, app in apps.items()}, options.rounds)
+        for at, (figure, judge, target) in enumerate(TARGETS):
+            for peer in ("Celery", "RQ"):
+                title = f"{figure} at a concurrency of {concurrency}, kvorum / {peer}"
+                ratio = harness.ratio(title, *([each[at] for each in runs[system]] for system in ("kvorum", peer)))
+                if peer == "Celery":
+                    harness.verdicts.append(judge(title, ratio, target))
