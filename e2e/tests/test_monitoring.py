@@ -27,6 +27,14 @@ DELETIONS_MAX = 10
 OF_KUBERNETES = ("kvorum_k8s_desired_replicas", "kvorum_k8s_api_errors_total", "kvorum_scale_state")
 """What only a node on Kubernetes says."""
 
+QUEUE = """
+import time, kvorum
+with kvorum.connect("kvorum://localhost/shop?timeout=60") as db:
+    kvorum.Queue(db, "orders").put(1)
+    db.set(("kvorum.queues", "orders", "schedule", "nightly"), {"last": time.time()})
+"""
+"""For the panels on queues. The key is what a schedule leaves; a real one needs the extra ``cron``."""
+
 
 def expression_of(prometheus: Prometheus, alert: str) -> str:
     """What the Prometheus that runs evaluates for an alert."""
@@ -40,6 +48,7 @@ def test_monitoring_prometheus_fills_every_panel_and_sees_leaders_deleted(
     """All rules of the chart load, no panel of its dashboard is empty, and the alert on leader changes sees them."""
     monitoring.needed()
     given = monitoring.install(release)
+    release.kubectl("exec", release.running()[0], "--", "python", "-c", QUEUE)
     running = writers(timeout_s=PATIENT_S)
     variables = {"$namespace": release.namespace, "$job": "kvorum", "$pod": ".+", "$__rate_interval": "20s"}
 

@@ -335,6 +335,71 @@ groups:
           description: One in a hundred timers of {{ $labels.pod }} in {{ $labels.namespace }}/{{ $labels.job }} is {{ $value | humanizeDuration }} late or more.
           runbook_url: docs/operations/runbooks.md#kvorumeventloopstalled
 
+  # Every node reports every queue, so these rules take the maximum; that of a minute, so that a missed scrape ends no alert.
+  - name: kvorum-queues
+    rules:
+      # Jobs of a dead worker count as running until another one finds them.
+      - alert: KvorumQueueWithoutWorkers
+        expr: >-
+          (max by (namespace, job, subspace, kind, queue) (max_over_time(kvorum_queue_oldest_job_age_seconds[1m])) > 0
+          or max by (namespace, job, subspace, kind, queue) (max_over_time(kvorum_queue_jobs{state="running"}[1m])) > 0)
+          and max by (namespace, job, subspace, kind, queue) (max_over_time(kvorum_queue_workers[1m])) == 0
+          unless max by (namespace, job, subspace, kind, queue) (max_over_time(kvorum_queue_paused[1m])) == 1
+        for: 3m
+        labels:
+          severity: warning
+        annotations:
+          summary: a queue has jobs and no worker
+          description: No worker takes the jobs of {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.job }}/{{ $labels.subspace }}.
+          runbook_url: docs/operations/runbooks.md#kvorumqueuewithoutworkers
+
+      - alert: KvorumQueueJobsOld
+        expr: >-
+          max by (namespace, job, subspace, kind, queue) (max_over_time(kvorum_queue_oldest_job_age_seconds[1m])) > 900
+          and max by (namespace, job, subspace, kind, queue) (max_over_time(kvorum_queue_workers[1m])) > 0
+          unless max by (namespace, job, subspace, kind, queue) (max_over_time(kvorum_queue_paused[1m])) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: jobs wait long although their queue has workers
+          description: A job of {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.job }}/{{ $labels.subspace }} has waited for {{ $value | humanizeDuration }}.
+          runbook_url: docs/operations/runbooks.md#kvorumqueuejobsold
+
+      - alert: KvorumQueueDeadLetters
+        expr: >-
+          max by (namespace, job, subspace, kind, queue) (max_over_time(kvorum_queue_jobs{state="dead"}[1m])) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: jobs have failed for good
+          description: The queue {{ $labels.queue }} in {{ $labels.namespace }}/{{ $labels.job }}/{{ $labels.subspace }} has {{ $value }} dead letters.
+          runbook_url: docs/operations/runbooks.md#kvorumqueuedeadletters
+
+      - alert: KvorumScheduleLate
+        expr: >-
+          time() - max by (namespace, job, subspace, kind, queue, schedule)
+          (max_over_time(kvorum_schedule_next_run_timestamp_seconds[1m])) > 180
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: a schedule puts no jobs
+          description: The schedule {{ $labels.schedule }} in {{ $labels.namespace }}/{{ $labels.job }}/{{ $labels.subspace }} is {{ $value | humanizeDuration }} late.
+          runbook_url: docs/operations/runbooks.md#kvorumschedulelate
+
+      - alert: KvorumQueueMetricsOmitted
+        expr: >-
+          max by (namespace, job, reason) (max_over_time(kvorum_queue_metrics_omitted[1m])) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: some queues have no metrics
+          description: No alert watches {{ $value }} queues or schedules of {{ $labels.namespace }}/{{ $labels.job }} ({{ $labels.reason }}).
+          runbook_url: docs/operations/runbooks.md#kvorumqueuemetricsomitted
+
   - name: kvorum-protection
     rules:
       # Only for clusters that have a limit; the chart records it from backup.maxAge if backup.schedule is set. Without

@@ -180,7 +180,7 @@ template:
     "heartbeat_interval_ms" .Values.consensus.heartbeatIntervalMs
     "max_batch_size" .Values.consensus.maxBatchSize
     "max_outstanding_proposals" .Values.consensus.maxOutstandingProposals)
-  "http" (dict "admin" .Values.http.admin)
+  "http" (dict "admin" .Values.http.admin "queue_names" (ternary "always" "open" .Values.networkPolicy.enabled))
   "quota" (dict "volume_share" (.Values.storage.quotaShare | default 0))
   "logging" (dict "log_level" .Values.logging.level)
 -}}

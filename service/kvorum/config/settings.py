@@ -167,6 +167,10 @@ class Http(Section):
     port: Port | None = None
     admin: Annotated[Literal["local", "anyone", "nobody"], BeforeValidator(_callers)] = "local"
     """Who may change members, move the leader, cut the log and take snapshots. Anybody may read status and metrics."""
+    queue_metrics_max: Annotated[int, Field(ge=0, le=2000)] = 200
+    """Queues that have metrics, and as many schedules. 0: the node does not look for any."""
+    queue_names: Annotated[Literal["open", "always", "never"], BeforeValidator(_lower)] = "open"
+    """When those metrics have names in their labels, and not digests. `open`: while the cluster is open."""
 
 
 class Console(Section):

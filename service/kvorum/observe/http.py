@@ -106,6 +106,8 @@ class ObserveServer:
         self.port = port
         self._host = host or None
         self._metrics = metrics
+        self.more_metrics: Callable[[], Awaitable[bytes]] | None = None
+        """Prometheus text that takes more than one turn of the loop to make."""
         self._live = live
         self._ready = ready
         self._status = status
@@ -210,7 +212,8 @@ class ObserveServer:
             await runner.cleanup()
 
     async def _answer_metrics(self, _request: web.Request) -> web.Response:
-        return _response(self._metrics(), 200, CONTENT_TYPE)
+        more = b"" if self.more_metrics is None else await self.more_metrics()
+        return _response(self._metrics() + more, 200, CONTENT_TYPE)
 
     async def _answer_live(self, _request: web.Request) -> web.Response:
         return _text("ok\n", 200) if self._live() else _text("the event loop does not run\n", 503)

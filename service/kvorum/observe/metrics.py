@@ -80,6 +80,15 @@ def render(sources: Iterable[Source]) -> bytes:
     return generate_latest(registry)
 
 
+def render_only(metrics: Iterable[Metric]) -> bytes:
+    """These metrics alone; any thread may call it."""
+    from prometheus_client import generate_latest  # noqa: PLC0415
+
+    registry = _nowhere()
+    registry.register(_SourceCollector([lambda: metrics]))
+    return generate_latest(registry)
+
+
 @cache
 def _process_collectors() -> tuple[Collector, ...]:
     from prometheus_client import GCCollector, PlatformCollector, ProcessCollector  # noqa: PLC0415

@@ -106,6 +106,8 @@ class KvStoreExecutor:
         self._journal_bounds = journal_bounds or JOURNAL_BOUNDS
         self.on_access_changed: Callable[[], None] = _nobody
         """Called when `access` has changed, before anything that was applied later can be read."""
+        self.on_changes: Callable[[Sequence[bytes]], None] | None = None
+        """Gets the change records of each group that was applied."""
         self._attach(engine)
         self._gaps.survey(min(self.low_watermark, self.sweeper.swept_to), self.last_commit_version)
         self._groups = 0
@@ -250,6 +252,8 @@ class KvStoreExecutor:
         self.entry_time_ms = entries[-1].time_ms
         self.sweeper.state = self._state
         self._gaps.note(group.changes)
+        if self.on_changes is not None:
+            self.on_changes(group.changes)
         self._groups += 1
         self._entries += len(entries)
         self._mutations += group.mutations

@@ -25,7 +25,8 @@ async def test_metrics_page_and_running_nodes_agree(make_cluster: Callable[..., 
     scrapes = [scrape, *[(await asyncio.to_thread(node.http, "/metrics"))[1] for node in await cluster.followers()]]
     static, _, kubernetes = PAGE.read_text(encoding="utf-8").partition("## On Kubernetes")
 
-    assert documented(static) == exported(scrapes)
+    # test_queue_metrics.py compares the others.
+    assert documented(static) == {name: of for name, of in exported(scrapes).items() if "_queue_" not in name}
     assert documented(kubernetes), "the part on Kubernetes has a table"
 
 

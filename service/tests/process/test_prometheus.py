@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+import kvorum
 from cluster.prometheus import Prometheus, substituted
 from tests.support.harness import Writers
 from tests.support.waiting import eventually
@@ -144,6 +145,9 @@ async def test_prometheus_fills_every_panel_and_sees_the_leader_change(
     """With load, and a killed leader: the alerts on it come, and every query of the dashboard has numbers."""
     cluster = make_cluster()
     killed = await cluster.serve()
+    async with kvorum.connect_async(f"kvorum://{killed.endpoint}/shop?timeout=60") as db:
+        await (queue := kvorum.AsyncQueue(db, "orders")).put("nobody takes it")
+        await kvorum.AsyncSchedule(queue, "yearly", "@yearly").tick()
     prometheus = look(cluster)
 
     async def scraped() -> bool:
@@ -157,6 +161,7 @@ async def test_prometheus_fills_every_panel_and_sees_the_leader_change(
         await writers.acknowledged(50)
         killed.kill()
         await shows(prometheus, "KvorumMembersDown", "pending")
+        await shows(prometheus, "KvorumQueueWithoutWorkers", "pending")
         await writers.acknowledged(50)
 
         async def too_many_changes() -> bool:

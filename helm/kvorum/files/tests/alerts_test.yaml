@@ -918,6 +918,122 @@ tests:
               description: db/silent has had no good backup for at least 1h 30m 0s.
               runbook_url: docs/operations/runbooks.md#kvorumbackuptooold
 
+  # KvorumQueueWithoutWorkers: Jobs wait while the node that reports them changes; the last worker died in a job. Not: idle, paused, served.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_queue_oldest_job_age_seconds{namespace="db", job="kv", pod="k-0", subspace="shop", kind="tasks", queue="bad"}', values: 1 61 stale}
+      - {series: 'kvorum_queue_workers{namespace="db", job="kv", pod="k-0", subspace="shop", kind="tasks", queue="bad"}', values: 0 0 stale}
+      - {series: 'kvorum_queue_oldest_job_age_seconds{namespace="db", job="kv", pod="k-1", subspace="shop", kind="tasks", queue="bad"}', values: _ _ _ 181+60x5}
+      - {series: 'kvorum_queue_workers{namespace="db", job="kv", pod="k-1", subspace="shop", kind="tasks", queue="bad"}', values: _ _ _ 0x5}
+      - {series: 'kvorum_queue_jobs{namespace="db", job="kv", pod="k-0", subspace="shop", kind="tasks", queue="crashed", state="running"}', values: 1x8}
+      - {series: 'kvorum_queue_workers{namespace="db", job="kv", pod="k-0", subspace="shop", kind="tasks", queue="crashed"}', values: 0x8}
+      - {series: 'kvorum_queue_oldest_job_age_seconds{namespace="db", job="kv", pod="k-0", subspace="shop", kind="tasks", queue="idle"}', values: 0x8}
+      - {series: 'kvorum_queue_workers{namespace="db", job="kv", pod="k-0", subspace="shop", kind="tasks", queue="idle"}', values: 0x8}
+      - {series: 'kvorum_queue_oldest_job_age_seconds{namespace="db", job="kv", pod="k-0", subspace="shop", kind="tasks", queue="paused"}', values: 9x8}
+      - {series: 'kvorum_queue_workers{namespace="db", job="kv", pod="k-0", subspace="shop", kind="tasks", queue="paused"}', values: 0x8}
+      - {series: 'kvorum_queue_paused{namespace="db", job="kv", pod="k-0", subspace="shop", kind="tasks", queue="paused"}', values: 1x8}
+      - {series: 'kvorum_queue_oldest_job_age_seconds{namespace="db", job="kv", pod="k-0", subspace="shop", kind="tasks", queue="served"}', values: 9x8}
+      - {series: 'kvorum_queue_workers{namespace="db", job="kv", pod="k-0", subspace="shop", kind="tasks", queue="served"}', values: 1x8}
+    alert_rule_test:
+      - eval_time: 2m
+        alertname: KvorumQueueWithoutWorkers
+        exp_alerts: []
+      - eval_time: 4m
+        alertname: KvorumQueueWithoutWorkers
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: kv, subspace: shop, kind: tasks, queue: bad}
+            exp_annotations:
+              summary: a queue has jobs and no worker
+              description: No worker takes the jobs of bad in db/kv/shop.
+              runbook_url: docs/operations/runbooks.md#kvorumqueuewithoutworkers
+          - exp_labels: {severity: warning, namespace: db, job: kv, subspace: shop, kind: tasks, queue: crashed}
+            exp_annotations:
+              summary: a queue has jobs and no worker
+              description: No worker takes the jobs of crashed in db/kv/shop.
+              runbook_url: docs/operations/runbooks.md#kvorumqueuewithoutworkers
+
+  # KvorumQueueJobsOld: Old jobs beside workers. Not: younger ones, a paused queue, one without workers.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_queue_oldest_job_age_seconds{namespace="db", job="kv", pod="k-0", subspace="shop", kind="tasks", queue="bad"}', values: 1200x9}
+      - {series: 'kvorum_queue_workers{namespace="db", job="kv", pod="k-0", subspace="shop", kind="tasks", queue="bad"}', values: 2x9}
+      - {series: 'kvorum_queue_oldest_job_age_seconds{namespace="db", job="kv", pod="k-0", subspace="shop", kind="tasks", queue="young"}', values: 800x9}
+      - {series: 'kvorum_queue_workers{namespace="db", job="kv", pod="k-0", subspace="shop", kind="tasks", queue="young"}', values: 2x9}
+      - {series: 'kvorum_queue_oldest_job_age_seconds{namespace="db", job="kv", pod="k-0", subspace="shop", kind="tasks", queue="paused"}', values: 1200x9}
+      - {series: 'kvorum_queue_workers{namespace="db", job="kv", pod="k-0", subspace="shop", kind="tasks", queue="paused"}', values: 2x9}
+      - {series: 'kvorum_queue_paused{namespace="db", job="kv", pod="k-0", subspace="shop", kind="tasks", queue="paused"}', values: 1x9}
+      - {series: 'kvorum_queue_oldest_job_age_seconds{namespace="db", job="kv", pod="k-0", subspace="shop", kind="tasks", queue="alone"}', values: 1200x9}
+      - {series: 'kvorum_queue_workers{namespace="db", job="kv", pod="k-0", subspace="shop", kind="tasks", queue="alone"}', values: 0x9}
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: KvorumQueueJobsOld
+        exp_alerts: []
+      - eval_time: 6m
+        alertname: KvorumQueueJobsOld
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: kv, subspace: shop, kind: tasks, queue: bad}
+            exp_annotations:
+              summary: jobs wait long although their queue has workers
+              description: A job of bad in db/kv/shop has waited for 20m 0s.
+              runbook_url: docs/operations/runbooks.md#kvorumqueuejobsold
+
+  # KvorumQueueDeadLetters: Two nodes report the same three; those of another queue are retried in time.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_queue_jobs{namespace="db", job="kv", pod="k-0", subspace="shop", kind="tasks", queue="bad", state="dead"}', values: 3x9}
+      - {series: 'kvorum_queue_jobs{namespace="db", job="kv", pod="k-1", subspace="shop", kind="tasks", queue="bad", state="dead"}', values: 3x9}
+      - {series: 'kvorum_queue_jobs{namespace="db", job="kv", pod="k-0", subspace="shop", kind="tasks", queue="good", state="dead"}', values: 3x2 0x7}
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: KvorumQueueDeadLetters
+        exp_alerts: []
+      - eval_time: 6m
+        alertname: KvorumQueueDeadLetters
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: kv, subspace: shop, kind: tasks, queue: bad}
+            exp_annotations:
+              summary: jobs have failed for good
+              description: The queue bad in db/kv/shop has 3 dead letters.
+              runbook_url: docs/operations/runbooks.md#kvorumqueuedeadletters
+
+  # KvorumScheduleLate: One stands still; one goes on, although a node lags; one is not due yet.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_schedule_next_run_timestamp_seconds{namespace="db", job="kv", pod="k-0", subspace="shop", kind="tasks", queue="default", schedule="bad"}', values: 60x9}
+      - {series: 'kvorum_schedule_next_run_timestamp_seconds{namespace="db", job="kv", pod="k-0", subspace="shop", kind="tasks", queue="default", schedule="good"}', values: 60+60x9}
+      - {series: 'kvorum_schedule_next_run_timestamp_seconds{namespace="db", job="kv", pod="k-1", subspace="shop", kind="tasks", queue="default", schedule="good"}', values: 60x9}
+      - {series: 'kvorum_schedule_next_run_timestamp_seconds{namespace="db", job="kv", pod="k-0", subspace="shop", kind="tasks", queue="default", schedule="daily"}', values: 86400x9}
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: KvorumScheduleLate
+        exp_alerts: []
+      - eval_time: 8m
+        alertname: KvorumScheduleLate
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: kv, subspace: shop, kind: tasks, queue: default, schedule: bad}
+            exp_annotations:
+              summary: a schedule puts no jobs
+              description: The schedule bad in db/kv/shop is 7m 0s late.
+              runbook_url: docs/operations/runbooks.md#kvorumschedulelate
+
+  # KvorumQueueMetricsOmitted: More queues than the limit; none is unreadable.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_queue_metrics_omitted{namespace="db", job="kv", pod="k-0", reason="limit"}', values: 7x40}
+      - {series: 'kvorum_queue_metrics_omitted{namespace="db", job="kv", pod="k-0", reason="unreadable"}', values: 0x40}
+    alert_rule_test:
+      - eval_time: 29m
+        alertname: KvorumQueueMetricsOmitted
+        exp_alerts: []
+      - eval_time: 31m
+        alertname: KvorumQueueMetricsOmitted
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: kv, reason: limit}
+            exp_annotations:
+              summary: some queues have no metrics
+              description: No alert watches 7 queues or schedules of db/kv (limit).
+              runbook_url: docs/operations/runbooks.md#kvorumqueuemetricsomitted
+
   # KvorumBackupPrefixDoubtful: The newest save was in doubt; it was not. Each has a node that knows only an earlier one.
   - interval: 1m
     input_series:

@@ -74,6 +74,11 @@ MAY_CREATE_TASKS: frozenset[str] = frozenset(
         "service/kvorum_sim/seeded_bugs/raftos_driver.py",
         # The demo runs its writers beside the killing.
         "service/kvorum/cli/demo.py",
+        # Its shop ends with its one worker.
+        "service/kvorum/cli/demo_shop.py",
+        # One task each, which is kept, and cancelled when the HTTP port closes; what it raises is logged.
+        "service/kvorum/app/queue_search.py",
+        "service/kvorum/console/queue_metrics.py",
     )
 )
 

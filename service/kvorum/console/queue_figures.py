@@ -1,0 +1,188 @@
+"""Reads the figures of queues and schedules from the store of this node: without a connection, rights or a quorum."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import math
+import time
+from collections import Counter, deque
+from typing import TYPE_CHECKING, Any, Final, Self, cast
+from urllib.parse import quote
+
+from kvorum.statemachine.ranges import RangeQuery
+from kvorum_client import KeyValue, KvorumError
+from kvorum_client.database.codecs import CODECS
+from kvorum_client.recipes import jobs
+from kvorum_client.subspace import Subspace
+from kvorum_client.tasks.store import TASKS, Store, number
+from kvorum_client.tuples import pack, unpack
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Iterator
+
+    from kvorum.app.queue_search import QueueSearch
+    from kvorum_client import Transaction
+
+ROWS_MAX: Final = 2000
+BYTES_MAX: Final = 512 * 1024
+"""Of one read."""
+OMITTED_MAX: Final = 1000
+"""Queues beyond the limit that are counted."""
+STATES: Final = ("waiting", "delayed", "running", "dead")
+
+
+class _Reads:
+    """What `Store` needs of a transaction in order to count."""
+
+    def __init__(self, search: QueueSearch) -> None:
+        self._search, self._executor = search, search.executor
+
+    @property
+    def snapshot(self) -> Self:
+        return self
+
+    async def get(self, key: bytes) -> bytes | None:
+        return self._executor.get(b"", key)
+
+    stored = get
+
+    async def get_many(self, keys: list[bytes]) -> list[bytes | None]:
+        return [self._executor.get(b"", key) for key in keys]
+
+    async def get_range(self, begin: bytes, end: bytes, limit: int = ROWS_MAX, *, keys: bool = False) -> list[KeyValue]:
+        query = RangeQuery(begin=begin, end=end, limit=limit, bytes_max=BYTES_MAX, keys_only=keys)
+        return [KeyValue(*pair) for pair in await self._search.read(query)]
+
+    async def ttl_many(self, keys: list[bytes]) -> list[float | None]:
+        return [self._ttl(key) if await self._search.first(key, key + b"\0") else None for key in keys]
+
+    def _ttl(self, key: bytes) -> float | None:
+        if self._executor.get(b"", key) is None:
+            return None
+        _, left_ms = self._executor.time_left(b"", key, time.time_ns() // 1_000_000)
+        return math.inf if left_ms is None else left_ms / 1000
+
+
+class Figures:
+    """Of all homes; see `read`."""
+
+    def __init__(self, search: QueueSearch, limit: int) -> None:
+        self.samples: list[tuple[str, dict[str, str], float]] = []
+        self.omitted = Counter(limit=int(search.has_overflowed))
+        self._search, self._reads = search, _Reads(search)
+        self._room = {"queue": limit, "schedule": limit}
+
+    def _has_room(self, what: str) -> bool:
+        self._room[what] -= 1
+        self.omitted["limit"] += self._room[what] < 0
+        return self._room[what] >= 0
+
+    @contextlib.contextmanager
+    def _readable(self) -> Iterator[None]:
+        """Anybody who may write can put other keys there."""
+        try:
+            yield
+        except (KvorumError, ValueError, LookupError, TypeError, AttributeError, ArithmeticError, RecursionError):
+            self.omitted["unreadable"] += 1
+
+    async def steps(self, home: bytes) -> AsyncIterator[bool]:
+        """Read a home, a queue at a time. An empty one is forgotten."""
+        self._search.homes.discard(home)  # first: a write meanwhile brings it back
+        if await self._search.first(home, home + b"\xff") is None:
+            return
+        self._search.homes.add(home)
+        try:
+            *path, marker = unpack(home)
+        except ValueError:  # no key of `kvorum.connect`
+            return
+        labels = {"subspace": "/".join(map(_part, path)), "kind": "tasks" if marker == TASKS else "queue"}
+        with self._readable():
+            read = self._tasks if marker == TASKS else self._plain_queues
+            async for _ in read(Subspace(tuple(path)), labels):
+                yield True
+
+    async def _names(self, space: Subspace) -> AsyncIterator[str]:
+        begin, end = space.prefix + b"\x02", space.prefix + b"\x03"
+        while self._room["queue"] > -OMITTED_MAX and (key := await self._search.first(begin, end)):
+            name = cast("str", unpack(key, len(space.prefix))[0])
+            begin = pack((name,), space.prefix) + b"\xff"
+            yield name
+
+    async def _tasks(self, space: Subspace, labels: dict[str, str]) -> AsyncIterator[None]:
+        store, tr = Store(space, CODECS["bytes"]), cast("Transaction", self._reads)
+        workers = Counter(queue for each in await store.workers(tr) if each.alive for queue in set(each.queues))
+        async for name in self._names(store.space / "count"):
+            if self._has_room("queue"):
+                with self._readable():
+                    stats = await store.stats(tr, name)
+                    self._queue(labels | {"queue": name}, stats._asdict() | {"workers": workers[name]})
+            yield
+        for each in await store.schedules(tr):
+            self._schedule(labels | {"queue": str(each.queue)}, each.name, last=each.last_at, next=each.next_at)
+            yield
+
+    async def _plain_queues(self, space: Subspace, labels: dict[str, str]) -> AsyncIterator[None]:
+        async for name in self._names(space / jobs.QUEUES):
+            if self._has_room("queue"):
+                with self._readable():
+                    await self._plain_queue(space / jobs.QUEUES / name, labels | {"queue": name})
+            yield
+
+    async def _plain_queue(self, space: Subspace, labels: dict[str, str]) -> None:
+        """Unlike `Queue.stats`, it loads no value and walks through no long list; see docs/formats/queue.md."""
+        reads = self._reads
+
+        async def keys(name: str, limit: int = ROWS_MAX) -> list[Any]:
+            return [key for key, _ in await reads.get_range(*space.range(name), limit, keys=True)]
+
+        await jobs.Jobs(space, CODECS["bytes"], 1, 0).check_format(cast("Transaction", reads))
+        counted = ("waiting", "delayed", "dead", "done")
+        stats: dict[str, Any] = {each: number(await reads.get(space.pack(("count", each)))) for each in counted}
+        if stats["dead"] and await reads.get(space.pack(("count", "excess"))) is None:
+            stats["dead"] = count if (count := len(await keys("dead"))) < ROWS_MAX else stats["dead"]
+        start = len(space.prefix)
+        dues = [int(cast("str", unpack(key, start)[1])[:14], 16) / 1e6 for key in await keys("waiting", 1)]
+        dues += [cast("int", unpack(key, start)[1]) / 1000 for key in await keys("delayed", 1)]
+        signs = [key for key in await keys("worker") if key.endswith((b"\0\x02alive\0", b"\0\x02busy\0"))]
+        lives = zip(signs, await reads.ttl_many(signs), strict=True)
+        stats["workers"] = len({unpack(key, start)[1] for key, ttl in lives if ttl not in {None, math.inf}})
+        stats |= {"running": len(await keys("running")), "oldest_due_at": min(dues, default=None), "paused": False}
+        self._queue(labels, stats)
+        for key, value in await reads.get_range(*space.range("schedule")):
+            self._schedule(labels, unpack(key, start)[1], last=json.loads(value)["last"])
+
+    def _queue(self, labels: dict[str, str], stats: dict[str, Any]) -> None:
+        now = time.time()
+        self.samples += [
+            *(("kvorum_queue_jobs", labels | {"state": state}, float(stats[state])) for state in STATES),
+            ("kvorum_queue_finished_total", labels, float(stats["done"])),
+            ("kvorum_queue_oldest_job_age_seconds", labels, max(0.0, now - (stats["oldest_due_at"] or now))),
+            ("kvorum_queue_workers", labels, stats["workers"]),
+            ("kvorum_queue_paused", labels, stats["paused"]),
+        ]
+
+    def _schedule(self, labels: dict[str, str], name: object, **times: float | None) -> None:
+        if isinstance(name, str) and self._has_room("schedule"):
+            with self._readable():
+                labels["queue"].encode()  # JSON can hold half a character
+                self.samples += [
+                    (f"kvorum_schedule_{which}_run_timestamp_seconds", labels | {"schedule": name}, float(at))
+                    for which, at in times.items()
+                    if at is not None
+                ]
+
+
+def _part(element: object) -> str:
+    """A string as in the path of a URL, and anything else in brackets: no two subspaces get the same label."""
+    return (quote(element, safe="") or "['']") if isinstance(element, str) else f"[{element!r}]"
+
+
+async def read(search: QueueSearch, limit: int) -> Figures:
+    """Up to so many queues, and as many schedules. Homes take turns, so that one with many crowds out no other."""
+    figures = Figures(search, limit)
+    turns = deque(figures.steps(home) for home in sorted(search.homes))
+    while turns:
+        if await anext(turn := turns.popleft(), False):
+            turns.append(turn)
+    return figures
