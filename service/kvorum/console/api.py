@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import structlog
 
-from kvorum.console import coordination, edits, history, keys
+from kvorum.console import coordination, edits, history, keys, tasks
 from kvorum.console.cluster import ClusterViews
 from kvorum.console.question import Question
 from kvorum.console.source import BUSY, RefusedError
@@ -54,6 +54,11 @@ READS: Final[dict[str, Answer]] = {
     "find-queues": coordination.find_queues,
     "queue": coordination.queue,
     "dead-letters": coordination.dead_letters,
+    "task-queues": tasks.queues,
+    "jobs": tasks.jobs,
+    "job": tasks.job,
+    "workers": tasks.workers,
+    "schedules": tasks.schedules,
 }
 WRITES: Final[dict[str, Answer]] = {
     "create": edits.create,
@@ -63,6 +68,11 @@ WRITES: Final[dict[str, Answer]] = {
     "clear": edits.clear,
     "retry": coordination.retry,
     "discard": coordination.discard,
+    "retry-jobs": tasks.retry,
+    "cancel-jobs": tasks.cancel,
+    "discard-jobs": tasks.discard,
+    "pause": tasks.pause,
+    "forget-schedule": tasks.forget_schedule,
 }
 
 

@@ -16,6 +16,7 @@ from kvorum_client.inspection import Inspector
 from kvorum_client.recipes.jobs import QUEUES
 from kvorum_client.recipes.queue import AsyncQueue
 from kvorum_client.subspace import Subspace
+from kvorum_client.tasks.store import TASKS
 from kvorum_client.tuples import unpack
 
 if TYPE_CHECKING:
@@ -95,10 +96,11 @@ async def leases(question: Question) -> dict[str, Any]:
 
 
 async def find_queues(question: Question) -> dict[str, Any]:
-    """The queues in a folder and in the named ones below it. Any subspace can hold some, so the search is bounded."""
+    """The queues and tasks in a folder and in the named ones below it. Any can hold some, so the search is bounded."""
     waiting, version = [question.folder()], await question.version()
     spans = await question.spans(waiting[0].span, None)
     found: list[dict[str, Any]] = []
+    apps: list[dict[str, Any]] = []
     is_complete = True
 
     async def below(folder: tree.Folder, limit: int) -> list[tree.Step]:
@@ -116,9 +118,12 @@ async def find_queues(question: Question) -> dict[str, Any]:
         where = tree.path_of_folder(folder, question.home)
         named = await below(home, QUEUES_MAX - len(found))
         found += [{"queue": step.place.id, "name": step.shown()["name"], "path": where} for step in named]
+        tasks = tree.Folder(Subspace(prefix=folder.prefix).pack(TASKS))
+        if (span := tree.within(spans, *tasks.span)) and (await question.inspector.keys(*span[0], version, 1))[0]:
+            apps.append({"app": tasks.id, "path": where})
         room = min(SEARCHED_FOLDERS - len(waiting), SEARCHED_FOLDERS // 3)
-        waiting += [step.place for step in await below(folder, room) if step.place != home]
-    return {"queues": found, "complete": is_complete}
+        waiting += [step.place for step in await below(folder, room) if step.place not in {home, tasks}]
+    return {"queues": found, "apps": apps, "complete": is_complete}
 
 
 def _queue(question: Question, name: object) -> AsyncQueue:
@@ -130,7 +135,7 @@ def _queue(question: Question, name: object) -> AsyncQueue:
 
 
 @contextlib.contextmanager
-def _readable() -> Iterator[None]:
+def readable() -> Iterator[None]:
     """Anybody who may write can put other keys where a queue is."""
     try:
         yield
@@ -140,7 +145,7 @@ def _readable() -> Iterator[None]:
 
 async def queue(question: Question) -> dict[str, Any]:
     """The counts of one queue, and its oldest job."""
-    with _readable():
+    with readable():
         counts = (await _queue(question, question.text("queue")).stats())._asdict()
         job = counts.pop("oldest")
         return counts | {"oldest": job and {"age_s": max(0, time.time() - job.due_at), **values.preview(job.value)}}
@@ -148,7 +153,7 @@ async def queue(question: Question) -> dict[str, Any]:
 
 async def dead_letters(question: Question) -> dict[str, Any]:
     """A page of the dead letters of a queue."""
-    with _readable():
+    with readable():
         jobs = await _queue(question, question.text("queue")).dead(
             after=question.text("from") or None, limit=LETTERS_MAX
         )
@@ -162,11 +167,11 @@ async def dead_letters(question: Question) -> dict[str, Any]:
 
 async def retry(question: Question) -> dict[str, Any]:
     """Put a dead letter back."""
-    with _readable():
+    with readable():
         return {"found": await _queue(question, question.text("queue")).retry(question.text("id"))}
 
 
 async def discard(question: Question) -> dict[str, Any]:
     """Delete a dead letter."""
-    with _readable():
+    with readable():
         return {"found": await _queue(question, question.text("queue")).discard(question.text("id"))}

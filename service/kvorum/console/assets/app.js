@@ -8,6 +8,7 @@ import { keysView } from "./keys.js";
 import { badge, banner, button, field, icon, link } from "./parts.js";
 import { runbooksView } from "./runbooks.js";
 import { ask, insist, repeat, resource, setToken, state } from "./state.js";
+import { jobView, jobsView, schedulesView, tasksView, workersView } from "./tasks.js";
 
 // Name, title, the entry of the navigation to which it belongs, and what makes it.
 const VIEWS = [
@@ -16,6 +17,11 @@ const VIEWS = [
   ["key", "Key", "keys", keyView],
   ["locks", "Locks", "locks", locksView],
   ["leases", "Leases", "leases", leasesView],
+  ["tasks", "Tasks", "tasks", tasksView],
+  ["jobs", "Jobs", "tasks", jobsView],
+  ["job", "Job", "tasks", jobView],
+  ["workers", "Workers", "tasks", workersView],
+  ["schedules", "Schedules", "tasks", schedulesView],
   ["queues", "Queues", "queues", queuesView],
   ["dead-letters", "Dead letters", "queues", deadLettersView],
   ["runbooks", "Runbooks", "runbooks", runbooksView],
@@ -98,7 +104,7 @@ const focusTitle = () => document.querySelector("h1")?.focus({ preventScroll: tr
 
 function header() {
   const [tone, text] = verdict();
-  const hasEdits = ["keys", "queues"].includes(shown.section) && shown.main?.data;
+  const hasEdits = ["keys", "tasks", "queues"].includes(shown.section) && shown.main?.data;
   return h("header",
     h("a.verdict", { href: link("cluster"), "aria-live": "polite" }, badge(tone + " dot", text)),
     h("bdi.database.mono.muted", { title: databaseName() }, databaseName()),

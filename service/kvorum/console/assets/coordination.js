@@ -64,11 +64,12 @@ export function queuesView({ folder }, signal) {
     const next = found.data?.queues.toSorted((one, other) => asked(one) - asked(other))[0];
     if (next && Date.now() - asked(next) > 2000) await look(next.queue);
   });
-  const draw = ({ queues, complete }) => card(null, null,
+  const draw = ({ queues, apps, complete }) => card(null, null,
     queues.length
       ? table(["Queue.title", "Waiting.num", "Oldest job.num", "Delayed.num", "Running.num", "Workers.num", "Done.num", "Dead letters.num"],
           queues.map((each) => queueRow(each, stats.get(each.queue))))
       : empty("No queues", "A program makes one with kvorum.Queue(db, name)."),
+    apps.length > 0 && h("p.muted.foot", "The queues of tasks have ", h("a", { href: link("tasks", { folder }) }, "a view of their own"), "."),
     !complete && h("p.muted.foot", "Some subspaces were not searched. If you miss a queue, open its subspace under Keys."));
   return { main: found, draw: () => [heading("Queues", "Jobs that wait, run, or have failed for good."), loaded(found, draw)] };
 }

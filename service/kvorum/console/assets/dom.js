@@ -46,7 +46,8 @@ function update(node, drawn) {
   for (const name of Object.keys({ ...before, ...drawn.props })) {
     const value = drawn.props[name];
     if (name === "key" || name === "mounted" || value === before?.[name]) continue;
-    if (name.startsWith("on")) node[name] = value ?? null;
+    if (name === "checked") node.checked = value;
+    else if (name.startsWith("on")) node[name] = value ?? null;
     else if (value == null || (value === false && !name.startsWith("aria-"))) node.removeAttribute(name);
     else node.setAttribute(name, value);
   }

@@ -90,6 +90,7 @@ async def test_subspace_of_the_url_is_all_that_is_seen_or_changed(url, db) -> No
         assert names(await page.ask("keys", **{"from": "ff"})) == []
         tag = (await page.ask("key", key=key("shop", "k")))["value"]["tag"]
         outside = {"key": key("shop2", "k"), "folder": folder("shop2"), "queue": folder("shop2", QUEUES, "mail")}
+        outside["app"] = folder("shop2", "kvorum.tasks")
         outside |= {"id": ids["shop2"], "name": "n", "form": "json", "text": "3", "tag": tag, "version": top["version"]}
         for name in {*api.READS, *api.WRITES} - {"session", "locks", "leases"}:
             assert "outside the subspace" in (await page.answer(name, **outside))["error"]["text"], name

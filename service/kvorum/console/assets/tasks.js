@@ -1,0 +1,252 @@
+// Tasks: their queues, jobs, workers and schedules. An `app` is the tasks of one subspace.
+
+import { h } from "./dom.js";
+import {
+  action, badge, banner, bytes, card, confirm, count, counted, duration, empty, heading, link, loaded, names, pager,
+  preview, rounded, table,
+} from "./parts.js";
+import { ask, insist, notify, poll, state } from "./state.js";
+import { valueBox } from "./value.js";
+
+const TONES = { waiting: "neutral", delayed: "warning", running: "info", done: "good", dead: "critical", cancelled: "neutral" };
+const SECTIONS = { tasks: "Queues of tasks", workers: "Workers", schedules: "Schedules" };
+const LATE_S = 60;
+
+// The request, the states that it is for, what to ask first, and the word for what was done.
+const CHANGES = {
+  Retry: ["retry-jobs", ["dead", "cancelled"], null, "put back in line"],
+  "Run now": ["retry-jobs", ["delayed"], null, "put in line"],
+  Cancel: ["cancel-jobs", ["waiting", "delayed", "running"], "A job that runs is stopped. You can retry it later.", "cancelled"],
+  Discard: ["discard-jobs", ["dead"], "A job that is discarded is deleted, and never runs.", "discarded"],
+};
+
+const capital = (word) => word[0].toUpperCase() + word.slice(1);
+const place = (path) => (path.length ? names(path) : "no subspace");
+const lastLine = (error) => error.trim().split("\n").at(-1);
+const exact = (seconds) => (seconds < 1 ? `${Math.max(0, Math.round(seconds * 1000))} ms` : seconds < 10 ? `${rounded(seconds)} s` : duration(seconds));
+
+function when(time, now) {
+  if (typeof time !== "number") return "–";
+  return h("span", { title: new Date(time * 1000).toLocaleString() }, time > now ? `in ${duration(time - now)}` : `${duration(now - time)} ago`);
+}
+
+/** Make a change, show its effect, and say so. */
+const change = (found, name, fields, say) => ask(name, fields).finally(found.load).then(say);
+const atOnce = (promise) => promise.then(notify, (error) => notify(error.text));
+
+/** The buttons for jobs in one state. */
+function jobActions(found, app, jobState, ids, more) {
+  return Object.entries(CHANGES).filter(([, [, states]]) => states.includes(jobState)).map(([verb, [name, , warning, done]]) => {
+    const say = (answer) => `${counted(answer.count, "job")} ${done}${answer.count < ids.length ? `; ${ids.length - answer.count} had moved on` : ""}.`;
+    const act = () => change(found, name, { app, ids: ids.join(" ") }, say);
+    const what = counted(ids.length, "job");
+    const click = () => (warning ? confirm(`${verb} ${what}?`, `${verb} ${what}`, h("p", warning), act) : atOnce(act()));
+    return action(verb, click, { class: warning && "danger", ...more });
+  });
+}
+
+function pauseAction(found, app, { name, paused }) {
+  const say = () => (paused ? "The queue is resumed." : "The queue is paused. Jobs that run go on.");
+  return action(paused ? "Resume" : "Pause", () => atOnce(change(found, "pause", { app, queue: name, paused: !paused }, say)));
+}
+
+function jobSearch(app) {
+  const onsubmit = (event) => (event.preventDefault(), (location.hash = link("job", { app, id: event.target.job.value.trim() })));
+  return h("form.tools.search", { onsubmit },
+    h("input", { name: "job", required: true, placeholder: "Job id", "aria-label": "Job id", autocomplete: "off" }), h("button", "Open"));
+}
+
+/** One of the three lists of an app. Without an app in the address, it is the first that is found. */
+function section(view, request, fields, signal, draw) {
+  const search = insist(signal, poll(signal, 30, async () => {
+    const found = await ask("find-queues", { folder: fields.folder });
+    app ??= found.apps[0]?.app;
+    if (app) list ??= watch();
+    return found;
+  }));
+  const watch = () => poll(signal, 2, () => ask(request, { app, from: Number(fields.from ?? 0) }));
+  let { app } = fields;
+  let list = app && watch();
+  const here = () => ({ ...fields, app, from: null });
+  const tab = (name, title, current, to) => h("li", h("a", { href: link(name, { ...here(), ...to }), "aria-current": current ? "page" : null }, title));
+  const none = () => card(null, null, empty("No tasks", "A program makes them with kvorum.Tasks()."));
+  return {
+    get main() { return list ?? search; },
+    draw: () => [
+      heading("Tasks", list?.data ? ["In ", place(list.data.path), state.editing ? "." : ". Allow edits to retry, cancel or pause."] : "Functions that workers run.",
+        app && jobSearch(app)),
+      search.data?.apps.length > 1 &&
+        h("ul.sections", { "aria-label": "Subspaces" }, search.data.apps.map((each) => tab(view, place(each.path), each.app === app, { app: each.app }))),
+      app && h("ul.sections", { "aria-label": "Lists" }, Object.entries(SECTIONS).map(([name, title]) => tab(name, title, name === view))),
+      list
+        ? loaded(list, (data) => card(null, null, draw(data, app, list), pager(view, { ...fields, app }, data.next)))
+        : loaded(search, none),
+      search.data?.complete === false && h("p.muted", "Some subspaces were not searched. If you miss one, open it under Keys, then Queues in here."),
+    ],
+  };
+}
+
+export function tasksView(fields, signal) {
+  const samples = new Map();
+  /** Jobs a second over the last half minute in which this view was open. */
+  function rate({ name, done }, now) {
+    const seen = [...(samples.get(name) ?? []).filter(([at]) => at < now && at > now - 30), [now, done]];
+    samples.set(name, seen);
+    return seen.length > 1 ? `${rounded(Math.max(0, done - seen[0][1]) / (now - seen[0][0]))}/s` : "–";
+  }
+  return section("tasks", "task-queues", fields, signal, ({ rows, now }, app, list) => {
+    const row = (queue) => {
+      const to = (jobState) => ({ href: link("jobs", { app, queue: queue.name, state: jobState }) });
+      const number = (jobState) => h("a.count", { ...to(jobState), "aria-label": `${count(queue[jobState])} ${jobState}` }, count(queue[jobState]));
+      return {
+        key: queue.name,
+        cells: [
+          h("div.tools", h("a.entry", to(Object.keys(TONES).find((name) => queue[name])), h("strong", h("bdi", queue.name))), queue.paused && badge("warning", "paused")),
+          number("waiting"), queue.oldest_due_at ? duration(now - queue.oldest_due_at) : "–", number("delayed"), number("running"),
+          isDeserted(queue) ? badge("warning", "none") : count(queue.workers),
+          number("done"), rate(queue, now),
+          queue.dead ? h("a.badge.critical", to("dead"), count(queue.dead), " dead") : number("dead"),
+          h("div.tools.end", pauseAction(list, app, queue)),
+        ],
+      };
+    };
+    const columns = ["Waiting", "Oldest job", "Delayed", "Running", "Workers", "Done", "Rate", "Dead letters", "Actions"];
+    return rows.length
+      ? table(["Queue.title", ...columns.map((title) => `${title}.num${title === "Actions" ? ".bare" : ""}`)], rows.map(row))
+      : empty("No queues", "One appears with its first job or worker.");
+  });
+}
+
+const isDeserted = (queue) => !queue.workers && !queue.paused && Boolean(queue.oldest_due_at || queue.running);
+
+export const workersView = (fields, signal) => section("workers", "workers", fields, signal, ({ rows, now }, app) => {
+  const row = (worker) => ({
+    key: worker.id,
+    cells: [
+      [h("strong", h("bdi", worker.name)), h("div.mono.muted", worker.id)],
+      worker.alive ? badge("good dot", "alive") : badge("critical dot", "dead"),
+      [worker.queues].flat().map((queue, index) => [index > 0 && ", ", h("a", { href: link("jobs", { app, queue, state: "running" }) }, h("bdi", queue))]),
+      count(worker.running), count(worker.slots), when(worker.started_at, now),
+    ],
+  });
+  return rows.length
+    ? [
+        table(["Worker.title", "Health", "Queues.grow", "Jobs held.num", "Concurrency.num", "Started.num"], rows.map(row)),
+        rows.some((worker) => !worker.alive) && h("p.muted.foot", "The next worker that runs removes the dead ones, and brings their jobs back."),
+      ]
+    : empty("No workers", "Start one with kvorum worker MODULE:APP.");
+});
+
+export const schedulesView = (fields, signal) => section("schedules", "schedules", fields, signal, ({ rows, now }, app, list) => {
+  const remove = ({ name }) => confirm("Remove this schedule?", "Remove",
+    h("p", h("bdi", name), " leaves this list and the metrics. A worker whose code still has it brings it back."),
+    () => change(list, "forget-schedule", { app, name }, () => "The schedule was removed."));
+  const row = (each) => {
+    const isLate = each.next_at !== null && now - each.next_at > LATE_S;
+    return {
+      key: each.name,
+      cells: [
+        [h("strong", h("bdi", each.name)), h("div.muted", h("bdi.mono", each.task), " in ", h("bdi", each.queue))],
+        h("bdi.mono", each.when),
+        each.last_at === null ? "not yet" : when(each.last_at, now),
+        each.state ? h("a.badge", { class: TONES[each.state], href: link("job", { app, id: each.job }) }, each.state) : "–",
+        isLate ? badge("critical", `${duration(now - each.next_at)} late`) : when(each.next_at, now),
+        h("div.tools.end", isLate && action("Remove", () => remove(each), { class: "danger" })),
+      ],
+    };
+  };
+  return rows.length
+    ? table(["Schedule.title", "When", "Last run.num", "Its job", "Next run.num", "Actions.num.bare"], rows.map(row))
+    : empty("No schedules", "One of app.schedule() appears once a worker runs it.");
+});
+
+const crumbs = (app, path, ...more) =>
+  h("ol.breadcrumbs", { "aria-label": "Place" },
+    h("li", h("a", { href: link("tasks", { app }) }, "Tasks")), path.length > 0 && h("li", names(path)), more.map((each) => h("li", each)));
+
+/** Arguments in JSON are a list and an object; in a line, they look like a call. */
+function call({ arguments: given }) {
+  if (!given) return h("span.preview", "large arguments");
+  const inner = given.preview.replace(/^\[\[(.*)\],\{\}\]$/s, "($1)").replace(/^\[\[\],(\{.*\})\]$/s, "$1");
+  return preview({ ...given, preview: inner });
+}
+
+export function jobsView(fields, signal) {
+  const { app, queue, state: jobState = "waiting" } = fields;
+  const found = poll(signal, 2, () => ask("jobs", { ...fields, state: jobState }));
+  const picked = new Set();
+  const pick = (ids) => (event) => (ids.forEach((id) => (event.target.checked ? picked.add(id) : picked.delete(id))), state.draw());
+  const canPick = () => state.editing && jobState !== "done";
+  const [timeTitle, timeField] = { waiting: ["Due", "due_at"], delayed: ["Due", "due_at"], running: ["Started", "started_at"] }[jobState] ?? ["Ended", "finished_at"];
+  const row = (job, now) => ({
+    key: job.id,
+    cells: [
+      h("div.picked",
+        canPick() && h("input", { type: "checkbox", "aria-label": `Select ${job.id}`, checked: picked.has(job.id), onchange: pick([job.id]) }),
+        h("div", h("a.entry", { href: link("job", { app, id: job.id }) }, h("strong", h("bdi", job.task))), call(job))),
+      job.state === "done" ? job.result && preview(job.result) : job.error && h("bdi.preview.critical", lastLine(job.error)),
+      job.attempts,
+      job.state === "done" ? exact(job.finished_at - job.started_at) : job.priority,
+      when(job[timeField], now),
+    ],
+  });
+  const tile = (stats, name) =>
+    h("li", h("a.card", { href: link("jobs", { app, queue, state: name, text: fields.text }), "aria-current": name === jobState ? "page" : null },
+      h("span.muted", capital(name)), " ", h("span.value", { class: name === "dead" && stats.dead > 0 && "critical" }, count(stats[name]))));
+  const onsubmit = (event) => (event.preventDefault(), (location.hash = link("jobs", { ...fields, from: null, text: event.target.text.value })));
+  const filter = () => h("form.tools.search", { onsubmit, role: "search" },
+    h("input", { name: "text", type: "search", size: 26, value: fields.text, placeholder: "Task, arguments or error", "aria-label": "Filter" }), h("button", "Filter"));
+  function draw({ rows, next, stats, path, now }) {
+    const all = rows.map((job) => job.id);
+    const ids = all.filter((id) => picked.has(id));
+    const isDone = jobState === "done";
+    return [
+      crumbs(app, path, h("bdi.names", queue)),
+      stats.paused && banner("warning", "This queue is paused: workers take none of its jobs."),
+      isDeserted(stats) && banner("warning", "No worker serves this queue. ", h("a", { href: link("runbooks", { alert: "KvorumQueueWithoutWorkers" }) }, "Runbook")),
+      h("ul.states", { "aria-label": "States" }, Object.keys(TONES).map((name) => tile(stats, name))),
+      h("section.card",
+        h("div.card-head",
+          canPick() && rows.length > 0
+            ? h("div.tools",
+                h("label.check", h("input", { type: "checkbox", checked: ids.length === all.length, onchange: pick(all) }), "Select all"),
+                jobActions(found, app, jobState, ids, { disabled: !ids.length }))
+            : h("h2", `${capital(jobState)} jobs`),
+          filter()),
+        rows.length
+          ? table(["Task.title.call", `${isDone ? "Result" : "Last error"}.outcome`, "Attempts.num", `${isDone ? "Took" : "Priority"}.num`, `${timeTitle}.num`],
+              rows.map((job) => row(job, now)))
+          : empty(`No ${jobState} jobs`, fields.text && `None ${next ? "of these 1,000 " : ""}matches the filter.`),
+        ["done", "cancelled"].includes(jobState) && h("p.muted.foot", "The count is of all time. A job is listed for as long as its task keeps it."),
+        pager("jobs", fields, next)),
+    ];
+  }
+  const tools = () => found.data && [pauseAction(found, app, found.data.stats), jobSearch(app)];
+  return { main: found, draw: () => [heading("Jobs", !state.editing && "Allow edits to retry, cancel or pause.", tools()), loaded(found, draw)] };
+}
+
+export function jobView({ app, id }, signal) {
+  // Unchanged values keep their objects, and with them their layout.
+  const kept = (job, part) => job?.[part] && job[part].tag === found.data?.job?.[part]?.tag && (job[part] = found.data.job[part]);
+  const found = poll(signal, 2, () => ask("job", { app, id }).then((answer) => (kept(answer.job, "arguments"), kept(answer.job, "result"), answer)));
+  const fact = (name, text) => text != null && text !== false && h("div", h("dt.muted", name), h("dd", text));
+  const value = (title, shown, note) =>
+    shown && card(title, h("span.muted", note, bytes(shown.size), shown.cut && "; the first 128 KiB are shown"), valueBox(shown, shown.form, title));
+  function draw({ job, worker, path, now }) {
+    if (!job) return [crumbs(app, path), card(null, null, empty("There is no such job", "It has expired, was deleted, or is of another subspace."))];
+    const hasRun = job.started_at !== null && ["running", "done", "dead"].includes(job.state);
+    return [
+      crumbs(app, path, h("a", { href: link("jobs", { app, queue: job.queue, state: job.state }) }, h("bdi.names", job.queue)), h("bdi.names", job.id)),
+      card(h("bdi", job.task), badge(TONES[job.state] + " dot", job.state),
+        h("dl.facts",
+          fact("Attempts", job.attempts), fact("Priority", job.priority), fact("Enqueued", when(job.enqueued_at, now)),
+          fact("Due", when(job.due_at, now)), fact("Waited", hasRun && exact(job.started_at - job.due_at)),
+          fact("Started", job.started_at && when(job.started_at, now)), fact("Ran for", hasRun && exact((job.finished_at ?? now) - job.started_at)),
+          fact("Ended", job.finished_at && when(job.finished_at, now)), fact("Worker", job.worker && h("bdi.mono", worker ?? job.worker)))),
+      job.error && card("Last error", null, h("pre.value-box", { tabindex: 0, role: "group", "aria-label": "Last error" }, job.error)),
+      h("div.split.halves", value("Arguments", job.arguments, "by position, then by name · "), value("Result", job.result)),
+    ];
+  }
+  const tools = () => found.data?.job && jobActions(found, app, found.data.job.state, [id]);
+  return { main: found, draw: () => [heading("Job", "", tools()), loaded(found, draw)] };
+}

@@ -1,0 +1,166 @@
+"""The requests about tasks. The argument ``app`` is the folder ``kvorum.tasks`` of a subspace."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from functools import partial, wraps
+from typing import TYPE_CHECKING, Any, Final
+
+from kvorum.console import tree, values
+from kvorum.console.coordination import readable
+from kvorum.console.question import invalid
+from kvorum_client.database.codecs import CODECS
+from kvorum_client.subspace import Subspace
+from kvorum_client.tasks.records import STATES
+from kvorum_client.tasks.store import TASKS, Store
+from kvorum_client.tuples import unpack
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from kvorum.console.question import Question
+    from kvorum_client import Transaction
+    from kvorum_client.tasks import JobInfo
+
+    Step = Callable[[Question, Store, Transaction], Awaitable[dict[str, Any]]]
+
+QUEUES_MAX: Final = 20
+JOBS_MAX: Final = 50
+"""Of a page; likewise workers and schedules."""
+SEARCHED_PAGES: Final = 20
+"""Of jobs, in one request."""
+
+_FIELDS: Final = ("id", "task", "queue", "state", "priority", "attempts", "error", "worker")
+_TIMES: Final = ("enqueued_at", "due_at", "started_at", "finished_at")
+
+
+def _in_transaction(step: Step) -> Callable[[Question], Awaitable[dict[str, Any]]]:
+    """Its answer also says where the tasks are, and what time it is: a browser's clock may be wrong."""
+
+    @wraps(step)
+    async def answer(question: Question) -> dict[str, Any]:
+        folder = question.folder(question.text("app"))
+        elements = () if folder.is_raw else unpack(folder.prefix)
+        if elements[-1:] != (TASKS,):
+            invalid("There are no such tasks.")
+        store = Store(Subspace(elements[:-1]), CODECS["bytes"])
+        with readable():
+            found = await question.client.run(partial(step, question, store), attempts=5)
+        return found | {"path": tree.path_of_folder(folder, question.home)[:-1], "now": time.time()}
+
+    return answer
+
+
+def _page(question: Question, rows: list[Any], size: int) -> tuple[list[Any], int | None]:
+    start = question.get("from", int)
+    return rows[start : start + size], start + size if len(rows) > start + size else None
+
+
+async def _stats(store: Store, tr: Transaction, names: list[str]) -> list[dict[str, Any]]:
+    served = Counter(queue for each in await store.workers(tr) if each.alive for queue in set(each.queues))
+    return [{"name": name, "workers": served[name], **(await store.stats(tr, name))._asdict()} for name in names]
+
+
+def _job(info: JobInfo, show: Callable[[bytes], dict[str, Any]]) -> dict[str, Any]:
+    """A result is stored as a list of one; in JSON, it is shown without that."""
+    result = info.stored_result
+    if result is not None and result.startswith(b"[") and result.endswith(b"]"):
+        result = result[1:-1]
+    fields = {name: None if (field := getattr(info, name)) is None else str(field) for name in _FIELDS}
+    fields |= {name: getattr(info, name) for name in _TIMES}
+    parts = {"arguments": info.stored_arguments, "result": result}
+    return fields | {name: None if stored is None else show(stored) for name, stored in parts.items()}
+
+
+@_in_transaction
+async def queues(question: Question, store: Store, tr: Transaction) -> dict[str, Any]:
+    """A page of the queues, with their counts."""
+    names, following = _page(question, await store.queues(tr), QUEUES_MAX)
+    return {"rows": await _stats(store, tr, names), "next": following}
+
+
+@_in_transaction
+async def jobs(question: Question, store: Store, tr: Transaction) -> dict[str, Any]:
+    """A page of a queue's jobs in one state, perhaps only those whose task, small arguments or error hold a text."""
+    queue, state, text = question.text("queue"), question.text("state"), question.text("text").casefold()
+    if state not in STATES:
+        invalid("There is no such state.")
+    rows: list[dict[str, Any]] = []
+    after = question.hex("from").hex() or None
+    for _ in range(SEARCHED_PAGES if text else 1):
+        found, after = await store.page(tr, queue, state, after=after, limit=JOBS_MAX)
+        for each in found:
+            arguments = (each.stored_arguments or b"").decode(errors="replace")
+            if text in f"{each.task}\n{arguments}\n{each.error or ''}".casefold():
+                rows.append(_job(each, values.preview))
+        if after is None or len(rows) >= JOBS_MAX:
+            break
+    return {"rows": rows, "next": after, "stats": (await _stats(store, tr, [queue]))[0]}
+
+
+@_in_transaction
+async def job(question: Question, store: Store, tr: Transaction) -> dict[str, Any]:
+    """One job, with its arguments and its result."""
+    if (info := await store.info(tr, question.text("id"))) is None:
+        return {"job": None}
+    names = [each.name for each in await store.workers(tr) if each.id == info.worker]
+    return {"job": _job(info, values.shown), "worker": str(names[0]) if names else None}
+
+
+@_in_transaction
+async def workers(question: Question, store: Store, tr: Transaction) -> dict[str, Any]:
+    """A page of the workers, each with the number of jobs that it holds."""
+    found, following = _page(question, await store.workers(tr), JOBS_MAX)
+    rows = []
+    for each in found:
+        spans = [store.span(queue, "running", each.id) for queue in each.queues[:QUEUES_MAX]]
+        rows.append(each._asdict() | {"running": sum([await tr.count(*span) for span in spans])})
+    return {"rows": rows, "next": following}
+
+
+@_in_transaction
+async def schedules(question: Question, store: Store, tr: Transaction) -> dict[str, Any]:
+    """A page of the schedules, each with the state of its latest job."""
+    found, following = _page(question, await store.schedules(tr), JOBS_MAX)
+    latest = [each.job and await store.record(tr, each.job) for each in found]
+    rows = [each._asdict() | {"state": job and job["state"]} for each, job in zip(found, latest, strict=True)]
+    return {"rows": rows, "next": following}
+
+
+async def _discard(store: Store, tr: Transaction, job_id: str) -> bool:
+    record = await store.record(tr, job_id)
+    if record is None or record["state"] != "dead":
+        return False
+    store.move(tr, [(record, None)])
+    return True
+
+
+def _for_each(change: Callable[[Store, Transaction, str], Awaitable[bool]]) -> Step:
+    async def step(question: Question, store: Store, tr: Transaction) -> dict[str, Any]:
+        ids = question.text("ids").split()
+        if len(ids) > 2 * JOBS_MAX:
+            invalid("These are more jobs than a page has.")
+        return {"count": sum([await change(store, tr, each) for each in ids])}
+
+    return step
+
+
+retry, cancel, discard = (_in_transaction(_for_each(change)) for change in (Store.retry, Store.cancel, _discard))
+
+
+@_in_transaction
+async def pause(question: Question, store: Store, tr: Transaction) -> dict[str, Any]:
+    """Pause a queue, or resume it."""
+    if (name := question.text("queue")) not in await store.queues(tr):
+        invalid("There is no such queue.")
+    await store.pause(tr, name, paused=question.get("paused", bool))
+    return {}
+
+
+@_in_transaction
+async def forget_schedule(question: Question, store: Store, tr: Transaction) -> dict[str, Any]:
+    """Remove what is known of a schedule; a worker that still has it brings it back."""
+    await store.check_format(tr)
+    tr.delete(store.key("schedule", question.text("name")))
+    return {}

@@ -1,0 +1,109 @@
+"""The views of tasks in Chromium."""
+
+import asyncio
+import queue
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
+
+from playwright.sync_api import expect
+
+import kvorum
+from tests.support.stored_tasks import busy_app
+
+MARKUP = "\"'><img src=x onerror=alert(1)><b id=planted>&amp;" + "_without_any_break" * 6
+
+
+@contextmanager
+def working(nodes, subspace, name):
+    """`busy_app` on a thread, because Playwright has this one's loop; gives the ids of its jobs."""
+    made, ended = queue.Queue(), threading.Event()
+
+    async def run():
+        url = f"{nodes.url}/{subspace}?timeout=60&token_file={nodes.directory}/ops"
+        async with kvorum.connect_async(url) as db, busy_app(db, name) as (_, ids):
+            made.put(ids)
+            await asyncio.to_thread(ended.wait)
+
+    with ThreadPoolExecutor(1) as pool:
+        running = pool.submit(asyncio.run, run())
+        try:
+            yield made.get(timeout=120)
+        finally:
+            ended.set()
+            running.result()
+
+
+def show_state(tab, state):
+    tab.main.get_by_role("list", name="States").get_by_role("link", name=state).click()
+    expect(tab.main.get_by_role("list", name="States").locator("[aria-current]")).to_contain_text(state)
+
+
+def test_operator_follows_a_job_and_retries_cancels_and_pauses(ops, nodes, root, logs):
+    """Every view is accessible and fits; names, arguments, errors and results stay text; changes are audited."""
+    with working(nodes, "mailer", MARKUP) as ids:
+        app = kvorum.Tasks(root / "mailer")
+
+        def inspect(name, text=MARKUP):
+            expect(ops.main).to_contain_text(text)
+            expect(ops.page.locator("#planted, main img")).to_have_count(0)
+            ops.inspect(name)
+
+        ops.browse("mailer")
+        ops.follow("Queues in here", "a view of their own")
+        expect(ops.cell(MARKUP, "Running")).to_have_text("1")
+        expect(ops.button("Pause")).to_have_count(0)
+        ops.allow_edits()
+        ops.button("Pause").click()
+        inspect("tasks", "paused")
+        ops.follow("Workers")
+        inspect("workers", "alive")
+        ops.follow("Schedules")
+        inspect("schedules", "not yet")
+        ops.follow("Queues of tasks", "1 dead")
+        ops.page.get_by_label("Select all").check()
+        inspect("jobs", "ValueError")
+        ops.follow(MARKUP)
+        inspect("job", "Traceback")
+        ops.button("Retry").click()
+        ops.shows("1 job put back in line")
+
+        ops.follow(MARKUP)
+        show_state(ops, "Waiting")
+        expect(ops.rows).to_have_count(2)
+        ops.page.get_by_label("Filter").fill("unknown")
+        ops.button("Filter").click()
+        expect(ops.rows).to_have_count(1)
+        expect(ops.button("Cancel")).to_be_disabled()
+        ops.page.get_by_label(f"Select {ids['waiting']}").check()
+        ops.button("Cancel").click()
+        ops.button("Cancel 1 job").click()
+        ops.shows("1 job cancelled")
+        ops.field("Job id").fill(f" {ids['done']} ")
+        ops.button("Open").click()
+        expect(ops.main.get_by_role("group", name="Result")).to_contain_text("<b id=planted>")
+
+        assert [app.job(ids[state]).info().state for state in ("dead", "waiting")] == ["waiting", "cancelled"]
+        assert app.queue(MARKUP).stats().paused
+        assert "cancel-jobs" in logs()
+
+
+def test_reader_sees_the_tasks_of_their_subspace_and_changes_nothing(visitor, nodes, root):
+    """The node refuses the change; the tasks of others are neither listed nor shown."""
+    shop, private = (kvorum.Tasks(root / name) for name in ("shop", "private"))
+    job, secret = (app.task(name="ship")(lambda: None).enqueue() for app in (shop, private))
+    visitor.log_in("reader")
+    visitor.follow("Tasks")
+    expect(visitor.cell("default", "Workers")).to_have_text("none")
+    expect(visitor.main).not_to_contain_text("private")
+    visitor.allow_edits()
+    visitor.button("Pause").click()
+    visitor.shows("Not allowed")
+    visitor.follow("default", "ship")
+    visitor.button("Cancel").click()
+    visitor.button("Cancel 1 job").click()
+    expect(visitor.dialog).to_contain_text("Not allowed")
+    visitor.page.goto(f"{visitor.address}#/job?app=t{private.store.space.prefix.hex()}&id={secret.id}")
+    visitor.shows("You lack the right")
+
+    assert (job.info().state, shop.queue().stats().paused) == ("waiting", False)
