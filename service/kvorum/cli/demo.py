@@ -7,6 +7,8 @@ import contextlib
 import hashlib
 import shutil
 import signal
+import subprocess
+import sys
 import tempfile
 import time
 from dataclasses import dataclass, field
@@ -120,6 +122,7 @@ async def _from_start_to_end(
         findings = await Demo(cluster, terminal, writes=writes, writers=writers).run()
         _print_summary(terminal, title, findings, cluster)
         if keep:
+            await _open_shop(cluster)
             _print_way_round(terminal, cluster)
             kept = True
         code, problem = ExitCode.DONE if findings.sound else ExitCode.FAILED, None
@@ -137,6 +140,25 @@ async def _from_start_to_end(
     if problem is not None:
         fail(problem, code)
     return code
+
+
+async def _open_shop(cluster: LocalCluster) -> None:
+    """Start `demo_shop`, which ends by itself when the nodes have."""
+    command_line = [sys.executable, "-m", "kvorum.cli.demo_shop", f"{cluster.url}/shop?timeout={CATCH_UP_S:g}"]
+    log = cluster.directory / "logs/shop.log"
+    with log.open("w") as file:
+        shop = subprocess.Popen(  # noqa: ASYNC220 - asyncio would end it with this loop
+            command_line, stdin=subprocess.DEVNULL, stdout=file, stderr=file, start_new_session=True
+        )
+    try:
+        while "ready\n" not in log.read_text():
+            if shop.poll() is not None:
+                message = f"the shop did not start: {log.read_text()}"
+                raise DemoFailedError(message)
+            await asyncio.sleep(POLL_S)
+    except asyncio.CancelledError:
+        shop.kill()
+        raise
 
 
 class Demo:
@@ -317,9 +339,11 @@ def _print_way_round(terminal: Console, cluster: LocalCluster) -> None:
         f"  kvorum status --endpoints {endpoints}",
         f"  kvorum range --endpoints {endpoints} demo/ demo0 --limit 5",
         f"  kvorum set --endpoints {endpoints} hello world",
+        f"  kvorum tasks list --url {cluster.url}/shop",
         f"  kvorum verify --endpoints {endpoints}",
         f"  curl http://{first.http_endpoint}/metrics",
         f"  kvorum wal inspect {first.data_directory}/log",
+        "A little shop takes an order every five seconds, until the nodes stop.",
         f"Logs: {cluster.directory}/logs",
         f"Stop: kill {pids}; rm -r {cluster.directory}",
     ]

@@ -35,10 +35,10 @@ Name = Annotated[str, typer.Argument(help="Of the queue.")]
 Ids = Annotated[list[str] | None, typer.Argument(help="Of dead letters, as kvorum queue dead prints them.")]
 All = Annotated[bool, typer.Option("--all", help="Every dead letter of the queue.")]
 _URL: Final = url_option("The database, as the programs give it to connect.", required=True, envvar="KVORUM_URL")
-_QUEUES: Final = Shared(lambda context, **options: ProgramKeys(Target.of(context, **options)), (_URL, OUTPUT))
+BY_URL: Final = Shared(lambda context, **options: ProgramKeys(Target.of(context, **options)), (_URL, OUTPUT))
 
 
-@command("queue list", _QUEUES)
+@command("queue list", BY_URL)
 async def list_queues(keys: ProgramKeys) -> None:
     """Show each queue: its jobs by state, its workers, and the age of the first job that waits."""
     keys.target.must_exist()
@@ -51,12 +51,12 @@ async def list_queues(keys: ProgramKeys) -> None:
     if keys.target.json:
         print_json([dict(zip(COLUMNS, row, strict=True)) for row in rows])
     elif rows:
-        _print_table(rows)
+        print_table(rows)
     else:
         note(f"there is no queue at this URL; {WRONG_PATH}")
 
 
-@command("queue dead", _QUEUES)
+@command("queue dead", BY_URL)
 async def dead(
     keys: ProgramKeys, name: Name, limit: Annotated[int, typer.Option(help="At most so many; 0: all.", min=0)] = 100
 ) -> int:
@@ -78,13 +78,13 @@ async def dead(
     return keys.ending
 
 
-@command("queue retry", _QUEUES)
+@command("queue retry", BY_URL)
 async def retry(keys: ProgramKeys, name: Name, ids: Ids = None, every: All = False) -> int:
     """Put dead letters back into their queue; exit code 3 if one is not there."""
     return await _unbury(keys, name, ids or [], every=every, again=True)
 
 
-@command("queue discard", _QUEUES)
+@command("queue discard", BY_URL)
 async def discard(keys: ProgramKeys, name: Name, ids: Ids = None, every: All = False) -> int:
     """Delete dead letters; exit code 3 if one is not there."""
     return await _unbury(keys, name, ids or [], every=every, again=False)
@@ -107,7 +107,7 @@ async def _unbury(keys: ProgramKeys, name: str, ids: list[str], *, every: bool, 
 
 async def _existing(db: AsyncDatabase, name: str) -> AsyncQueue:
     if name not in (names := await AsyncQueue.names(db)):
-        hint = f"it has {_cut(', '.join(map(repr, names)))}" if names else WRONG_PATH
+        hint = f"it has {cut(', '.join(map(repr, names)))}" if names else WRONG_PATH
         fail(f"there is no queue {name!r} at this URL; {hint}", ExitCode.NO_KEY)
     return AsyncQueue(db, name)
 
@@ -121,21 +121,23 @@ async def _dead_letters(queue: AsyncQueue) -> AsyncIterator[Job]:
 
 
 def _line(letter: dict[str, Any]) -> str:
-    value, error = _cut(show_json(letter["value"])), _cut(_summary(letter["error"] or ""))
+    value, error = cut(show_json(letter["value"])), cut(summary(letter["error"] or ""))
     return f"{letter['id']}\t{letter['attempts']}\t{value}\t{error}\n"
 
 
-def _summary(error: str) -> str:
+def summary(error: str) -> str:
     """What follows the last frame of a traceback, in one line: an exception's last line seldom names the cause."""
     last = FRAME.split(GROUP_MARGIN.sub("", error))[-1]
     return " ".join("".join(each if each.isprintable() else " " for each in last).split())
 
 
-def _cut(text: str) -> str:
+def cut(text: str) -> str:
+    """As much of a text as fits into a line."""
     return text if len(text) <= CHARACTERS else text[:CHARACTERS] + "…"
 
 
-def _print_table(rows: Sequence[tuple[Any, ...]]) -> None:
+def print_table(rows: Sequence[tuple[Any, ...]]) -> None:
+    """Queues, with the `COLUMNS`."""
     from rich.table import Table
     from rich.text import Text
 

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
+import kvorum
 from tests.support.waiting import until
 
 if TYPE_CHECKING:
@@ -44,11 +45,15 @@ def demo(tmp_path, *arguments: str) -> Iterator[subprocess.Popen[str]]:
 
 def nodes_below(tmp_path) -> list[int]:
     """Processes whose command line names the directory."""
+    return processes_with(os.fsencode(tmp_path), b"serve")
+
+
+def processes_with(*words: bytes) -> list[int]:
     found = []
     for entry in Path("/proc").glob("[0-9]*"):
         with contextlib.suppress(OSError):
             line = (entry / "cmdline").read_bytes()
-            if os.fsencode(tmp_path) in line and b"serve" in line:
+            if all(word in line for word in words):
                 found.append(int(entry.name))
     return found
 
@@ -67,16 +72,22 @@ def test_demo_leader_killed_nothing_lost_nothing_left(tmp_path):
 
 
 def test_demo_kept_nodes_run_on_until_they_are_told_to_stop(tmp_path):
-    """With --keep the cluster stays up and the output says how to end it; here its nodes run Paxos."""
+    """With --keep the cluster and a shop stay up, and the output says how to end them; here the nodes run Paxos."""
     with demo(tmp_path, "--writes", "500", "--keep", "--algorithm", "paxos") as process:
         output, _ = process.communicate(timeout=PATIENCE_S)
         assert process.returncode == 0, output
         assert "with paxos" in output
         pids = [int(pid) for pid in re.search(r"Stop: kill ([\d ]+);", output).group(1).split()]
         assert sorted(pids) == sorted(nodes_below(tmp_path))
+        url = re.search(r"tasks list --url (\S+)", output).group(1)
+        with kvorum.connect(url + "?timeout=60") as db:
+            assert kvorum.Tasks(db).queue("reports").stats().waiting == 11
+            assert kvorum.Queue(db, "parcels").stats().dead == 1
+            until(lambda: kvorum.Tasks(db).queue("mail").stats().done)
+        assert len(processes_with(url.encode())) == 1
         for pid in pids:
             os.kill(pid, signal.SIGTERM)
-        until(lambda: not nodes_below(tmp_path))
+        until(lambda: not nodes_below(tmp_path) and not processes_with(url.encode()))
 
 
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])

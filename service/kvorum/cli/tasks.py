@@ -1,0 +1,180 @@
+"""``kvorum tasks``: the jobs, workers and schedules of ``kvorum.Tasks``, without the program's code."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from contextlib import asynccontextmanager
+from functools import partial
+from typing import TYPE_CHECKING, Annotated, Any, Final
+
+import typer
+
+from kvorum.cli.declare import command
+from kvorum.cli.notation import show_json
+from kvorum.cli.output import fail, note, print_json, usage_error, write_bytes
+from kvorum.cli.program_keys import ProgramKeys
+from kvorum.cli.queues import BY_URL, COLUMNS, PAGE, WRONG_PATH, Name, cut, print_table, summary
+from kvorum.cli.text import Encoding, for_json
+from kvorum.core.exit_codes import ExitCode
+from kvorum_client.tasks import JobInfo, Tasks
+from kvorum_client.tasks.records import STATES
+
+if TYPE_CHECKING:
+    from collections.abc import AsyncIterator, Awaitable, Callable
+
+State = Annotated[str, typer.Argument(help=f"One of {', '.join(STATES)}.")]
+FIELDS: Final = (
+    *("id", "task", "queue", "state", "priority", "attempts", "error", "worker"),
+    *("enqueued_at", "due_at", "started_at", "finished_at"),
+)
+
+
+@asynccontextmanager
+async def _opened(keys: ProgramKeys, queue: str | None = None) -> AsyncIterator[Tasks]:
+    """The tasks of the URL; they must have the queue, if one is named."""
+    keys.target.must_exist()
+    async with keys.database() as db:
+        app = Tasks(db)
+        if queue is not None and queue not in (names := await _run(app, app.store.queues)):
+            hint = f"they have {cut(', '.join(map(repr, names)))}" if names else WRONG_PATH
+            fail(f"the tasks at this URL have no queue {queue!r}; {hint}", ExitCode.NO_KEY)
+        yield app
+
+
+async def _run(app: Tasks, step: Callable[..., Awaitable[Any]], **arguments: Any) -> Any:
+    return await app.connection.db.client.run(partial(step, **arguments))
+
+
+async def _listed(app: Tasks, queue: str, state: str) -> AsyncIterator[JobInfo]:
+    after = None
+    while True:
+        page, after = await _run(app, app.store.page, queue=queue, state=state, after=after, limit=PAGE)
+        for info in page:
+            yield info
+        if after is None:
+            return
+
+
+def _checked(state: str, known: tuple[str, ...] = STATES) -> str:
+    if state not in known:
+        usage_error(f"the state must be one of {', '.join(known)}")
+    return state
+
+
+def _shown(keys: ProgramKeys, info: JobInfo) -> dict[str, Any]:
+    shown = {name: getattr(info, name) for name in FIELDS}
+    for name, stored in (("arguments", info.stored_arguments), ("result", info.stored_result)):
+        if stored is not None:
+            value = keys.decode(info.id, stored).get("value", stored)
+            value = value[0] if name == "result" and isinstance(value, list) else value
+            shown |= for_json(Encoding.TEXT, **{name: value}) if isinstance(value, bytes) else {name: value}
+    return shown
+
+
+@command("tasks list", BY_URL)
+async def list_queues(keys: ProgramKeys) -> None:
+    """Show each queue: its jobs by state, its workers, and the oldest job's age. JSON has workers and schedules too."""
+    async with _opened(keys) as app:
+        workers, schedules = await _run(app, app.store.workers), await _run(app, app.store.schedules)
+        served = Counter(queue for each in workers if each.alive for queue in each.queues)
+        rows = []
+        for name in await _run(app, app.store.queues):
+            stats = (await app.queue(name).astats())._asdict()
+            age = None if (due := stats.pop("oldest_due_at")) is None else round(max(time.time() - due, 0), 1)
+            rows.append({"name": name, **stats, "workers": served[name], "oldest_s": age})
+    if keys.target.json:
+        lists = {"workers": workers, "schedules": schedules}
+        print_json({"queues": rows} | {name: [each._asdict() for each in found] for name, found in lists.items()})
+    elif rows:
+        print_table([(row["name"] + " (paused)" * row["paused"], *map(row.get, COLUMNS[1:])) for row in rows])
+    else:
+        note(f"there are no tasks at this URL; {WRONG_PATH}")
+
+
+@command("tasks jobs", BY_URL)
+async def list_jobs(
+    keys: ProgramKeys,
+    name: Name,
+    state: State,
+    limit: Annotated[int, typer.Option(help="At most so many; 0: all.", min=0)] = 100,
+) -> int:
+    """Show the jobs in one state, one a line: id, task, attempts, arguments unless they are large, and error."""
+    found: list[dict[str, Any]] = []
+    async with _opened(keys, name) as app:
+        async for info in _listed(app, name, _checked(state)):
+            if 0 < limit == len(found):
+                note(f"there are more jobs than these {limit:,}: --limit 0 shows all")
+                break
+            found.append(_shown(keys, info))
+    if keys.target.json:
+        print_json(found)
+    for job in () if keys.target.json else found:
+        texts = job["task"], str(job["attempts"]), show_json(job.get("arguments", "…")), job["error"] or ""
+        write_bytes(("\t".join([job["id"], *map(cut, map(summary, texts))]) + "\n").encode("utf-8", "backslashreplace"))
+    return keys.ending
+
+
+@command("tasks show", BY_URL)
+async def show(keys: ProgramKeys, job_id: Annotated[str, typer.Argument(metavar="ID")]) -> int:
+    """Show one job as JSON, with its arguments, its error and its result; exit code 3 if it is not there."""
+    async with _opened(keys) as app:
+        info = await _run(app, app.store.info, job_id=job_id)
+    if info is None:
+        fail(f"there is no job {job_id!r} at this URL; it may have expired", ExitCode.NO_KEY)
+    print_json(_shown(keys, info))
+    return keys.ending
+
+
+@command("tasks retry", BY_URL)
+async def retry(
+    keys: ProgramKeys,
+    ids: Annotated[list[str] | None, typer.Argument(help="Of jobs that are dead, cancelled or delayed.")] = None,
+    dead: Annotated[str | None, typer.Option("--dead", metavar="QUEUE", help="Every dead letter of a queue.")] = None,
+) -> int:
+    """Line jobs up now; exit code 3 if one is not there, or in another state."""
+    if bool(ids) == (dead is not None):
+        usage_error("give the ids of jobs, or --dead QUEUE")
+    async with _opened(keys, dead) as app:
+        ids = ids or [info.id async for info in _listed(app, dead or "", "dead")]
+        missed = [each for each in ids if not await app.job(each).aretry()]
+    return _report(keys, "retried", len(ids), missed, "dead, cancelled or delayed")
+
+
+@command("tasks cancel", BY_URL)
+async def cancel(keys: ProgramKeys, ids: Annotated[list[str], typer.Argument(help="Of jobs.")]) -> int:
+    """End jobs, also running ones; exit code 3 if one is not there, or has finished."""
+    async with _opened(keys) as app:
+        missed = [each for each in ids if not await app.job(each).acancel()]
+    return _report(keys, "cancelled", len(ids), missed, "unfinished")
+
+
+def _report(keys: ProgramKeys, done: str, asked: int, missed: list[str], wanted: str) -> int:
+    for each in missed:
+        note(f"there is no job {each!r} that is {wanted}")
+    keys.target.print(f"{asked - len(missed)} {done}", {done: asked - len(missed)})
+    return ExitCode.NO_KEY if missed else ExitCode.DONE
+
+
+@command("tasks pause", BY_URL)
+async def pause(keys: ProgramKeys, name: Name) -> None:
+    """Have workers take no more jobs of a queue; those that run go on."""
+    async with _opened(keys, name) as app:
+        await app.queue(name).apause()
+    keys.target.print("paused", {"paused": True})
+
+
+@command("tasks resume", BY_URL)
+async def resume(keys: ProgramKeys, name: Name) -> None:
+    """Undo pause."""
+    async with _opened(keys, name) as app:
+        await app.queue(name).aresume()
+    keys.target.print("resumed", {"paused": False})
+
+
+@command("tasks purge", BY_URL)
+async def purge(keys: ProgramKeys, name: Name, state: State) -> None:
+    """Delete all jobs of a queue that are in one state, but not running ones. It works at the quota."""
+    async with _opened(keys, name) as app:
+        count = await app.queue(name).apurge(_checked(state, tuple(each for each in STATES if each != "running")))
+    keys.target.print(f"{count} deleted", {"purged": count})

@@ -1,0 +1,42 @@
+"""``kvorum tasks``."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+
+import pytest
+
+import kvorum
+from tests.support import harness
+from tests.support.stored_tasks import busy_app
+
+pytestmark = pytest.mark.process
+
+
+async def test_jobs_are_listed_shown_and_changed(tmp_path):
+    """What is not there gives exit code 3, and a wrong command line 2."""
+    url = f"file:{tmp_path}/data"
+
+    async def run(*arguments, code=0):
+        done = await asyncio.to_thread(harness.kvorum, "tasks", *arguments, "--url", url)
+        assert done.returncode == code, done.stderr
+        return done.stdout
+
+    async with kvorum.connect_async(url) as db, busy_app(db) as (app, ids):
+        await run("pause", "mail")
+        assert (await run("list")).splitlines()[1].split()[:8] == ["mail", "(paused)", *"111111"]
+        listed = json.loads(await run("list", "--output", "json"))
+        assert [len(listed[name]) for name in ("queues", "workers", "schedules")] == [1, 1, 1]
+        assert (
+            await run("jobs", "mail", "dead") == f'{ids["dead"]}\tmail\t1\t[["fail", "mail"], {{}}]\tValueError: mail\n'
+        )
+        assert json.loads(await run("show", ids["done"]))["result"] == {"sent": "mail"}
+        assert await run("retry", "--dead", "mail") == "1 retried\n"
+        assert await run("cancel", ids["running"], ids["done"], code=3) == "1 cancelled\n"
+        assert await run("purge", "mail", "waiting") == "2 deleted\n"
+        await run("resume", "mail")
+        assert (await app.queue("mail").astats())[:4] == (0, 1, 0, 0)
+        assert not (await app.queue("mail").astats()).paused
+        for arguments, code in ((("pause", "typo"), 3), (("show", "x"), 3), (("purge", "mail", "running"), 2)):
+            await run(*arguments, code=code)
