@@ -6,6 +6,8 @@ import contextlib
 import math
 from typing import TYPE_CHECKING, Final
 
+from kvorum.app.replay import Replay
+from kvorum.app.restore import whole
 from kvorum.core.engines import DEFAULT
 from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.statemachine.expiry import NO_BACKLOG, lease_index
@@ -18,6 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
     from pathlib import Path
 
+    from kvorum.backup.tail import Tail
     from kvorum.core.ports import StorageEngine
     from kvorum.core.snapshot import Manifest
 
@@ -27,8 +30,10 @@ PAGE_KEYS: Final = 1000
 class Unpacked:
     """The store of a backup."""
 
-    def __init__(self, engine: StorageEngine, manifest: Manifest) -> None:
+    def __init__(self, engine: StorageEngine, manifest: Manifest, time_ms: int | None = None) -> None:
         self.manifest = manifest
+        self.time_ms = max(manifest.time_ms, time_ms or 0)
+        """Of the times to live; no entry came between the manifest's and then."""
         batch = engine.batch()
         for key, row in lease_index(engine):
             batch.put(key, row)
@@ -48,14 +53,23 @@ class Unpacked:
 
     def _left_s(self, family: bytes, key: bytes) -> float | None:
         lease, left_ms = self._store.time_left(family, key, self.manifest.time_ms)
-        return math.inf if left_ms is None else None if lease else left_ms / 1000
+        later_ms = self.time_ms - self.manifest.time_ms
+        return math.inf if left_ms is None else None if lease else max(0, left_ms - later_ms) / 1000
 
 
 @contextlib.contextmanager
-def unpacked(chunks: Iterable[bytes], directory: Path) -> Iterator[Unpacked]:
+def filled(chunks: Iterable[bytes], directory: Path) -> Iterator[tuple[StorageEngine, Manifest]]:
     """Fill a store in an empty directory; raises what a restore does."""
     with contextlib.closing(open_engine(DEFAULT, directory, COMMAND_TUNING)) as engine:
-        manifest = Import(engine).take_all(chunks).manifest
-        assert manifest is not None, "the chunks were verified"
+        manifest = whole(Import(engine).take_all(chunks))
         engine.flush()
-        yield Unpacked(engine, manifest)
+        yield engine, manifest
+
+
+@contextlib.contextmanager
+def unpacked(chunks: Iterable[bytes], directory: Path, tail: Tail | None = None) -> Iterator[Unpacked]:
+    """Like `filled`, after the entries of a tail."""
+    with filled(chunks, directory) as (engine, saved):
+        manifest = saved if tail is None else Replay(engine, saved).take_all(tail)
+        engine.flush()
+        yield Unpacked(engine, manifest, tail and tail.time_ms)

@@ -64,7 +64,8 @@ def restored_from(engine: StorageEngine, cluster_id: bytes | None) -> dict[str, 
     """For the status page; empty unless the cluster was restored."""
     if (found := Restored.decode(engine.get(RESTORED_KEY), cluster_id)) is None:
         return {}
-    return {"restored_from": {"name": found.backup, "cluster_id": found.from_cluster_id, "index": found.from_index}}
+    shown = {"name": found.backup, "cluster_id": found.from_cluster_id, "index": found.from_index}
+    return {"restored_from": shown | ({"replayed_to": found.replayed_to} if found.replayed_to else {})}
 
 
 def backup_metrics(executor: KvStoreExecutor, cluster_id: bytes | None) -> Iterable[Metric]:

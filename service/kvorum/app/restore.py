@@ -14,7 +14,9 @@ import time
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from kvorum.app.replay import Replay
 from kvorum.backup.lineage import Restored
+from kvorum.config.moment import show_time
 from kvorum.core.algorithms import DEFAULT
 from kvorum.core.cluster import Configuration
 from kvorum.core.cluster_version import ACCESS_CONTROL, decode_version, encode_version
@@ -47,6 +49,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
     from pathlib import Path
 
+    from kvorum.backup.tail import Tail
     from kvorum.core.ids import Incarnation, Index, NodeId
     from kvorum.core.ports import StorageEngine
     from kvorum.statemachine.transfer import StreamCheck
@@ -66,6 +69,7 @@ def restore(
     keep_expired: bool = False,
     closed: bool = False,
     name: str = "",
+    tail: Tail | None = None,
 ) -> Manifest:
     """
     Fill the data directory of a new cluster's first node from a snapshot.
@@ -81,6 +85,7 @@ def restore(
         keep_expired: Let keys go on with the time to live that they had left, instead of counting the time since.
         closed: Close the new cluster even if the old one was open.
         name: Of the backup, for the status page.
+        tail: The entries of the archive that are applied to the snapshot.
 
     Returns:
         Describes the state with which the new cluster begins.
@@ -101,7 +106,9 @@ def restore(
         directory.use_algorithm(algorithm)
         directory.use_engine(engine)
         try:
-            manifest = _fill(directory, chunks, name, configuration, node_id, keep_expired=keep_expired, closed=closed)
+            manifest = _fill(
+                directory, chunks, tail, name, configuration, node_id, keep_expired=keep_expired, closed=closed
+            )
         finally:
             directory.close()
         _move_up(draft, path)
@@ -127,6 +134,7 @@ def _must_be_empty(path: Path) -> None:
 def _fill(
     directory: DataDirectory,
     chunks: Iterable[bytes],
+    tail: Tail | None,
     name: str,
     configuration: Configuration,
     node_id: NodeId,
@@ -138,7 +146,9 @@ def _fill(
     engine = open_engine(directory.engine, store, COMMAND_TUNING)
     try:
         check = Import(engine).take_all(chunks)
-        life = begin_life(engine, check, directory.incarnation, keep_expired=keep_expired, closed=closed)
+        source = whole(check) if tail is None else Replay(engine, whole(check)).take_all(tail)
+        engine.flush()  # so that it does not ask to wait
+        life = begin_life(engine, source, tail, directory.incarnation, keep_expired=keep_expired, closed=closed)
         life.record(engine, configuration, name)
         engine.flush()
     finally:
@@ -157,13 +167,14 @@ class Life(NamedTuple):
 
     cluster_id: bytes
     source: Manifest
-    """Of the snapshot."""
+    """Of the snapshot, or of the last entry that was replayed."""
+    replayed_to: str = ""
 
     def record(self, engine: StorageEngine, nodes: Configuration, backup: str) -> None:
         """Note in the store from which backup it comes, and whether it runs at other addresses than the original."""
         batch = engine.batch()
         restored = Restored.of(self.cluster_id, nodes, backup, self.source, engine.get(RESTORED_KEY))
-        batch.put(RESTORED_KEY, restored.encode())
+        batch.put(RESTORED_KEY, replace(restored, replayed_to=self.replayed_to).encode())
         engine.write(batch)
 
     def manifest(self, configuration: Configuration, node_id: NodeId) -> Manifest:
@@ -177,26 +188,37 @@ class Life(NamedTuple):
         return Manifest(self.cluster_id, index, term, self.source.time_ms, entry)
 
 
+def whole(check: StreamCheck) -> Manifest:
+    """That of a snapshot that was taken; raises RemoteError unless it has ended."""
+    if check.manifest is None or not check.finished:
+        msg = "the snapshot ends before its end: it was cut short"
+        raise RemoteError(msg)
+    return check.manifest
+
+
 def begin_life(
-    engine: StorageEngine, check: StreamCheck, incarnation: Incarnation, *, keep_expired: bool, closed: bool
+    engine: StorageEngine,
+    source: Manifest,
+    tail: Tail | None,
+    incarnation: Incarnation,
+    *,
+    keep_expired: bool,
+    closed: bool,
 ) -> Life:
     """
-    Turn a store that was filled from a snapshot into the first state of a new cluster; see `restore`.
+    Turn a store that was filled from a snapshot and its tail into the first state of a new cluster; see `restore`.
 
     Raises:
         RemoteError: As `restore`.
         WriteStalledError: The engine asks to wait; call again later.
     """
-    source = check.manifest
-    if source is None or not check.finished:
-        msg = "the snapshot ends before its end: it was cut short"
-        raise RemoteError(msg)
-    index = _first_index(source)
-    _renew(engine, index, check.origin or source.cluster_id)
+    index = _first_index(source, tail.above if tail else 0)
+    _renew(engine, index, engine.get(ORIGIN_KEY) or source.cluster_id)
     _date_clock(engine, None if keep_expired else source.time_ms)
     if closed:
         _close(engine, index)
-    return Life(make_cluster_id(index, incarnation, closed=closed), source)
+    replayed_to = show_time(tail.time_ms or source.time_ms) if tail else ""
+    return Life(make_cluster_id(index, incarnation, closed=closed), source, replayed_to)
 
 
 def _close(engine: StorageEngine, index: Index) -> None:
@@ -210,9 +232,9 @@ def _close(engine: StorageEngine, index: Index) -> None:
     engine.write(batch)
 
 
-def _first_index(source: Manifest) -> Index:
+def _first_index(source: Manifest, above: Index) -> Index:
     now_ms = time.time_ns() // 1_000_000
-    index = first_index(now_ms, secrets.randbelow, after=source.index, after_ms=source.time_ms)
+    index = first_index(now_ms, secrets.randbelow, after=max(source.index, above), after_ms=source.time_ms)
     if index > FIRST_INDEX_MAX:
         msg = (
             f"the snapshot ends at index {source.index} and the clock of this machine says {now_ms} ms since 1970: a "

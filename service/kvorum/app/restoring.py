@@ -16,8 +16,11 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 import structlog
 
-from kvorum.app.restore import begin_life
+from kvorum.app.replay import Replay
+from kvorum.app.restore import begin_life, whole
 from kvorum.backup.source import EmptyPrefixError, find_backup
+from kvorum.backup.tail import Moment
+from kvorum.config.moment import END, read_time_ms
 from kvorum.consensus.tasks import create_task
 from kvorum.core.errors import KvorumError, WriteStalledError
 from kvorum.statemachine.transfer import Import
@@ -27,6 +30,7 @@ if TYPE_CHECKING:
 
     from kvorum.app.restore import Life
     from kvorum.backup.source import Backup
+    from kvorum.backup.tail import Tail
     from kvorum.config.settings import Restore, Settings
     from kvorum.consensus.consensus import Consensus
     from kvorum.core.cluster import Configuration
@@ -71,7 +75,7 @@ class Restoring:
         self._life: Life | None = None
         self._found_none = False
         self._error = ""
-        self._read_bytes = 0
+        self._read_bytes = self._entries_left = 0
 
     @property
     def cluster_id(self) -> bytes | None:
@@ -117,6 +121,7 @@ class Restoring:
         """For the status page; empty unless this process restores, or has."""
         backup = self._backup
         found = {"backup": backup.name, "bytes": backup.size, "read_bytes": self._read_bytes} if backup else {}
+        found |= {"entries_left": self._entries_left} if backup and backup.tail else {}
         found |= {"error": self._error} if self._error else {}
         return {"restore": found} if found else {}
 
@@ -153,7 +158,9 @@ class Restoring:
             self._found_none = True
             return None
         self._backup, self._found_none = backup, False
-        self._tell("Restoring", f"restoring {backup.name}")
+        self._entries_left = backup.tail.version - backup.tail.backup.index if backup.tail else 0
+        more = f" and {self._entries_left:,} entries of the archive" if backup.tail else ""
+        self._tell("Restoring", f"restoring {backup.name}{more}")
         return await self._fill(backup)
 
     async def _fill(self, backup: Backup) -> Life:
@@ -166,14 +173,29 @@ class Restoring:
             if clock() - told_at >= PROGRESS_S:
                 told_at = clock()
                 log.info("restoring", read_bytes=self._read_bytes, bytes=backup.size, rows=incoming.check.rows)
+        source = whole(incoming.check)
+        if backup.tail is not None:
+            source = await self._replay(Replay(engine, source), backup.tail)
         incarnation = self._consensus.standing.incarnation
         keep, closed = settings.restore.keep_expired, settings.cluster.form_closed
         life = await _unstalled(
-            lambda: begin_life(engine, incoming.check, incarnation, keep_expired=keep, closed=closed)
+            lambda: begin_life(engine, source, backup.tail, incarnation, keep_expired=keep, closed=closed)
         )
         await _unstalled(lambda: life.record(engine, self._nodes, backup.name))
         await self._stores.seal()
         return life
+
+    async def _replay(self, replay: Replay, tail: Tail) -> Manifest:
+        clock = self._consensus.clock
+        batches, told_at = tail.batches(replay.manifest), clock()
+        while (entries := await _in_thread(lambda: next(batches, None))) is not None:
+            for stalled in replay.take(entries):
+                await asyncio.sleep(POLL_S if stalled else 0)
+            self._entries_left -= len(entries)
+            if clock() - told_at >= PROGRESS_S:
+                told_at = clock()
+                log.info("replaying the archive", entries_left=self._entries_left)
+        return replay.manifest
 
     async def _install(self, manifest: Manifest, source: Manifest) -> None:
         assert self._backup is not None
@@ -208,11 +230,16 @@ def _find(restore: Restore) -> Backup:
     """The files with the keys are read at each attempt: a Secret may be made or corrected after the pods."""
     directory = restore.credentials_directory
     files = filter(Path.is_file, Path(directory).iterdir()) if directory else ()
+    moment = None
+    if restore.at is not None or restore.at_version is not None:
+        moment = Moment(read_time_ms(restore.at) if restore.at and restore.at != END else None, restore.at_version)
     return find_backup(
         restore.source or "",
         identities=[Path(restore.identity_file)] if restore.identity_file else [],
         cloud_credentials=restore.cloud_credentials,
         environment={**os.environ, **{file.name: file.read_text("utf-8-sig", "replace").strip() for file in files}},
+        moment=moment,
+        replay=True,
     )
 
 

@@ -29,6 +29,8 @@ class Restored:
     """None of its nodes has the address of a member in the backup, so the original may still run."""
     ever_moved: bool
     """That holds of this restore, or of an earlier one in its chain."""
+    replayed_to: str = ""
+    """The time up to which the archive was replayed, if it was."""
 
     @classmethod
     def of(
@@ -46,7 +48,7 @@ class Restored:
         found = json.loads(row or b"{}")
         if cluster_id is None or found.get("cluster_id") != cluster_id.hex():
             return None
-        return cls(**{field.name: found[field.name] for field in fields(cls)})
+        return cls(**{field.name: found[field.name] for field in fields(cls) if field.name in found})
 
     def encode(self) -> bytes:
         """The row."""

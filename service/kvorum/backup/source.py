@@ -5,15 +5,18 @@ from __future__ import annotations
 import os
 import sys
 from contextlib import closing
+from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from kvorum.backup.age import WrongKeyError, read_identities
+from kvorum.backup.archive import Window, histories
 from kvorum.backup.chunks import FileCheck, NoSnapshotError, SnapshotFileError, read_chunks, verified_chunks
 from kvorum.backup.envelope import opened
 from kvorum.backup.folders import Directory, PlaceError
 from kvorum.backup.names import backups_in, doubt, newest
 from kvorum.backup.places import PIPE, locate
 from kvorum.backup.streams import as_file, as_pieces
+from kvorum.backup.tail import Moment, Tail, find_tail, restorable
 
 if TYPE_CHECKING:
     import io
@@ -21,6 +24,7 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from kvorum.backup.chunks import SnapshotSummary
+    from kvorum.backup.folders import Folder
 
 
 class NoBackupError(SnapshotFileError):
@@ -42,7 +46,10 @@ class Backup:
         identities: Sequence[object],
         *,
         is_local: bool = False,
+        tail: Tail | None = None,
     ) -> None:
+        self.tail = tail
+        """What is to be replayed after it."""
         self.is_local = is_local
         """Whether it is a file, which is cheap to read twice."""
         self.name = name
@@ -102,6 +109,8 @@ def find_backup(
     identities: Iterable[Path] = (),
     cloud_credentials: bool = False,
     environment: Mapping[str, str] = os.environ,
+    moment: Moment | None = None,
+    replay: bool = False,
 ) -> Backup:
     """
     Look a backup up, without reading it.
@@ -112,27 +121,86 @@ def find_backup(
         identities: Files with secret keys, for an encrypted backup.
         cloud_credentials: Without keys in the environment, ask the cloud's metadata service and the like.
         environment: Has the endpoint, region and keys.
+        moment: Take the backup from which the archive beside it leads there.
+        replay: Without a moment, take the end of the archive if the source is a prefix that has one.
 
     Raises:
         NoBackupError: There is none.
-        SnapshotFileError: The place or an identity cannot be read, or it is in doubt which backup is the newest.
+        SnapshotFileError: The place or an identity cannot be read, it is in doubt which backup is the newest, or the
+            archive does not have the moment.
     """
     keys = read_identities(identities)
     if source == PIPE:
+        if moment is not None:
+            raise _has_no_archive(source)
         return Backup("standard input", None, lambda: as_pieces(cast("io.BufferedReader", sys.stdin.buffer)), keys)
     folder, name = locate(source, cloud_credentials=cloud_credentials, environment=environment)
-    if not name:
-        if not (found := backups_in(folder)):
-            message = f"there is no backup in {folder.show('')}"
-            raise EmptyPrefixError(message)
-        if why := doubt(found):
-            message = f"{folder.show('')} {why}"
-            raise SnapshotFileError(message)
-        name = newest(found, found[-1].cluster_id).name
+    tail = None
+    if not name or moment is not None:
+        name, tail = _choose(folder, name, moment, keys, replay=replay)
     if (size := folder.size(name)) is None:
         message = (
             f"{folder.show(name)} is no file; give a file that kvorum snapshot save wrote, or a directory or prefix "
             "with / at its end"
         )
         raise NoBackupError(message)
-    return Backup(folder.show(name), size, lambda: folder.read(name), keys, is_local=isinstance(folder, Directory))
+    is_local = isinstance(folder, Directory)
+    return Backup(folder.show(name), size, lambda: folder.read(name), keys, is_local=is_local, tail=tail)
+
+
+def find_spans(
+    prefix: str, since_ms: int | None, until_ms: int | None, span_ms: int, *, identities: Iterable[Path], cloud: bool
+) -> Iterator[tuple[Backup, Window]]:
+    """
+    The parts of a span of time that the archive has, oldest first, each with the backup and tail that lead through it.
+
+    By default it ends with the archive, and lasts ``span_ms``.
+
+    Raises:
+        SnapshotFileError: It has none, or cannot be read.
+    """
+    keys = read_identities(identities)
+    folder, _ = locate((prefix or ".").removesuffix("/") + "/", cloud_credentials=cloud)
+    clusters = histories(folder)
+    windows = [(each, window) for each in clusters if each.shelves for window in each.windows]
+    if not windows:
+        message = f"there is no archive in {folder.show('')}; kvorum archive writes one"
+        raise NoBackupError(message)
+    until_ms = max(window.until_ms for _, window in windows) if until_ms is None else until_ms
+    since_ms = until_ms - span_ms if since_ms is None else since_ms
+    windows = [each for each in windows if max(each[1].since_ms, since_ms) <= min(each[1].until_ms, until_ms)]
+    if not windows:
+        message = f"the archive has nothing of that time; {restorable(clusters)}"
+        raise NoBackupError(message)
+    for history, whole in sorted(windows, key=lambda each: each[1].since_ms):
+        first = history.version_at(since_ms - 1, keys) if since_ms > whole.since_ms else whole.first
+        last = history.version_at(until_ms, keys) if until_ms < whole.until_ms else whole.last
+        window = Window(first, max(first, last), max(since_ms, whole.since_ms), min(until_ms, whole.until_ms))
+        saved = history.backup_for(first)
+        tail = Tail(history, saved, window.last, None, keys)
+        yield Backup(folder.show(saved.name), saved.size, partial(folder.read, saved.name), keys, tail=tail), window
+
+
+def _choose(
+    folder: Folder, name: str, moment: Moment | None, keys: Sequence[object], *, replay: bool
+) -> tuple[str, Tail | None]:
+    found = backups_in(folder)
+    backup = next((each for each in found if each.name == name), None)
+    if name and backup is None:
+        raise _has_no_archive(folder.show(name))
+    if not found:
+        message = f"there is no backup in {folder.show('')}"
+        raise (EmptyPrefixError if moment in {None, Moment()} else NoBackupError)(message)
+    if backup is None and moment in {None, Moment()}:
+        if why := doubt(found):
+            message = f"{folder.show('')} {why}"
+            raise SnapshotFileError(message)
+        backup = newest(found, found[-1].cluster_id)
+    tail = find_tail(folder, found, backup, moment or Moment(), keys) if replay or moment is not None else None
+    backup = tail.backup if tail else backup
+    assert backup is not None
+    return backup.name, tail
+
+
+def _has_no_archive(name: str) -> NoBackupError:
+    return NoBackupError(f"{name} is no backup beside an archive; for a moment, give their prefix with / at its end")

@@ -47,6 +47,7 @@ PAGE: Final = {
     "Backups": {
         "snapshot": ("snapshot_save snapshots", "Backups of a cluster: save, list, status, prove, restore."),
         "export": ("exports", "Write the keys of a subspace as JSON Lines."),
+        "history": ("history", "List the archived commits that changed a key or subspace."),
         "import": ("imports", "Write the keys of an export into a subspace."),
     },
     "Security": {

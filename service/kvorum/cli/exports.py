@@ -22,7 +22,7 @@ from kvorum.cli.output import client_errors, fail, note, usage_error
 from kvorum.cli.progress import progress
 from kvorum.cli.snapshot_output import one_line_if_it_fails
 from kvorum.cli.snapshot_save import CloudCredentials, must_be_writable
-from kvorum.cli.snapshots import Identities, found
+from kvorum.cli.snapshots import At, AtVersion, Identities, NoArchive, found, moment_of, reading
 from kvorum.cli.target import Target, target_from, url_option
 from kvorum.core.limits import KEY_BYTES_MAX
 from kvorum_client import TransactionTooOldError
@@ -71,16 +71,26 @@ def export(
     ] = None,
     identity: Identities = None,
     cloud_credentials: CloudCredentials = False,
+    at: At = None,
+    at_version: AtVersion = None,
+    no_archive: NoArchive = False,
 ) -> None:
     """Write the keys of a subspace as JSON Lines, all of one version, with their times to live."""
     if (target.address is None) == (backup is None):
         usage_error("give either --url or --backup")
+    moment = moment_of(at, at_version, no_archive)
+    if backup is None and (moment is not None or no_archive):
+        usage_error("--at, --at-version and --no-archive need --backup")
     work = Export(file, subspace, family, force=force)
     target.must_exist()
     if backup is not None:
         if version is not None or list_versions or changes_since:
-            usage_error("--version, --list-versions and --changes-since need --url")
-        work.from_backup(found(backup, identity, cloud=cloud_credentials), scratch)
+            usage_error(
+                "--version, --list-versions and --changes-since need --url; a backup takes --at or --at-version"
+            )
+        work.from_backup(
+            found(backup, identity, cloud=cloud_credentials, moment=moment, replay=not no_archive), scratch
+        )
     elif list_versions:
         work.list_versions(target)
     else:
@@ -184,7 +194,7 @@ class Export:
         return since, sorted(keys)
 
     def from_backup(self, backup: Backup, scratch: Path | None) -> None:
-        """As it was saved."""
+        """As it was saved, or at the end of its tail."""
         from kvorum.app.backup_rows import unpacked
 
         space = Subspace(path_of(self._subspace))
@@ -193,10 +203,10 @@ class Export:
             tempfile.TemporaryDirectory(prefix="kvorum-export-", dir=scratch) as directory,
             contextlib.ExitStack() as stack,
         ):
-            with progress("unpacking", backup.size) as advanced, contextlib.closing(backup.chunks(advanced)) as chunks:
-                store = stack.enter_context(unpacked(chunks, Path(directory)))
+            with reading("unpacking", backup) as (chunks, tail):
+                store = stack.enter_context(unpacked(chunks, Path(directory), tail))
             saved = store.manifest
-            first = first_line("/".join(path_of(self._subspace)), self._family, saved.index, saved.time_ms / 1000)
+            first = first_line("/".join(path_of(self._subspace)), self._family, saved.index, store.time_ms / 1000)
             family = b"" if self._family in {None, "default"} else str(self._family).encode()
             pages = (([Row(*row) for row in page], 0.0) for page in store.pages(family, *span_of(space)))
             self._write(first, space, pages, saved.index)

@@ -32,6 +32,8 @@ def backup_lines(pages: Mapping[str, Mapping[str, Any]]) -> list[str]:
     """What these status pages know of the backup that the cluster came from, and of its newest one."""
     origins = [page["restored_from"] for page in pages.values() if "restored_from" in page]
     lines = [f"restored from: {each['name']}, index {each['index']:,}" for each in origins[:1]]
+    if origins and "replayed_to" in origins[0]:
+        lines[0] += f", replayed to {origins[0]['replayed_to']}"
     known = [page["last_backup"] for page in pages.values() if page.get("last_backup")]
     if not known:
         return [*lines, "last backup: none since the restore"] if lines else []

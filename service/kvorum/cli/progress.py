@@ -16,8 +16,12 @@ LINE_S: Final = 10.0
 
 
 @contextmanager
-def progress(doing: str, total: int | None = None) -> Iterator[Callable[..., None]]:
-    """Yields a function to call with each number of bytes done, and with the rows so far if they are known."""
+def progress(doing: str, total: int | None = None, *, bar: bool = True) -> Iterator[Callable[..., None]]:
+    """
+    Yields a function to call with each number of bytes done, and with the rows so far if they are known.
+
+    A command that prints meanwhile wants no ``bar``, which would draw its output to stderr.
+    """
     from rich.console import Console
     from rich.progress import BarColumn, DownloadColumn, Progress, TextColumn, TransferSpeedColumn
 
@@ -29,11 +33,11 @@ def progress(doing: str, total: int | None = None) -> Iterator[Callable[..., Non
     def advanced(size: int, rows: int | None = None) -> None:
         nonlocal done, said
         done += size
-        bar.update(task, completed=done, rows="" if rows is None else f"{rows:,} rows")
-        if bar.disable and monotonic() - said >= LINE_S:
+        shown.update(task, completed=done, rows="" if rows is None else f"{rows:,} rows")
+        if shown.disable and monotonic() - said >= LINE_S:
             said = monotonic()
             note(f"{doing}: {done / 1e6:,.0f}{f' of {total / 1e6:,.0f}' if total else ''} MB")
 
-    with Progress(*columns, console=terminal, transient=True, disable=not terminal.is_terminal) as bar:
-        task = bar.add_task(doing, total=total, rows="")
+    with Progress(*columns, console=terminal, transient=True, disable=not (bar and terminal.is_terminal)) as shown:
+        task = shown.add_task(doing, total=total, rows="")
         yield advanced

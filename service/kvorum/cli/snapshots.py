@@ -8,7 +8,9 @@ import shutil
 import socket
 import sys
 import tempfile
-from contextlib import closing
+import time
+from contextlib import closing, contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
@@ -17,6 +19,7 @@ import typer
 from kvorum.backup.names import backups_in
 from kvorum.backup.places import PIPE, locate
 from kvorum.backup.source import NoBackupError, find_backup
+from kvorum.backup.tail import Moment
 from kvorum.cli.declare import command
 from kvorum.cli.nodes import ask
 from kvorum.cli.output import fail, print_json, usage_error
@@ -25,14 +28,18 @@ from kvorum.cli.snapshot_output import one_line_if_it_fails, print_list, print_s
 from kvorum.cli.snapshot_save import PLACES, CloudCredentials
 from kvorum.cli.target import OUTPUT, Target, target_from
 from kvorum.config.endpoints import join_endpoint
+from kvorum.config.moment import END, read_time_ms, show_time
 from kvorum.core.errors import StartupError
 from kvorum.core.exit_codes import ExitCode
 from kvorum.core.life import BIRTH_TERM
 from kvorum_client import NodeStatus
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
+
     from kvorum.backup.chunks import SnapshotSummary
     from kvorum.backup.source import Backup
+    from kvorum.backup.tail import Tail
     from kvorum.config.settings import Flags, Settings
     from kvorum.core.snapshot import Manifest
 
@@ -44,15 +51,64 @@ Identities = Annotated[
         "--identity", envvar="KVORUM_IDENTITY", help="File with the secret age key of an encrypted backup; repeatable."
     ),
 ]
+TIMES = "2030-01-31T14:05:00Z, '2030-01-31 14:05 Europe/Berlin' or '10m ago'"
+At = Annotated[
+    str | None, typer.Option("--at", metavar="TIME", help=f"Replay the archive up to {TIMES}, or to its '{END}'.")
+]
+AtVersion = Annotated[
+    int | None, typer.Option("--at-version", min=1, help="Replay the archive up to and including this version.")
+]
+NoArchive = Annotated[
+    bool, typer.Option("--no-archive", help="Take the newest backup of a prefix as it is, and replay nothing.")
+]
 
 
-def found(source: str, identities: list[Path] | None, *, cloud: bool) -> Backup:
-    """The backup that a command's arguments name."""
+def time_of(option: str, text: str) -> int:
+    """Milliseconds since 1970 of an option's value."""
+    try:
+        return read_time_ms(text, time.time_ns() // 1_000_000)
+    except ValueError as problem:
+        usage_error(f"{option}: {problem}")
+
+
+def moment_of(at: str | None, at_version: int | None, no_archive: bool) -> Moment | None:
+    """What these options ask for; None if that is the default, or no replay."""
+    if (at is not None) + (at_version is not None) + no_archive > 1:
+        usage_error("give only one of --at, --at-version and --no-archive")
+    if at is None and at_version is None:
+        return None
+    return Moment(None if at is None or at == END else time_of("--at", at), at_version)
+
+
+@contextmanager
+def reading(doing: str, backup: Backup, *, bar: bool = True) -> Iterator[tuple[Iterator[bytes], Tail | None]]:
+    """The chunks of a backup and what follows them, whose progress is shown."""
+    tail = backup.tail
+    with (
+        progress(doing, None if tail else backup.size, bar=bar) as advanced,
+        closing(backup.chunks(advanced)) as chunks,
+    ):
+        yield chunks, tail and replace(tail, advanced=advanced)
+
+
+def _replayed(tail: Tail, time_ms: int) -> tuple[dict[str, object], str]:
+    """For JSON, and in words; the time is that of the last entry."""
+    entries, when = tail.version - tail.backup.index, show_time(tail.time_ms or time_ms)
+    text = f"replayed {entries:,} entries of the archive, to version {tail.version} of {when}"
+    return {"entries": entries, "version": tail.version, "time": when}, text
+
+
+def found(
+    source: str, identities: list[Path] | None, *, cloud: bool, moment: Moment | None = None, replay: bool = False
+) -> Backup:
+    """The backup that a command's arguments name; see `find_backup`."""
     if source == PIPE and sys.stdin.isatty():
         usage_error("standard input is a terminal; pipe a backup into it, or name a file")
     with one_line_if_it_fails():
         try:
-            return find_backup(source, identities=identities or (), cloud_credentials=cloud)
+            return find_backup(
+                source, identities=identities or (), cloud_credentials=cloud, moment=moment, replay=replay
+            )
         except NoBackupError as problem:
             usage_error(str(problem))
 
@@ -89,21 +145,29 @@ def prove_snapshot(
     ] = None,
     identity: Identities = None,
     cloud_credentials: CloudCredentials = False,
+    at: At = None,
+    at_version: AtVersion = None,
+    no_archive: NoArchive = False,
 ) -> None:
-    """Restore a backup in a scratch directory. Exit code 1 unless its hash is that of the saved store."""
-    from kvorum.app.proof import prove as restored_hash
+    """Restore in a scratch directory. Exit code 1 unless the hash is the saved one, and the archive replays."""
+    from kvorum.app.proof import prove
 
-    backup = found(file, identity, cloud=cloud_credentials)
+    moment = moment_of(at, at_version, no_archive)
+    backup = found(file, identity, cloud=cloud_credentials, moment=moment, replay=not no_archive)
     with (
         one_line_if_it_fails(),
         tempfile.TemporaryDirectory(prefix="kvorum-prove-", dir=scratch) as directory,
-        progress("proving", backup.size) as advanced,
-        closing(backup.chunks(advanced)) as chunks,
+        reading("proving", backup) as (chunks, tail),
     ):
-        state_hash = restored_hash(chunks, Path(directory))
+        proof = prove(chunks, Path(directory), tail)
     assert backup.summary is not None
-    note = f"proven: the restored store has the hash of the saved one; state hash {state_hash}"
-    print_summary(backup.name, backup.size or 0, backup.summary, target.output, note, state_hash=state_hash)
+    note = f"proven: the restored store has the hash of the saved one; state hash {proof.state_hash}"
+    more: dict[str, object] = {"state_hash": proof.state_hash}
+    if tail is not None and proof.replayed is not None:
+        replayed, text = _replayed(tail, proof.replayed.time_ms)
+        more["replayed"] = replayed | {"state_hash": proof.replayed_hash}
+        note += f"\n{text}; state hash {proof.replayed_hash}"
+    print_summary(backup.name, backup.size or 0, backup.summary, target.output, note, **more)
 
 
 def _verified(backup: Backup) -> SnapshotSummary:
@@ -138,15 +202,21 @@ def restore_snapshot(
             "counts, and keys that ran out meanwhile are gone.",
         ),
     ] = False,
+    at: At = None,
+    at_version: AtVersion = None,
+    no_archive: NoArchive = False,
 ) -> None:
     """
     Create a new cluster from a backup, in the empty data directory of one node.
+
+    If SOURCE is a prefix with an archive, that is replayed to its end, or to the moment that you give.
 
     Restore on one node only; start the others with empty data directories: they copy the data.
     """
     from kvorum.config.settings import Flags
 
-    backup = found(file, identity, cloud=cloud_credentials)
+    moment = moment_of(at, at_version, no_archive)
+    backup = found(file, identity, cloud=cloud_credentials, moment=moment, replay=not no_archive)
     settings = _settings(config, Flags(port=port, node_id=node_id, db_path=db_path))
     _must_be_free(settings.data_directory)
     if not force:
@@ -163,7 +233,7 @@ def _restore(target: Target, backup: Backup, settings: Settings, *, keep_expired
         manifest = _fill(backup, settings, keep_expired=keep_expired)
     assert backup.summary is not None
     summary = backup.summary
-    document = {
+    document: dict[str, object] = {
         "from": backup.name,
         "data_directory": str(settings.data_directory),
         "node_id": settings.node_id,
@@ -173,11 +243,14 @@ def _restore(target: Target, backup: Backup, settings: Settings, *, keep_expired
         "from_cluster_id": summary.manifest.cluster_id.hex(),
         "from_index": summary.manifest.index,
     }
+    text = None
+    if backup.tail is not None:
+        document["replayed"], text = _replayed(backup.tail, manifest.time_ms)
     if target.json:
         print_json(document)
     else:
         _print_restored(
-            document, settings.node_id, others=len(settings.client_endpoints) > 1 or settings.pod is not None
+            document, text, settings.node_id, others=len(settings.client_endpoints) > 1 or settings.pod is not None
         )
 
 
@@ -187,7 +260,7 @@ def _fill(backup: Backup, settings: Settings, *, keep_expired: bool) -> Manifest
     from kvorum.storage.data_directory import RESTORING
 
     try:
-        with progress("restoring", backup.size) as advanced, closing(backup.chunks(advanced)) as chunks:
+        with reading("restoring", backup) as (chunks, tail):
             return fill(
                 chunks,
                 settings.data_directory,
@@ -198,6 +271,7 @@ def _fill(backup: Backup, settings: Settings, *, keep_expired: bool) -> Manifest
                 keep_expired=keep_expired,
                 closed=settings.cluster.form_closed,
                 name=backup.name,
+                tail=tail,
             )
     except StartupError:
         raise  # it says what to do, and the draft may be that of another restore
@@ -258,8 +332,10 @@ def _other_nodes(settings: Settings) -> list[str]:
     return [join_endpoint(str(address[0]), pod.client_port) for *_, address in found if address[0] != pod.ip]
 
 
-def _print_restored(document: dict[str, object], node_id: int, *, others: bool) -> None:
+def _print_restored(document: dict[str, object], replayed: str | None, node_id: int, *, others: bool) -> None:
     print(f"{document['data_directory']} holds {document['rows']:,} rows of index {document['from_index']:,}")
+    if replayed:
+        print(f"{replayed}, in cluster {document['from_cluster_id']}")
     print(f"new cluster {document['cluster_id']}, which begins at index {document['index']:,}")
     print(f"next: start node {node_id} with the same flags (kvorum serve)", end="")
     print("; then the others" if others else "")

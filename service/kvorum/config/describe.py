@@ -51,4 +51,4 @@ def allowed(field: FieldInfo) -> str:
         return number + (f" from {low}" if low is not None else "") + (f" to {high}" if high else "")
     if get_origin(kind) is tuple:
         return field.description or 'a list of "host:port"'
-    return "a text that is not empty"
+    return field.description or "a text that is not empty"

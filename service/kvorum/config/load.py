@@ -67,6 +67,9 @@ def load_settings(
     settings = _Resolver(given, values, environment, flags, warnings).resolve()
     _check_limits(settings, values)
     _check_tls(settings.tls)
+    if settings.restore.at is not None and settings.restore.at_version is not None:
+        msg = "[restore] at and at_version exclude each other; remove one"
+        raise StartupError(msg)
     return settings, warnings
 
 
@@ -92,6 +95,9 @@ def _refuse_mistyped(mistyped: Mistyped, values: Values, data_if_alone: Path) ->
             raise StartupError(msg)
         if meant == Name("restore", "from"):
             msg = f"{warning} This node could form an empty cluster: correct it, or remove it"
+            raise StartupError(msg)
+        if meant in {Name("restore", "at"), Name("restore", "at_version")}:
+            msg = f"{warning} This node could restore another moment: correct it, or remove it"
             raise StartupError(msg)
         if meant in _PEERS and not any(name in values for name in _PEERS) and not data_if_alone.exists():
             msg = f"{warning} This node would begin a cluster of its own: correct it, or remove it"

@@ -7,12 +7,14 @@ ports and data directory. `load.load_settings` builds it; it never changes after
 
 from __future__ import annotations
 
+from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, ClassVar, Literal, TypeAlias, cast
 
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, create_model
 
 from kvorum.config.endpoints import split_endpoint
+from kvorum.config.moment import END, read_time_ms
 from kvorum.config.pod import Pod
 from kvorum.core import limits
 from kvorum.core.algorithms import ALGORITHMS, DEFAULT
@@ -203,6 +205,17 @@ class Tls(Section):
     """Between nodes: take TLS from others, also use it, or take nothing else."""
 
 
+_MOMENT = f'a time with its zone, such as "2030-01-31T14:05:00Z" or "2030-01-31 14:05 Europe/Berlin", or "{END}"'
+
+
+def _moment(value: object) -> object:
+    """TOML has times of its own. ``10m ago`` is refused: it would be another moment at each attempt."""
+    value = value.isoformat() if isinstance(value, datetime) else value
+    if isinstance(value, str) and value != END:
+        read_time_ms(value)
+    return value
+
+
 if TYPE_CHECKING:
     _From = Section
 else:
@@ -220,6 +233,9 @@ class Restore(_From):
     """Holds a file for each variable of the object store, as a mounted Secret does."""
     cloud_credentials: bool = False
     keep_expired: bool = False
+    at: Annotated[str | None, BeforeValidator(_moment), Field(description=_MOMENT)] = None
+    """Replay the archive up to this time. Unset: to its end, if `source` is a prefix."""
+    at_version: Annotated[int, Field(ge=1)] | None = None
 
     @property
     def source(self) -> str | None:

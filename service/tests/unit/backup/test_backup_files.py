@@ -186,7 +186,7 @@ def test_proof_gives_the_state_hash_and_notices_a_restore_that_loses_a_row(chunk
     incoming = Import(engine := MemoryEngine())
     for chunk in chunks:
         list(incoming.take(chunk))
-    assert proof.prove(chunks, tmp_path / "good") == [*KvStoreExecutor(engine).state_hash()][-1][1]
+    assert proof.prove(chunks, tmp_path / "good").state_hash == [*KvStoreExecutor(engine).state_hash()][-1][1]
     rest = Import.rest
 
     def lossy(self):

@@ -1,0 +1,80 @@
+"""Reads a moment as people type it. A time that could mean two moments is refused."""
+
+from __future__ import annotations
+
+import re
+from datetime import UTC, datetime, timedelta, timezone, tzinfo
+from typing import Final, NoReturn
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+END: Final = "end"
+"""Instead of a time: as far as the archive goes."""
+
+_UNITS: Final = {
+    "s|secs?|seconds?": 1,
+    "m|mins?|minutes?": 60,
+    "h|hours?": 3600,
+    "d|days?": 86_400,
+    "w|weeks?": 604_800,
+}
+_PART: Final = rf"(\d{{1,6}}(?:\.\d{{1,3}})?) ?({'|'.join(_UNITS)})(?![a-zA-Z]) ?"
+_TIME: Final = re.compile(r"(\d{4}-\d\d-\d\d[Tt ]\d\d:\d\d(?::\d\d(?:[.,]\d+)?)?|\d{8}T\d{6}) ?(.*)", re.ASCII)
+_OFFSET: Final = re.compile(r"(?:UTC|GMT)?([+-])(\d\d?)(?::?([0-5]\d))?(?: [A-Z]{3,5})?", re.ASCII)
+_EPOCH: Final = datetime.fromtimestamp(0, UTC)
+
+
+def read_time_ms(text: str, now_ms: int | None = None) -> int:
+    """
+    Milliseconds since 1970 of ``2030-01-31T14:05:00Z``, or ``2030-01-31 14:05`` with ``+01:00`` or ``Europe/Berlin``.
+
+    Args:
+        text: The time.
+        now_ms: If it is given, ``10m ago`` is read too.
+
+    Raises:
+        ValueError: It is no time, or not a certain one.
+    """
+    text = " ".join(text.split())
+    if now_ms is not None and re.fullmatch(rf"(?:{_PART}){{1,5}}ago", text, re.ASCII):
+        parts = re.findall(_PART, text)
+        seconds = (
+            float(count) * s for count, unit in parts for names, s in _UNITS.items() if re.fullmatch(names, unit)
+        )
+        return max(0, now_ms - round(1000 * sum(seconds)))
+    if (found := _TIME.fullmatch(text)) is None:
+        ago = "" if now_ms is None else ", or '10m ago'"
+        _refuse(text, f"is no time: write 2030-01-31T14:05:00Z, '2030-01-31 14:05 Europe/Berlin'{ago}")
+    try:
+        written = datetime.fromisoformat(found[1])
+    except ValueError as problem:
+        _refuse(text, f"is no time: {problem}")
+    zone = _zone(text, found[2])
+    first, second = written.replace(tzinfo=zone), written.replace(tzinfo=zone, fold=1)
+    if first.utcoffset() != second.utcoffset():
+        _refuse(text, f"is skipped or repeated when clocks change; give the offset: {first:%z} or {second:%z}")
+    if first < _EPOCH or first.year == datetime.max.year:  # noqa: DTZ901 - only the year
+        _refuse(text, "is out of range")
+    return (first - _EPOCH) // timedelta(milliseconds=1)
+
+
+def show_time(time_ms: int) -> str:
+    """In UTC, exactly, as `read_time_ms` takes it."""
+    return (_EPOCH + timedelta(milliseconds=time_ms)).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+def _zone(text: str, name: str) -> tzinfo:
+    if name.upper() in {"Z", "UTC", "GMT"}:
+        return UTC
+    if (offset := _OFFSET.fullmatch(name)) and int(offset[2]) < 24:
+        return timezone(int(f"{offset[1]}1") * timedelta(hours=int(offset[2]), minutes=int(offset[3] or 0)))
+    if "/" not in name:  # abbreviations such as CST stand for several zones
+        _refuse(text, "does not say for certain in which zone: end it with Z for UTC, +01:00 or Europe/Berlin")
+    try:
+        return ZoneInfo(name)
+    except (ZoneInfoNotFoundError, ValueError, OSError):
+        _refuse(text, "has a zone that this machine does not know; give the offset, such as +01:00")
+
+
+def _refuse(text: str, why: str) -> NoReturn:
+    message = f"{text[:60]!r} {why}"
+    raise ValueError(message)

@@ -1,0 +1,87 @@
+"""Times as people type them."""
+
+import pytest
+
+from kvorum.config.load import load_settings
+from kvorum.config.moment import read_time_ms, show_time
+from kvorum.config.settings import Flags
+from kvorum.core.errors import StartupError
+
+NOW = read_time_ms("2030-07-01T13:35:00Z")
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "2030-07-01T12:05:00.000Z",
+        " 2030-07-01  12:05 utc\n",
+        "20300701T120500Z",
+        "2030-07-01t12:05:00,000999z",
+        "2030-07-01T14:05+02:00",
+        "2030-07-01 14:05:00 +0200 CEST",
+        "2030-07-01 14:05 UTC+2",
+        "2030-07-01 08:35 -03:30",
+        "2030-07-01 14:05 Europe/Berlin",
+        "90m ago",
+        "1h30m ago",
+        "1 hour 30 minutes ago",
+        "1.5 hours ago",
+    ],
+)
+def test_spellings_of_one_moment(text):
+    """Each is read as it is meant."""
+    assert show_time(read_time_ms(text, NOW)) == "2030-07-01T12:05:00.000Z"
+
+
+@pytest.mark.parametrize(
+    ("text", "why"),
+    [
+        ("2030-07-01 12:05", "in which zone"),
+        ("2030-07-01 12:05 CET", "in which zone"),
+        ("2030-07-01 12:05 PM", "in which zone"),
+        ("2030-07-01 12:05 +25:00", "in which zone"),
+        ("2030-07-01 12:05 Europe/Nowhere", "does not know"),
+        ("2030-07-01 12:05 ../../etc", "does not know"),
+        ("2030-10-27 02:30 Europe/Berlin", r"\+0200 or \+0100"),
+        ("2030-03-31 02:30 Europe/Berlin", "skipped or repeated"),
+        ("2030-07-01+02:00", "is no time"),
+        ("2030-02-30 12:05Z", "is no time"),
+        ("0001-01-01 00:00+01:00", "out of range"),
+        ("12:05Z", "is no time"),
+        ("1798318640", "is no time"),
+        ("10m", "is no time"),
+        ("1M ago", "is no time"),
+        ("2 months ago", "is no time"),
+        ("500ms ago", "is no time"),
+        ("", "is no time"),
+    ],
+)
+def test_what_is_not_certain_is_refused(text, why):
+    """Nothing is guessed."""
+    with pytest.raises(ValueError, match=why):
+        read_time_ms(text, NOW)
+
+
+def settings_of(tmp_path, lines):
+    (tmp_path / "kvorum.toml").write_text(f"[restore]\n{lines}\n")
+    return load_settings(config_file=tmp_path / "kvorum.toml", environment={}, flags=Flags())[0].restore
+
+
+def test_setting_takes_a_time_of_toml(tmp_path):
+    """Without quotes too."""
+    assert read_time_ms(settings_of(tmp_path, "at = 2030-07-01T15:35:00+02:00").at) == NOW
+
+
+@pytest.mark.parametrize(
+    ("lines", "why"),
+    [
+        ("at = 2030-07-01T15:35:00", "a time with its zone"),
+        ('at = "10m ago"', "a time with its zone"),
+        ('at = "end"\nat_version = 7', "exclude each other"),
+        ("atVersion = 7", "could restore another moment"),
+    ],
+)
+def test_node_does_not_start_with_a_doubtful_moment(tmp_path, lines, why):
+    """It would form a cluster of another one."""
+    with pytest.raises(StartupError, match=why):
+        settings_of(tmp_path, lines)
