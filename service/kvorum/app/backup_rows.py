@@ -72,4 +72,4 @@ def unpacked(chunks: Iterable[bytes], directory: Path, tail: Tail | None = None)
     with filled(chunks, directory) as (engine, saved):
         manifest = saved if tail is None else Replay(engine, saved).take_all(tail)
         engine.flush()
-        yield Unpacked(engine, manifest, tail and tail.time_ms)
+        yield Unpacked(engine, manifest, tail.time_ms if tail else None)
