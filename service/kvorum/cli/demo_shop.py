@@ -5,10 +5,11 @@ from __future__ import annotations
 import asyncio
 import os
 import random
+import socket
 import sys
 from typing import TYPE_CHECKING, Final
 
-from kvorum_client import NodeStatus
+from kvorum_client import split_endpoint
 from kvorum_client.database import AsyncTransaction, connect_async
 from kvorum_client.recipes.queue import AsyncQueue
 from kvorum_client.tasks import Tasks
@@ -66,16 +67,22 @@ async def _fill_queue(db: AsyncDatabase) -> None:
             await parcels.fail(job, "the carrier knows no such postcode", retry=False)
 
 
+def _listens(endpoint: str) -> bool:
+    """A node that is only slow does."""
+    with socket.socket() as probe:
+        return probe.connect_ex(split_endpoint(endpoint)) == 0
+
+
 async def run(url: str) -> None:
-    """Print a line once all is there; end when no node answers."""
-    async with connect_async(url) as db, db.lock("stocktaking"):
-        app = Tasks(db)
+    """Print a line once all is there; end when all nodes have."""
+    async with connect_async(url) as db, db.lock("stocktaking", ttl=KEEP_S):
+        app, endpoints = Tasks(db), db.client.endpoints
         await _fill_tasks(app)
         await _fill_queue(db)
         engine = Engine(app, db, LoopExecutor(app, db, 4), queues=["default", "mail"])
         working = asyncio.create_task(engine.run())
         print("ready", flush=True)
-        while not working.done() and any(isinstance(x, NodeStatus) for x in (await db.client.status_all()).values()):  # noqa: ASYNC110
+        while not working.done() and any(map(_listens, endpoints)):  # noqa: ASYNC110 - nothing tells of their end
             await asyncio.sleep(2)
         os._exit(0)  # there is nobody to give the lock and the jobs back to
 

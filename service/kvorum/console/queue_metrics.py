@@ -56,14 +56,16 @@ class QueueMetrics:
 
     async def text(self) -> bytes:
         """For one scrape."""
-        if not self._is_current():
-            return b""
+        text = await self._latest() if self._is_current() else None
+        return text or render_only(_metrics(None, named=False, is_complete=self._search.is_complete))
+
+    async def _latest(self) -> bytes | None:
         if (self._reading is None or self._reading.done()) and time.monotonic() >= self._rests_until:
             self._reading = asyncio.create_task(self._try_reading())
         assert self._reading is not None
         await asyncio.wait([self._reading], timeout=PATIENCE_S)
         is_fresh = time.monotonic() - self._read_at < 4 * STALE_S
-        return self._texts.get(self._shows_names(), b"") if is_fresh else b""
+        return self._texts.get(self._shows_names()) if is_fresh else None
 
     async def stop(self, _application: object) -> None:
         """Before the store is closed."""

@@ -90,6 +90,7 @@ async def test_user_has_the_rights_of_the_grants_and_no_more(make_cluster) -> No
 
     theirs = {"key": key("other", "k"), "folder": folder("other"), "queue": folder("other", QUEUES, "mail"), **NEW}
     theirs |= {"version": top["version"], "after": top["version"], "id": "x"}
+    theirs |= {"app": folder("other", "kvorum.tasks"), "state": "dead", "ids": "x"}
     for name in {*api.READS, *api.WRITES} - {"session", "locks"}:
         assert (await page.code(name, **theirs), await stranger.code(name, **theirs)) == ("denied", "login"), name
     tag = (await page.ask("key", key=key("notes", "k")))["value"]["tag"]

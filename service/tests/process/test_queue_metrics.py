@@ -85,12 +85,16 @@ async def test_every_node_counts_jobs_and_goes_on_without_the_leader(make_cluste
             ours = ("kvorum_queue_", "kvorum_schedule_")
             assert documented(section) == {k: v for k, v in exported([page.text]).items() if k.startswith(ours)}
 
+    def is_deserted(page):
+        workers = page.by("kvorum_queue_workers", "kind")
+        return (workers, page.waiting("kind")) == ({"tasks": 0, "queue": 0}, {"tasks": 2, "queue": 2})
+
     for node in cluster.nodes:
-        await scrape(node, lambda page: page.by("kvorum_queue_workers", "kind") == {"tasks": 0, "queue": 0})
+        await scrape(node, is_deserted)
     other, last = (node for node in cluster.nodes if node is not leader)
     leader.kill()
     other.kill()
-    assert (await scrape(last)).waiting("queue") == {"mail": 2, "parcels": 2}
+    assert is_deserted(await scrape(last))
     last.kill()
     last.start()
     await eventually(lambda: asyncio.to_thread(answers, last), "the node answers")
@@ -113,7 +117,9 @@ async def test_queues_are_found_in_any_subspace_and_forgotten_when_deleted(make_
         await root.set_many({("t", str(number), "name"): 1 for number in range(3000)})
         for path in before:
             await kvorum.AsyncQueue(root / path if path else root, "q").put(1)
-        page = await scrape(node, lambda page: page.by("kvorum_queue_search_complete", None) == {None: 1})
+        page = await scrape(
+            node, lambda page: page.by("kvorum_queue_search_complete", None) == {None: 1} and page.waiting()
+        )
         assert page.waiting() == dict.fromkeys(before.values(), 1)
 
         late = root / ("t", b"\xff", 7)

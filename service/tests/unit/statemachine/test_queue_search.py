@@ -1,0 +1,58 @@
+"""The search for queues, on a store in memory."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+
+import pytest
+
+from kvorum.app import queue_search
+from kvorum.consensus.scheduler import Scheduler
+from kvorum_client.tuples import pack
+from tests.support.waiting import eventually
+
+
+@pytest.fixture
+async def search(store):
+    found = queue_search.QueueSearch(store.executor, Scheduler(time.monotonic, asyncio.get_running_loop().call_soon))
+    yield found
+    found.stop()
+
+
+def put(store, *tenants):
+    """Give each a queue; returns their homes."""
+    store.group(*(store.set(pack((tenant, "kvorum.queues", "q", "format")), b"1") for tenant in tenants))
+    return {pack((tenant, "kvorum.queues")) for tenant in tenants}
+
+
+async def searched(search):
+    async def is_complete():
+        await search.update()
+        return search.is_complete
+
+    await eventually(is_complete, "the walk has ended")
+    return search.homes
+
+
+async def test_installed_snapshot_is_searched_anew(store, make_store, search):
+    """Its keys were never applied here."""
+    assert await searched(search) == set()
+    homes = put(other := make_store(), 1, "named")
+
+    store.executor.replace(other.engine)
+
+    assert await searched(search) == homes
+
+
+async def test_homes_beyond_the_limit_are_found_once_there_is_room(store, search, monkeypatch):
+    """Until then, the search says that it has left some out."""
+    monkeypatch.setattr(queue_search, "HOMES_MAX", 4)
+    await searched(search)
+    first, late = put(store, 1, 2, 3, 4), put(store, 5)
+    assert (search.homes, search.has_overflowed) == (first, True)
+
+    store.group(*(store.delete(home + pack(("q", "format"))) for home in first))
+    search.homes -= first
+
+    assert (await searched(search), search.has_overflowed) == (late, False)
