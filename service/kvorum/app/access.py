@@ -128,13 +128,13 @@ class AccessAdministration:
 
         return await self.change(make, timeout_s)
 
-    async def keep(self, name: bytes, record: bytes, timeout_s: float) -> Refusal | None:
-        """Replicate a record that is no account, and leave all rights as they are."""
-        outcome = await self.change(lambda known: Changed({}, known.closed, {}), timeout_s, (name, record))
+    async def keep(self, name: bytes, renew: Callable[[bytes], bytes], timeout_s: float) -> Refusal | None:
+        """Replicate what ``renew`` makes of a record that is no account, and leave all rights as they are."""
+        outcome = await self.change(lambda known: Changed({}, known.closed, {}), timeout_s, (name, renew))
         return outcome if isinstance(outcome, Refusal) else None
 
     async def change(
-        self, make: Callable[[Known], Changed], timeout_s: float, *others: tuple[bytes, bytes]
+        self, make: Callable[[Known], Changed], timeout_s: float, *others: tuple[bytes, Callable[[bytes], bytes]]
     ) -> dict[str, Any] | Refusal:
         """Write what ``make`` makes of the accounts, unless it raises a ValueError, and other records."""
         for _ in range(int(min(timeout_s, RISE_S) / RISE_POLL_S)):
@@ -153,6 +153,7 @@ class AccessAdministration:
             version = self._executor.access.version
             try:
                 change = make(self.known())
+                kept = tuple((name, renew(self._executor.access.records.get(name, b""))) for name, renew in others)
             except ValueError as problem:
                 return Refusal(ErrorCode.INVALID_ARGUMENT, str(problem))
             records = tuple(
@@ -160,7 +161,7 @@ class AccessAdministration:
                 for name, account in change.accounts.items()
             )
             now, decision = self._consensus.clock(), _Decision()
-            body = encode_operation(AccessChange(version, change.closed, records + others))
+            body = encode_operation(AccessChange(version, change.closed, records + kept))
             self._consensus.proposals.propose(body, decision, now, now + timeout_s)
             outcome = await decision.outcome
             if not isinstance(outcome, Refusal):

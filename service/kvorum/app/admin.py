@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum.app.last_backup import record_of
+from kvorum.app.last_backup import record_of, record_of_archive
 from kvorum.cluster.changes import Action, Change
 from kvorum.config.endpoints import join_endpoint, same_endpoint, split_endpoint
 from kvorum.config.load import PEER_PORT_DISTANCE
@@ -21,6 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Mapping
 
     from kvorum.app.access import AccessAdministration
+    from kvorum.app.log_feed import LogFeed
     from kvorum.cluster.changes import Outcome
     from kvorum.cluster.cluster import Cluster
     from kvorum.config.settings import Settings
@@ -44,6 +46,7 @@ _CHANGES: Final = {
     "member-replace": Action.REPLACE,
     "leader-move": Action.TRANSFER,
 }
+_REPORTS: Final = {"backup-report": record_of, "archive-report": record_of_archive}
 _ARGUMENTS: Final = {"node_id", "client_endpoint", "peer_endpoint", "force", "timeout_s"}
 _OPTIONAL_NODE: Final = {Action.ADD, Action.TRANSFER}
 
@@ -75,6 +78,7 @@ class Administration:
         access: AccessAdministration,
         wanted: Callable[[NodeId], bool] = lambda _: False,
         algorithm: str = DEFAULT,
+        feed: LogFeed | None = None,
     ) -> None:
         """
         Store what the requests need.
@@ -85,7 +89,9 @@ class Administration:
             access: Users, roles and grants.
             wanted: Whether the StatefulSet wants a node, and would add it again right after its removal.
             algorithm: The cluster's consensus algorithm, which may limit what can be changed.
+            feed: Reads the log for an archiver.
         """
+        self._feed = feed
         self._cluster = cluster
         self._consensus = consensus
         self._access = access
@@ -168,8 +174,9 @@ class Administration:
             return await self._reclaim(timeout_s)
         if action in ACTIONS:
             return await self._access.perform(action, arguments, timeout_s)
-        if action == "backup-report":
-            return await self._note_backup(arguments, timeout_s)
+        if action in _REPORTS:
+            renew = partial(_REPORTS[action], arguments, self._standing.cluster_id)
+            return await self._access.keep(LAST_BACKUP, renew, timeout_s) or {}
         try:
             change = _change(_CHANGES[action], arguments)
         except ValueError as problem:
@@ -190,13 +197,6 @@ class Administration:
         # Only an answer of the leader proves that the change was not made.
         code = ErrorCode.TIMEOUT if outcome.configuration is None else ErrorCode.CONFLICT
         return Refusal(code, outcome.text, *(self._standing.leader_hint() or (None, None)))
-
-    async def _note_backup(self, report: Mapping[str, Any], timeout_s: float) -> dict[str, Any] | Refusal:
-        try:
-            record = record_of(report, self._standing.cluster_id)
-        except ValueError as problem:
-            return Refusal(ErrorCode.INVALID_ARGUMENT, str(problem))
-        return await self._access.keep(LAST_BACKUP, record, timeout_s) or {}
 
     def _beyond_algorithm(self, change: Change) -> str | None:
         """What the algorithm cannot do of a change; None if it can do it."""
@@ -243,6 +243,11 @@ class Administration:
             if refusal is not None:
                 return refusal._replace(code=ErrorCode.UNAVAILABLE, text=_CUT_OFF)
         return self._consensus.snapshots.save()
+
+    async def entries(self, after: int | None) -> tuple[dict[str, object], bytes] | Refusal:
+        """See `observe.admin.AdminOperations.entries`."""
+        assert self._feed is not None
+        return self._outside() or await self._feed.after(after)
 
 
 def _change(action: str, arguments: Mapping[str, Any]) -> Change:

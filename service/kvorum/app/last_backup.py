@@ -1,5 +1,5 @@
 """
-The last backup that was reported to the cluster, and the one that it was restored from, for status and metrics.
+What saves and archivers have reported to the cluster, and the backup that it was restored from.
 
 The former is kept among the records of accounts, which the log replicates without reading them, under a name that no
 account can have. So it needs no cluster version of its own, and every node knows it after a restart.
@@ -13,6 +13,9 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.backup.lineage import Restored
+from kvorum.core.codec import OPCODE_ACCESS, TAG_BYTES
+from kvorum.core.entries import HEADER_BYTES, EntryKind
+from kvorum.core.errors import StorageFailedError
 from kvorum.observe.metrics import gauge
 from kvorum.security.accounts import LAST_BACKUP
 from kvorum.statemachine.layout import RESTORED_KEY
@@ -20,44 +23,97 @@ from kvorum.statemachine.layout import RESTORED_KEY
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
+    from kvorum.consensus.standing import Standing
+    from kvorum.core.entries import Entry
+    from kvorum.core.ids import Index
     from kvorum.core.ports import StorageEngine
     from kvorum.observe.metrics import Metric
     from kvorum.statemachine.executor import KvStoreExecutor
+    from kvorum.storage.wal.segmented_log import SegmentedLog
 
 NAME_CHARACTERS_MAX: Final = 2048
 AGE_MS_MAX: Final = 30 * 86_400_000
-_NUMBERS: Final = {"bytes": 1 << 53, "index": 1 << 53, "age_ms": AGE_MS_MAX}
+HOLD_S: Final = 3600.0
+"""For so long after an archiver's last report, nodes keep the entries that it has not stored."""
+
+_LOOK_BYTES: Final = 256 << 10
+"""More than a cluster appends by itself between two pieces."""
+_INDEX_MAX: Final = 1 << 53
+_TIME_MS_MAX: Final = 1 << 47
+_NUMBERS: Final = {"bytes": _INDEX_MAX, "index": _INDEX_MAX, "age_ms": AGE_MS_MAX}
+_WINDOW: Final = {"first": _INDEX_MAX, "last": _INDEX_MAX, "since_ms": _TIME_MS_MAX, "until_ms": _TIME_MS_MAX}
+_PARTS: Final = ("archive", "failure")
+"""What the record holds beside the last good backup; earlier releases pass over them."""
 
 
-def record_of(report: Mapping[str, Any], cluster_id: bytes | None) -> bytes:
+def is_write(entry: Entry) -> bool:
+    """Whether a client has asked for it. The cluster's own entries and these reports can wait to be archived."""
+    if entry.kind != EntryKind.COMMAND:
+        return False
+    return entry.record[HEADER_BYTES + TAG_BYTES] != OPCODE_ACCESS or LAST_BACKUP not in entry.record
+
+
+def _now_ms() -> int:
+    return time.time_ns() // 1_000_000
+
+
+def _numbers(report: object, limits: Mapping[str, int]) -> dict[str, int]:
+    given = report if isinstance(report, dict) else {}
+    for key, limit in limits.items():
+        if type(given.get(key)) is not int or not 0 <= given[key] <= limit:
+            msg = f"{key} must be a whole number from 0 to {limit}"
+            raise ValueError(msg)
+    return {key: given[key] for key in limits}
+
+
+def _text(report: Mapping[str, Any], key: str) -> str:
+    text = report.get(key)
+    if not isinstance(text, str) or not text.isprintable() or not 0 < len(text) <= NAME_CHARACTERS_MAX:
+        msg = f"{key} must be 1 to {NAME_CHARACTERS_MAX} printable characters"
+        raise ValueError(msg)
+    return text
+
+
+def _stamped(report: Mapping[str, Any], cluster_id: bytes | None, age_ms: int = 0) -> dict[str, Any]:
+    """A report gives an age and no time, because the clock of a job may be wrong."""
+    if report.get("cluster_id") != (cluster_id or b"").hex():
+        msg = "cluster_id is not that of this cluster"
+        raise ValueError(msg)
+    time_ms = _now_ms() - age_ms
+    when = datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="seconds")
+    return {"time": when, "time_ms": time_ms, "cluster_id": report["cluster_id"]}
+
+
+def record_of(report: Mapping[str, Any], cluster_id: bytes | None, before: bytes = b"") -> bytes:
     """
-    What is kept of a report. It gives the backup's age and not its time, because the clock of a job may be wrong.
+    The record after the report of a save, good or failed.
 
     Raises:
         ValueError: It is not valid, or about another cluster.
     """
-    name = report.get("name")
-    if not isinstance(name, str) or not name.isprintable() or not 0 < len(name) <= NAME_CHARACTERS_MAX:
-        msg = f"name must be 1 to {NAME_CHARACTERS_MAX} printable characters"
-        raise ValueError(msg)
-    for key, limit in _NUMBERS.items():
-        if type(report.get(key)) is not int or not 0 <= report[key] <= limit:
-            msg = f"{key} must be a whole number from 0 to {limit}"
-            raise ValueError(msg)
-    if report.get("cluster_id") != (cluster_id or b"").hex():
-        msg = "cluster_id is not that of this cluster"
-        raise ValueError(msg)
-    time_ms = time.time_ns() // 1_000_000 - report["age_ms"]
-    when = datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="seconds")
-    kept = {key: report[key] for key in ("name", "bytes", "index", "cluster_id")}
+    record = json.loads(before or b"{}")
+    if "failure" in report:
+        stamp = _stamped({"cluster_id": (cluster_id or b"").hex(), **report}, cluster_id)
+        return json.dumps(record | {"failure": stamp | {"text": _text(report, "failure")}}).encode()
+    name, numbers = _text(report, "name"), _numbers(report, _NUMBERS)
+    age_ms = numbers.pop("age_ms")
+    kept = _stamped(report, cluster_id, age_ms) | {"name": name, **numbers, "duration_ms": age_ms}
     kept |= {"doubtful": True} if report.get("doubtful") is True else {}
-    return json.dumps({"time": when, "time_ms": time_ms, **kept}).encode()
+    return json.dumps(kept | ({"archive": record["archive"]} if "archive" in record else {})).encode()
 
 
-def last_backup(executor: KvStoreExecutor, cluster_id: bytes | None) -> dict[str, Any] | None:
-    """None if there was none. A restored cluster has the record of its ancestor, which does not count."""
-    found: dict[str, Any] = json.loads(executor.access.records.get(LAST_BACKUP, b"{}"))
-    return found if found.pop("cluster_id", None) == (cluster_id or b"").hex() else None
+def record_of_archive(report: Mapping[str, Any], cluster_id: bytes | None, before: bytes = b"") -> bytes:
+    """The record after the report of an archiver; raises as `record_of`."""
+    record = json.loads(before or b"{}")
+    kept = _stamped(report, cluster_id) | _numbers(report, {"stored": _INDEX_MAX})
+    earlier = record.get("archive", {})
+    earlier = earlier if earlier.get("cluster_id") == kept["cluster_id"] else {}
+    # An archiver that has just started, or has met a gap, knows no window; the last one can still be restored.
+    kept["window"] = _numbers(report["window"], _WINDOW) if report.get("window") else earlier.get("window")
+    kept["began_ms"] = earlier.get("began_ms", kept["time_ms"])
+    kept["gap_ms"] = kept["time_ms"] if report.get("gap") is True else earlier.get("gap_ms")
+    kept["failure"] = _text(report, "failure") if report.get("failure") else None
+    return json.dumps(record | {"archive": kept}).encode()
 
 
 def restored_from(engine: StorageEngine, cluster_id: bytes | None) -> dict[str, object]:
@@ -68,10 +124,70 @@ def restored_from(engine: StorageEngine, cluster_id: bytes | None) -> dict[str, 
     return {"restored_from": shown | ({"replayed_to": found.replayed_to} if found.replayed_to else {})}
 
 
-def backup_metrics(executor: KvStoreExecutor, cluster_id: bytes | None) -> Iterable[Metric]:
-    """Those of `last_backup`."""
-    found = last_backup(executor, cluster_id)
-    text = "When the last good backup of this cluster began; 0 if there was none."
-    yield gauge("kvorum_last_backup_timestamp_seconds", text, found["time_ms"] / 1000 if found else 0)
-    text = "1 if the last save found that a restore from its prefix could not choose a backup."
-    yield gauge("kvorum_backup_prefix_doubtful", text, int(bool(found and found.get("doubtful"))))
+class BackupRecord:
+    """Reads the record. A restored cluster has that of its ancestor, which does not count."""
+
+    def __init__(self, executor: KvStoreExecutor, standing: Standing, log: SegmentedLog) -> None:
+        self._executor, self._standing, self._log = executor, standing, log
+
+    def _own(self, part: str | None = None) -> dict[str, Any] | None:
+        record = json.loads(self._executor.access.records.get(LAST_BACKUP, b"{}"))
+        found: dict[str, Any] = record.get(part, {}) if part else {k: v for k, v in record.items() if k not in _PARTS}
+        return found if found.pop("cluster_id", None) == (self._standing.cluster_id or b"").hex() else None
+
+    def _archive(self) -> dict[str, Any] | None:
+        if (found := self._own("archive")) is None:
+            return None
+        window = found["window"]
+        lacking_ms = self._first_write_ms(window["last"], window["until_ms"]) if window else found["began_ms"]
+        return found | {"behind_ms": 0 if lacking_ms is None else max(1, _now_ms() - lacking_ms)}
+
+    def _first_write_ms(self, after: Index, unknown_ms: int) -> int | None:
+        """The time of the first write above this index; None if there is none."""
+        applied = self._standing.applied_index
+        if after >= applied:
+            return None
+        if after + 1 < self._log.first_index:
+            return unknown_ms
+        try:
+            entries = self._log.read(after + 1, applied, _LOOK_BYTES)
+        except StorageFailedError:
+            return unknown_ms
+        times = (entry.time_ms for entry in entries if is_write(entry))
+        return next(times, None if entries[-1].index == applied else unknown_ms)
+
+    def archived_index(self) -> Index | None:
+        """Up to where the log may be cut, as far as the archive is concerned; None if nobody archives."""
+        found = self._own("archive")
+        return found["stored"] if found and _now_ms() - found["time_ms"] < HOLD_S * 1000 else None
+
+    def backup_index(self) -> Index:
+        """Of the last backup; 0 if there was none."""
+        return int((self._own() or {}).get("index", 0))
+
+    def status(self) -> dict[str, object]:
+        """For the status page."""
+        others = {"archive": self._archive(), "backup_failure": self._own("failure")}
+        return {"last_backup": self._own(), **{name: part for name, part in others.items() if part}}
+
+    def metrics(self) -> Iterable[Metric]:
+        """The figures of `status`."""
+        last, failure, archive = self._own() or {}, self._own("failure") or {}, self._archive() or {}
+        window = archive.get("window") or {}
+        for name, time_ms, text in (
+            ("last_backup_timestamp", last.get("time_ms"), "When the last good backup of this cluster began"),
+            ("last_backup_duration", last.get("duration_ms"), "How long the last good backup took"),
+            ("backup_failure_timestamp", failure.get("time_ms"), "When a save failed since the last good one"),
+            ("archive_report_timestamp", archive.get("time_ms"), "When an archiver last reported"),
+            ("archive_gap_timestamp", archive.get("gap_ms"), "When the archiver last met a gap"),
+            ("archive_behind", archive.get("behind_ms"), "The span of commits that a restore would lose now"),
+            ("restorable_since_timestamp", window.get("since_ms"), "The first moment of the archive's newest window"),
+            ("restorable_until_timestamp", window.get("until_ms"), "The last moment of the archive's newest window"),
+        ):
+            yield gauge(f"kvorum_{name}_seconds", f"{text}; 0 if there was none.", (time_ms or 0) / 1000)
+        yield gauge("kvorum_last_backup_bytes", "Size of the last good backup as stored.", last.get("bytes", 0))
+        yield gauge(
+            "kvorum_archive_failing", "1 if the archiver last reported a failure.", int(bool(archive.get("failure")))
+        )
+        text = "1 if the last save found that a restore from its prefix could not choose a backup."
+        yield gauge("kvorum_backup_prefix_doubtful", text, int(bool(last.get("doubtful"))))

@@ -23,7 +23,8 @@ from kvorum.app.descriptors import clients_max, http_max, raise_limit
 from kvorum.app.directory import open_directory
 from kvorum.app.encryption import Encryption
 from kvorum.app.hashing import StateHasher
-from kvorum.app.last_backup import backup_metrics, last_backup, restored_from
+from kvorum.app.last_backup import BackupRecord, restored_from
+from kvorum.app.log_feed import LogFeed
 from kvorum.app.metrics import (
     identity_metrics,
     lease_metrics,
@@ -153,6 +154,8 @@ class Node:
         self._connect_parts()
         self.encryption = Encryption.of(settings, self.server, self.links)
         self.pauses = CollectorPauses()
+        self._backups = BackupRecord(self.executor, self.consensus.standing, self.log)
+        self.consensus.cutter.archived_index = self._backups.archived_index
         self._overview = Overview(self.consensus, self.server.edge, self.status, self._sizes)
         self.server.edge.overview = self._overview.text
         self._warning = ALGORITHMS[settings.consensus.algorithm].warning
@@ -291,7 +294,7 @@ class Node:
             from kvorum.app.admin import Administration, http_callers  # noqa: PLC0415
             from kvorum.observe.http import ObserveServer  # noqa: PLC0415
 
-            access = self._administer_access()
+            access, feed = self._administer_access(), LogFeed(self.consensus, self.log, self._backups)
             self.http = ObserveServer(
                 "",
                 self.settings.http_port,
@@ -302,7 +305,7 @@ class Node:
                 status=self.status,
                 state_hash=StateHasher(self.executor, self.consensus.applier, self.scheduler, self._fail).at,
                 admin=Administration(
-                    self.cluster, self.consensus, access, self._wanted, self.settings.consensus.algorithm
+                    self.cluster, self.consensus, access, self._wanted, self.settings.consensus.algorithm, feed
                 ),
                 callers=http_callers(self.settings, access),
                 connections_max=http_max(self.descriptors),
@@ -432,7 +435,7 @@ class Node:
                 lambda: store_metrics(self.engine, self.executor, self.quota, self.consensus.upkeep),
                 lambda: lease_metrics(self.executor.lifetimes, self.consensus.renewals.renewed_total),
                 lambda: volume_metrics(self.directory.path),
-                lambda: backup_metrics(self.executor, self.consensus.standing.cluster_id),
+                self._backups.metrics,
                 lambda: edge_metrics(self.server),
                 lambda: self._declared.metrics() if self._declared is not None else (),
                 lambda: link_metrics(self.links) if self.links is not None else (),
@@ -473,7 +476,7 @@ class Node:
                 for member in report.members
             ],
             "checks": dict(self.consensus.status.readiness()),
-            "last_backup": last_backup(self.executor, self.consensus.standing.cluster_id),
+            **self._backups.status(),
             **restored_from(self.stores.engine, self.consensus.standing.cluster_id),
             **self.cluster.status(),
             **(self._restoring.status() if self._restoring is not None else {}),

@@ -59,19 +59,19 @@ class Destination:
             cloud_credentials: Without keys in the environment, ask the cloud's metadata service and the like.
             take_over: Let a cluster that was restored at other addresses save into the prefix of the original.
         """
-        self._recipients = parse_recipients(encrypt_to)
+        self.recipients = parse_recipients(encrypt_to)
         self.folder: Folder | None = None
         """None: standard output."""
         self.name = place
         """In the folder; empty if each backup gets its own."""
         if place != PIPE:
             self.folder, self.name = locate(place, cloud_credentials=cloud_credentials)
-        if self.name.endswith(".age") and not self._recipients:
+        if self.name.endswith(".age") and not self.recipients:
             message = f"the name {self.name} says that it is encrypted: add --encrypt-to"
             raise SnapshotFileError(message)
         self._replace, self._take_over = replace and bool(self.name), take_over
         # Every release reads a plain file, and needs no extra for it.
-        self._plain = not (is_url(place) or place.endswith(("/", ".zst")) or place == PIPE or self._recipients)
+        self._plain = not (is_url(place) or place.endswith(("/", ".zst")) or place == PIPE or self.recipients)
         if not self._plain:
             require("zstandard", "compression")
 
@@ -107,12 +107,12 @@ class Destination:
         stream = chain(list(islice(rest, 2)), rest)  # the manifest, and the rows with the origin
         if self.folder is not None and not self.name:
             self._prepare(self.folder, check)
-        encrypted = bool(self._recipients)
+        encrypted = bool(self.recipients)
         name = self.name or name_of(check.manifest, check.stream.origin, datetime.now(UTC), encrypted=encrypted)
         if self._plain:
             shown = self._store(name, counted(stream))
         else:
-            with closing(sealed(stream, self._recipients)) as pieces:
+            with closing(sealed(stream, self.recipients)) as pieces:
                 shown = self._store(name, counted(pieces))
         return Saved(shown, size, check.summary())
 

@@ -1,17 +1,22 @@
-"""Decides which backups under a prefix may go."""
+"""Decides which backups under a prefix may go, and which pieces of the archive with them."""
 
 from __future__ import annotations
 
 import re
 from dataclasses import dataclass
 from datetime import timedelta
+from itertools import takewhile
 from typing import TYPE_CHECKING, Final
 
-if TYPE_CHECKING:
-    from collections.abc import Iterable
+from kvorum.backup.archive import History
 
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Iterator, Sequence
+
+    from kvorum.backup.folders import Folder
     from kvorum.backup.names import Listed
 
+_PROMISE: Final = re.compile(r"keep-for-([0-9]{1,13})s")
 _UNIT_S: Final = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 7 * 86400}
 
 
@@ -49,6 +54,43 @@ class Retention:
         earlier = sorted((each for each in own if _order(each) < _order(saved)), key=_order, reverse=True)
         beyond = earlier[(self.count or 1) - 1 :]
         return [each for each in reversed(beyond) if self.age is None or saved.time - each.time > self.age]
+
+    def promise(self, history: History) -> None:
+        """Leave the archiver's age in its archive, where saves with other rules see it."""
+        name = self.age and f"keep-for-{self.age.total_seconds():.0f}s"
+        there = list(filter(_PROMISE.fullmatch, history.folder.sizes()))
+        if name and name not in there:
+            history.folder.put(name, b"")
+        for other in there:
+            if other != name:
+                history.folder.delete(other)
+
+    def apply(self, prefix: Folder, backups: Sequence[Listed], saved: Listed) -> Iterator[str]:
+        """
+        Delete what `expired` says, and the pieces before the oldest backup that stays; yields what was deleted.
+
+        With an archive, an age keeps moments and not backups: the oldest of them needs the backup before it.
+        """
+        history, expired = History(prefix, saved.cluster_id, backups), self.expired(backups, saved)
+        if expired and history.shelves:
+            ages = [float(found[1]) for found in map(_PROMISE.fullmatch, history.folder.sizes()) if found]
+            if age_s := max([*ages, self.age.total_seconds() if self.age else 0]):
+                older = takewhile(lambda each: (saved.time - each.time).total_seconds() > age_s, history.backups)
+                needless = list(older)[:-1]
+                expired = [each for each in expired if each in needless]
+        for old in expired:
+            prefix.delete(old.name)
+            yield prefix.show(old.name)
+        oldest, count = min(each.index for each in history.backups if each not in expired), 0
+        for shelf in takewhile(lambda number: number <= oldest, history.shelves):
+            folder, pieces = history.folder.below(str(shelf)), history.on_shelf(shelf)
+            for piece in (each for each in pieces if each.last < oldest):
+                folder.delete(piece.name)
+                count += 1
+            if shelf != history.shelves[-1]:
+                folder.prune()
+        if count:
+            yield f"{count:,} pieces before version {oldest} in {history.folder.show('')}"
 
 
 def _order(backup: Listed) -> tuple[int, float]:

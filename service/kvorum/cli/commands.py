@@ -46,6 +46,7 @@ PAGE: Final = {
     },
     "Backups": {
         "snapshot": ("snapshot_save snapshots", "Backups of a cluster: save, list, status, prove, restore."),
+        "archive": ("archive", "Copy the log to the backups, for a restore to any moment."),
         "export": ("exports", "Write the keys of a subspace as JSON Lines."),
         "history": ("history", "List the archived commits that changed a key or subspace."),
         "import": ("imports", "Write the keys of an export into a subspace."),

@@ -1,11 +1,13 @@
-"""Tells the cluster of a backup, and shows the last one in ``kvorum status``."""
+"""Tells the cluster of a backup, and shows the last one and the archive in ``kvorum status``."""
 
 from __future__ import annotations
 
+from contextlib import suppress
 from datetime import timedelta
 from time import time
 from typing import TYPE_CHECKING, Any
 
+from kvorum.backup.archive import moment
 from kvorum.cli.admin_client import AdminError
 from kvorum.cli.output import note
 
@@ -28,18 +30,58 @@ def report_backup(client: AdminClient, saved: Saved, age_s: float, *, doubtful: 
             note(f"the backup is good, but kvorum status may not show it: {problem}")
 
 
+def one_line(problem: object) -> str:
+    """An error as a report may hold it."""
+    return "".join(each if each.isprintable() else " " for each in str(problem))[:500] or type(problem).__name__
+
+
+def report_failure(client: AdminClient, problem: Exception) -> None:
+    """Tell the cluster that a save failed, if it listens."""
+    with suppress(AdminError):
+        client.post("/admin/backup", {"failure": one_line(problem), "timeout_s": 3})
+
+
 def backup_lines(pages: Mapping[str, Mapping[str, Any]]) -> list[str]:
     """What these status pages know of the backup that the cluster came from, and of its newest one."""
     origins = [page["restored_from"] for page in pages.values() if "restored_from" in page]
     lines = [f"restored from: {each['name']}, index {each['index']:,}" for each in origins[:1]]
     if origins and "replayed_to" in origins[0]:
         lines[0] += f", replayed to {origins[0]['replayed_to']}"
-    known = [page["last_backup"] for page in pages.values() if page.get("last_backup")]
-    if not known:
-        return [*lines, "last backup: none since the restore"] if lines else []
-    last = max(known, key=lambda each: each["time_ms"])
-    age = timedelta(seconds=max(0, int(time() - last["time_ms"] / 1000)))
-    lines.append(f"last backup: {last['time']} ({age} ago), {last['bytes']:,} bytes, {last['name']}")
-    if last.get("doubtful"):
-        lines.append("other clusters have saved there too, so a restore must name a backup: see kvorum snapshot list")
+    if last := _newest(pages, "last_backup"):
+        lines.append(f"last backup: {_when(last)}, {last['bytes']:,} bytes, {last['name']}")
+        lines += [f"it took {last['duration_ms'] / 1000:,.1f} s"] if "duration_ms" in last else []
+        if last.get("doubtful"):
+            lines.append(
+                "other clusters have saved there too, so a restore must name a backup: see kvorum snapshot list"
+            )
+    elif lines:
+        lines.append("last backup: none since the restore")
+    if failure := _newest(pages, "backup_failure"):
+        lines.append(f"a backup failed: {_when(failure)}: {failure['text']}")
+    if archive := _newest(pages, "archive"):
+        lines += _archive_lines(archive)
     return lines
+
+
+def _archive_lines(archive: Mapping[str, Any]) -> list[str]:
+    if window := archive["window"]:
+        behind = f"{archive['behind_ms'] / 1000:,.0f} s behind" if archive["behind_ms"] else "which has every commit"
+        lines = [f"restorable: from {moment(window['since_ms'])} to {moment(window['until_ms'])}, {behind}"]
+    else:
+        lines = ["restorable: nothing yet; the archive waits for its first backup"]
+    lines.append(
+        f"archiver: reported {_when(archive)}" + (f", and fails: {archive['failure']}" if archive["failure"] else "")
+    )
+    if archive["gap_ms"]:
+        lines.append(f"last gap in the archive: before {moment(archive['gap_ms'])}; see kvorum snapshot list")
+    return lines
+
+
+def _newest(pages: Mapping[str, Mapping[str, Any]], name: str) -> Mapping[str, Any] | None:
+    return max(
+        (page[name] for page in pages.values() if page.get(name)), key=lambda each: each["time_ms"], default=None
+    )
+
+
+def _when(part: Mapping[str, Any]) -> str:
+    return f"{part['time']} ({timedelta(seconds=max(0, int(time() - part['time_ms'] / 1000)))} ago)"

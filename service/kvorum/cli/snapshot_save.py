@@ -17,7 +17,7 @@ from kvorum.backup.folders import Directory, name_is_taken
 from kvorum.backup.names import backups_in, doubt
 from kvorum.backup.retention import Retention, parse_age
 from kvorum.cli.declare import command
-from kvorum.cli.last_backup import report_backup
+from kvorum.cli.last_backup import report_backup, report_failure
 from kvorum.cli.output import OutputFormat, fail, note, usage_error
 from kvorum.cli.progress import progress
 from kvorum.cli.snapshot_output import one_line_if_it_fails, print_summary
@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 
 READ_TIMEOUT_S: Final = 60.0
 """How long a node may send nothing before the transfer counts as broken."""
+REPORT_TIMEOUT_S: Final = 5.0
 
 _INTERRUPTED: Final = "interrupted; no file was written"
 
@@ -54,6 +55,13 @@ Recipients = Annotated[
         envvar="KVORUM_ENCRYPT_TO",
         metavar="RECIPIENT",
         help="Encrypt for this public age key; repeat it, or separate several by commas.",
+    ),
+]
+TakeOver = Annotated[
+    bool,
+    typer.Option(
+        "--take-over",
+        help="This cluster was restored at other addresses, and replaces the one whose backups are in DEST/.",
     ),
 ]
 Keep = Annotated[
@@ -82,13 +90,7 @@ def save_snapshot(
     keep_for: KeepFor = None,
     cloud_credentials: CloudCredentials = False,
     force: Annotated[bool, typer.Option("--force", help="Replace a file of that name.")] = False,
-    take_over: Annotated[
-        bool,
-        typer.Option(
-            "--take-over",
-            help="This cluster was restored at other addresses, and replaces the one whose backups are in DEST/.",
-        ),
-    ] = False,
+    take_over: TakeOver = False,
     stale: Annotated[
         bool,
         typer.Option(
@@ -142,9 +144,7 @@ class SaveCommand:
         take_over: bool,
     ) -> None:
         self._output = output
-        # Of the variable, an SSH key arrives in words.
-        words = " ".join(encrypt_to).replace(",", " ")
-        recipients = re.split(r"\s+(?=age1|ssh-|AGE-)", words.strip()) if encrypt_to else []
+        recipients = split_recipients(encrypt_to)
         try:
             self._retention = Retention(keep, None if keep_for is None else parse_age(keep_for))
             self._to = Destination(
@@ -165,7 +165,12 @@ class SaveCommand:
         client, began = target.admin(READ_TIMEOUT_S), monotonic()
         path = "/snapshot?stale=true" if stale else "/snapshot"
         with one_line_if_it_fails(_INTERRUPTED), client.open("GET", path) as response:
-            saved = self._write(read_chunks(cast("IO[bytes]", response)))
+            try:
+                saved = self._write(read_chunks(cast("IO[bytes]", response)))
+            except SnapshotFileError as problem:
+                if not stale and not self._to.name:  # a mistyped file name is no news for the cluster
+                    report_failure(target.admin(REPORT_TIMEOUT_S), problem)
+                raise
         manifest, backups = saved.summary.manifest, self._listed()
         if stale:
             text = (
@@ -220,12 +225,19 @@ class SaveCommand:
                 if why := doubt(backups):
                     note(f"{folder.show('')} {why}")
                 for own in (each for each in backups if folder.show(each.name) == saved.name):
-                    for old in self._retention.expired(backups, own):
-                        folder.delete(old.name)
-                        note(f"deleted {folder.show(old.name)}")
+                    for deleted in (
+                        self._retention.apply(folder, backups, own) if self._retention != Retention() else ()
+                    ):
+                        note(f"deleted {deleted}")
             except SnapshotFileError as problem:
                 if self._retention != Retention():
                     fail(f"the backup is good, but old ones remain: {problem}")
+
+
+def split_recipients(encrypt_to: list[str]) -> list[str]:
+    """One text for each key. Of the variable, an SSH key arrives in words."""
+    words = " ".join(encrypt_to).replace(",", " ")
+    return re.split(r"\s+(?=age1|ssh-|AGE-)", words.strip()) if encrypt_to else []
 
 
 def must_be_writable(path: Path, *, force: bool, or_else: str = ", or end with / to have one chosen") -> None:

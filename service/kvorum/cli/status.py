@@ -39,6 +39,8 @@ _FROM_PAGES: Final = (
     "access",
     "advice",
     "algorithm",
+    "archive",
+    "backup_failure",
     "cluster_id",
     "cluster_version",
     "cluster_version_held_back_by",

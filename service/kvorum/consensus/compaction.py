@@ -2,7 +2,7 @@
 Cutting the log: entries that the state machine holds durably may go, but for a margin that spares followers a snapshot.
 
 Each node cuts its own log, by its own durable applied index; nobody has to agree on it. What is past retention goes as
-soon as every member has it, for entries hold the values that were deleted since.
+soon as every member and the archive have it, for entries hold the values that were deleted since.
 """
 
 from __future__ import annotations
@@ -73,6 +73,8 @@ class LogCutter:
         self.cut_total = 0
         self.room_bytes = 0.0
         """By how much the node's files may still grow."""
+        self.archived_index: Callable[[], Index | None] = lambda: None
+        """Entries above it are kept for an archiver, within the byte bound."""
         self._segment_ended_at = -inf
         self._erased_to: Index = 0
 
@@ -81,6 +83,7 @@ class LogCutter:
         durable = self._applier.durable_index
         size = self._log.statistics().get("size_bytes", 0)
         bound = durable if size > self._retain_bytes else self._kept_for_followers(durable)
+        bound = self._kept_for_archive(bound)
         streamed = self._snapshots.needed_index
         if streamed is not None and size <= max(STREAM_BYTES_FACTOR * self._retain_bytes, self.room_bytes):
             bound = min(bound, streamed)
@@ -97,6 +100,7 @@ class LogCutter:
         for member in standing.members.members:
             if member.node_id != standing.node_id:
                 bound = min(bound, reports[member.node_id].applied_index if member.node_id in reports else 0)
+        bound = self._kept_for_archive(bound)
         if self._snapshots.needed_index is None:
             if now - self._segment_ended_at >= pause_s and self._log.end_segment(min(bound, low_watermark)):
                 self._segment_ended_at = now
@@ -110,6 +114,12 @@ class LogCutter:
     def cut_all(self) -> Index:
         """On demand: up to the durable index, whoever lags; returns the base of the log."""
         return self._cut_to(self._applier.durable_index)
+
+    def _kept_for_archive(self, bound: Index) -> Index:
+        archived = self.archived_index()
+        if archived is None or self._log.statistics().get("size_bytes", 0) > self._retain_bytes:
+            return bound
+        return min(bound, archived)
 
     def _kept_for_followers(self, durable: Index) -> Index:
         machine = self._standing.machine

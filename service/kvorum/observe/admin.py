@@ -1,5 +1,5 @@
 """
-The HTTP paths for operators: members, leader, log compaction, and snapshots as downloads.
+The HTTP paths for operators: members, leader, log compaction, and snapshots and entries as downloads.
 
 Every answer is JSON; a refusal is ``{"code", "error"}`` with a status of 4xx or 5xx. Anybody may list the members;
 `callers` decides who may do more. Requests must have the content type JSON: a web page of another origin cannot send
@@ -36,6 +36,9 @@ DOWNLOAD_BYTES_PER_S: Final = 8 * 1024
 REFUSAL_LOG_S: Final = 1.0
 """A refused caller is logged at most this often; the others are counted."""
 
+READER_LOG_S: Final = 3600.0
+"""One caller who goes on reading the log is noted so often."""
+
 log = structlog.get_logger("kvorum.audit")
 
 ACTIONS: Final = {
@@ -47,6 +50,7 @@ ACTIONS: Final = {
     "/admin/log/compact": "log-compact",
     "/admin/reclaim": "reclaim",
     "/admin/backup": "backup-report",
+    "/admin/archive": "archive-report",
     "/admin/access/close": "access-close",
     "/admin/access/open": "access-open",
     "/admin/users/add": "user-add",
@@ -105,6 +109,10 @@ class AdminOperations(Protocol):
         """
         ...
 
+    async def entries(self, after: int | None) -> tuple[Mapping[str, Any], bytes] | Refusal:
+        """Where the cluster stands, as JSON values, and some committed records above an index; None: the newest."""
+        ...
+
 
 class AdminRoutes:
     """The administrative paths of one node's HTTP server."""
@@ -116,12 +124,14 @@ class AdminRoutes:
         """Connections on which a snapshot is being sent; the state can be held for few at a time, so they are few."""
         self._refusal_logged = -REFUSAL_LOG_S
         self._unlogged = 0
+        self._reader, self._reader_logged = ("", ""), 0.0
 
     def add_to(self, application: web.Application) -> None:
         """Register the paths."""
         application.router.add_get("/admin/members", self._answer_members)
         application.router.add_get("/admin/accounts", self._answer_accounts)
         application.router.add_get("/snapshot", self._answer_snapshot)
+        application.router.add_get("/log", self._answer_log)
         for path in ACTIONS:
             application.router.add_post(path, self._answer_action)
 
@@ -142,7 +152,8 @@ class AdminRoutes:
             return _refused(arguments)
         user = self._callers.name_of(request)  # the action may remove it
         outcome = await self._operations.perform(action, arguments)
-        _note(request, user, action, outcome, arguments)
+        if action != "archive-report" or isinstance(outcome, Refusal):  # that comes every few seconds
+            _note(request, user, action, outcome, arguments)
         return _answered(outcome)
 
     async def _forbidden(self, request: web.Request, *, stale: bool) -> Refusal | None:
@@ -157,6 +168,24 @@ class AdminRoutes:
             else:
                 self._unlogged += 1
         return refusal
+
+    async def _answer_log(self, request: web.Request) -> web.Response:
+        from aiohttp import web  # noqa: PLC0415  # already loaded by the server
+
+        if (forbidden := await self._forbidden(request, stale=False)) is not None:
+            return _refused(forbidden)
+        after = request.query.get("after")
+        if after is not None and not re.fullmatch(r"[0-9]{1,19}", after):
+            return _refused(Refusal(ErrorCode.INVALID_ARGUMENT, "after must be the index of a log entry"))
+        found = await self._operations.entries(None if after is None else int(after))
+        reader, now = (self._callers.name_of(request), _peer(request)), asyncio.get_running_loop().time()
+        if reader != self._reader or now - self._reader_logged >= READER_LOG_S:
+            self._reader, self._reader_logged = reader, now
+            _note(request, reader[0], "log-read", found)
+        if isinstance(found, Refusal):
+            return _refused(found)
+        headers = {"Content-Type": "application/octet-stream", "Cache-Control": "no-store"}
+        return web.Response(body=found[1], headers=headers | {"Kvorum-Log": json.dumps(found[0])})
 
     async def _answer_snapshot(self, request: web.Request) -> web.StreamResponse:
         from aiohttp import web  # noqa: PLC0415  # already loaded by the server

@@ -30,7 +30,7 @@ LOCAL, ANYONE, NOBODY = "local", "anyone", "nobody"
 _LOOPBACK: Final = frozenset({"127.0.0.1", "::1"})
 """Not all of 127.0.0.0/8: a service mesh forwards requests from outside with another address of that range."""
 
-_BACKUP_PATHS: Final = frozenset({"/snapshot", "/admin/backup"})
+_BACKUP_PATHS: Final = frozenset({"/snapshot", "/log", "/admin/backup", "/admin/archive"})
 
 _PROXY_HEADERS: Final = ("forwarded", "via", "x-forwarded-", "x-real-ip", "x-envoy-", "l5d-")
 _OTHER_SITES: Final = frozenset({"cross-site", "same-site"})

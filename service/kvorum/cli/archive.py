@@ -1,0 +1,141 @@
+"""``kvorum archive``: copies the log to the place of the backups, until it is stopped."""
+
+from __future__ import annotations
+
+import signal
+import sys
+import threading
+from concurrent.futures import FIRST_COMPLETED, Future, wait
+from contextlib import suppress
+from datetime import timedelta
+from time import monotonic
+from typing import TYPE_CHECKING, Annotated, Final
+
+import structlog
+import typer
+
+from kvorum.backup.chunks import SnapshotFileError
+from kvorum.backup.destination import Destination
+from kvorum.backup.retention import Retention, parse_age
+from kvorum.cli.admin_client import http_endpoints
+from kvorum.cli.archiver.follower import Follower
+from kvorum.cli.archiver.keeper import Keeper
+from kvorum.cli.archiver.nodes import Nodes
+from kvorum.cli.declare import command
+from kvorum.cli.output import fail, usage_error
+from kvorum.cli.snapshot_save import CloudCredentials, Keep, Recipients, TakeOver, split_recipients
+from kvorum.cli.target import Target, cluster
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+BACKUP_EVERY: Final = timedelta(days=1)
+BACKUPS_PER_AGE: Final = 4
+"""Retention deletes from backup to backup, so a short age needs them more often."""
+KEEPER_S: Final = 0.5
+STOP_S: Final = 20.0
+"""For the last piece; Kubernetes kills after 30 s."""
+
+
+@command("archive", cluster())
+def archive(
+    target: Target,
+    prefix: Annotated[str, typer.Argument(metavar="DEST", help="The backups' directory or prefix, with / at its end.")],
+    every: Annotated[str, typer.Option("--every", metavar="TIME", help="How often new commits are stored.")] = "5s",
+    backup_every: Annotated[
+        str | None,
+        typer.Option(
+            "--backup-every",
+            metavar="TIME",
+            help="Take a backup when the newest is so old. Default: a day, or a quarter of --keep-for if that is less.",
+        ),
+    ] = None,
+    keep_for: Annotated[
+        str | None,
+        typer.Option(
+            "--keep-for",
+            envvar="KVORUM_KEEP_FOR",
+            metavar="TIME",
+            help="Delete the backups and pieces that no moment of this span needs, for example 7d.",
+        ),
+    ] = None,
+    keep: Keep = None,
+    encrypt_to: Recipients = None,
+    cloud_credentials: CloudCredentials = False,
+    take_over: TakeOver = False,
+) -> None:
+    """
+    Copy the log to DEST/ until stopped, so that any moment can be restored. It takes the backups that this needs.
+
+    It waits for nodes and a store that are down. SIGTERM and Ctrl-C store what was acknowledged until then.
+    """
+    try:
+        every_s, retention = (
+            parse_age(every).total_seconds(),
+            Retention(keep, parse_age(keep_for) if keep_for else None),
+        )
+        oldest = min(BACKUP_EVERY, retention.age / BACKUPS_PER_AGE) if retention.age else BACKUP_EVERY
+        oldest = parse_age(backup_every) if backup_every else oldest
+        recipients = split_recipients(encrypt_to or [])
+        to = Destination(prefix, encrypt_to=recipients, cloud_credentials=cloud_credentials, take_over=take_over)
+    except (ValueError, SnapshotFileError) as problem:
+        usage_error(str(problem))
+    if to.folder is None or to.name:
+        usage_error("an archive needs a directory or prefix, with / at its end")
+    _log_to_stderr(as_json=target.json)
+    if retention == Retention():
+        structlog.get_logger().info("without --keep-for or --keep, this process deletes no backup")
+    nodes, stop = Nodes(http_endpoints(target.endpoints, target.http_endpoints), target.admin), threading.Event()
+    _run(Follower(nodes, to.folder, to.recipients), Keeper(nodes, to, retention, oldest, stop), every_s, stop)
+
+
+def _run(follower: Follower, keeper: Keeper, every_s: float, stop: threading.Event) -> None:
+    """Both work in threads, because a request to a store takes no signal."""
+
+    def follow() -> None:
+        while not stop.is_set():
+            began = monotonic()
+            follower.round()
+            stop.wait((every_s if follower.failure is None else min(every_s, 2.0)) - (monotonic() - began))
+        follower.round(flush=True)
+
+    def keep() -> None:
+        while not stop.wait(KEEPER_S):
+            if follower.run is not None and follower.failure is None:
+                keeper.round(follower.run)
+
+    for number in (signal.SIGTERM, signal.SIGINT):
+        signal.signal(number, signal.default_int_handler)
+    works = [_in_thread(follow), _in_thread(keep)]
+    with suppress(KeyboardInterrupt):
+        wait(works, return_when=FIRST_COMPLETED)
+    stop.set()
+    with suppress(KeyboardInterrupt):
+        wait(works, STOP_S)
+    for work in filter(Future.done, works):
+        work.result()
+    if not works[0].done() or follower.failure is not None:
+        fail(f"stopped, and the last commits may not be archived: {follower.failure or 'the last piece took too long'}")
+
+
+def _in_thread(work: Callable[[], None]) -> Future[None]:
+    done: Future[None] = Future()
+
+    def run() -> None:
+        try:
+            work()
+            done.set_result(None)
+        except BaseException as problem:  # noqa: BLE001 - raised in the main thread
+            done.set_exception(problem)
+
+    threading.Thread(target=run, name=f"kvorum-{work.__name__}", daemon=True).start()
+    return done
+
+
+def _log_to_stderr(*, as_json: bool) -> None:
+    renderer = structlog.processors.JSONRenderer() if as_json else structlog.dev.ConsoleRenderer(colors=False)
+    structlog.configure(
+        processors=[structlog.processors.add_log_level, structlog.processors.TimeStamper("iso"), renderer],
+        wrapper_class=structlog.make_filtering_bound_logger("info"),
+        logger_factory=structlog.WriteLoggerFactory(sys.stderr),
+    )

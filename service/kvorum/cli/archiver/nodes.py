@@ -1,0 +1,81 @@
+"""Asks the nodes for entries, staying with one for as long as it answers."""
+
+from __future__ import annotations
+
+import json
+from dataclasses import dataclass, fields
+from http.client import HTTPException
+from typing import TYPE_CHECKING, Final
+
+from kvorum.cli.admin_client import AdminError
+from kvorum.core.entries import parse_records
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Mapping, Sequence
+
+    from kvorum.cli.admin_client import AdminClient
+    from kvorum.core.entries import Entry
+
+TIMEOUT_S: Final = 4.0
+"""A node that is silent for so long is passed over."""
+
+
+@dataclass(frozen=True, slots=True)
+class Answer:
+    """Of ``GET /log`` (docs/formats/archive.md)."""
+
+    entries: list[Entry]
+    cluster_id: str
+    applied: int
+    time_ms: int
+    crc: int
+    last_backup: int
+
+
+class Nodes:
+    """Any node will do: it has a majority confirm that it shows all that was acknowledged."""
+
+    def __init__(self, https: Sequence[str], client: Callable[[float, list[str]], AdminClient]) -> None:
+        """``client`` takes a timeout and HTTP endpoints."""
+        self._https, self._client = list(https), client
+
+    def client(self, timeout_s: float) -> AdminClient:
+        """Of all nodes, beginning with the one that answered last."""
+        return self._client(timeout_s, self._https)
+
+    def entries(self, after: int | None) -> Answer:
+        """
+        The next entries. Only if no node that answers has them, there are none although `Answer.applied` is greater.
+
+        Raises:
+            AdminError: No node answers.
+        """
+        lacking, problems = None, []
+        for number, http in enumerate(https := self._https):
+            try:
+                answer = self._ask(http, after)
+            except AdminError as problem:
+                problems.append(problem)
+                continue
+            if answer.entries or after is None or answer.applied <= after:
+                self._https = https[number:] + https[:number]
+                return answer
+            lacking = answer
+        if lacking is None:  # a node's refusal says more than another's silence
+            raise min(problems, key=lambda problem: str(problem).startswith("no node answers"))
+        return lacking
+
+    def _ask(self, http: str, after: int | None) -> Answer:
+        with self._client(TIMEOUT_S, [http]).open(
+            "GET", "/log" if after is None else f"/log?after={after}"
+        ) as response:
+            try:
+                head = json.loads(response.headers.get("Kvorum-Log", ""))
+                return Answer(parse_records(response.read()), *(head[field.name] for field in fields(Answer)[1:]))
+            except (OSError, HTTPException, ValueError, KeyError) as problem:
+                message = f"the answer of {http} cannot be read: {problem!r}"
+                raise AdminError(message) from problem
+
+    def report(self, report: Mapping[str, object]) -> None:
+        """Tell the cluster how the archive stands; raises AdminError."""
+        self.client(TIMEOUT_S).post("/admin/archive", {**report, "timeout_s": TIMEOUT_S - 1})

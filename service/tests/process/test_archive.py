@@ -1,0 +1,314 @@
+"""`kvorum archive` beside real nodes. Where the order of steps matters, the test runs its rounds itself."""
+
+from __future__ import annotations
+
+import json
+import random
+import shutil
+import threading
+from contextlib import contextmanager
+from datetime import timedelta
+
+import pyrage
+import pytest
+
+import kvorum as library
+from kvorum.backup.archive import histories
+from kvorum.backup.destination import Destination
+from kvorum.backup.folders import Directory
+from kvorum.backup.places import locate
+from kvorum.backup.retention import Retention
+from kvorum.cli.admin_client import AdminClient
+from kvorum.cli.archiver import follower as following
+from kvorum.cli.archiver import keeper as keeping
+from kvorum.cli.archiver.nodes import Nodes
+from kvorum.testing import Certificates, LocalCluster, Process
+from kvorum.testing.process import wait_for
+from tests.releases.released import THIRD
+from tests.support.fork_server import KVORUM
+from tests.support.harness import kvorum
+from tests.support.object_store import BUCKET, MISSING, WEED, Weed
+from tests.support.tunnel import tunnel
+
+MIB = 1 << 20
+SMALL_LOG = (
+    f"[wal]\nsegment_bytes = {MIB}\nretain_entries = 0\nretain_bytes = {8 * MIB}\n[store]\nretention_seconds = 1"
+)
+
+
+@contextmanager
+def serving(directory, **options):
+    with LocalCluster(directory, **options) as cluster:
+        cluster.start()
+        cluster.leader()
+        with library.connect(cluster.url + ("&" if "?" in cluster.url else "?") + "values=bytes&timeout=60") as db:
+            yield cluster, db
+
+
+@contextmanager
+def archiver(output, *arguments):
+    process = Process(KVORUM, ["archive", *map(str, arguments)], output)
+    process.start()
+    try:
+        yield process
+    finally:
+        process.kill()
+
+
+class Rounds:
+    """An archiver whose two threads take turns in the test's."""
+
+    def __init__(self, cluster, path, keep=None):
+        nodes = Nodes([node.http_endpoint for node in cluster.nodes], lambda _, https: AdminClient(https, 30))
+        self.cluster, self.prefix = cluster, Directory(path)
+        self.follower = following.Follower(nodes, self.prefix, ())
+        to = Destination(f"{path}/")
+        self.keeper = keeping.Keeper(nodes, to, Retention(keep), timedelta(days=1), threading.Event())
+
+    def settle(self):
+        """Until the first node shows that a restore would lose nothing, and the keeper has no more to do."""
+
+        def settled():
+            self.follower.round()
+            if run := self.follower.run:
+                self.keeper.round(run)
+                self.follower.round()
+                window = (self.health() or {}).get("window")
+                listed = self.keeper._listed == (run, run.last_backup)
+                return listed and not self.follower.failure and window and window["last"] == run.stored[0]
+            return False
+
+        wait_for(settled, "settled archive", self.cluster.nodes)
+
+    def health(self):
+        return self.cluster.nodes[0].status().get("archive")
+
+    def history(self):
+        return histories(self.prefix)[-1]
+
+
+def logged(history, identities=()):
+    """All records of the newest window."""
+    window = history.windows[-1]
+    return b"".join(entry.record for entry in history.entries(window.first, window.last, identities))
+
+
+def fill(db, mebibytes):
+    for number in range(mebibytes * 12):
+        db.set(f"filler/{number}", random.Random(number).randbytes(MIB // 12))
+
+
+def log_bytes(node):
+    return node.metrics()["kvorum_wal_size_bytes"]
+
+
+@pytest.mark.skipif(WEED is None, reason=MISSING)
+def test_archive_has_every_commit_although_leader_archivers_and_bucket_are_killed(tmp_path, monkeypatch) -> None:
+    """Two archivers, encrypted. The last write is stored by SIGTERM alone, for that archiver's rounds are rare."""
+    weed, identity = Weed(tmp_path / "weed"), pyrage.x25519.Identity.generate()
+    for name, value in weed.variables.items():
+        monkeypatch.setenv(name, value)
+    place, values = f"s3://{BUCKET}/shop/", []
+
+    def write():
+        values.append(f"value {len(values)};".encode())
+        db.set("key", values[-1])
+
+    def archived():
+        write()
+        wait_for(
+            lambda: [each for each in histories(locate(place)[0]) if values[-1] in logged(each, [identity])],
+            "piece",
+            [one],
+        )
+
+    try:
+        weed.serve()
+        with serving(tmp_path / "nodes") as (cluster, db):
+            arguments = place, "--url", cluster.url, "--encrypt-to", identity.to_public()
+            with archiver(tmp_path / "one.out", *arguments, "--every", "1s") as one:
+                leader = cluster.leader()
+                wait_for(lambda: leader.status().get("archive", {}).get("window"), "window", [one])
+                one.kill()
+                write()
+                leader.kill()
+                write()
+                one.start()
+                archived()
+                weed.kill()
+                write()
+                weed.serve()
+                with archiver(tmp_path / "two.out", *arguments, "--every", "1h") as two:
+                    wait_for(lambda: "archiving" in two.text, "start", [two])
+                    archived()
+                    one.kill()
+                    write()
+                    assert two.stop(60) == 0, two.text
+            assert "restorable: from 20" in kvorum("status", "--url", cluster.url).stdout
+        [history] = histories(locate(place)[0])
+        records = logged(history, [identity])
+        assert (len(history.windows), [value for value in values if value not in records]) == (1, [])
+        assert "gap" not in one.text + two.text
+    finally:
+        weed.kill()
+
+
+def test_idle_cluster_costs_no_piece_and_no_entry_until_it_is_time(tmp_path, monkeypatch) -> None:
+    """The archiver's own reports must not keep it busy. A new user is no commit, and still cannot wait."""
+    with serving(tmp_path, size=1) as (cluster, db):
+        rounds, [node] = Rounds(cluster, tmp_path / "backups"), cluster.nodes
+        db.set("key", b"value")
+        rounds.settle()
+        before, health = [*rounds.history().pieces()], rounds.health()
+        for _ in range(5):
+            rounds.follower.round()
+            rounds.keeper.round(rounds.follower.run)
+        assert ([*rounds.history().pieces()], rounds.health()) == (before, health)
+        assert (health["behind_ms"], node.metrics()["kvorum_archive_behind_seconds"]) == (0, 0)
+        assert (
+            node.metrics()["kvorum_restorable_since_timestamp_seconds"] == rounds.history().windows[0].since_ms / 1000
+        )
+        assert kvorum("user", "add", "newcomer", "--url", cluster.url).returncode == 0
+        rounds.follower.round()
+        assert b"newcomer" in logged(rounds.history())
+        until_ms = rounds.health()["window"]["until_ms"]
+        monkeypatch.setattr(following, "IDLE_S", 0)
+        rounds.follower.round()
+        assert until_ms < rounds.health()["window"]["until_ms"] == rounds.history().windows[0].until_ms
+
+
+def test_nodes_keep_their_log_for_a_dead_store_up_to_their_bound_and_then_a_backup_heals_the_gap(tmp_path) -> None:
+    """A file stands where the directory was. Retention of one second would cut the log at once."""
+    with serving(tmp_path, size=1, settings=SMALL_LOG) as (cluster, db):
+        place, [node] = tmp_path / "backups", cluster.nodes
+        rounds = Rounds(cluster, place)
+        rounds.settle()
+
+        @contextmanager
+        def dead_store():
+            place.rename(tmp_path / "away")
+            place.touch()
+            db.set("key", b"first of an outage")
+            rounds.follower.round()
+            yield
+            place.unlink()
+            (tmp_path / "away").rename(place)
+            rounds.settle()
+
+        with dead_store():
+            fill(db, 3)
+            version = node.status()["applied_index"]
+            wait_for(lambda: node.metrics()["kvorum_backend_compacted_revision"] > version - 5, "watermark", [node])
+            assert kvorum("reclaim", "--url", cluster.url).returncode == 0
+            assert "cannot be" in rounds.health()["failure"]
+            assert node.metrics()["kvorum_archive_behind_seconds"] > 0
+        assert (len(rounds.history().windows), rounds.health()["gap_ms"], rounds.health()["failure"]) == (1, None, None)
+        with dead_store():
+            wait_for(lambda: log_bytes(node) < 2 * MIB, "cut", [node])
+            fill(db, 10)
+            wait_for(lambda: log_bytes(node) < 8 * MIB, "cut", [node])
+        db.set("key", b"after the gap")
+        rounds.settle()
+        assert len(rounds.history().windows) == len(rounds.history().backups) == 2
+        assert b"after the gap" in logged(rounds.history())
+        assert "last gap in the archive" in kvorum("status", "--url", cluster.url).stdout
+
+
+def test_long_replay_calls_for_a_backup_and_retention_follows(tmp_path, monkeypatch) -> None:
+    """The window then begins at the new backup, in the prefix and in the status."""
+    with serving(tmp_path, size=1) as (cluster, db):
+        rounds = Rounds(cluster, tmp_path / "backups", keep=1)
+        rounds.settle()
+        [first] = rounds.history().backups
+        monkeypatch.setattr(keeping, "REPLAY_ENTRIES", 40)
+        for number in range(50):
+            db.set("key", b"%d" % number)
+        rounds.settle()
+        history = rounds.history()
+        [second], [window] = history.backups, history.windows
+        assert first.index + 40 < second.index == window.first == rounds.health()["window"]["first"]
+        assert min(piece.last for piece in history.pieces()) >= second.index
+
+
+def test_archiver_follows_a_restored_cluster_and_refuses_one_that_was_set_back(tmp_path) -> None:
+    """Both behind the same address. A copy of the volume has the cluster's id, and writes other entries."""
+    with serving(tmp_path, size=1) as (cluster, db):
+        rounds, [node] = Rounds(cluster, tmp_path / "backups"), cluster.nodes
+        rounds.settle()
+        node.kill()
+        shutil.rmtree(node.data_directory)
+        assert kvorum("snapshot", "restore", f"{tmp_path}/backups/", *node.arguments[:6]).returncode == 0
+        node.start()
+        rounds.settle()
+        assert [len(each.windows) for each in histories(rounds.prefix)] == [1, 1]
+        assert rounds.history().cluster_id == node.status()["cluster_id"]
+        node.kill()
+        shutil.copytree(node.data_directory, tmp_path / "copy")
+        node.start()
+        db.set("key", b"of the log that is lost")
+        rounds.settle()
+        pieces = [*rounds.history().pieces()]
+        node.kill()
+        shutil.rmtree(node.data_directory)
+        (tmp_path / "copy").rename(node.data_directory)
+        node.start()
+        for number in range(10):
+            db.set("key", b"%d" % number)
+            Rounds(cluster, tmp_path / "backups").follower.round()
+            assert "not the one that was archived" in rounds.health()["failure"]
+        assert [*rounds.history().pieces()] == pieces
+
+
+def test_archiver_waits_for_the_upgrade_of_an_old_node(tmp_path) -> None:
+    """And after going back, the old release still shows the last backup, and lists and prunes the prefix."""
+    with LocalCluster(tmp_path, size=1) as cluster:
+        [node] = cluster.nodes
+        today, node.program = node.program, THIRD.program
+        cluster.start()
+        cluster.leader()
+        rounds = Rounds(cluster, tmp_path / "backups")
+        rounds.follower.round()
+        assert "older release" in rounds.follower.failure
+        node.stop()
+        node.program = today
+        node.start()
+        rounds.settle()
+        node.stop()
+        node.program = THIRD.program
+        node.start()
+        [backup] = rounds.history().backups
+        wait_for(lambda: (node.status()["last_backup"] or {}).get("index") == backup.index, "last backup", [node])
+        old = Process(THIRD.program, ["snapshot", "save", f"{tmp_path}/backups/", "--keep=1"], tmp_path / "old.out")
+        old.start("--url", cluster.url)
+        assert old.wait() == 0, old.text
+        assert len(rounds.history().backups) == 1
+
+
+def test_archiver_needs_the_right_to_back_up_and_a_failed_save_is_shown(tmp_path) -> None:
+    """On a closed cluster over TLS. Through a tunnel, because the node's own machine needs no token."""
+    certificates, settings = Certificates(tmp_path / "tls"), "[cluster]\nform_closed = true"
+    with LocalCluster(tmp_path, size=1, settings=settings, certificates=certificates) as cluster:
+        cluster.start()
+        node = cluster.leader()
+        added = kvorum("user", "add", "job", "--url", cluster.url, "-o", "json")
+        (tmp_path / "token").write_text(json.loads(added.stdout)["token"])
+        with tunnel(node.port - 1000) as (port, _):
+            job = "--url", f"{cluster.url}&token_file={tmp_path}/token", "--http-endpoints", f"127.0.0.1:{port}"
+            with archiver(tmp_path / "out", f"{tmp_path}/backups/", *job, "--every", "1s") as process:
+                wait_for(lambda: "kvorum grant NAME backup" in process.text, "refusal", [process])
+                assert not (tmp_path / "backups").exists()
+                kvorum("grant", "job", "backup", "--url", cluster.url).check_returncode()
+                wait_for(lambda: node.status().get("archive", {}).get("window"), "window", [process])
+            assert kvorum("snapshot", "save", f"{tmp_path}/missing/backups/", *job).returncode == 1
+            assert "cannot be created" in node.status()["backup_failure"]["text"]
+            kvorum("snapshot", "save", f"{tmp_path}/backups/", *job).check_returncode()
+            assert {"archive", "backup_failure"} & node.status().keys() == {"archive"}
+
+
+@pytest.mark.parametrize(
+    "arguments", [["file"], ["-"], ["b/", "--every", "0s"], ["b/", "--keep-for", "x"], ["ftp://b/"]]
+)
+def test_wrong_arguments_end_the_archiver_at_once(arguments) -> None:
+    """Everything else it waits out."""
+    found = kvorum("archive", *arguments, "--endpoints", "127.0.0.1:23001")
+    assert (found.returncode, found.stderr.count("\n")) == (2, 1), found.stderr
