@@ -5,9 +5,11 @@ from __future__ import annotations
 import signal
 import sys
 from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import asdict
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
+from kvorum.backup.archive import histories
 from kvorum.cli.admin_client import AdminError, end
 from kvorum.cli.output import OutputFormat, console, fail, print_json
 from kvorum.core.errors import KvorumError
@@ -42,7 +44,10 @@ def one_line_if_it_fails(interrupted: str = "interrupted") -> Iterator[None]:
 
 
 def print_list(folder: Folder, backups: Sequence[Listed], output: OutputFormat) -> None:
-    """Print one line for each backup."""
+    """Print one line for each backup, and one for each window of an archive."""
+    windows = [
+        (each.cluster_id, window) for each in histories(folder, backups) if each.shelves for window in each.windows
+    ]
     if output is OutputFormat.JSON:
         rows = [
             {
@@ -55,10 +60,15 @@ def print_list(folder: Folder, backups: Sequence[Listed], output: OutputFormat) 
             }
             for each in backups
         ]
-        print_json({"backups": rows})
+        print_json(
+            {"backups": rows}
+            | ({"windows": [{"cluster_id": of, **asdict(each)} for of, each in windows]} if windows else {})
+        )
         return
     for each in backups:
         print(f"{each.time.isoformat()} {each.size:>15,} bytes  {folder.show(each.name)}")
+    for cluster_id, window in windows:
+        print(f"restorable {window}, cluster {cluster_id}")
     if not backups:
         print(f"there is no backup in {folder.show('')}", file=sys.stderr)
 

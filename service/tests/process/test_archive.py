@@ -32,7 +32,7 @@ from tests.support.tunnel import tunnel
 
 MIB = 1 << 20
 SMALL_LOG = (
-    f"[wal]\nsegment_bytes = {MIB}\nretain_entries = 0\nretain_bytes = {8 * MIB}\n[store]\nretention_seconds = 1"
+    f"[wal]\nsegment_bytes = {MIB}\nretain_entries = 0\nretain_bytes = {8 * MIB}\n[mvcc]\nretention_seconds = 1"
 )
 
 
@@ -210,6 +210,7 @@ def test_nodes_keep_their_log_for_a_dead_store_up_to_their_bound_and_then_a_back
         db.set("key", b"after the gap")
         rounds.settle()
         assert len(rounds.history().windows) == len(rounds.history().backups) == 2
+        assert kvorum("snapshot", "list", str(place)).stdout.count("restorable from 20") == 2
         assert b"after the gap" in logged(rounds.history())
         assert "last gap in the archive" in kvorum("status", "--url", cluster.url).stdout
 
