@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo quick test frameworks limits coverage e2e e2e-kind check fix bench programs queue queue-soak tasks tasks-soak strategies calls steady endurance restart sim crash teeth abuse lock docs aiorocksdb raftos clean
+.PHONY: help install demo quick test frameworks limits coverage e2e e2e-kind check fix bench programs queue queue-soak tasks tasks-soak moments strategies calls steady endurance restart sim crash teeth abuse lock docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -101,6 +101,10 @@ tasks: $(READY) ## measure a worker beside Celery and RQ on Redis; TASKS=--help
 
 tasks-soak: $(READY) ## run 50,000 tasks while children, parents and leaders are killed and paused; TASKS=--help
 	@$(MEASURE) tasks-soak $(TASKS)
+
+moments: $(READY) ## restore to 20 random moments of a load with faults, with Raft and with Paxos; MOMENTS=--help
+	@$(MEASURE) moments $(MOMENTS)
+	@$(MEASURE) moments --algorithm paxos --rounds 2 $(MOMENTS)
 
 strategies: $(READY) ## read with every strategy and consistency level, on 1, 3 and 5 nodes
 	@$(MEASURE) strategies $(STRATEGIES)

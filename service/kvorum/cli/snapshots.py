@@ -333,9 +333,10 @@ def _other_nodes(settings: Settings) -> list[str]:
 
 
 def _print_restored(document: dict[str, object], replayed: str | None, node_id: int, *, others: bool) -> None:
-    print(f"{document['data_directory']} holds {document['rows']:,} rows of index {document['from_index']:,}")
     if replayed:
-        print(f"{replayed}, in cluster {document['from_cluster_id']}")
+        print(f"{document['data_directory']} holds {document['from']}\n{replayed}")
+    else:
+        print(f"{document['data_directory']} holds {document['rows']:,} rows of index {document['from_index']:,}")
     print(f"new cluster {document['cluster_id']}, which begins at index {document['index']:,}")
     print(f"next: start node {node_id} with the same flags (kvorum serve)", end="")
     print("; then the others" if others else "")
