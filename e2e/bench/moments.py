@@ -219,7 +219,7 @@ def judge(harness: Harness, campaign: Campaign) -> None:
     version, keys = campaign.restore(campaign.prefix, {}, by_node=True)
     wrong, off_ms = int(version < last.version or keys != state_at(record, last.version)), 0.0
     for number in range(harness.options.moments):
-        time_ms, wanted = int(chance.uniform(*span_ms)), chance.choice(record).version
+        time_ms, wanted = int(chance.uniform(span_ms[0], max(span_ms))), chance.choice(record).version
         moment: dict[str, object] = {"at_version": wanted} if number % 2 else {"at": show_time(time_ms)}
         version, keys = campaign.restore(campaign.prefix, moment, by_node=number % 4 in {1, 2})
         is_right = keys == state_at(record, version) and moment.get("at_version", version) == version
