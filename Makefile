@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo quick test frameworks limits coverage e2e e2e-kind check fix bench programs queue queue-soak tasks tasks-soak moments strategies calls steady endurance restart sim crash teeth abuse lock docs aiorocksdb raftos clean
+.PHONY: help install demo quick test frameworks limits coverage e2e e2e-kind check fix bench programs queue queue-soak tasks tasks-soak moments archive strategies calls steady endurance restart sim crash teeth abuse lock docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE

@@ -1,0 +1,130 @@
+"""
+What `kvorum archive` costs clients at the sustained peak, whether it keeps up, and how fast its archive is replayed.
+
+Starts three fresh nodes that keep 30 s of history, and SeaweedFS. 64 connections overwrite 100,000 random values
+without a pause. The archiver encrypts, and stores once in each window. It is frozen for one window, catches up in the
+next, which does not count, and runs as usual in the third. Then the archive is restored: to its beginning, to a tenth
+of it, and to its end.
+"""
+
+import re
+import shutil
+import sys
+from pathlib import Path
+
+import pyrage
+
+from bench.clusters import BenchError, Kvorum
+from bench.machine import ROOT
+from bench.runner import Harness, Parser
+from bench.sampling import command_cost
+from bench.verdicts import at_least, at_most
+from kvorum.backup.archive import Window, histories
+from kvorum.backup.places import locate
+from kvorum.testing import Process
+
+sys.path.insert(0, str(ROOT / "service"))
+from tests.support.object_store import BUCKET, MISSING, WEED, Weed
+
+PREFIX = f"s3://{BUCKET}/bench/"
+RATE_RATIO_MIN = 0.95
+BEHIND_S_MAX = 10
+MEMORY_MIB_MAX = 200
+GROWTH_MAX = 12
+
+
+def add_options(parser: Parser) -> None:
+    """The lengths, and the load."""
+    parser.number("--pairs", 25, "of windows with and without the archiver")
+    parser.number("--window", 2, "seconds")
+    parser.number("--warmup", 40, "seconds of load before the archiver starts")
+    parser.number("--keys", 100_000)
+    parser.number("--value-bytes", 256)
+
+
+def paired(harness: Harness, cluster: Kvorum, archiver: Process, weed: Weed) -> dict[str, list[float]]:
+    """Run the load. Figures of each window that counts; CPU time is that of the windows with the archiver."""
+    options = harness.options
+    load = ["--work", "put", "--connections", "64", "--space", str(options.keys), "--random-values"]
+    load += ["--value-bytes", str(options.value_bytes)]
+    harness.generator.run(cluster, [cluster.leader], *load, seconds=options.warmup)
+    archiver.start()
+    cluster.wait(lambda: cluster.nodes[0].status().get("archive", {}).get("window"), "first backup")
+    found: dict[str, list[float]] = {name: [] for name in ("with", "without", "behind_s", "own_cpu_s", "nodes_cpu_s")}
+    seconds, before = 3 * options.window * options.pairs, (0.0, 0.0)
+    windows = harness.generator.windows(cluster, [cluster.leader], *load, seconds=seconds, window=options.window)
+    archiver.pause()
+    for number, window in enumerate(windows):
+        cpu_s = archiver.cpu_seconds() + weed.cpu_seconds(), sum(cluster.cpu_seconds())
+        if number % 3 == 0:
+            archiver.resume()
+            found["without"].append(window["rate_per_s"])
+        elif number % 3 == 2:
+            archiver.pause()
+            found["with"].append(window["rate_per_s"])
+            found["behind_s"].append(cluster.nodes[0].status()["archive"]["behind_ms"] / 1000)
+            found["own_cpu_s"].append(cpu_s[0] - before[0])
+            found["nodes_cpu_s"].append(cpu_s[1] - before[1])
+        before = cpu_s
+    archiver.resume()
+    return found
+
+
+def restore_seconds(folder: Path, weed: Weed, version: int) -> float:
+    """Of the whole command."""
+    flags = ["--identity", folder / "key", "--db-path", folder / "restored", "--at-version", version]
+    cost = command_cost(["snapshot", "restore", PREFIX, *flags], weed.variables)
+    print(f"restore to version {version}: {cost}", flush=True)
+    shutil.rmtree(folder / "restored")
+    return cost.seconds
+
+
+def archived(harness: Harness, weed: Weed) -> Window:
+    """Make the archive, with its figures."""
+    folder, identity = harness.folder, pyrage.x25519.Identity.generate()
+    (folder / "key").write_text(str(identity))
+    with Kvorum(folder, "[mvcc]\nretention_seconds = 30") as cluster:
+        flags = ["--encrypt-to", str(identity.to_public()), "--every", f"{harness.options.window}s"]
+        arguments = ["archive", PREFIX, "--endpoints", ",".join(cluster.endpoints), *flags]
+        archiver = Process([sys.executable, "-m", "kvorum"], arguments, folder / "archiver.out")
+        archiver.environment = weed.variables
+        try:
+            harness.figures |= paired(harness, cluster, archiver, weed)
+            status = Path(f"/proc/{archiver.pid}/status").read_text(encoding="utf-8")
+            harness.figures["peak_mib"] = int(re.findall(r"VmHWM:\s*(\d+)", status)[0]) / 1024
+            if archiver.stop():
+                raise BenchError(f"the archiver failed:\n{archiver.tail()}")
+        finally:
+            archiver.kill()
+    [history] = histories(locate(PREFIX, environment=weed.variables)[0])
+    if len(history.backups) > 1:
+        raise BenchError(f"a second backup was taken, for a gap or for too long a run:\n{archiver.tail()}")
+    return history.windows[0]
+
+
+def run(harness: Harness) -> None:
+    """Run and judge."""
+    if WEED is None:
+        raise BenchError(MISSING)
+    weed, figures = Weed(harness.folder / "weed"), harness.figures
+    try:
+        weed.serve()
+        window = archived(harness, weed)
+        figures["entries"] = entries = window.last - window.first
+        versions = window.first, window.first + entries // 10, window.last
+        figures["restore_s"] = none, tenth, whole = [restore_seconds(harness.folder, weed, each) for each in versions]
+    finally:
+        weed.kill()
+    peak, share = (
+        sum(figures["without"]) / len(figures["without"]),
+        sum(figures["own_cpu_s"]) / sum(figures["nodes_cpu_s"]),
+    )
+    print(f"{entries:,} entries; archiver and bucket took {share:.1%} of the nodes' CPU time")
+    rate, replay = "writes a second, with / without the archiver", "entries a second, replay / peak"
+    harness.verdicts += [
+        at_least(rate, harness.ratio(rate, figures["with"], figures["without"]), RATE_RATIO_MIN),
+        at_most("most seconds behind", max(figures["behind_s"]), BEHIND_S_MAX),
+        at_most("the archiver's peak MiB", figures["peak_mib"], MEMORY_MIB_MAX),
+        at_least(replay, harness.ratio(replay, [entries / (whole - none)], [peak]), 1),
+        at_most("growth of replay's time at ten times the log", (whole - none) / (tenth - none), GROWTH_MAX),
+    ]
