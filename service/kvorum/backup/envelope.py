@@ -17,10 +17,11 @@ if TYPE_CHECKING:
 _ZSTD_MAGIC: Final = b"\x28\xb5\x2f\xfd"
 
 
-def sealed(chunks: Iterable[bytes], recipients: Sequence[object]) -> Generator[bytes, None, None]:
+def sealed(chunks: Iterable[bytes], recipients: Sequence[object], level: int = 3) -> Generator[bytes, None, None]:
     """The snapshot, compressed, and encrypted if there are recipients."""
     require("zstandard", "compression")
-    return age.encrypted(_compressed(chunks), recipients) if recipients else _compressed(chunks)
+    compressed = _compressed(chunks, level)
+    return age.encrypted(compressed, recipients) if recipients else compressed
 
 
 def opened(pieces: Iterator[bytes], identities: Sequence[object]) -> Generator[bytes, None, None]:
@@ -37,10 +38,10 @@ def opened(pieces: Iterator[bytes], identities: Sequence[object]) -> Generator[b
         yield from pieces
 
 
-def _compressed(chunks: Iterable[bytes]) -> Generator[bytes, None, None]:
+def _compressed(chunks: Iterable[bytes], level: int) -> Generator[bytes, None, None]:
     import zstandard  # noqa: PLC0415 - an extra
 
-    compressor = zstandard.ZstdCompressor(write_checksum=True).compressobj()
+    compressor = zstandard.ZstdCompressor(level, write_checksum=True).compressobj()
     yield from filter(None, map(compressor.compress, chunks))
     yield compressor.flush()
 

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import gc
 import signal
 import sys
 import threading
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import suppress
 from datetime import timedelta
-from time import monotonic
+from time import monotonic, sleep
 from typing import TYPE_CHECKING, Annotated, Final
 
 import structlog
@@ -32,7 +33,7 @@ if TYPE_CHECKING:
 BACKUP_EVERY: Final = timedelta(days=1)
 BACKUPS_PER_AGE: Final = 4
 """Retention deletes from backup to backup, so a short age needs them more often."""
-KEEPER_S: Final = 0.5
+TURN_S: Final = 0.5
 STOP_S: Final = 20.0
 """For the last piece; Kubernetes kills after 30 s."""
 
@@ -82,6 +83,7 @@ def archive(
         usage_error(str(problem))
     if to.folder is None or to.name:
         usage_error("an archive needs a directory or prefix, with / at its end")
+    gc.set_threshold(100_000)  # above the entries of one answer, which would each be traced
     _log_to_stderr(as_json=target.json)
     if retention == Retention():
         structlog.get_logger().info("without --keep-for or --keep, this process deletes no backup")
@@ -97,10 +99,14 @@ def _run(follower: Follower, keeper: Keeper, every_s: float, stop: threading.Eve
             began = monotonic()
             follower.round()
             stop.wait((every_s if follower.failure is None else min(every_s, 2.0)) - (monotonic() - began))
+        end = monotonic() + STOP_S / 2  # enough for an election
         follower.round(flush=True)
+        while follower.failure is not None and follower.run is not None and monotonic() < end:
+            sleep(TURN_S)
+            follower.round(flush=True)
 
     def keep() -> None:
-        while not stop.wait(KEEPER_S):
+        while not stop.wait(TURN_S):
             if follower.run is not None and follower.failure is None:
                 keeper.round(follower.run)
 

@@ -52,9 +52,11 @@ class Keeper:
         """Do what is due, which mostly takes no request."""
         if monotonic() < self._retry_at or run.stored[0] < run.last_backup:
             return
+        is_news = False  # the follower reports a store that is down, and also that it is back
         try:
             if self._listed != (run, run.last_backup) or self._reason(run):
                 self._survey(run)
+                is_news = True
                 if reason := self._reason(run):
                     self._save(run, reason)
                     return
@@ -63,8 +65,8 @@ class Keeper:
         except (AdminError, SnapshotFileError) as problem:
             self._listed, self._pause_s = None, min(2 * self._pause_s or 1.0, PAUSE_S_MAX)
             self._retry_at = monotonic() + self._pause_s
-            if not self._stop.is_set():
-                log.warning("backup or retention failed", problem=str(problem), next_try_s=self._pause_s)
+            log.warning("backup or retention failed", problem=str(problem), next_try_s=self._pause_s)
+            if is_news and not self._stop.is_set():
                 report_failure(self._nodes.client(REPORT_TIMEOUT_S), problem)
 
     def _reason(self, run: Run) -> str | None:
