@@ -84,6 +84,11 @@ SITUATIONS = {
     "not formed": ({"kvorum_access_closed": 0, "kvorum_raft_applied_index": 0}, {"Access": "gray: no data"}),
     "old backup": ({BACKUP: NOW - 27 * HOUR}, {"Backups": "red: too old", AGE: "blue: 1 day, 3 hours"}),
     "no backup": ({BACKUP: 0}, {"Backups": "orange: none yet", AGE: "orange: never"}),
+    "no archive": (
+        {"kvorum_backup_failure_timestamp_seconds": 0},
+        {"Restorable from": "gray: no archive", "Failed backup": "green: none"},
+    ),
+    "sized backup": ({"kvorum_last_backup_bytes": 3 << 20}, {"Size of the last backup": "blue: 3.0 MiB"}),
     "no schedule": ({LIMIT: None}, {"Backups": "gray: not watched", AGE: "blue: 2 hours, 0 minutes"}),
 }
 """How each differs from a healthy cluster, and what tiles must show."""

@@ -432,6 +432,43 @@ groups:
           description: Other clusters have saved into the prefix of {{ $labels.namespace }}/{{ $labels.job }}, so a restore from it would fail.
           runbook_url: docs/operations/runbooks.md#kvorumbackupprefixdoubtful
 
+      # Only the leader counts in these two: a node that is cut off has not heard the latest reports.
+      - alert: KvorumBackupFailed
+        expr: >-
+          max by (namespace, job) (kvorum_backup_failure_timestamp_seconds > 0
+          and on (namespace, job, pod) kvorum_raft_is_leader == 1)
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: a backup of kvorum has failed
+          description: A backup of {{ $labels.namespace }}/{{ $labels.job }} has failed, and no good one has followed.
+          runbook_url: docs/operations/runbooks.md#kvorumbackupfailed
+
+      # The archiver of an idle cluster reports every ten minutes.
+      - alert: KvorumArchiveBehind
+        expr: >-
+          group by (namespace, job) ((kvorum_archive_behind_seconds > 60 or kvorum_archive_failing == 1
+          or time() - kvorum_archive_report_timestamp_seconds > 1800)
+          and on (namespace, job, pod) kvorum_raft_is_leader == 1)
+          and on (namespace, job) kvorum:archive_wanted
+        for: 3m
+        labels:
+          severity: warning
+        annotations:
+          summary: kvorum's log is not being archived
+          description: A restore of {{ $labels.namespace }}/{{ $labels.job }} would lose recent writes, or its archiver does not work.
+          runbook_url: docs/operations/runbooks.md#kvorumarchivebehind
+
+      - alert: KvorumArchiveGap
+        expr: time() - max by (namespace, job) (kvorum_archive_gap_timestamp_seconds > 0) < 3600
+        labels:
+          severity: warning
+        annotations:
+          summary: kvorum's archive has a gap
+          description: Some recent moments of {{ $labels.namespace }}/{{ $labels.job }} cannot be restored.
+          runbook_url: docs/operations/runbooks.md#kvorumarchivegap
+
       # A node that has applied nothing belongs to no cluster yet, and serves nobody.
       - alert: KvorumOpenToEverybody
         expr: >-

@@ -91,14 +91,18 @@ class Overview:
         access, backup = status.get("access", {}), status["last_backup"]
         if "restore" in status and "waits_for" in status:  # the rest names a file or a bucket
             status["waits_for"] = status["waits_for"].partition(": ")[0]
-        of_backup = ("time_ms", "bytes") if with_figures else ("time_ms",)
+        of_backup = ("time_ms", "bytes", "duration_ms") if with_figures else ("time_ms",)
+        archive = status.get("archive")
         return {
             **{name: status[name] for name in _FROM_STATUS if name in status},
             **({**self._sizes(), "traffic": list(self._samples)} if with_figures else {}),
             "closed": access.get("closed", self._edge.state.access.closed),
             "closed_wanted": access.get("closed_wanted", False),
             "access_problems": len(access.get("problems", ())),
-            "last_backup": backup and {name: backup[name] for name in of_backup},
+            "last_backup": backup and {name: backup.get(name) for name in of_backup},
+            # The texts of failures name the bucket.
+            "backup_failed": "backup_failure" in status,
+            "archive": archive and archive | {"failure": bool(archive["failure"])},
             "applied": {node: report.applied_index for node, report in self._consensus.contacts.reports.items()},
             "step_s": STEP_S,
         }

@@ -157,6 +157,7 @@ class ClusterView:
             listed = {member.node_id for member in status.members}
             self._answers = {node: answer for node, answer in self._answers.items() if node in listed | fresh}
             view |= {name: overview.get(name) for name in (*_OF_THE_CLUSTER, "algorithm", "engine", "step_s")}
+            view |= {name: overview.get(name) for name in ("archive", "backup_failed")}
             if self._best.withholds:  # without TLS, the token reaches no other machine
                 told = next((each.overview for each in self._answers.values() if "bytes" in each.overview), overview)
                 view |= {name: told.get(name) for name in ("bytes", "quota_bytes", "last_backup")}

@@ -14,7 +14,11 @@ CRITICAL, WARNING = "critical", "warning"
 LAG_MAX: Final = 5000
 QUOTA_SHARE: Final = 0.8
 FAILED_SHARE: Final = 0.05
+BEHIND_MS: Final = 60_000
+GAP_MS: Final = 3_600_000
 """These are the thresholds of the alerts."""
+ARCHIVER_GONE_MS: Final = 7 * 86_400_000
+"""After this silence an archiver counts as switched off."""
 RECENT_SAMPLES: Final = 15
 _VOTING: Final = frozenset({"member", "disk_space"})
 """A node that fails one of these checks answers, but is of no use to a quorum."""
@@ -27,7 +31,7 @@ def problems(view: dict[str, Any], silence: str | None) -> list[dict[str, str]]:
     elif not view["formed"]:
         found = [(CRITICAL, "KvorumNodeNotReady", f"No cluster has been formed yet: {view['advice'] or 'it starts'}.")]
     else:
-        found = [*_of_quorum(view), *_of_members(view), *_of_store(view)]
+        found = [*_of_quorum(view), *_of_members(view), *_of_store(view), *_of_backups(view)]
     return [
         {"level": level, "runbook": name, "text": text} for level, name, text in sorted(found, key=lambda each: each[0])
     ]
@@ -92,3 +96,18 @@ def _of_store(view: dict[str, Any]) -> Iterator[Problem]:
             "KvorumRpcErrors",
             f"{failed / requests:.0%} of the requests of the last half minute have failed.",
         )
+
+
+def _of_backups(view: dict[str, Any]) -> Iterator[Problem]:
+    if view.get("backup_failed"):
+        yield WARNING, "KvorumBackupFailed", "The last backup has failed; kvorum status says why."
+    archive = view.get("archive")
+    if not archive or view["now_ms"] - archive["time_ms"] > ARCHIVER_GONE_MS:
+        return
+    if archive["behind_ms"] > BEHIND_MS:
+        minutes = archive["behind_ms"] // 60_000
+        yield WARNING, "KvorumArchiveBehind", f"A restore would lose the writes of the last {minutes:,} min."
+    elif archive["failure"]:
+        yield WARNING, "KvorumArchiveBehind", "The archiver fails; kvorum status says why."
+    if archive["gap_ms"] and view["now_ms"] - archive["gap_ms"] < GAP_MS:
+        yield WARNING, "KvorumArchiveGap", "The archive has a gap: some recent moments cannot be restored."

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import random
 import shutil
@@ -24,6 +25,7 @@ from kvorum.cli.archiver import keeper as keeping
 from kvorum.cli.archiver.nodes import Nodes
 from kvorum.testing import Certificates, LocalCluster, Process
 from kvorum.testing.process import wait_for
+from tests.process.console_page import Page
 from tests.releases.released import THIRD
 from tests.support.fork_server import KVORUM
 from tests.support.harness import kvorum
@@ -31,9 +33,12 @@ from tests.support.object_store import BUCKET, MISSING, WEED, Weed
 from tests.support.tunnel import tunnel
 
 MIB = 1 << 20
-SMALL_LOG = (
-    f"[wal]\nsegment_bytes = {MIB}\nretain_entries = 0\nretain_bytes = {8 * MIB}\n[mvcc]\nretention_seconds = 1"
-)
+SMALL_LOG = f"[wal]\nsegment_bytes = {MIB}\nretain_entries = 0\nretain_bytes = {8 * MIB}\n[mvcc]\nretention_seconds = 1"
+
+
+@pytest.fixture(autouse=True)
+def _patient_reports(monkeypatch):
+    monkeypatch.setattr("kvorum.cli.archiver.nodes.TIMEOUT_S", 30)
 
 
 @contextmanager
@@ -212,6 +217,9 @@ def test_nodes_keep_their_log_for_a_dead_store_up_to_their_bound_and_then_a_back
         assert len(rounds.history().windows) == len(rounds.history().backups) == 2
         assert kvorum("snapshot", "list", str(place)).stdout.count("restorable from 20") == 2
         assert b"after the gap" in logged(rounds.history())
+        view = asyncio.run(Page.of(node).ask("cluster"))
+        assert "KvorumArchiveGap" in [each["runbook"] for each in view["problems"]]
+        assert view["archive"]["window"]["since_ms"] == rounds.history().windows[1].since_ms
         assert "last gap in the archive" in kvorum("status", "--url", cluster.url).stdout
 
 
@@ -301,9 +309,11 @@ def test_archiver_needs_the_right_to_back_up_and_a_failed_save_is_shown(tmp_path
                 kvorum("grant", "job", "backup", "--url", cluster.url).check_returncode()
                 wait_for(lambda: node.status().get("archive", {}).get("window"), "window", [process])
             assert kvorum("snapshot", "save", f"{tmp_path}/missing/backups/", *job).returncode == 1
-            assert "cannot be created" in node.status()["backup_failure"]["text"]
+            assert (
+                "cannot be created" in wait_for(lambda: node.status().get("backup_failure"), "failure", [node])["text"]
+            )
             kvorum("snapshot", "save", f"{tmp_path}/backups/", *job).check_returncode()
-            assert {"archive", "backup_failure"} & node.status().keys() == {"archive"}
+            wait_for(lambda: {"archive", "backup_failure"} & node.status().keys() == {"archive"}, "good save", [node])
 
 
 @pytest.mark.parametrize(

@@ -918,6 +918,91 @@ tests:
               description: db/silent has had no good backup for at least 1h 30m 0s.
               runbook_url: docs/operations/runbooks.md#kvorumbackuptooold
 
+  # KvorumBackupFailed: No good one follows. Not: one does, although a follower has not heard of it.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_raft_is_leader{namespace="db", job="bad", pod="k-0"}', values: 1x40}
+      - {series: 'kvorum_backup_failure_timestamp_seconds{namespace="db", job="bad", pod="k-0"}', values: 5x40}
+      - {series: 'kvorum_raft_is_leader{namespace="db", job="good", pod="k-0"}', values: 1x40}
+      - {series: 'kvorum_backup_failure_timestamp_seconds{namespace="db", job="good", pod="k-0"}', values: 5x10 0x30}
+      - {series: 'kvorum_raft_is_leader{namespace="db", job="good", pod="k-1"}', values: 0x40}
+      - {series: 'kvorum_backup_failure_timestamp_seconds{namespace="db", job="good", pod="k-1"}', values: 5x40}
+    alert_rule_test:
+      - eval_time: 25m
+        alertname: KvorumBackupFailed
+        exp_alerts: []
+      - eval_time: 35m
+        alertname: KvorumBackupFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: bad}
+            exp_annotations:
+              summary: a backup of kvorum has failed
+              description: A backup of db/bad has failed, and no good one has followed.
+              runbook_url: docs/operations/runbooks.md#kvorumbackupfailed
+
+  # KvorumArchiveBehind: Writes wait; it fails; it is silent. Not: a follower that is cut off; an archive that was switched off.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_raft_is_leader{namespace="db", job="late", pod="k-0"}', values: 1x40}
+      - {series: 'kvorum:archive_wanted{namespace="db", job="late", pod="k-0"}', values: 1x40}
+      - {series: 'kvorum_raft_is_leader{namespace="db", job="failing", pod="k-0"}', values: 1x40}
+      - {series: 'kvorum:archive_wanted{namespace="db", job="failing", pod="k-0"}', values: 1x40}
+      - {series: 'kvorum_raft_is_leader{namespace="db", job="silent", pod="k-0"}', values: 1x40}
+      - {series: 'kvorum:archive_wanted{namespace="db", job="silent", pod="k-0"}', values: 1x40}
+      - {series: 'kvorum_raft_is_leader{namespace="db", job="good", pod="k-0"}', values: 1x40}
+      - {series: 'kvorum:archive_wanted{namespace="db", job="good", pod="k-0"}', values: 1x40}
+      - {series: 'kvorum_archive_behind_seconds{namespace="db", job="late", pod="k-0"}', values: 0x30 90x10}
+      - {series: 'kvorum_archive_failing{namespace="db", job="failing", pod="k-0"}', values: 0x30 1x10}
+      - {series: 'kvorum_archive_report_timestamp_seconds{namespace="db", job="silent", pod="k-0"}', values: 0x40}
+      - {series: 'kvorum_archive_report_timestamp_seconds{namespace="db", job="good", pod="k-0"}', values: 0+60x40}
+      - {series: 'kvorum_archive_behind_seconds{namespace="db", job="good", pod="k-0"}', values: 5x40}
+      - {series: 'kvorum_archive_behind_seconds{namespace="db", job="good", pod="k-1"}', values: 900x40}
+      - {series: 'kvorum_raft_is_leader{namespace="db", job="unwanted", pod="k-0"}', values: 1x40}
+      - {series: 'kvorum_archive_behind_seconds{namespace="db", job="unwanted", pod="k-0"}', values: 900x40}
+    alert_rule_test:
+      - eval_time: 32m
+        alertname: KvorumArchiveBehind
+        exp_alerts: []
+      - eval_time: 36m
+        alertname: KvorumArchiveBehind
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: late}
+            exp_annotations:
+              summary: kvorum's log is not being archived
+              description: A restore of db/late would lose recent writes, or its archiver does not work.
+              runbook_url: docs/operations/runbooks.md#kvorumarchivebehind
+          - exp_labels: {severity: warning, namespace: db, job: failing}
+            exp_annotations:
+              summary: kvorum's log is not being archived
+              description: A restore of db/failing would lose recent writes, or its archiver does not work.
+              runbook_url: docs/operations/runbooks.md#kvorumarchivebehind
+          - exp_labels: {severity: warning, namespace: db, job: silent}
+            exp_annotations:
+              summary: kvorum's log is not being archived
+              description: A restore of db/silent would lose recent writes, or its archiver does not work.
+              runbook_url: docs/operations/runbooks.md#kvorumarchivebehind
+
+  # KvorumArchiveGap: For an hour after it.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_archive_gap_timestamp_seconds{namespace="db", job="bad", pod="k-0"}', values: 0x9 600x70}
+      - {series: 'kvorum_archive_gap_timestamp_seconds{namespace="db", job="good", pod="k-0"}', values: 0x80}
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: KvorumArchiveGap
+        exp_alerts: []
+      - eval_time: 15m
+        alertname: KvorumArchiveGap
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: bad}
+            exp_annotations:
+              summary: kvorum's archive has a gap
+              description: Some recent moments of db/bad cannot be restored.
+              runbook_url: docs/operations/runbooks.md#kvorumarchivegap
+      - eval_time: 75m
+        alertname: KvorumArchiveGap
+        exp_alerts: []
+
   # KvorumQueueWithoutWorkers: Jobs wait while the node that reports them changes; the last worker died in a job. Not: idle, paused, served.
   - interval: 1m
     input_series:

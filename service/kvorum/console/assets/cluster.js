@@ -45,14 +45,17 @@ function tiles(view) {
   const voters = view.members.filter((member) => member.voter);
   const up = voters.filter((member) => member.health !== "down").length;
   const share = h("meter", { value: view.bytes, max: quota, high: 0.8 * quota, optimum: 0, "aria-label": "Share of the quota" });
-  const age = backup && duration((view.now_ms - backup.time_ms) / 1000).replace(/(?<=[a-z]) .*/, "");
+  const ago = (ms) => `${duration(Math.max(0, view.now_ms - ms) / 1000).replace(/(?<=[a-z]) .*/, "")} ago`;
+  const saved = backup?.bytes != null && bytes(backup.bytes) + (backup.duration_ms == null ? "" : ` in ${duration(backup.duration_ms / 1000)}`);
+  const span = view.archive?.window;
   return h("dl.tiles",
     !view.embedded && tile("Leader", leader === null ? "None" : `Node ${leader}`, `term ${count(view.term)}`),
     !view.embedded && tile("Voters", `${up} of ${voters.length}`, `a quorum is ${Math.floor(voters.length / 2) + 1}`),
     tile("Store", bytes(view.bytes), quota ? [share, `of ${bytes(quota)}`] : view.bytes != null && "without the log", stale),
     !view.embedded && tile("Access", { true: "Closed", false: "Open" }[view.closed] ?? "–",
       { true: "rights are enforced", false: "no login needed" }[view.closed], stale),
-    !view.embedded && tile("Last backup", backup ? `${age} ago` : "None", backup ? backup.bytes != null && bytes(backup.bytes) : "that the nodes know of", stale));
+    !view.embedded && tile("Last backup", backup ? ago(backup.time_ms) : "None", backup ? saved : "that the nodes know of", stale),
+    span && tile("Restorable", view.archive.behind_ms ? `to ${ago(span.until_ms)}` : "to now", `from ${ago(span.since_ms)}`, stale));
 }
 
 const hidden = (view) =>
