@@ -1,0 +1,60 @@
+"""Retention of backups and archive together."""
+
+import random
+from datetime import timedelta
+
+import pytest
+
+from kvorum.backup import archive_writer
+from kvorum.backup.folders import Directory
+from kvorum.backup.names import backups_in
+from kvorum.backup.retention import Retention
+from tests.unit.backup.test_archive_format import T0, archive, backup, entry, history
+
+
+def apply(path, rule):
+    backups = backups_in(Directory(path))
+    return list(rule.apply(Directory(path), backups, backups[-1]))
+
+
+@pytest.mark.parametrize("seed", range(20))
+def test_every_moment_of_the_age_stays_restorable_and_little_else(tmp_path, monkeypatch, seed):
+    """An entry a second. The archiver keeps an age, and a save with any other rule deletes before it does."""
+    monkeypatch.setattr(archive_writer, "SHELF_PIECES", 3)
+    chance = random.Random(seed)
+    saved, age = [10, *sorted(chance.sample(range(11, 100), 6)), 100], chance.randrange(1, 90)
+    for index in saved:
+        backup(tmp_path, index)
+    archive(tmp_path, 10, *sorted(chance.sample(range(11, 105), 20)), 105)
+    archivers = Retention(age=timedelta(seconds=age))
+    archivers.promise(history(tmp_path))
+
+    apply(tmp_path, chance.choice([Retention(1), Retention(3), Retention(age=timedelta(seconds=1))]))
+    apply(tmp_path, archivers)
+
+    found = history(tmp_path)
+    for version in range(100 - age, 106):
+        assert found.version_at(T0 + 1000 * version) == version
+        base = found.backup_for(version).index
+        assert list(found.entries(base, version)) == [entry(index) for index in range(base + 1, version + 1)]
+    oldest = max(index for index in saved if index < 100 - age)
+    assert [each.index for each in found.backups] == saved[saved.index(oldest) :]
+    assert min(piece.last for piece in found.pieces()) >= oldest
+    assert all(found.on_shelf(shelf) for shelf in found.shelves)
+
+
+def test_count_rules_once_the_archiver_has_no_age_and_spares_other_clusters(tmp_path):
+    """A start without --keep-for takes the promise back."""
+    for index in (10, 20, 30):
+        backup(tmp_path, index)
+    archive(tmp_path, 10, 15, 25, 35)
+    others = archive(tmp_path, 1, 2, cluster="cd" * 16)
+    Retention(age=timedelta(days=1)).promise(history(tmp_path))
+    assert apply(tmp_path, Retention(1)) == []
+
+    Retention().promise(history(tmp_path))
+    apply(tmp_path, Retention(1))
+
+    assert [(piece.first, piece.last) for piece in history(tmp_path).pieces()] == [(26, 35)]
+    assert [(window.first, window.last) for window in history(tmp_path).windows] == [(30, 35)]
+    assert others[0].exists()
