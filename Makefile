@@ -106,6 +106,10 @@ moments: $(READY) ## restore to 20 random moments of a load with faults, with Ra
 	@$(MEASURE) moments $(MOMENTS)
 	@$(MEASURE) moments --algorithm paxos --rounds 2 $(MOMENTS)
 
+archive: $(READY) ## measure what archiving costs clients, and the speed of replay; ARCHIVE=--help
+	@$(NEED_C)
+	@$(MEASURE) archive $(ARCHIVE)
+
 strategies: $(READY) ## read with every strategy and consistency level, on 1, 3 and 5 nodes
 	@$(MEASURE) strategies $(STRATEGIES)
 
