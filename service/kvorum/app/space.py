@@ -140,5 +140,8 @@ class _Waiting:
         """Refuse: the data is not open."""
         return self._refusal()
 
+    async def entries(self, after: int | None) -> Refusal:  # noqa: ARG002 - as in the protocol
+        return self._refusal()
+
     def _refusal(self) -> Refusal:
         return Refusal(ErrorCode.UNAVAILABLE, f"this node waits for disk space: {self.reason}; ask another node")

@@ -1,43 +1,11 @@
 """Pieces of the log archive: written, listed and read without a node."""
 
-from datetime import UTC, datetime
-
 import pytest
 
 from kvorum.backup import archive_writer
-from kvorum.backup.archive import History, Window
+from kvorum.backup.archive import Window
 from kvorum.backup.archive_pieces import ArchiveError
-from kvorum.backup.archive_writer import ArchiveWriter
-from kvorum.backup.folders import Directory
-from kvorum.core.entries import Entry, EntryKind
-
-CLUSTER = "ab" * 16
-T0 = 1_900_000_000_000
-
-
-def entry(index, payload=b"x"):
-    return Entry.create(index, 3, EntryKind.COMMAND, T0 + 1000 * index, payload)
-
-
-def archive(path, *ends, cluster=CLUSTER, payload=b"x"):
-    """Pieces between these indexes; returns their files."""
-    writer = ArchiveWriter(cluster, ends[0], T0 + 1000 * ends[0])
-    files = []
-    for end in ends[1:]:
-        writer.add([entry(index, payload) for index in range(writer.last + 1, end + 1)])
-        sealed = writer.seal()
-        sealed.store(Directory(path))
-        files.append(path / "kvorum-archive" / cluster / str(sealed.piece.shelf) / sealed.piece.name)
-    return files
-
-
-def backup(path, index):
-    time = datetime.fromtimestamp(T0 / 1000 + index, UTC)
-    (path / f"kvorum-{time:%Y%m%dT%H%M%SZ}-{CLUSTER}-{index}.snapshot.zst").write_bytes(b"")
-
-
-def history(path):
-    return History(Directory(path), CLUSTER)
+from tests.unit.backup.archives import T0, archive, backup, entry, history
 
 
 def test_overlapping_pieces_give_each_entry_once(tmp_path, monkeypatch):

@@ -9,7 +9,7 @@ from kvorum.backup import archive_writer
 from kvorum.backup.folders import Directory
 from kvorum.backup.names import backups_in
 from kvorum.backup.retention import Retention
-from tests.unit.backup.test_archive_format import T0, archive, backup, entry, history
+from tests.unit.backup.archives import T0, archive, backup, entry, history
 
 
 def apply(path, rule):
