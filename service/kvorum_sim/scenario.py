@@ -147,7 +147,7 @@ def _has_programs(seed: int, kinds: tuple[str, ...] | None) -> bool:
 
 
 def _faults_of_programs(seed: int) -> tuple[str, ...]:
-    """One kind of outage, one other kind, and in half of the histories each: revoked leases and a wrong clock."""
+    """One kind of outage, one other kind, and in half of the histories each: revoked leases, a wrong clock, tasks."""
     chance = random.Random(f"programs {seed}")
     kinds = {chance.choice(story.OUTAGES), chance.choice(("downtime", *story.BORROWED))}
     return tuple(sorted(kinds | {kind for kind in story.MEANWHILE if chance.random() < 0.5}))

@@ -81,8 +81,7 @@ class Chores:
                 if parts[0] == "queue":
                     if event.value is not None:
                         self._bring_forward(("delayed", parts[1]), parts[3] / 1e6)
-                elif parts[1] == worker:
-                    if event.value is None or parts[2:] == ("check",):
-                        check()
-                elif event.value is None and parts[2:] == ("alive",):
+                elif parts[1] == worker and (event.value is None or parts[2:] == ("check",)):
+                    check()
+                elif parts[2:] == ("alive",):  # deleted, or perhaps imported without its lease
                     self._bring_forward(("reap", ""), 0)

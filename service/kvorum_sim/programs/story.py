@@ -18,6 +18,7 @@ from kvorum_sim.programs.copies import Copies
 from kvorum_sim.programs.counters import Counters
 from kvorum_sim.programs.holders import Holders
 from kvorum_sim.programs.sessions import ENDED_S, Sessions
+from kvorum_sim.programs.tasks import TaskWorkers
 from kvorum_sim.programs.workers import Workers
 from kvorum_sim.restarts import is_upgraded, restart
 
@@ -27,12 +28,14 @@ if TYPE_CHECKING:
     from kvorum.core.ids import NodeId
     from kvorum_sim.world import World
 
+OF_TASKS: Final = "killed worker"
+"""A history with this fault has tasks instead of a queue."""
 OUTAGES: Final = ("downtime", "lost majority", "frozen cluster", "slow syncs")
-KINDS: Final = (*OUTAGES, "revoked lease")
+KINDS: Final = (*OUTAGES, "revoked lease", OF_TASKS)
 """The faults that only these histories have."""
 BORROWED: Final = ("crash", "pause", "partition", "transfer", "client cut", "client reset", "torn reply")
 """Faults of `nemesis` that they have too, beside ``clock jump``."""
-MEANWHILE: Final = ("revoked lease", "clock jump")
+MEANWHILE: Final = ("revoked lease", "clock jump", OF_TASKS)
 
 ROUNDS: Final = 2
 """How often each other kind of fault happens."""
@@ -53,7 +56,8 @@ class Story:
         self._sessions = Sessions(world)
         self._copies = Copies(world)
         self._counters = Counters(world)
-        self._workers = Workers(world)
+        revoking = "revoked lease" in kinds
+        self._workers = TaskWorkers(world, revoking=revoking) if OF_TASKS in kinds else Workers(world)
         self._outages: list[tuple[float, float]] = []
         self._calm_since = 0.0
         self._striking = True
@@ -64,6 +68,8 @@ class Story:
             "slow syncs": self._slow_syncs,
             "revoked lease": self._holders.revoke,
         }
+        if isinstance(self._workers, TaskWorkers):
+            self._strikes[OF_TASKS] = self._workers.strike
 
     async def play(self) -> str:
         """Play and check everything; returns why the history is inconclusive, or an empty string."""

@@ -19,6 +19,7 @@ from kvorum_sim.seeded_bugs import (
     reads,
     snapshots,
     state,
+    tasks,
     versions,
     votes,
     watches,
@@ -44,6 +45,7 @@ BUGS: Final[tuple[Bug, ...]] = (
     *leases.BUGS,
     *programs.BUGS,
     *queues.BUGS,
+    *tasks.BUGS,
     *paxos.BUGS,
 )
 assert len({bug.name for bug in BUGS}) == len(BUGS), "names are unique"

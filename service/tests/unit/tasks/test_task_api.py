@@ -130,6 +130,7 @@ def test_writes_result_and_new_jobs_are_one_commit(kvorum_tasks, app, echo):
                     version = event.version
                 if echoed.id.encode() in event.key and b'"state":"done"' in (event.value or b""):
                     return {each.key for each in events if each.version == version}
+        return None
 
     keys = app.connection.run(on_loop(commit_of_the_order()))
     assert {app.store.key("job", job.id), app.store.key("job", echoed.id)} < keys

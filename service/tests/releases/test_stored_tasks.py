@@ -1,0 +1,85 @@
+"""The stored format of tasks is pinned, and tasks live beside the queues and on the nodes of 0.3.0."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+
+import kvorum
+from kvorum_client.tasks.engine import Engine
+from kvorum_client.tasks.running import run_job
+from kvorum_client.toolkit import Bridge
+from tests.releases import stored_tasks
+from tests.releases.released import THIRD, alone, output
+from tests.releases.test_queue_beside_old_workers import OLD
+
+PINNED = json.loads((stored_tasks.FIXTURES / "tasks-1.json").read_text())
+
+
+class Threads:
+    slots = 2
+
+    def __init__(self, app):
+        self.app = app
+
+    async def run(self, claim):
+        return await asyncio.to_thread(run_job, self.app, claim)
+
+
+def work(app, handles):
+    """Run a worker until these jobs have their results."""
+    bridge = Bridge(app.db)
+
+    async def worked():
+        engine = Engine(app, bridge.db, Threads(app))
+        running = asyncio.create_task(engine.run())
+        try:
+            return [await job.aresult(60) for job in handles]
+        finally:
+            engine.stop()
+            await running
+
+    return bridge.call(worked())
+
+
+def test_tasks_are_written_as_they_are_pinned(kvorum_db):
+    """A change must stay readable for the workers of the last release, or raise the format."""
+    assert stored_tasks.write(kvorum_db) == PINNED
+
+
+def test_pinned_tasks_open_whole(kvorum_db):
+    """They come without leases and times to live, as from an import."""
+    app = stored_tasks.program(kvorum_db)
+    for key, value in PINNED.items():
+        app.connection.run(kvorum_db.db.client.set(key.encode("latin-1"), value.encode("latin-1")))
+    done, dead, cancelled, running, waiting, delayed, paused = (app.job(f"{number:028}") for number in range(1, 8))
+    assert app.queue().stats()[:8] == (1, 1, 1, 1, 1, 1, 1, False)
+    assert (done.result(), dead.info().error_type) == (stored_tasks.LARGE, "builtins.KeyError")
+    assert app.tasks["echo"].using(key=("order", 7)).enqueue("again").id == waiting.id
+    assert cancelled.retry()
+    assert work(app, [cancelled, running, waiting, delayed]) == ["cancelled", "running", "waiting", "delayed"]
+    assert (running.info().attempts, waiting.info().meta, paused.info().state) == (2, {"by": "me"}, "waiting")
+
+
+def test_tasks_work_beside_a_queue_of_an_old_program_on_its_node(make_cluster):
+    """Both have the same name; a handler of the queue enqueues a task in its commit."""
+    url = alone(make_cluster(1), THIRD) + "?timeout=60"
+
+    def old(call):
+        return output([*THIRD.python, "-c", OLD, url, call]).strip()
+
+    old("queue.put('first'), queue.put('second', delay=3600)")
+    with kvorum.connect(url) as db, kvorum.Queue(db, "q") as queue:
+        app, handles = kvorum.Tasks(db), []
+
+        @app.task
+        def answer(tr, value):
+            queue.put(f"after {value}", tr=tr)
+
+        answer.using(queue="q").enqueue("purged")
+        assert app.queue("q").purge() == 1
+        assert queue.work(lambda tr, job: handles.append(answer.using(tr=tr).enqueue(job.value)), idle=0) == 1
+        assert work(app, handles[-1:]) == [None]
+    assert (
+        old("kvorum.Queue.names(queue.db), queue.stats()[:2], queue.take(30).value") == "(['q'], (1, 1), 'after first')"
+    )

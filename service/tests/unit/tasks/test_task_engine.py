@@ -1,0 +1,382 @@
+"""Workers of tasks on three simulated nodes, in virtual time."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import itertools
+
+import pytest
+
+import kvorum
+from kvorum_client.recipes import jobs
+from kvorum_client.tasks import engine
+from kvorum_client.tasks.engine import Engine, LoopExecutor
+from tests.unit.database import simulation
+from tests.unit.database.queues import Clock
+
+DAY = 86_400
+
+
+@pytest.fixture(autouse=True)
+def clock(monkeypatch):
+    ids = itertools.count()
+    monkeypatch.setattr(engine, "QUICK_S", 0.5)  # simulated commits are slow
+    monkeypatch.setattr(jobs, "new_id", lambda: f"{next(ids):08}")
+    monkeypatch.setattr(jobs, "wall", made := Clock())
+    return made
+
+
+def simulated(story):
+    """Its programs end with it: else the garbage collector would end them during another test."""
+
+    @functools.wraps(story)
+    async def tidy(site, **parameters):
+        site.programs = []
+        try:
+            await story(site, **parameters)
+        finally:
+            for program in site.programs:
+                if program.running is not None:
+                    program.running.cancel()
+                    await asyncio.wait([program.running])
+                await program.db.close()
+
+    return simulation.simulated(tidy)
+
+
+class Program:
+    """A program with the task ``nap``, which sleeps and counts its effect."""
+
+    def __init__(self, site, name, **options):
+        self.site, self.name, self.db = site, name, site.connect(name)
+        self.app = kvorum.Tasks(self.db)
+        self.queue = self.app.queue()
+        self.begun, self.inside, self.running = [], [], None
+        site.programs.append(self)
+        self.nap = self.app.task(name="nap", **options)(self._nap)
+
+    async def _nap(self, tr, value, seconds=0):
+        self.begun.append(value)
+        self.inside.append(value)
+        try:
+            await asyncio.sleep(seconds)
+        finally:
+            self.inside.remove(value)
+        tr.add(("effect", value))
+        return value
+
+    async def work(self, slots=1, **options):
+        self.engine = Engine(self.app, self.db, LoopExecutor(self.app, self.db, slots), **options)
+        self.running = asyncio.create_task(self.engine.run())
+        await self.engine.ready.wait()
+        return self
+
+    async def kill(self):
+        self.site.cut(self.name)
+        self.running.cancel()
+        await asyncio.wait([self.running])
+
+    async def fill(self, values, task=None, **kwargs):
+        async def put(tr):
+            return [await (task or self.nap).using(tr=tr).aenqueue(value, **kwargs) for value in values]
+
+        return await self.db.run(put)
+
+    async def slow_among_quick(self, value):
+        """A slow job and the one behind it, which a worker claims ahead."""
+
+        async def put(tr):
+            calls = [*((number, 0) for number in range(20)), (value, 60), ("behind", 0)]
+            return [await self.nap.using(tr=tr).aenqueue(*call) for call in calls]
+
+        return (await self.db.run(put))[-2:]
+
+    async def effects(self):
+        return {key[1]: count async for key, count in self.db.items("effect")}
+
+    async def parts(self):
+        return {key[1] async for key in self.db.keys("kvorum.tasks")}
+
+
+async def results(handles, within_s=30):
+    return [await job.aresult(within_s) for job in handles]
+
+
+async def state_of(job):
+    info = await job.ainfo()
+    return info.state, info.attempts
+
+
+@simulated
+async def test_quick_jobs_share_commits_and_an_idle_worker_writes_nothing(site):
+    """One worker keeps their order; and a stopped one leaves nothing behind."""
+    program = Program(site, "a")
+
+    async def plain(value):
+        program.begun.append(value)
+
+    handles = await program.fill(range(600), program.app.task(plain))
+    before = await program.db.client.get_read_version()
+    await program.work(slots=2)
+    await handles[-1].aresult(30)
+    await asyncio.sleep(1)
+    after = await program.db.client.get_read_version()
+    assert (program.begun, after - before < 100) == ([*range(600)], True)
+    async with program.db.client.watch(from_version=after) as watch:
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(anext(watch), 70)
+    program.engine.stop()
+    await program.running
+    assert await program.parts() == {"format", "count", "job", "queue"}
+    assert await program.db.client.list_leases() == []
+
+
+@simulated
+async def test_idle_worker_hears_of_jobs_delays_and_resumption(site):
+    """Of the jobs of one commit, the most urgent goes first."""
+    program = await Program(site, "a").work(queues=["default", "other"])
+    for number in range(3):
+        await asyncio.sleep(1.5)
+        assert await (await program.nap.aenqueue(number)).aresult(0.5) == number
+
+    async def both(tr):
+        await program.nap.using(tr=tr).aenqueue("usual")
+        await program.nap.using(tr=tr, priority=1, queue="other").aenqueue("urgent")
+
+    await program.db.run(both)
+    later = await program.nap.using(delay=3).aenqueue("later")
+    await later.aresult(3.5)
+    assert (await later.ainfo()).started_at >= (await later.ainfo()).enqueued_at + 3
+    await program.queue.apause()
+    paused = await program.nap.aenqueue("paused")
+    with pytest.raises(TimeoutError):
+        await paused.aresult(3)
+    await program.queue.aresume()
+    await paused.aresult(0.5)
+    assert program.begun[3:] == ["urgent", "usual", "later", "paused"]
+
+
+@simulated
+async def test_unknown_task_waits_for_a_newer_worker_and_blocks_nothing(site):
+    """Nor does one whose loading raises. They keep their attempts and their order."""
+    old, new = Program(site, "old"), Program(site, "new")
+    old.app.resolve = lambda name: 1 / 0
+    fresh = await new.fill(range(500), new.app.task(name="fresh")(new._nap))
+    known = await new.nap.aenqueue("known")
+    await old.work()
+    assert await known.aresult(5) == "known"
+    assert (await state_of(fresh[0]), (await new.queue.astats()).waiting) == (("waiting", 0), 500)
+    await new.work()
+    await site.until(lambda: len(new.begun) >= 20)
+    assert new.begun[:20] == [*range(20)]
+
+
+@simulated
+async def test_limit_holds_over_workers_and_blocks_no_other_task(site):
+    """The producer does not know of the limit. All slots are used, and a cancelled job keeps its own until it stops."""
+    producer, workers = Program(site, "producer"), [Program(site, name, limit=2) for name in "ab"]
+    handles = await producer.fill(range(6), seconds=2)
+    for each in workers:
+        each.app.task(name="other")(each._nap)
+        await each.work(slots=4)
+    other = await producer.app.task(name="other")(producer._nap).aenqueue("other")
+    assert await other.aresult(1) == "other"
+    (holder,) = (each for each in workers if 0 in each.inside)
+    site.cut(holder.name)
+    assert await handles[0].acancel()
+    await asyncio.sleep(0.5)
+    assert sorted(workers[0].inside + workers[1].inside) == [0, 1]
+    site.cut(holder.name, "heal")
+    assert await results(handles[1:]) == [1, 2, 3, 4, 5]
+    await asyncio.sleep(1)
+    assert (await producer.effects()).keys() == {"other", 1, 2, 3, 4, 5}
+    assert "slot" not in await producer.parts()
+
+
+@simulated
+async def test_cancel_stops_a_running_job_and_timeout_fails_one(site):
+    """The slot is free at once; a cancelled job can be run again."""
+    program = await Program(site, "a", timeout=3, attempts=2).work()
+    job = await program.nap.aenqueue("slow", 60)
+    await site.until(lambda: program.inside)
+    assert await job.acancel()
+    await site.until(lambda: not program.inside, 0.5)
+    assert (await state_of(job), await job.aretry()) == (("cancelled", 1), True)
+    with pytest.raises(kvorum.JobFailedError, match="longer than its timeout of 3 s"):
+        await job.aresult(8)
+    assert (program.begun, await program.effects()) == (["slow"] * 3, {})
+
+
+@simulated
+async def test_jobs_of_a_dead_worker_come_back(site):
+    """A job that ends every worker becomes a dead letter, also if it was claimed ahead at first."""
+    producer, first = Program(site, "producer"), await Program(site, "first", attempts=1).work(ttl=2)
+    poison, behind = await producer.slow_among_quick("poison")
+    await site.until(lambda: first.inside == ["poison"])
+    await asyncio.sleep(0.2)
+    assert (await producer.queue.astats()).running == 2
+    await first.kill()
+    second = await Program(site, "second", attempts=1).work(ttl=2)
+    await site.until(lambda: second.inside == ["poison"])
+    await second.kill()
+    await Program(site, "third", attempts=1).work()
+    assert (await behind.aresult(5), await state_of(behind)) == ("behind", ("done", 1))
+    with pytest.raises(kvorum.JobFailedError, match="its worker died"):
+        await poison.aresult(5)
+    assert [each.alive for each in await producer.db.client.run(producer.app.store.workers)] == [True]
+
+
+@simulated
+async def test_jobs_claimed_ahead_of_a_slow_one_go_to_another_worker(site):
+    """At no cost."""
+    first = await Program(site, "first").work()
+    _, behind = await first.slow_among_quick("slow")
+    await site.until(lambda: first.inside == ["slow"])
+    await asyncio.sleep(0.2)
+    assert await state_of(behind) == ("running", 1)
+    await Program(site, "second").work()
+    assert (await behind.aresult(1), await state_of(behind)) == ("behind", ("done", 1))
+
+
+@simulated
+async def test_drain_finishes_what_it_can_and_gives_back_the_rest(site):
+    """A second call may shorten the grace."""
+    program = await Program(site, "a").work(slots=2)
+    quick, slow, unbegun = [await program.nap.aenqueue(seconds, seconds) for seconds in (2, 60, 0)]
+    await site.until(lambda: len(program.inside) == 2)
+    program.engine.stop(30)
+    await quick.aresult(3)
+    program.engine.stop(1)
+    await asyncio.wait_for(program.running, 2)
+    assert [await state_of(job) for job in (slow, unbegun)] == [("waiting", 0)] * 2
+
+
+@pytest.mark.parametrize("limit", [None, 1])
+@simulated
+async def test_outage_costs_no_attempt(site, limit):
+    """Only a job with a limit runs again. `result` waits through it."""
+    program = await Program(site, "a", limit=limit).work()
+    job = await program.nap.aenqueue("job", 2)
+    waiting = asyncio.create_task(job.aresult())
+    await site.until(lambda: program.inside)
+    site.stop()
+    await asyncio.sleep(40)
+    assert not program.engine.connected
+    await site.start()
+    assert await asyncio.wait_for(waiting, 20) == "job"
+    assert (await state_of(job), await program.effects()) == (("done", 1), {"job": 1})
+    assert (len(program.begun), program.engine.connected) == (1 + bool(limit), True)
+
+
+@simulated
+async def test_worker_that_was_taken_for_dead_writes_nothing_and_goes_on(site):
+    """Its job was another's meanwhile."""
+    first, second = await Program(site, "first").work(ttl=2), Program(site, "second")
+    job = await second.nap.aenqueue("job", 1)
+    await site.until(lambda: first.inside)
+    site.cut("first")
+    await second.work()
+    await job.aresult(10)
+    second.engine.stop()
+    site.cut("first", "heal")
+    await (await second.nap.aenqueue("next")).aresult(30)
+    assert (await second.effects(), first.begun) == ({"job": 1, "next": 1}, ["job", "next"])
+
+
+@pytest.mark.parametrize("replies", range(1, 5))
+@simulated
+async def test_claim_or_end_whose_reply_is_lost_takes_effect_once(site, replies):
+    """The worker hears nothing for longer than a call may take, from one of its first commits on."""
+    producer, worker = Program(site, "producer"), await Program(site, "worker").work(ttl=60)
+    await asyncio.sleep(1)
+    handles = await producer.fill(range(2))
+    async with producer.db.client.watch(producer.app.store.key("job")) as watch:
+        versions = set()
+        while len(versions) < replies:
+            versions.add((await anext(watch)).version)
+    site.cut("worker")
+    await asyncio.sleep(17)
+    site.cut("worker", "heal")
+    assert await results(handles) == [0, 1]
+    assert (await producer.effects(), sorted(worker.begun)) == ({0: 1, 1: 1}, [0, 1])
+    assert (await producer.queue.astats())[:7] == (0, 0, 0, 0, 2, 0, 0)
+
+
+@simulated
+async def test_at_the_quota_workers_wait_and_purge_makes_room(site):
+    """The counts are right afterwards."""
+    program, proposals = await Program(site, "a").work(), site.world.leader().consensus.proposals
+    job = await program.nap.aenqueue("job", 1)
+    await program.fill(range(250), program.nap.using(delay=DAY))
+    proposals.over_quota = True
+    await asyncio.sleep(5)
+    assert (await program.queue.apurge(), await state_of(job)) == (250, ("running", 1))
+    proposals.over_quota = False
+    assert (await job.aresult(5), program.begun) == ("job", ["job"])
+    assert (await program.queue.astats())[:5] == (0, 0, 0, 0, 1)
+
+
+@simulated
+async def test_store_that_goes_back_under_a_worker_is_followed(site):
+    """As after a restore: the job that ran then runs again, and the one that came later is stopped."""
+    program = await Program(site, "a").work()
+    earlier = await program.nap.aenqueue("earlier", 1)
+    await site.until(lambda: program.inside)
+    backup = await program.db.client.get_range()
+    await program.nap.aenqueue("later", 60)
+    await site.until(lambda: program.inside == ["later"])
+    async with program.db.client.transaction() as tr:
+        tr.clear_range(b"", None)
+        for key, value in backup:
+            tr.set(key, value)
+    await earlier.aresult(5)
+    assert (program.begun, await program.effects()) == (["earlier", "later", "earlier"], {"earlier": 1})
+
+
+@simulated
+async def test_finished_jobs_do_not_pile_up(site, clock):
+    """Results expire without a worker; workers delete old dead letters, and what has lost its time to live."""
+    program = await Program(site, "a", keep=2, timeout=0.5, attempts=1).work()
+    expiring, imported, dead = [await program.nap.aenqueue("x" * 2000, seconds) for seconds in (0, 0, 1)]
+    await imported.aresult(1)
+    for key in [key async for key in program.db.keys("kvorum.tasks") if imported.id in key]:
+        await program.db.persist(key)
+    await asyncio.sleep(4)
+    with pytest.raises(kvorum.JobNotFoundError):
+        await expiring.ainfo()
+    for days, left in ((29, {dead.id}), (2, set())):
+        clock.ahead += days * DAY
+        await asyncio.sleep(61)
+        assert {key[-1] async for key in program.db.keys("kvorum.tasks")} & {expiring.id, imported.id, dead.id} == left
+    assert (await program.queue.astats())[:5] == (0, 0, 0, 0, 2)
+
+
+@pytest.mark.parametrize("when", [{"every": 2}, {"cron": "*/2 * * * * *"}])
+@simulated
+async def test_schedule_enqueues_one_job_for_each_due_time(site, clock, when):
+    """With any number of workers; one for all that were missed; none beside an unfinished one."""
+    clock.set("2030-01-01T00:00:00.5+00:00")
+    workers = [Program(site, name) for name in "ab"]
+    for each in workers:
+        each.app.schedule("often", each.nap, args=["often"], **when)
+        each.app.schedule("slow", each.nap, args=["slow"], kwargs={"seconds": 600}, **when)
+        each.app.schedule("elsewhere", each.nap.using(queue="other"), args=["elsewhere"], **when)
+        await each.work(slots=2)
+    await asyncio.sleep(6.5)
+    assert await workers[0].effects() == {"often": 3}
+    clock.ahead += DAY
+    await asyncio.sleep(2)
+    assert sorted(workers[0].begun + workers[1].begun) == ["often"] * 4 + ["slow"]
+    often, slow = await workers[0].db.client.run(workers[0].app.store.schedules)
+    assert (often.name, often.next_at % 2, often.last_at - slow.last_at > DAY) == ("often", 0, True)
+
+
+@simulated
+async def test_tasks_of_a_later_format_are_refused(site):
+    """By producers and by workers."""
+    program = Program(site, "a")
+    await program.db.set(("kvorum.tasks", "format"), 2)
+    for call in (program.nap.aenqueue(1), Engine(program.app, program.db, LoopExecutor(None, None, 1)).run()):
+        with pytest.raises(kvorum.KvorumError, match="upgrade kvorum"):
+            await call
