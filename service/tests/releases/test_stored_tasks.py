@@ -11,8 +11,12 @@ from kvorum_client.tasks.running import run_job
 from kvorum_client.toolkit import Bridge
 from tests.releases import stored_tasks
 from tests.releases.released import THIRD, alone, output
-from tests.releases.test_queue_beside_old_workers import OLD
 
+OLD = """
+import sys, kvorum
+with kvorum.connect(sys.argv[1]) as db, kvorum.Queue(db, "q") as queue:
+    print(eval(sys.argv[2]))
+"""
 PINNED = json.loads((stored_tasks.FIXTURES / "tasks-1.json").read_text())
 
 

@@ -39,10 +39,12 @@ MAY_CREATE_TASKS: frozenset[str] = frozenset(
         # `drive` takes the result of its task; a taker keeps its errands, and ends them in `close`.
         "client/kvorum_client/database/bridge.py",
         "client/kvorum_client/recipes/taker.py",
+        "client/kvorum_client/tasks/engine.py",
         # A probe is kept until the cluster answers, or its client is closed.
         "client/kvorum_client/backends/breaker.py",
         # The history waits for its schedules.
         "service/kvorum_sim/programs/workers.py",
+        "service/kvorum_sim/programs/tasks.py",
         # The task that starts a node tells everybody who waits for the node how it went.
         "service/kvorum/app/embedded.py",
         # One short task per accepted connection; the node does not stop before they have ended.
