@@ -13,6 +13,7 @@ import math
 from collections import deque
 from dataclasses import dataclass
 from functools import partial
+from itertools import takewhile
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kvorum_client.database import ConflictError, KeptLease, KvorumError, LeaseNotFoundError, TransactionTooOldError
@@ -327,10 +328,22 @@ class Engine:
             self._doubt.set()
             raise
 
+    def _is_async(self, record: Record) -> bool:
+        task = self._app.find(record["task"]) if self._async_slots else None
+        return task is not None and task.is_async
+
+    async def _choose(self, tr: Transaction, count: int) -> tuple[list[Record], int]:
+        """The jobs to claim, and how many can begin at once. Async ones in a row may double those that run."""
+        room = self._async_slots - len(self._awaiting) if self._free() > 0 and not self._spare else 0
+        chosen = await self._line.choose(tr, max(count, min(room, len(self._awaiting), PAGE)))
+        in_a_row = len([*takewhile(self._is_async, chosen[:room])])
+        count = max(count, in_a_row)
+        self._line.dry &= len(chosen) <= count
+        return chosen[:count], max(self._free() - len(self._spare), in_a_row)
+
     async def _commit_claim(self, count: int) -> None:
         store, tr = self._store, self._client.transaction()
-        chosen = await self._line.choose(tr, count)
-        free = self._free() - len(self._spare)
+        chosen, free = await self._choose(tr, count)
         moves: list[tuple[Record, Record]] = []
         taken: list[tuple[Record, bytes, Options]] = []
         for record in chosen:
@@ -373,7 +386,7 @@ class Engine:
                 continue
             held.task = asyncio.create_task(self._executor.run(held.claim))
             self._running.append(held)
-            if self._async_slots and (task := self._app.find(held.claim.record["task"])) and task.is_async:
+            if self._is_async(held.claim.record):
                 self._awaiting.add(held)
             timer = None
             if (seconds := held.options.timeout) is not None:

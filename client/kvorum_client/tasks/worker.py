@@ -180,9 +180,12 @@ def _checked(app: Tasks, settings: Settings) -> list[str]:
     try:
         if source is None or isinstance(source, str):
             check_url(source)
-            if re.search(r"^\W*memory:|[?&]exclusive=(true|1)", source or os.environ["KVORUM_URL"], re.IGNORECASE):
+            url = (source or os.environ["KVORUM_URL"]).lower()
+            if re.search(r"^\W*memory:|[?&]exclusive=(true|1)", url):
                 msg = "a worker's processes cannot share memory: or an exclusive directory; use file: or kvorum://"
                 raise ValueError(msg)
+            if re.match(r"\W*file:", url):
+                _import_server()
         else:
             _ = app.db
         if len(queues := [*dict.fromkeys(map(must_be_name, queues))]) > QUEUES_MAX:
@@ -191,6 +194,15 @@ def _checked(app: Tasks, settings: Settings) -> list[str]:
     except (TypeError, ValueError) as problem:
         raise UsageError(str(problem)) from None
     return queues
+
+
+def _import_server() -> None:
+    """Every process needs it for a directory. Imported before the fork, it costs its time and memory once."""
+    try:
+        importlib.import_module("kvorum.app.shared")
+    except ModuleNotFoundError as problem:
+        msg = f"file: needs the whole of kvorum ({problem}): pip install 'kvorum[server]'"
+        raise ValueError(msg) from None
 
 
 def _listen(address: str) -> socket.socket:
@@ -254,6 +266,7 @@ class _Worker:
         log.info("the worker has stopped")
 
     async def _greet(self, engine: Engine, slots: int) -> None:
+        log.info("the worker connects; its process is %d", os.getpid())
         await engine.ready.wait()
         log.info("worker %s is ready; queues: %s; concurrency: %d", engine.id, ", ".join(engine.queues), slots)
 

@@ -16,6 +16,8 @@ from opentelemetry.sdk.trace import TracerProvider
 
 import kvorum
 from kvorum.testing import find_free_ports, wait_for
+from kvorum_client import WatchRange
+from kvorum_client.toolkit import on_loop
 from tests.support.fork_server import KVORUM, kvorum_with, run, spawn
 
 PROGRAM = Path(__file__).parents[1] / "support" / "worker_tasks.py"
@@ -136,6 +138,27 @@ def test_each_kind_has_its_concurrency(site):
     assert (len({*pids[:4]}), len({*pids}), jobs[-1].info().state) == (1, 3, "waiting")
     site.open(*names)
     assert [job.result(WAIT_S) for job in jobs] == names
+
+
+def test_async_jobs_are_claimed_many_at_a_time(site):
+    """Also beside a single slot for blocking ones. They don't exceed their own slots."""
+    names = [f"a{number}" for number in range(24)]
+    for name in names:
+        site.enqueue("agated", name)
+    begin = site.app.connection.run(site.app.connection.db.client.get_read_version())
+    site.start("-c", "1", "--async-concurrency", "20")
+    for name in names[:20]:
+        site.told(name)
+
+    async def claims():
+        versions, running = [], WatchRange(*site.app.store.span(site.queue, "running"))
+        async with site.app.connection.db.client.watch(ranges=[running], from_version=begin) as watch:
+            while len(versions) < 20:
+                versions.append((await anext(watch)).version)
+        return {*versions}
+
+    assert len(site.app.connection.run(on_loop(claims()))) <= 8
+    assert site.app.queue(site.queue).stats().running == 20
 
 
 @pytest.mark.parametrize("task", ["stuck", "astuck"])
