@@ -11,6 +11,7 @@ import os
 import statistics
 import sys
 import time
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from types import ModuleType
@@ -44,24 +45,31 @@ def load(system: str, url: str) -> tuple[ModuleType, str]:
     return importlib.import_module(f"bench.task_apps.on_{system.lower()}"), url
 
 
+def median_ms(call: Callable[[], object], count: int) -> float:
+    """The time of a call to idle servers."""
+    waits = []
+    for _ in range(count):
+        time.sleep(GAP_S)
+        began = time.monotonic()
+        call()
+        waits.append(time.monotonic() - began)
+    return 1000 * statistics.median(waits)
+
+
 def measure(app: ModuleType, url: str, concurrency: int, jobs: int, calls: int, output: Path) -> Figures:
     """One run."""
-    worker, ids, waits = Process([sys.executable], app.command(concurrency), output), app.enqueue(jobs), []
+    worker, ids = Process([sys.executable], app.command(concurrency), output), app.enqueue(jobs)
     worker.environment["BENCH_URL"] = url
     worker.start()
     try:
         times = [app.result(job, WAIT_S) for job in reversed(ids)]  # the last first, so no read disturbs the worker
         mib = sum(map(machine.proportional_mib, [worker.pid, *machine.descendants(worker.pid)]))
-        for _ in range(calls):
-            time.sleep(GAP_S)
-            began = time.monotonic()
-            app.call(WAIT_S)
-            waits.append(time.monotonic() - began)
+        wait_ms = median_ms(partial(app.call, WAIT_S), calls)
     except Exception as error:
         raise BenchError(f"{app.__name__}: {error!r}\n{worker.tail()}") from error
     finally:
         worker.stop()
-    return Figures((jobs - 1) / (max(times) - min(times)), 1000 * statistics.median(waits), mib)
+    return Figures((jobs - 1) / (max(times) - min(times)), wait_ms, mib)
 
 
 def add_options(parser: Parser) -> None:
@@ -69,13 +77,15 @@ def add_options(parser: Parser) -> None:
     parser.number("--jobs", 2000, "of one run")
     parser.numbers("--concurrency", [2, 8])
     parser.number("--rounds", 3)
+    parser.number("--nodes", 3, "of kvorum")
     parser.number("--calls", 100, "single tasks of one run")
 
 
 def run(harness: Harness) -> None:
     """Measure and judge."""
     options, output = harness.options, harness.folder / "worker.out"
-    cluster, redis = harness.enter(Kvorum(harness.folder)), harness.enter(Redis(harness.folder, nodes=1))
+    cluster = harness.enter(Kvorum(harness.folder, nodes=options.nodes))
+    redis = harness.enter(Redis(harness.folder, nodes=1))
     urls = {"Celery": f"redis://{redis.leader}/0", "kvorum": cluster.url, "RQ": f"redis://{redis.leader}/1"}
     apps = {system: load(system, url) for system, url in urls.items()}
     for concurrency in options.concurrency:
@@ -87,3 +97,5 @@ def run(harness: Harness) -> None:
                 ratio = harness.ratio(title, *([each[at] for each in runs[system]] for system in ("kvorum", peer)))
                 if peer == "Celery":
                     harness.verdicts.append(judge(title, ratio, target))
+        write = partial(apps["kvorum"][0].app.db.set, "plain", True)
+        print(f"a plain write to kvorum took {median_ms(write, options.calls):.2f} ms")
