@@ -74,7 +74,7 @@ def measure(app: ModuleType, url: str, concurrency: int, jobs: int, calls: int, 
 
 def add_options(parser: Parser) -> None:
     """The numbers of jobs and runs."""
-    parser.number("--jobs", 2000, "of one run")
+    parser.number("--jobs", 1500, "of one run")
     parser.numbers("--concurrency", [2, 8])
     parser.number("--rounds", 3)
     parser.number("--nodes", 3, "of kvorum")
