@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo quick test frameworks limits coverage e2e e2e-kind check fix bench programs queue queue-soak tasks tasks-soak moments archive strategies calls steady endurance restart sim crash teeth abuse lock docs aiorocksdb raftos clean
+.PHONY: help install demo quick test frameworks django limits coverage e2e e2e-kind check fix bench programs queue queue-soak tasks tasks-soak moments archive strategies calls steady endurance restart sim crash teeth abuse lock docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -52,6 +52,21 @@ $(FRAMEWORKS)/django/.ready: pyproject.toml $(FRAMEWORKS_LOCK)
 	@rm -rf $(@D)
 	@$(FRAMEWORKS)/bin/python -m pip download --quiet --disable-pip-version-check --no-deps --no-binary django --dest $(@D) $$(grep '^django==' $(FRAMEWORKS_LOCK))
 	@tar -xzf $(@D)/*.tar.gz -C $(@D) --strip-components=1 --wildcards '*/tests/cache' '*/tests/sessions_tests'
+	@touch $@
+
+# django.tasks came with Django 6, which needs Python 3.12 or newer: `make django NEWEST=/path/to/python`.
+DJANGO := build/django
+DJANGO_LOCK := .ci/requirements-django.lock
+NEWEST ?= $(shell for python in python3.14 build/tools/bin/python3.14 python3.13 python3.12; do $$python -V >/dev/null 2>&1 && break; done; echo $$python)
+
+django: $(DJANGO)/source/.ready ## test tasks in Django 6, also with its own suite and with PostgreSQL
+	@$(DJANGO)/bin/pytest -o pythonpath="service client client/frameworks/django/tests/site $(<D)/tests" client/frameworks/django $(TESTS)
+
+$(DJANGO)/source/.ready: pyproject.toml $(DJANGO_LOCK)
+	@PIP_COMPILE=false $(MAKE) --no-print-directory install VENV=$(DJANGO) LOCK=$(DJANGO_LOCK) PYTHON=$(NEWEST)
+	@rm -rf $(@D)
+	@$(DJANGO)/bin/python -m pip download --quiet --disable-pip-version-check --no-deps --no-binary django --dest $(@D) $$(grep '^django==' $(DJANGO_LOCK))
+	@tar -xzf $(@D)/*.tar.gz -C $(@D) --strip-components=1 --wildcards '*/tests/tasks'
 	@touch $@
 
 limits: $(FRAMEWORKS)/limits/.ready ## run the strategy tests of limits on kvorum; they depend on timing
@@ -185,7 +200,9 @@ e2e-kind: $(READY) ## the same on a new kind cluster, which is deleted afterward
 
 lock: $(READY) ## update the locked versions of all dependencies
 	@test -x .venv/lock/bin/pip-compile || { $(BIN)/python -m venv .venv/lock && .venv/lock/bin/pip install --quiet pip-tools; }
-	@$(BIN)/python .ci/lock .venv/lock/bin/pip-compile
+	@test -x .venv/lock-newest/bin/pip-compile || { $(NEWEST) -m venv .venv/lock-newest && .venv/lock-newest/bin/pip install --quiet pip-tools; }
+	@$(BIN)/python .ci/lock .venv/lock/bin/pip-compile $(LOCK) .ci/requirements.lock $(FRAMEWORKS_LOCK)
+	@$(BIN)/python .ci/lock .venv/lock-newest/bin/pip-compile $(DJANGO_LOCK)
 
 docs: $(READY) ## build the documentation site in build/site
 	@$(BIN)/python docs/build_site.py

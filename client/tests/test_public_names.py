@@ -42,9 +42,13 @@ def test_import_alone_brings_no_client():
     assert subprocess.check_output([sys.executable, "-c", program], text=True) == "False\n"
 
 
+def package_of(path):
+    return path.relative_to(PACKAGE).parts[0]
+
+
 def nodes_of(*, users):
     """The syntax of the recipes and back ends, or of the rest of the client."""
-    paths = [path for path in PACKAGE.rglob("*.py") if (path.parent.name in {"recipes", "backends", "tasks"}) == users]
+    paths = [path for path in PACKAGE.rglob("*.py") if (package_of(path) in {"recipes", "backends", "tasks"}) == users]
     return [(path, node) for path in paths for node in ast.walk(ast.parse(path.read_text(encoding="utf-8")))]
 
 
@@ -57,7 +61,7 @@ def test_recipes_and_back_ends_import_only_public_names():
         if isinstance(node, ast.Import | ast.ImportFrom):
             source = f"{node.module}." if isinstance(node, ast.ImportFrom) else ""
             names = {source + each.name for each in node.names}
-            own = ("recipes", "backends", "tasks") if path.parent.name == "tasks" else (path.parent.name,)
+            own = ("recipes", "backends", "tasks") if package_of(path) == "tasks" else (package_of(path),)
             imported |= {name for name in names if not name.startswith(tuple(f"kvorum_client.{o}." for o in own))}
     ours = {name for name in imported if name.startswith("kvorum")}
     assert "kvorum_client.toolkit.Bridge" in ours

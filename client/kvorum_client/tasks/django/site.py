@@ -1,0 +1,129 @@
+"""The `Tasks` of a Django site: set up by ``settings.TASKS``, and careful with SQL connections and transactions."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any, Final, ParamSpec, TypeVar
+
+from asgiref.sync import sync_to_async
+from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
+from django.core.signals import setting_changed
+
+from kvorum_client.backends.connection import Connection
+from kvorum_client.database import TooLargeError
+from kvorum_client.recipes.jobs import new_id
+from kvorum_client.tasks.app import Task, Tasks
+from kvorum_client.tasks.django import sql
+from kvorum_client.tasks.records import JobInfo
+from kvorum_client.toolkit import check_url
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine, Mapping, Sequence
+
+    from kvorum_client.tasks.handles import JobHandle
+    from kvorum_client.tasks.records import Options
+
+P = ParamSpec("P")
+R = TypeVar("R")
+
+ARGUMENTS_BYTES_MAX: Final = 4 * 1024 * 1024
+"""The nodes would refuse more, but only after the SQL commit."""
+
+
+class SiteTask(Task[P, R]):
+    """Its jobs have working SQL connections, and are enqueued when the caller's SQL transaction commits."""
+
+    app: SiteTasks
+
+    def __init__(self, app: Tasks, function: Callable[..., Any], name: str, options: Options) -> None:
+        super().__init__(app, function, name, options)
+        self._plain, self.function = function, sql.renewing(function)
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        """Call the plain function, with the caller's connections."""
+        return self._plain(*args, **kwargs)
+
+    def submit(self, args: Sequence[Any], kwargs: Mapping[str, Any], then: Callable[[JobInfo], object]) -> JobInfo:
+        """Enqueue now or on commit, and ``then`` tell; returns the job at once."""
+        codec = self.app.store.codec
+        fields, stored = self.job_for(args, kwargs, codec)
+        if len(stored) > ARGUMENTS_BYTES_MAX:
+            msg = f"a job's arguments may have {ARGUMENTS_BYTES_MAX} bytes, not {len(stored)}"
+            raise TooLargeError(msg)
+        fields["id"] = new_id()
+        job = JobInfo(fields | {"attempts": 0}, codec, stored)
+
+        def put() -> None:
+            job.id = self.app.connection.run(self._put((fields, stored), None)).id  # another's, if the key is taken
+            then(job)
+
+        if self.app.options.get("ON_COMMIT", True):
+            sql.after_commit(put)
+        else:
+            put()
+        return job
+
+    def enqueue(self, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
+        """See `Task.enqueue`. With ``tr``, that transaction alone decides."""
+        if "tr" in self._using:
+            return super().enqueue(*args, **kwargs)
+        handle = self.app.job("")
+        handle.id = self.submit(args, kwargs, lambda job: setattr(handle, "id", job.id)).id
+        return handle
+
+    def aenqueue(self, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, JobHandle[R]]:
+        """See `enqueue`. It runs in the thread that has the caller's SQL connections."""
+        if "tr" in self._using:
+            return super().aenqueue(*args, **kwargs)
+        return sync_to_async(self.enqueue)(*args, **kwargs)
+
+
+class SiteTasks(Tasks):
+    """What `site_tasks` gives."""
+
+    task_class = SiteTask
+
+    def __init__(self, alias: str) -> None:
+        super().__init__()
+        self.alias = alias
+        self.configure()
+
+    def configure(self) -> None:
+        """Follow the settings."""
+        self.params: dict[str, Any] = getattr(settings, "TASKS", {}).get(self.alias, {})
+        self.options: dict[str, Any] = self.params.get("OPTIONS", {})
+        if (url := self.options.get("URL") or None) is not None:
+            try:
+                check_url(url)
+            except (TypeError, ValueError) as problem:
+                msg = f"the URL of TASKS[{self.alias!r}]: {problem}"
+                raise ImproperlyConfigured(msg) from None
+        self.connection = Connection(url)
+
+    def schedule(self, name: str, task: Any, **options: Any) -> None:
+        """See `Tasks.schedule`; it also takes a task of ``django.tasks``."""
+        if hasattr(task, "get_backend"):
+            if not hasattr(backend := task.using(backend=self.alias).get_backend(), "task_for"):
+                return  # the settings have put another back end in kvorum's place, as for tests
+            task = backend.task_for(task)
+        super().schedule(name, task, **options)
+
+
+_apps: Final[dict[str, SiteTasks]] = {}
+
+
+def site_tasks(alias: str = "default") -> SiteTasks:
+    """The `kvorum.Tasks` behind an entry of ``settings.TASKS``; ``manage.py kvorum_worker`` runs its jobs."""
+    if alias != "default" and alias not in getattr(settings, "TASKS", {}):
+        msg = f"settings.TASKS has no entry {alias!r}"
+        raise ImproperlyConfigured(msg)
+    return _apps.get(alias) or _apps.setdefault(alias, SiteTasks(alias))
+
+
+def _follow_settings(*, setting: str, **_: Any) -> None:
+    if setting == "TASKS":
+        for app in _apps.values():
+            app.configure()
+
+
+setting_changed.connect(_follow_settings)

@@ -1,0 +1,93 @@
+"""What tasks need of Django's SQL connections: working ones, and word of their commits."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+from typing import TYPE_CHECKING, Any
+
+from asgiref.sync import ThreadSensitiveContext, sync_to_async
+from django.db import connections
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+
+def _of_test(block: Any) -> bool:
+    """Whether an atomic block is the one around a ``TestCase``, which never commits."""
+    return getattr(block, "_from_testcase", False)
+
+
+def _connections() -> list[Any]:
+    """Those of this thread that may be closed."""
+    return [each for each in connections.all(initialized_only=True) if not any(map(_of_test, each.atomic_blocks))]
+
+
+def _close_broken() -> None:
+    """A request may fail on a connection that the server has ended meanwhile, and be repeated. A job may not."""
+    for each in _connections():
+        if each.connection is not None and not each.is_usable():
+            each.close()
+    _close_old()
+
+
+def _close_old() -> None:
+    for each in _connections():
+        each.close_if_unusable_or_obsolete()
+
+
+def _close_all() -> None:
+    for each in _connections():
+        each.close()
+
+
+def renewing(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Give each call the connections that a request has: under WSGI if it blocks, and else under ASGI."""
+
+    def blocking(*args: Any, **kwargs: Any) -> Any:
+        _close_broken()
+        try:
+            return function(*args, **kwargs)
+        finally:
+            _close_old()
+
+    async def in_own_thread(*args: Any, **kwargs: Any) -> Any:
+        async with ThreadSensitiveContext():
+            try:
+                return await function(*args, **kwargs)
+            finally:
+                await sync_to_async(_close_all)()
+
+    return functools.wraps(function)(in_own_thread if inspect.iscoroutinefunction(function) else blocking)
+
+
+def close_before_fork() -> None:
+    """Two processes on one connection would get each other's answers."""
+    for each in connections.all(initialized_only=True):
+        each.close()
+        if hasattr(each, "close_pool"):
+            each.close_pool()
+
+
+class OnCommit:
+    """A callback for the commit of one database; the last of those that share ``pending`` runs the action."""
+
+    def __init__(self, alias: str, pending: set[str], action: Callable[[], None]) -> None:
+        self._alias, self._pending, self._action = alias, pending, action
+
+    def __call__(self) -> None:
+        """A second call does nothing."""
+        if self._alias in self._pending:
+            self._pending.remove(self._alias)
+            if not self._pending:
+                self._action()
+
+
+def after_commit(action: Callable[[], None]) -> None:
+    """Run it once all SQL transactions of this thread have committed, or now if there is none."""
+    busy = [each for each in connections.all(initialized_only=True) if not all(map(_of_test, each.atomic_blocks))]
+    pending = {each.alias for each in busy}
+    for each in busy:
+        each.on_commit(OnCommit(each.alias, pending, action))
+    if not busy:
+        action()

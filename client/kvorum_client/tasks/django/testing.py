@@ -1,0 +1,46 @@
+"""For a site's tests under Django's own runner."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from django.db import connections
+
+from kvorum_client.backends.connection import in_memory
+from kvorum_client.tasks.django.site import site_tasks
+from kvorum_client.tasks.django.sql import OnCommit
+from kvorum_client.tasks.eager import ATTEMPTS_MAX, EagerWorker
+
+if TYPE_CHECKING:
+    from unittest import TestCase as _Base
+
+    from kvorum_client.tasks.records import JobInfo
+else:
+    _Base = object
+
+
+class TasksMixin(_Base):
+    """Put it before ``TestCase``. In each test, tasks and kvorum's other back ends have empty databases in memory."""
+
+    @classmethod
+    def setUpClass(cls) -> None:
+        """What ``setUpTestData`` enqueues reaches neither the site's database nor a test."""
+        cls.enterClassContext(in_memory())
+        super().setUpClass()
+
+    def run(self, result: Any = None) -> Any:
+        """Unlike ``setUp``, no subclass forgets to call this."""
+        with in_memory():
+            return super().run(result)
+
+    def run_tasks(self, alias: str = "default", *, delayed: bool = True, most: int = ATTEMPTS_MAX) -> list[JobInfo]:
+        """Do `EagerWorker.run`. The jobs that wait for a commit, which a ``TestCase`` never makes, are included."""
+        worker, app, seen = EagerWorker(), site_tasks(alias), list["JobInfo"]()
+        while True:
+            for connection in connections.all(initialized_only=True):
+                for _, callback, _ in [*connection.run_on_commit]:
+                    if isinstance(callback, OnCommit):
+                        callback()
+            if not (more := worker.run(app, delayed=delayed, most=most - len(seen))):
+                return seen
+            seen += more
