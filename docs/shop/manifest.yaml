@@ -1,4 +1,5 @@
-# Three replicas of the shop, for the namespace "shop", beside a release "kvorum" in the namespace "kvorum".
+# Three replicas of the shop, each a web server and a worker,
+# for the namespace "shop", beside a release "kvorum" in the namespace "kvorum".
 apiVersion: v1
 kind: ServiceAccount
 metadata: {name: web}
@@ -18,22 +19,32 @@ spec:
   replicas: 3
   selector: {matchLabels: {app: shop}}
   template:
-    metadata: {labels: {app: shop}}
+    metadata:
+      labels: {app: shop}
+      annotations: {kubectl.kubernetes.io/default-container: shop}
     spec:
       serviceAccountName: web
       securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
       containers:
         - name: shop
           image: shop:dev
-          env:
+          env: &env
             - name: KVORUM_URL
               value: kvorums://kvorum.kvorum.svc.cluster.local:9090/shop?ca_file=/var/run/secrets/kvorum/ca.crt
           startupProbe: {httpGet: {path: /healthz, port: 8000}, periodSeconds: 2, failureThreshold: 150}
           readinessProbe: {httpGet: {path: /healthz, port: 8000}, periodSeconds: 2, timeoutSeconds: 5}
           livenessProbe: {httpGet: {path: /healthz, port: 8000}, timeoutSeconds: 5}
-          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
-          volumeMounts:
+          securityContext: &unprivileged {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
+          volumeMounts: &mounts
             - {name: kvorum, mountPath: /var/run/secrets/kvorum, readOnly: true}
+        - name: worker
+          image: shop:dev
+          args: [kvorum, worker, "shop:tasks", --concurrency=2, --health=8001]
+          env: *env
+          startupProbe: {httpGet: {path: /livez, port: 8001}, periodSeconds: 2, failureThreshold: 150}
+          livenessProbe: {httpGet: {path: /livez, port: 8001}, timeoutSeconds: 5}
+          securityContext: *unprivileged
+          volumeMounts: *mounts
       volumes:
         - name: kvorum
           projected:

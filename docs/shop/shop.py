@@ -2,15 +2,13 @@
 A small shop whose replicas share everything through kvorum: sessions, a rate limit, orders and a nightly job.
 
     uvicorn --app-dir docs/shop shop:app
+    PYTHONPATH=docs/shop kvorum worker shop:tasks
 """
 
-import asyncio
-import contextlib
 import datetime as dt
 import math
 import os
 import secrets
-from collections.abc import AsyncIterator
 from typing import Annotated, Any, Literal
 
 from fastapi import Cookie, Depends, FastAPI, HTTPException, Path, Request, Response
@@ -20,11 +18,13 @@ from pydantic import BaseModel, Field
 
 import kvorum
 
-URL = os.environ.get("KVORUM_URL", "file:./shop-data")
 NIGHT = os.environ.get("SHOP_NIGHT", "0 3 * * *")
 ORDERS_PER_MINUTE = int(os.environ.get("SHOP_ORDERS_PER_MINUTE", "10"))
 STOCK = int(os.environ.get("SHOP_STOCK", "100"))
 SESSION_S = 1800
+
+tasks = kvorum.Tasks(os.environ.get("KVORUM_URL", "file:./shop-data"))
+app = FastAPI(title="shop")
 
 
 class Login(BaseModel):
@@ -40,37 +40,24 @@ class Order(BaseModel):
     count: int = Field(1, ge=1, le=100)
 
 
-async def ship(tr: kvorum.AsyncTransaction, job: kvorum.Job) -> None:
+@tasks.task(queue="orders")
+def ship(tr: kvorum.Transaction, user: str, order_id: str) -> None:
     """These writes commit together with the end of the job, so each order is handled once."""
-    key = ("order", *job.value)
-    order = await tr.get(key)
-    in_stock = await tr.get(("sold", order["item"]), 0) + order["count"] <= STOCK
+    order = tr.get(("order", user, order_id))
+    in_stock = tr.get(("sold", order["item"]), 0) + order["count"] <= STOCK
     if in_stock:
         tr.add(("sold", order["item"]), order["count"])
-    tr.set(key, order | {"state": "shipped" if in_stock else "sold out"})
+    tr.set(("order", user, order_id), order | {"state": "shipped" if in_stock else "sold out"})
 
 
-async def close_day(tr: kvorum.AsyncTransaction, job: kvorum.Job) -> None:
+@tasks.task
+def close_day(tr: kvorum.Transaction) -> None:
     """Report what was sold, and fill the shelves again."""
-    due = dt.datetime.fromtimestamp(job.due_at, dt.UTC)
-    tr.set(("report", due.isoformat()), dict(await (tr / "sold").items()))
+    tr.set(("report", dt.datetime.now(dt.UTC).isoformat()), dict((tr / "sold").items()))
     tr.clear("sold")
 
 
-@contextlib.asynccontextmanager
-async def lifespan(_: FastAPI) -> AsyncIterator[dict[str, Any]]:
-    """Every replica serves, works and keeps the schedule."""
-    async with kvorum.connect_async(URL) as db, asyncio.TaskGroup() as tasks:
-        orders, nights = kvorum.AsyncQueue(db, "orders"), kvorum.AsyncQueue(db, "nights")
-        schedule = kvorum.AsyncSchedule(nights, "close the day", NIGHT)
-        workers = [tasks.create_task(each) for each in (orders.work(ship), nights.work(close_day), schedule.run())]
-        limiter = kvorum.AsyncRateLimiter(db, "orders", ORDERS_PER_MINUTE, per=60)
-        yield {"db": db, "orders": orders, "limiter": limiter, "workers": workers}
-        for each in (orders, nights, schedule):
-            each.stop()
-
-
-app = FastAPI(title="shop", lifespan=lifespan)
+tasks.schedule("close the day", close_day, cron=NIGHT)
 
 
 @app.exception_handler(kvorum.UnavailableError)
@@ -89,16 +76,16 @@ async def refuse(_: Request, problem: RequestValidationError) -> JSONResponse:
 
 
 @app.post("/login", status_code=204)
-async def log_in(login: Login, request: Request, response: Response) -> None:
+def log_in(login: Login, response: Response) -> None:
     """Begin a session, which ends by itself."""
     session = secrets.token_urlsafe()
-    await request.state.db.set(("session", session), login.user, ttl=SESSION_S)
+    tasks.db.set(("session", session), login.user, ttl=SESSION_S)
     response.set_cookie("session", session, max_age=SESSION_S, httponly=True)
 
 
-async def logged_in(request: Request, session: Annotated[str, Cookie(max_length=100)] = "") -> str:
+def logged_in(session: Annotated[str, Cookie(max_length=100)] = "") -> str:
     """The user of the request's session."""
-    if (user := await request.state.db.get(("session", session))) is None:
+    if (user := tasks.db.get(("session", session))) is None:
         raise HTTPException(401, "log in first")
     return str(user)
 
@@ -108,37 +95,35 @@ OrderId = Annotated[str, Path(max_length=100)]
 
 
 @app.put("/orders/{order_id}", status_code=202)
-async def place_order(order_id: OrderId, order: Order, user: User, request: Request) -> None:
+def place_order(order_id: OrderId, order: Order, user: User) -> None:
     """Accept an order. The customer chooses its id, so a request that is repeated orders nothing more."""
-    if not (hit := await request.state.limiter.hit(user)):
+    if not (hit := kvorum.RateLimiter(tasks.db, "orders", ORDERS_PER_MINUTE, per=60).hit(user)):
         raise HTTPException(429, "too many orders", {"Retry-After": str(math.ceil(hit.retry_after))})
 
-    async def accept(tr: kvorum.AsyncTransaction) -> None:
-        if await tr.set_if_absent(("order", user, order_id), order.model_dump() | {"state": "accepted"}):
-            await request.state.orders.put([user, order_id], tr=tr)
+    def accept(tr: kvorum.Transaction) -> None:
+        if tr.set_if_absent(("order", user, order_id), order.model_dump() | {"state": "accepted"}):
+            ship.using(tr=tr).enqueue(user, order_id)
 
-    await request.state.db.run(accept)
+    tasks.db.run(accept)
 
 
 @app.get("/orders")
-async def list_orders(user: User, request: Request) -> dict[str, Any]:
+def list_orders(user: User) -> dict[str, Any]:
     """The user's orders, with their states."""
-    return {order_id: order async for order_id, order in (request.state.db / ("order", user)).items()}
+    return {str(order_id): order for order_id, order in (tasks.db / ("order", user)).items()}
 
 
 @app.get("/sales")
-async def sales(request: Request) -> dict[str, Any]:
+def sales() -> dict[str, Any]:
     """What was sold today, and the latest reports."""
 
-    async def read(tr: kvorum.AsyncTransaction) -> dict[str, Any]:
-        reports = await (tr / "report").items(limit=30, reverse=True)
-        return {"today": dict(await (tr / "sold").items()), "reports": dict(reports)}
+    def read(tr: kvorum.Transaction) -> dict[str, Any]:
+        reports = (tr / "report").items(limit=30, reverse=True)
+        return {"today": dict((tr / "sold").items()), "reports": dict(reports)}
 
-    return dict(await request.state.db.run(read))
+    return tasks.db.run(read)
 
 
 @app.get("/healthz", status_code=204)
-async def is_alive(request: Request) -> None:
-    """Fails if a worker has ended; they outlast any outage of kvorum."""
-    if any(worker.done() for worker in request.state.workers):
-        raise HTTPException(500, "a worker has ended")
+async def is_alive() -> None:
+    """Passes in an outage of kvorum too: a restart would not end that."""

@@ -32,7 +32,7 @@ SETTINGS: Final = {"SHOP_STOCK": "1000000", "SHOP_ORDERS_PER_MINUTE": "1000000",
 QUEUE: Final = """
 import json, kvorum
 with kvorum.connect() as db:
-    stats = kvorum.Queue(db, "orders").stats()
+    stats = kvorum.Tasks(db).queue("orders").stats()
 print(json.dumps({name: getattr(stats, name) for name in ("waiting", "delayed", "running", "dead", "done")}))
 """
 
@@ -65,7 +65,8 @@ def install(release: Release, shop: Kubectl, image: str) -> None:
     *others, deployment = yaml.safe_load_all(manifest)
     pod = deployment["spec"]["template"]["spec"]
     web = pod["containers"][0]
-    web["env"] += [{"name": name, "value": value} for name, value in SETTINGS.items()]
+    for container in pod["containers"]:
+        container["env"] = container["env"] + [{"name": name, "value": value} for name, value in SETTINGS.items()]
     program = {key: web[key] for key in ("name", "image", "securityContext")} | {"args": [*CUSTOMERS, "order", URL]}
     spec = {"restartPolicy": "Never", "securityContext": pod["securityContext"], "containers": [program]}
     customers = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "customers"}, "spec": spec}
@@ -130,8 +131,8 @@ def test_every_accepted_order_is_handled_once(
 
     release.delete_pod(*release.pods())
     business_goes_on(release, shop)
-    restarts = [pod["status"]["containerStatuses"][0]["restartCount"] for pod in shop.get(*PODS)["items"]]
-    assert restarts == [0, 0, 0], "the shop outlasts an outage of kvorum"
+    restarts = [c["restartCount"] for pod in shop.get(*PODS)["items"] for c in pod["status"]["containerStatuses"]]
+    assert restarts == [0] * 6, "the shop outlasts an outage of kvorum"
 
     # Workers that can't reach kvorum can't give their jobs back, and are killed with them.
     release.kubectl("delete", "pods", *release.pods(), timeout_s=READY_S)

@@ -6,6 +6,7 @@ import subprocess
 import sys
 import time
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 import httpx
@@ -15,20 +16,26 @@ SHOP = Path(__file__).parents[3] / "docs" / "shop"
 
 @contextmanager
 def shop(folder, **settings):
-    """A server on ``file:``, which must end cleanly."""
+    """A server and a worker on ``file:``, which must end cleanly."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         command = [sys.executable, "-m", "uvicorn", "--app-dir", SHOP, "shop:app", "--fd", str(listener.fileno())]
         environment = {name: value for name, value in os.environ.items() if name != "KVORUM_URL"} | settings
-        with subprocess.Popen(
-            command, cwd=folder, env=environment, pass_fds=[listener.fileno()], stderr=subprocess.PIPE, text=True
-        ) as server:
+        environment["PYTHONPATH"] = os.pathsep.join([str(SHOP), *filter(None, [os.environ.get("PYTHONPATH")])])
+        start = partial(subprocess.Popen, cwd=folder, env=environment, stderr=subprocess.PIPE, text=True)
+        with (
+            start(command, pass_fds=[listener.fileno()]) as server,
+            start([sys.executable, "-m", "kvorum", "worker", "shop:tasks"]) as worker,
+        ):
             try:
                 yield f"http://127.0.0.1:{listener.getsockname()[1]}"
             finally:
+                worker.terminate()
+                log = worker.communicate()[1]
                 server.terminate()
-                log = server.communicate()[1]
+                log += server.communicate()[1]
                 sys.stderr.write(log)
     assert "Application shutdown complete" in log
+    assert worker.returncode == 0
     assert "Traceback" not in log
 
 
