@@ -1,1 +1,0 @@
-"""A site with one app."""
