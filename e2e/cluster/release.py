@@ -175,6 +175,14 @@ class Release:
         selector = f"app.kubernetes.io/name={NAME},app.kubernetes.io/instance={NAME}"
         self.kubectl("delete", "pvc,configmap", "--selector", selector, "--wait=true", timeout_s=READY_S)
 
+    def lose_namespace(self) -> None:
+        """Delete the namespace with all that is in it, and make an empty one of its name."""
+        labels = Kubectl().get("namespace", self.namespace)["metadata"]["labels"]
+        say(f"kubectl delete namespace {self.namespace}")
+        Kubectl()("delete", "namespace", self.namespace, "--timeout=240s", timeout_s=250)
+        metadata = {"name": self.namespace, "labels": labels}
+        Kubectl().apply({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})
+
     def share_processes(self) -> None:
         """Let the containers of a pod share one process namespace, so that a command in it may kill kvorum."""
         patch = {"spec": {"template": {"spec": {"shareProcessNamespace": True}}}}

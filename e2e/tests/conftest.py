@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shutil
+import socket
 import uuid
 from typing import TYPE_CHECKING
 
@@ -15,6 +16,7 @@ from cluster.faults import Faults
 from cluster.images import build
 from cluster.release import ROOT, Release
 from cluster.writers import Writers
+from tests.support.object_store import MISSING, WEED, Weed
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -133,3 +135,26 @@ def writers(release: Release, artifacts: Path) -> Callable[..., Writers]:
 def faults() -> Faults:
     """Faults beyond what kubectl can do."""
     return Faults()
+
+
+@pytest.fixture
+def store(tmp_path: Path) -> Iterator[Weed]:
+    """An object store on this machine, at the address by which it talks to the cluster's nodes."""
+    if WEED is None:
+        pytest.skip(MISSING)
+    addresses = Kubectl().get("nodes")["items"][0]["status"]["addresses"]
+    with socket.socket(type=socket.SOCK_DGRAM) as probe:
+        probe.connect((next(each["address"] for each in addresses if each["type"] == "InternalIP"), 9))  # sends nothing
+        own = probe.getsockname()[0]
+    weed = Weed(tmp_path / "store", own)
+    try:
+        weed.serve()
+        yield weed
+    finally:
+        weed.kill()
+
+
+@pytest.fixture
+def shop(new_namespace: Callable[[], str]) -> Kubectl:
+    """The namespace of a program."""
+    return Kubectl(new_namespace())

@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import json
-import socket
 import subprocess
 import sys
-import uuid
 from typing import TYPE_CHECKING, Final
 from urllib.parse import urlsplit
 
@@ -15,16 +13,18 @@ import yaml
 from pyrage import x25519
 
 import kvorum
-from cluster.commands import CommandError, Kubectl, not_yet, run, say, wait_until
-from cluster.release import CHART, CLIENT_PORT, FETCH, NAME, SELECTOR
+from cluster.commands import CommandError, not_yet, run, say, wait_until
+from cluster.programs import ACCOUNT, program, secret
+from cluster.release import CHART, FETCH, NAME, SELECTOR
 from kvorum.backup.source import find_backup
-from tests.support.object_store import BUCKET, MISSING, WEED, Weed
+from tests.support.object_store import BUCKET
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
     from pathlib import Path
 
+    from cluster.commands import Kubectl
     from cluster.release import Release
+    from tests.support.object_store import Weed
 
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(1500)]
 
@@ -42,60 +42,6 @@ with kvorum.connect() as db:
         time.sleep(0 if number < 1000 else 0.2)
 """
 READ: Final = "import json, kvorum; print(json.dumps([[key[1], value] for key, value in kvorum.connect().items()]))"
-
-
-@pytest.fixture
-def store(tmp_path: Path) -> Iterator[Weed]:
-    """An object store on this machine, at the address by which it talks to the cluster's nodes."""
-    if WEED is None:
-        pytest.skip(MISSING)
-    addresses = Kubectl().get("nodes")["items"][0]["status"]["addresses"]
-    with socket.socket(type=socket.SOCK_DGRAM) as probe:
-        probe.connect((next(each["address"] for each in addresses if each["type"] == "InternalIP"), 9))  # sends nothing
-        own = probe.getsockname()[0]
-    weed = Weed(tmp_path / "store", own)
-    try:
-        weed.serve()
-        yield weed
-    finally:
-        weed.kill()
-
-
-@pytest.fixture
-def shop() -> Iterator[Kubectl]:
-    """The namespace of a program."""
-    name = f"kvorum-e2e-shop-{uuid.uuid4().hex[:8]}"
-    Kubectl()("create", "namespace", name)
-    yield Kubectl(name)
-    Kubectl()("delete", "namespace", name, "--wait=false")
-
-
-def program(release: Release) -> list[dict[str, object]]:
-    """A ServiceAccount, and a pod that writes for ever."""
-    url = f"kvorums://{NAME}.{release.namespace}.svc:{CLIENT_PORT}/shop?ca_file=/var/run/secrets/kvorum/ca.crt"
-    sources = [
-        {"serviceAccountToken": {"audience": "kvorum", "path": "token"}},
-        {"configMap": {"name": f"{NAME}-{release.namespace}-ca", "items": [{"key": "ca.crt", "path": "ca.crt"}]}},
-    ]
-    container = {
-        "name": "program",
-        "image": release.image,
-        "imagePullPolicy": "IfNotPresent",
-        "command": ["python", "-c", PROGRAM],
-        "env": [{"name": "KVORUM_URL", "value": url}],
-        "volumeMounts": [{"name": "kvorum", "mountPath": "/var/run/secrets/kvorum"}],
-    }
-    spec = {
-        "restartPolicy": "Never",
-        "serviceAccountName": "app",
-        "terminationGracePeriodSeconds": 1,
-        "containers": [container],
-        "volumes": [{"name": "kvorum", "projected": {"sources": sources}}],
-    }
-    return [
-        {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "app"}},
-        {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "program"}, "spec": spec},
-    ]
 
 
 def written(shop: Kubectl) -> list[int]:
@@ -117,11 +63,6 @@ def goes_on(shop: Kubectl, more: int) -> list[int]:
 def orders(shop: Kubectl) -> dict[int, str]:
     """What the program finds."""
     return dict(json.loads(shop("exec", "program", "--", "python", "-c", READ)))
-
-
-def secret(name: str, content: dict[str, str]) -> dict[str, object]:
-    """A Secret with these texts."""
-    return {"apiVersion": "v1", "kind": "Secret", "metadata": {"name": name}, "stringData": content}
 
 
 def page(release: Release) -> dict:
@@ -197,7 +138,7 @@ def test_deleted_namespace_comes_back_with_one_install(
 
     old_ca = install()
     old_id = release.recorded_id()
-    shop.apply(*program(release))
+    shop.apply(ACCOUNT, program("program", release, "shop", PROGRAM))
     wait_until(lambda: len(written(shop)) >= 1000 or not_yet("fewer"), "the program has written 1000 keys", 300)
     early, finished = written(shop), set()
 
@@ -208,11 +149,7 @@ def test_deleted_namespace_comes_back_with_one_install(
             not_yet(f"finished: {sorted(finished)}")
 
     wait_until(backed_up, "the schedule has taken backups", 400, pause_s=2.0)
-    labels = Kubectl().get("namespace", release.namespace)["metadata"]["labels"]
-    Kubectl()("delete", "namespace", release.namespace, "--timeout=240s", timeout_s=250)
-    Kubectl().apply(
-        {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": release.namespace, "labels": labels}}
-    )
+    release.lose_namespace()
     saved, acknowledged = newest_backup(store, identity, tmp_path / "read"), written(shop)
     assert saved.keys() >= set(early)
 
