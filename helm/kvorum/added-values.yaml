@@ -7,6 +7,10 @@ access:
   publishCa: true
   users: {}
 backup:
+  archive:
+    backupEvery: ''
+    enabled: false
+    every: 5s
   cloudCredentials: false
   credentialsSecret: ''
   encryptTo: []
@@ -15,6 +19,16 @@ backup:
   maxAge: 26h
   ports:
   - 443
+  prove:
+    resources:
+      limits:
+        memory: 2Gi
+      requests:
+        cpu: 100m
+        memory: 512Mi
+    schedule: ''
+    scratchSize: ''
+    storageClassName: ''
   resources:
     limits:
       memory: 512Mi
@@ -48,6 +62,8 @@ networkPolicy:
   apiTo: []
   storeTo: []
 restore:
+  at: ''
+  atVersion: 0
   credentialsSecret: ''
   from: ''
   identitySecret: ''

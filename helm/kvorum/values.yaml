@@ -148,7 +148,7 @@ backup:
   credentialsSecret: ""
   # -- Use the credentials that the cloud gives the pod (workload identity), for backups and for a restore.
   cloudCredentials: false
-  # -- Annotations of the job's ServiceAccount, for workload identity.
+  # -- Annotations of the ServiceAccount of the jobs and the archiver, for workload identity.
   serviceAccountAnnotations: {}
   # -- Ports of the object store, for the network policy.
   ports: [443]
@@ -156,7 +156,7 @@ backup:
   takeOver: ""
   # -- How many of the newest backups to keep; 0: no limit by number.
   keep: 14
-  # -- Also keep those younger than this, as in 30d.
+  # -- Also keep those younger than this, as in 30d, and every archived moment of that span. With an archive and a limit by number, empty means 7d.
   keepFor: ""
   # -- Public age keys (age1..., neither post-quantum nor of a plugin) to encrypt to; empty: no encryption.
   encryptTo: []
@@ -164,10 +164,28 @@ backup:
   maxAge: 26h
   # -- Seconds after which a backup is given up.
   timeoutSeconds: 21600
-  # -- CPU and memory of the job.
+  # -- CPU and memory of the job, and of the archiver.
   resources:
     requests: {cpu: 100m, memory: 128Mi}
     limits: {memory: 512Mi}
+  archive:
+    # -- Copy the log to the place of the backups, so that any moment can be restored (docs/operations/archive.md). It needs no schedule.
+    enabled: false
+    # -- How often new commits are stored.
+    every: 5s
+    # -- The archiver takes a backup when the newest is so old; empty: a day, or a quarter of keepFor if that is less. These count for backup.keep too.
+    backupEvery: ""
+  prove:
+    # -- When to restore the newest backup and the archive in a job, as in "43 4 * * *"; empty: never. It reads with restore.credentialsSecret and restore.identitySecret.
+    schedule: ""
+    # -- Size of its scratch space; empty: storage.size.
+    scratchSize: ""
+    # -- Storage class of a volume that is made for each run; empty: the node's disk (emptyDir).
+    storageClassName: ""
+    # -- CPU and memory of that job.
+    resources:
+      requests: {cpu: 100m, memory: 512Mi}
+      limits: {memory: 2Gi}
   volume:
     # -- A claim of yours; empty: the chart makes one, which helm uninstall keeps.
     existingClaim: ""
@@ -181,6 +199,10 @@ backup:
 restore:
   # -- Form a new cluster from this backup, or from the newest under a prefix: a URL, volume: or volume:NAME for the backup volume, or a path in the first pod. A cluster that has data ignores it.
   from: ""
+  # -- Replay the archive up to this time, with its zone, as in 2030-01-31T14:05:00Z; empty: a prefix to its end, a named backup not at all. Remove it after the restore.
+  at: ""
+  # -- Instead: up to this version; 0: not set.
+  atVersion: 0
   # -- If the prefix holds no backup and no cluster was formed before, form an empty one.
   orEmpty: false
   # -- Secret with the store's variables; empty: backup.credentialsSecret.
@@ -378,7 +400,7 @@ podLabels: {}
 # -- Annotations of the pods.
 podAnnotations: {}
 jobs:
-  # -- Labels of the pods of jobs, hooks and helm test.
+  # -- Labels of the pods of jobs, hooks, the archiver and helm test.
   podLabels: {}
   # -- Their annotations.
   podAnnotations: {}

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import typer
 
-from cluster.rendering import needs_helm, objects, one_worker, refusal
+from cluster.rendering import needs_helm, notes, objects, one_worker, refusal, render
 from kvorum.cli.commands import app
 from kvorum.config.load import Flags, load_settings
 
@@ -16,10 +16,22 @@ pytestmark = [needs_helm, one_worker]
 KEY = "age1ql3z7hjy54pw3hyww5ayyfg7zqgvc7w3j2elw8zmrj2kg5sfn9aqmcac8p"
 SCHEDULE = "backup.schedule=17 * * * *"
 BUCKET = (SCHEDULE, "backup.to=s3://safe/kvorum", "backup.credentialsSecret=keys")
+ARCHIVE = "backup.archive.enabled=true"
+PROVE = "backup.prove.schedule=43 4 * * *"
+RESTORE = (*BUCKET, "restore.from=s3://safe/kvorum/")
+VERSION = 1_798_293_723_000_123
 
 
-def job_pod(found):
-    return found["CronJob", "kvorum-backup"]["spec"]["jobTemplate"]["spec"]["template"]
+def job_pod(found, name="kvorum-backup"):
+    return found["CronJob", name]["spec"]["jobTemplate"]["spec"]["template"]
+
+
+def options(pod):
+    """What kvorum makes of the arguments of the pod's container."""
+    command, arguments = typer.main.get_command(app), list(pod["spec"]["containers"][0]["args"])
+    while hasattr(command, "commands"):
+        command = command.commands[arguments.pop(0)]
+    return command.make_context(command.name, arguments).params
 
 
 def mounted(pod):
@@ -42,9 +54,9 @@ def restore_settings(pod, tmp_path):
 
 def test_schedule_changes_nothing_in_the_pods():
     """Without a schedule nothing of backups is rendered; with one, no pod restarts or gets the bucket's keys."""
-    plain, scheduled = objects(), objects(*BUCKET)
+    plain, scheduled = objects(), objects(*BUCKET, ARCHIVE, PROVE)
 
-    assert not [name for _, name in plain if "backup" in name]
+    assert not [name for _, name in plain if name.endswith(("backup", "archive", "prove"))]
     assert plain["StatefulSet", "kvorum"] == scheduled["StatefulSet", "kvorum"]
 
 
@@ -53,9 +65,7 @@ def test_job_for_a_bucket():
     more = ("backup.keepFor=30d", f"backup.encryptTo={{{KEY}}}", "backup.timeZone=Asia/Tokyo", "firstOrdinal=4")
     found = objects(*BUCKET, *more, "backup.cloudCredentials=true", "jobs.podLabels.team=shop")
     pod, server = job_pod(found), found["StatefulSet", "kvorum"]["spec"]["template"]["spec"]
-    container = pod["spec"]["containers"][0]
-    group, command, *arguments = container["args"]
-    given = typer.main.get_command(app).commands[group].commands[command].make_context(command, arguments).params
+    container, given = pod["spec"]["containers"][0], options(pod)
 
     assert container["args"][:3] == ["snapshot", "save", "s3://safe/kvorum/"]
     assert (given["keep"], list(given["encrypt_to"]), given["cloud_credentials"]) == (14, [KEY], True)
@@ -133,9 +143,9 @@ def test_every_pod_may_reach_what_it_needs_where_egress_is_denied(more):
     """A hook has only the policies that are hooks before it. The API and the store can be narrowed to their hosts."""
     api, store = [{"ipBlock": {"cidr": "10.0.0.1/32"}}], [{"ipBlock": {"cidr": "10.0.0.2/32"}}]
     narrowed = "networkPolicy.apiTo[0].ipBlock.cidr=10.0.0.1/32", "networkPolicy.storeTo[0].ipBlock.cidr=10.0.0.2/32"
-    found = objects(*BUCKET, *narrowed, *more)
+    found = objects(*BUCKET, ARCHIVE, PROVE, *narrowed, *more)
     servers = [{"podSelector": found["NetworkPolicy", "kvorum"]["spec"]["podSelector"]}]
-    needs = {"test": (9090, servers), "backup": (443, store)}
+    needs = {"test": (9090, servers), **dict.fromkeys(("backup", "archive", "prove"), (443, store))}
 
     def hook(owner):
         notes = owner["metadata"].get("annotations", {})
@@ -153,7 +163,9 @@ def test_every_pod_may_reach_what_it_needs_where_egress_is_denied(more):
             and (events <= policy_events and policy_weight < weight if events else not policy_events)
         )
 
-    owners = [each for (kind, _), each in found.items() if kind in {"StatefulSet", "CronJob", "Job", "Pod"}]
+    owners = [
+        each for (kind, _), each in found.items() if kind in {"StatefulSet", "Deployment", "CronJob", "Job", "Pod"}
+    ]
     for owner in owners:
         labels = owner["spec"].get("jobTemplate", owner)["spec"].get("template", owner)["metadata"]["labels"]
         policies = [
@@ -163,7 +175,7 @@ def test_every_pod_may_reach_what_it_needs_where_egress_is_denied(more):
         allowed = [(port["port"], rule.get("to")) for rule in rules for port in rule["ports"]]
         assert needs.get(labels["app.kubernetes.io/component"], (6443, api)) in allowed, owner["metadata"]["name"]
         assert {port for port, to in allowed if not to} == {53, 5353}
-    assert len(owners) == (4 if more else 6)
+    assert len(owners) == (6 if more else 8)
 
 
 def test_restore_from_the_backup_volume(tmp_path):
@@ -183,6 +195,106 @@ def test_open_cluster_without_tls_is_backed_up_without_a_token():
     assert "env" not in pod["spec"]["containers"][0]
 
 
+def test_archiver_needs_no_schedule():
+    """It gets the user, the keys and the restrictions of the job, reaches the nodes, and its backups are watched."""
+    more = (f"backup.encryptTo={{{KEY}}}", "backup.archive.backupEvery=6h", "metrics.prometheusRule.enabled=true")
+    found, job = objects(*BUCKET[1:], ARCHIVE, *more), job_pod(objects(*BUCKET))["spec"]
+    deployment = found["Deployment", "kvorum-archive"]["spec"]
+    pod, given = deployment["template"], options(deployment["template"])
+    servers, policy = (found["NetworkPolicy", name]["spec"] for name in ("kvorum", "kvorum-archive"))
+
+    assert (given["prefix"], given["backup_every"], list(given["encrypt_to"])) == ("s3://safe/kvorum/", "6h", [KEY])
+    assert ("CronJob", "kvorum-backup") not in found
+    assert ("ServiceAccount", job["serviceAccountName"]) in found
+    assert 'rights = ["backup"]' in found["ConfigMap", "kvorum-access"]["data"]["access.toml"]
+    for key in ("serviceAccountName", "securityContext", "volumes"):
+        assert pod["spec"][key] == job[key]
+    for key in ("env", "envFrom", "securityContext", "volumeMounts"):
+        assert pod["spec"]["containers"][0][key] == job["containers"][0][key]
+    assert deployment["selector"] == policy["podSelector"] == {"matchLabels": pod["metadata"]["labels"]}
+    assert {"to": [{"podSelector": servers["podSelector"]}], "ports": servers["ingress"][2]["ports"]} in policy[
+        "egress"
+    ]
+    assert servers["ingress"][2]["from"][0]["podSelector"]["matchLabels"].items() <= pod["metadata"]["labels"].items()
+    assert "kvorum-backup-limit" in [group["name"] for group in found["PrometheusRule", "kvorum"]["spec"]["groups"]]
+
+
+@pytest.mark.parametrize(
+    ("value", "kept"),
+    [(PROVE, (14, "7d")), ("backup.keepFor=30d", (14, "30d")), ("backup.keep=0", (None, None))],
+)
+def test_archiver_and_job_keep_the_same(value, kept):
+    """Neither deletes what the other would keep."""
+    found = objects(*BUCKET, ARCHIVE, value)
+
+    for given in map(options, (job_pod(found), found["Deployment", "kvorum-archive"]["spec"]["template"])):
+        assert (given["keep"], given["keep_for"]) == kept
+
+
+def test_archiver_on_a_volume_ends_before_the_next_starts():
+    """The next one may be on another node, and could not mount it."""
+    found = objects(ARCHIVE)
+    deployment = found["Deployment", "kvorum-archive"]["spec"]
+    volume = mounted(deployment["template"])[options(deployment["template"])["prefix"].rstrip("/")]
+
+    assert deployment["strategy"] == {"type": "Recreate"}
+    assert ("PersistentVolumeClaim", volume["persistentVolumeClaim"]["claimName"]) in found
+
+
+def test_prove_job_reads_as_a_restore_would():
+    """With its keys, in scratch space of the volumes' size, and without a way to the nodes."""
+    secrets = ("restore.credentialsSecret=reader", "restore.identitySecret=age")
+    found = objects(*BUCKET, ARCHIVE, PROVE, *secrets, "storage.size=50Gi")
+    pod = job_pod(found, "kvorum-prove")
+    given, volumes = options(pod), mounted(pod)
+
+    assert (given["file"], given["at"]) == ("s3://safe/kvorum/", "end")
+    assert pod["spec"]["containers"][0]["envFrom"] == [{"secretRef": {"name": "reader"}}]
+    assert volumes[str(Path(*given["identity"]).parent)]["secret"]["secretName"] == "age"
+    assert volumes[str(given["scratch"])]["emptyDir"] == {"sizeLimit": "50Gi"}
+    assert not [rule for rule in found["NetworkPolicy", "kvorum-prove"]["spec"]["egress"] if "to" in rule]
+
+
+def test_prove_job_on_volumes():
+    """It reads the backup volume, and gets one of its own."""
+    found = objects(SCHEDULE, PROVE, "backup.prove.storageClassName=fast", "backup.prove.scratchSize=1Ti")
+    pod = job_pod(found, "kvorum-prove")
+    given, volumes = options(pod), mounted(pod)
+    claim = volumes[str(given["scratch"])]["ephemeral"]["volumeClaimTemplate"]["spec"]
+
+    assert volumes[given["file"].rstrip("/")]["persistentVolumeClaim"] == {"claimName": "kvorum-backup"}
+    assert (claim["storageClassName"], claim["resources"], given["at"]) == (
+        "fast",
+        {"requests": {"storage": "1Ti"}},
+        None,
+    )
+
+
+@pytest.mark.parametrize(
+    ("values", "file", "moment"),
+    [
+        ((), "restore: {at: 2030-01-31T14:05:00.250Z}", ("2030-01-31T14:05:00.250Z", None)),
+        ((), "restore: {at: 2030-01-31 14:05:00 +01:00}", ("2030-01-31 14:05:00 +01:00", None)),
+        (("restore.at=2030-01-31 14:05 Europe/Berlin",), "", ("2030-01-31 14:05 Europe/Berlin", None)),
+        ((), f"restore: {{atVersion: {VERSION}}}", (None, VERSION)),
+        ((), f"restore: {{atVersion: '{2**53 - 1}'}}", (None, 2**53 - 1)),
+        ((f"restore.atVersion={VERSION}",), "", (None, VERSION)),
+    ],
+)
+def test_moment_of_a_restore_survives_helm(values, file, moment, tmp_path):
+    """Helm reads the numbers of a file as floats, and YAML has times of its own."""
+    (statefulset,) = (each for each in render(*RESTORE, *values, file=file) if each["kind"] == "StatefulSet")
+    settings = restore_settings(statefulset["spec"]["template"], tmp_path)
+
+    assert (settings.at, settings.at_version) == moment
+
+
+def test_notes_warn_of_a_moment_that_stays_set():
+    """The next loss of all volumes would go back to it."""
+    assert "WARNING: remove restore.atVersion" in notes(*RESTORE, f"restore.atVersion={VERSION}")
+    assert "WARNING" not in notes(*RESTORE, ARCHIVE, "restore.at=end")
+
+
 @pytest.mark.parametrize(
     ("values", "named"),
     [
@@ -194,6 +306,13 @@ def test_open_cluster_without_tls_is_backed_up_without_a_token():
         ((*BUCKET, f"backup.encryptTo={{age1pq1{KEY[4:]}}}"), "encryptTo"),
         (("restore.from=s3://safe/kvorum/",), "restore.credentialsSecret"),
         (("restore.from=volume:",), "ReadWriteMany"),
+        ((ARCHIVE, "tls.mode=none"), "backup.archive.enabled"),
+        ((ARCHIVE, SCHEDULE), "ReadWriteMany"),
+        ((PROVE,), "needs backups"),
+        ((*BUCKET, PROVE, f"backup.encryptTo={{{KEY}}}"), "restore.identitySecret"),
+        (("restore.atVersion=7",), "need restore.from"),
+        ((*RESTORE, "restore.at=end", "restore.atVersion=7"), "exclude each other"),
+        ((*RESTORE, "restore.at=2030-01-31T14:05:00"), "restore"),
     ],
 )
 def test_values_that_could_never_work_are_refused(values, named):

@@ -7,10 +7,10 @@
 {{- $_ := set $users $name $user -}}
 {{- end -}}
 {{- end -}}
-{{- if .Values.backup.schedule -}}
+{{- if include "kvorum.backup.enabled" . -}}
 {{- $backup := include "kvorum.backup.name" . -}}
 {{- if hasKey $users $backup -}}
-{{- fail (printf "access.users.%s: the chart declares this user for backup.schedule; choose another name" $backup) -}}
+{{- fail (printf "access.users.%s: the chart declares this user for the backups; choose another name" $backup) -}}
 {{- end -}}
 {{- $_ := set $users $backup (dict "serviceAccounts" (list (printf "%s/%s" .Release.Namespace $backup)) "grants" (list (dict "rights" (list "backup")))) -}}
 {{- end -}}

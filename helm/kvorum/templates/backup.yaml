@@ -4,6 +4,13 @@
 {{- define "kvorum.backup.claim" -}}{{ .Values.backup.volume.existingClaim | default (include "kvorum.backup.name" .) }}{{- end -}}
 {{- define "kvorum.backup.directory" -}}/var/backups/kvorum/{{- end -}}
 
+{{- define "kvorum.backup.prefix" -}}{{ .Values.backup.to | default (include "kvorum.backup.directory" .) | trimSuffix "/" }}/{{- end -}}
+
+{{- /* The value that has backups taken; empty if none does. */}}
+{{- define "kvorum.backup.enabled" -}}
+{{- if .Values.backup.schedule }}backup.schedule{{ else if .Values.backup.archive.enabled }}backup.archive.enabled{{ end -}}
+{{- end -}}
+
 {{- /* The Secret with the keys of the object store that a restore reads. */}}
 {{- define "kvorum.restore.credentials" -}}
 {{- if contains "://" .Values.restore.from }}{{ .Values.restore.credentialsSecret | default .Values.backup.credentialsSecret }}{{ end -}}
@@ -22,6 +29,12 @@ from: {{ regexReplaceAll "^volume:" . (include "kvorum.backup.directory" $) | qu
 or_empty: {{ $.Values.restore.orEmpty }}
 keep_expired: {{ $.Values.restore.keepExpired }}
 cloud_credentials: {{ $.Values.backup.cloudCredentials }}
+{{- with $.Values.restore.at }}
+at: {{ quote . }}
+{{- end }}
+{{- with int64 $.Values.restore.atVersion }}
+at_version: {{ . }}
+{{- end }}
 {{- if include "kvorum.restore.credentials" $ }}
 credentials_directory: /etc/kvorum-restore/credentials
 {{- end }}
@@ -64,12 +77,120 @@ persistentVolumeClaim:
 {{ include "kvorum.egress.tcp" (list .Values.backup.ports .Values.networkPolicy.storeTo) }}
 {{- end -}}
 
+{{- /* The pod of a command that writes backups: (list $ CONTAINER COMMAND OPTIONS). */}}
+{{- define "kvorum.backup.podSpec" -}}
+{{- $root := index . 0 -}}
+{{- $values := $root.Values -}}
+{{- $backup := $values.backup -}}
+{{- $encrypted := ne $values.tls.mode "none" -}}
+{{- $known := and $encrypted $values.scaling.useApi -}}
+{{- /* Pod by pod, because the next one is asked if one is cut off. The Service's name also covers pods added later. */ -}}
+{{- $service := printf "%s.%s.svc.%s:9090" (include "kvorum.headless" $root) $root.Release.Namespace $values.clusterDomain -}}
+{{- $endpoints := list -}}
+{{- range until (int (include "kvorum.replicas" $root)) -}}
+{{- $endpoints = append $endpoints (printf "%s-%d.%s" (include "kvorum.fullname" $root) (add . $values.firstOrdinal) $service) -}}
+{{- end -}}
+serviceAccountName: {{ include "kvorum.backup.name" $root }}
+automountServiceAccountToken: false
+{{ include "kvorum.jobPodSpec" $root }}
+containers:
+  - name: {{ index . 1 }}
+    {{- include "kvorum.container" $root | nindent 4 }}
+    args:
+      {{- toYaml (concat (index . 2) (list (include "kvorum.backup.prefix" $root)) (index . 3)) | nindent 6 }}
+      - --endpoints={{ append $endpoints $service | join "," }}
+      {{- with int $backup.keep }}
+      - --keep={{ . }}
+      {{- end }}
+      {{- with $backup.keepFor | default (and $backup.archive.enabled $backup.keep "7d") }}
+      - --keep-for={{ . }}
+      {{- end }}
+      {{- range $backup.encryptTo }}
+      - --encrypt-to={{ . }}
+      {{- end }}
+      {{- if $backup.cloudCredentials }}
+      - --cloud-credentials
+      {{- end }}
+      {{- if eq $backup.takeOver (printf "%s/%s" $root.Release.Namespace $root.Release.Name) }}
+      - --take-over
+      {{- end }}
+    {{- if $encrypted }}
+    env:
+      - {name: KVORUM_TLS__CA_FILE, value: /var/run/secrets/kvorum/ca.crt}
+      {{- if $known }}
+      - {name: KVORUM_TOKEN_FILE, value: /var/run/secrets/kvorum/token}
+      {{- end }}
+    {{- end }}
+    {{- with and $backup.to $backup.credentialsSecret }}
+    envFrom:
+      - secretRef: {name: {{ . | quote }}}
+    {{- end }}
+    resources:
+      {{- toYaml $backup.resources | nindent 6 }}
+    volumeMounts:
+      - {name: kvorum, mountPath: /var/run/secrets/kvorum, readOnly: true}
+      {{- if not $backup.to }}
+      - {name: backups, mountPath: {{ include "kvorum.backup.directory" $root }}}
+      {{- else if $backup.credentialsSecret }}
+      # Where a pod that restores has it, so that a variable can name one of its files for both.
+      - {name: credentials, mountPath: /etc/kvorum-restore/credentials, readOnly: true}
+      {{- end }}
+volumes:
+  - name: kvorum
+    projected:
+      sources:
+        {{- if $known }}
+        - serviceAccountToken: {audience: {{ dig "discovery" "audience" "kvorum" $values.config | quote }}, path: token}
+        {{- end }}
+        {{- if $encrypted }}
+        - secret: {name: {{ include "kvorum.tlsSecret" $root }}, items: [{key: ca.crt, path: ca.crt}]}
+        {{- else }} []
+        {{- end }}
+  {{- if not $backup.to }}
+  - {{- include "kvorum.backup.volume" $root | nindent 4 }}
+  {{- else if $backup.credentialsSecret }}
+  - name: credentials
+    secret: {secretName: {{ $backup.credentialsSecret | quote }}, defaultMode: 0440}
+  {{- end }}
+{{- end -}}
+
+{{- /* The policy of a pod that works on backups: (list $ COMPONENT WHETHER-IT-ASKS-THE-SERVERS). */}}
+{{- define "kvorum.backup.policy" -}}
+{{- $root := index . 0 -}}
+{{- $policy := $root.Values.networkPolicy -}}
+{{- $component := dict "app.kubernetes.io/component" (index . 1) -}}
+{{- if $policy.enabled }}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  {{- include "kvorum.metadata" (list $root (include "kvorum.jobName" (list $root (index . 1))) $component dict "") | nindent 2 }}
+spec:
+  podSelector: {matchLabels: {{ merge $component (include "kvorum.instanceLabels" $root | fromYaml) | toJson }}}
+  policyTypes: [Ingress{{ if $policy.egress }}, Egress{{ end }}]
+  {{- if $policy.egress }}
+  egress:
+    - {{ include "kvorum.egress.dns" $root }}
+    {{- if index . 2 }}
+    - to: [{podSelector: {matchLabels: {{ include "kvorum.selectorLabels" $root | fromYaml | toJson }}}}]
+      ports: [{port: 8090, protocol: TCP}]
+    {{- end }}
+    {{- if $root.Values.backup.to }}
+    - {{ include "kvorum.backup.egress" $root }}
+    {{- end }}
+    {{- with $policy.extraEgress }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+  {{- end }}
+{{- end }}
+{{- end -}}
+
 {{- $backup := .Values.backup }}
+{{- $enabled := include "kvorum.backup.enabled" . }}
 {{- $from := .Values.restore.from }}
 {{- $name := include "kvorum.backup.name" . }}
 {{- $component := dict "app.kubernetes.io/component" "backup" }}
 {{- $metadata := include "kvorum.metadata" (list . $name $component dict "") }}
-{{- $directory := include "kvorum.backup.directory" . }}
 {{- $encrypted := ne .Values.tls.mode "none" }}
 {{- $replicas := int (include "kvorum.replicas" .) }}
 {{- $bucket := "^(s3|gs|az)://" }}
@@ -77,11 +198,17 @@ persistentVolumeClaim:
 {{- if and (regexMatch $bucket $from) (not (or (include "kvorum.restore.credentials" .) $backup.cloudCredentials .Values.extraEnv .Values.extraEnvFrom)) }}
 {{- fail "restore.from needs the keys of the object store: set restore.credentialsSecret or backup.credentialsSecret, or backup.cloudCredentials=true" }}
 {{- end }}
+{{- if and .Values.restore.at (int64 .Values.restore.atVersion) }}
+{{- fail "restore.at and restore.atVersion exclude each other" }}
+{{- end }}
+{{- if and (or .Values.restore.at (int64 .Values.restore.atVersion)) (not $from) }}
+{{- fail "restore.at and restore.atVersion need restore.from; without it a new cluster would be empty" }}
+{{- end }}
 {{- if and (hasPrefix "volume:" $from) (gt $replicas 1) (not (or (has "ReadWriteMany" $backup.volume.accessModes) (has "ReadOnlyMany" $backup.volume.accessModes))) }}
 {{- fail "restore.from=volume: mounts the backup volume in every pod, which needs ReadWriteMany in backup.volume.accessModes. With another volume: install with replicaCount=1, then upgrade with restore.from=\"\", then scale" }}
 {{- end }}
 
-{{- if $backup.schedule }}
+{{- if $enabled }}
 {{- if and $backup.to (not (regexMatch $bucket $backup.to)) }}
 {{- fail "backup.to must begin with s3://, gs:// or az://; leave it empty to write to a volume" }}
 {{- end }}
@@ -89,17 +216,11 @@ persistentVolumeClaim:
 {{- fail "backup.to needs the keys of the object store: set backup.credentialsSecret, or backup.cloudCredentials=true" }}
 {{- end }}
 {{- if eq (toString .Values.http.admin) "nobody" }}
-{{- fail "backup.schedule cannot work with http.admin=nobody, which refuses all snapshots" }}
+{{- fail (printf "%s cannot work with http.admin=nobody, which refuses all snapshots" $enabled) }}
 {{- end }}
 {{- $known := and $encrypted .Values.scaling.useApi }}
 {{- if and (not $known) (or .Values.closed (ne (toString .Values.http.admin) "anyone")) }}
-{{- fail "backup.schedule: the job shows the token of its ServiceAccount, which needs TLS (tls.mode) and scaling.useApi=true. Without them, set closed=false and http.admin=anyone" }}
-{{- end }}
-{{- /* Pod by pod, because the next one is asked if one is cut off. The Service's name also covers pods added later. */}}
-{{- $service := printf "%s.%s.svc.%s:9090" (include "kvorum.headless" .) .Release.Namespace .Values.clusterDomain }}
-{{- $endpoints := list }}
-{{- range until $replicas }}
-{{- $endpoints = append $endpoints (printf "%s-%d.%s" (include "kvorum.fullname" $) (add . $.Values.firstOrdinal) $service) }}
+{{- fail (printf "%s: the pod shows the token of its ServiceAccount, which needs TLS (tls.mode) and scaling.useApi=true. Without them, set closed=false and http.admin=anyone" $enabled) }}
 {{- end }}
 ---
 apiVersion: v1
@@ -107,6 +228,7 @@ kind: ServiceAccount
 metadata:
   {{- include "kvorum.metadata" (list . $name $component $backup.serviceAccountAnnotations "") | nindent 2 }}
 automountServiceAccountToken: false
+{{- if $backup.schedule }}
 ---
 apiVersion: batch/v1
 kind: CronJob
@@ -133,73 +255,12 @@ spec:
         spec:
           # Never: the pod of a failed attempt stays, with its log.
           restartPolicy: Never
-          serviceAccountName: {{ $name }}
-          automountServiceAccountToken: false
-          {{- include "kvorum.jobPodSpec" . | nindent 10 }}
-          containers:
-            - name: backup
-              {{- include "kvorum.container" . | nindent 14 }}
-              args:
-                - snapshot
-                - save
-                - {{ printf "%s/" ($backup.to | default $directory | trimSuffix "/") | quote }}
-                - --endpoints={{ append $endpoints $service | join "," }}
-                {{- with int $backup.keep }}
-                - --keep={{ . }}
-                {{- end }}
-                {{- with $backup.keepFor }}
-                - --keep-for={{ . }}
-                {{- end }}
-                {{- range $backup.encryptTo }}
-                - --encrypt-to={{ . }}
-                {{- end }}
-                {{- if $backup.cloudCredentials }}
-                - --cloud-credentials
-                {{- end }}
-                {{- if eq $backup.takeOver (printf "%s/%s" .Release.Namespace .Release.Name) }}
-                - --take-over
-                {{- end }}
-              {{- if $encrypted }}
-              env:
-                - {name: KVORUM_TLS__CA_FILE, value: /var/run/secrets/kvorum/ca.crt}
-                {{- if $known }}
-                - {name: KVORUM_TOKEN_FILE, value: /var/run/secrets/kvorum/token}
-                {{- end }}
-              {{- end }}
-              {{- with and $backup.to $backup.credentialsSecret }}
-              envFrom:
-                - secretRef: {name: {{ . | quote }}}
-              {{- end }}
-              resources:
-                {{- toYaml $backup.resources | nindent 16 }}
-              volumeMounts:
-                - {name: kvorum, mountPath: /var/run/secrets/kvorum, readOnly: true}
-                {{- if not $backup.to }}
-                - {name: backups, mountPath: {{ $directory }}}
-                {{- else if $backup.credentialsSecret }}
-                # Where a pod that restores has it, so that a variable can name one of its files for both.
-                - {name: credentials, mountPath: /etc/kvorum-restore/credentials, readOnly: true}
-                {{- end }}
-          volumes:
-            - name: kvorum
-              projected:
-                sources:
-                  {{- if $known }}
-                  - serviceAccountToken: {audience: {{ dig "discovery" "audience" "kvorum" .Values.config | quote }}, path: token}
-                  {{- end }}
-                  {{- if $encrypted }}
-                  - secret: {name: {{ include "kvorum.tlsSecret" . }}, items: [{key: ca.crt, path: ca.crt}]}
-                  {{- else }} []
-                  {{- end }}
-            {{- if not $backup.to }}
-            - {{- include "kvorum.backup.volume" . | nindent 14 }}
-            {{- else if $backup.credentialsSecret }}
-            - name: credentials
-              secret: {secretName: {{ $backup.credentialsSecret | quote }}, defaultMode: 0440}
-            {{- end }}
+          {{- include "kvorum.backup.podSpec" (list . "backup" (list "snapshot" "save") list) | nindent 10 }}
+{{- include "kvorum.backup.policy" (list . "backup" true) }}
+{{- end }}
 {{- end }}
 
-{{- if and (not $backup.volume.existingClaim) (or (and $backup.schedule (not $backup.to)) (hasPrefix "volume:" $from)) }}
+{{- if and (not $backup.volume.existingClaim) (or (and $enabled (not $backup.to)) (hasPrefix "volume:" $from)) }}
 ---
 apiVersion: v1
 kind: PersistentVolumeClaim
@@ -216,7 +277,7 @@ spec:
   resources:
     requests:
       storage: {{ $backup.volume.size }}
-{{- if not (hasPrefix "volume:" $from) }}
+{{- if not (or (hasPrefix "volume:" $from) $backup.archive.enabled) }}
 {{- $spec := include "kvorum.backup.bindJob" . }}
 ---
 # Most storage classes bind a claim only when a pod uses it, and helm --wait waits for that. A Job cannot be changed,
@@ -272,28 +333,6 @@ spec:
   {{- if $downloads }}
   egress:
     - {{ include "kvorum.backup.egress" . }}
-  {{- end }}
-{{- end }}
-{{- if $backup.schedule }}
----
-apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy
-metadata:
-  {{- $metadata | nindent 2 }}
-spec:
-  podSelector: {{ toJson $jobs }}
-  policyTypes: [Ingress{{ if .Values.networkPolicy.egress }}, Egress{{ end }}]
-  {{- if .Values.networkPolicy.egress }}
-  egress:
-    - {{ include "kvorum.egress.dns" . }}
-    - to: [{podSelector: {{ toJson $servers }}}]
-      ports: [{port: 8090, protocol: TCP}]
-    {{- if $backup.to }}
-    - {{ include "kvorum.backup.egress" . }}
-    {{- end }}
-    {{- with .Values.networkPolicy.extraEgress }}
-    {{- toYaml . | nindent 4 }}
-    {{- end }}
   {{- end }}
 {{- end }}
 {{- end }}

@@ -75,7 +75,7 @@ spec:
     - {{- toYaml (set (deepCopy .) "rules" $rules) | nindent 6 }}
     {{- end }}
     {{- end }}
-    {{- if $.Values.backup.schedule }}
+    {{- if include "kvorum.backup.enabled" $ }}
     {{- $age := $.Values.backup.maxAge }}
     {{- $seconds := mul (regexFind "[0-9]+" $age | atoi) (get (dict "s" 1 "m" 60 "h" 3600 "d" 86400) (trunc -1 $age)) }}
     # The alerts watch all clusters that a Prometheus scrapes. This gives them the limit of this one.
