@@ -28,7 +28,7 @@ from cluster.prometheus import Prometheus
 from cluster.release import PROXIED
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Iterator, Mapping
     from pathlib import Path
 
     from cluster.release import Release
@@ -61,26 +61,27 @@ class Monitoring:
     dashboard: dict[str, Any]
 
 
-def install(release: Release) -> Monitoring:
+def install(release: Release, values: Mapping[str, object] | None = None) -> Monitoring:
     """
     Install with ServiceMonitor, PrometheusRule and dashboard, and read them back.
 
     A cluster without the kinds of the Prometheus operator gets the dashboard alone; what the chart would have put there
     is rendered and used all the same.
     """
+    values = values or {}
     try:
         Kubectl()("get", "customresourcedefinitions", *CRDS)
     except CommandError as problem:
         say(f"ServiceMonitor and PrometheusRule are rendered but not installed: {problem}")
-        release.install({**DASHBOARD, **PROXIED})
+        release.install({**DASHBOARD, **PROXIED, **values})
         rendered = {
             document["kind"]: document
-            for document in yaml.safe_load_all(release.template({**SERVICE_MONITOR, **RULES}))
+            for document in yaml.safe_load_all(release.template({**SERVICE_MONITOR, **RULES, **values}))
             if document is not None
         }
         service_monitor, rules = rendered["ServiceMonitor"], rendered["PrometheusRule"]
     else:
-        release.install({**SERVICE_MONITOR, **RULES, **DASHBOARD, **PROXIED})
+        release.install({**SERVICE_MONITOR, **RULES, **DASHBOARD, **PROXIED, **values})
         (service_monitor,) = release.kubectl.get(CRDS[0])["items"]
         (rules,) = release.kubectl.get(CRDS[1])["items"]
     (dashboard,) = release.kubectl.get("configmaps", "--selector", "grafana_dashboard=1")["items"]
