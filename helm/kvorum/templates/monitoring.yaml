@@ -84,7 +84,7 @@ spec:
         - record: kvorum:backup_max_age:seconds
           expr: {{ $seconds }} * group by (namespace, job) (kvorum_build_info{namespace="{{ $.Release.Namespace }}", pod=~"{{ include "kvorum.fullname" $ }}-[0-9]+"})
     {{- end }}
-    {{- if dig "archive" "enabled" false $.Values.backup }}
+    {{- if $.Values.backup.archive.enabled }}
     - name: kvorum-archive
       rules:
         - record: kvorum:archive_wanted
