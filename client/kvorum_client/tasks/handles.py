@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import json
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast
 
 from kvorum_client import WatchRange
 from kvorum_client.database import HistoryGoneError, KvorumError, QuotaExceededError
@@ -18,7 +18,7 @@ from kvorum_client.toolkit import on_loop, timeout_of
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
 
-    from kvorum_client.tasks.app import Tasks
+    from kvorum_client.backends.connection import Connection
     from kvorum_client.tasks.records import TaskQueueStats
     from kvorum_client.toolkit import Seconds
 
@@ -34,14 +34,23 @@ class JobFailedError(KvorumError):
     """The job has no result: it is a dead letter, or was cancelled."""
 
 
-async def _step(app: Tasks, step: Callable[..., Awaitable[T]], *args: Any, **kwargs: Any) -> T:
+class _App(Protocol):
+    """What handles need of `Tasks`."""
+
+    connection: Connection
+
+    @property
+    def store(self) -> Store: ...
+
+
+async def _step(app: _App, step: Callable[..., Awaitable[T]], *args: Any, **kwargs: Any) -> T:
     return await app.connection.db.client.run(lambda tr: step(app.store, tr, *args, **kwargs))
 
 
 class JobHandle(Generic[R]):
     """One call of a task; `Task.enqueue` and `Tasks.job` give it."""
 
-    def __init__(self, app: Tasks, job_id: str) -> None:
+    def __init__(self, app: _App, job_id: str) -> None:
         self.id = job_id
         self._app = app
 
@@ -134,7 +143,7 @@ class JobHandle(Generic[R]):
 class TaskQueue:
     """The jobs that workers take under one name; `Tasks.queue` gives it."""
 
-    def __init__(self, app: Tasks, name: str) -> None:
+    def __init__(self, app: _App, name: str) -> None:
         self.name = name
         self._app = app
 

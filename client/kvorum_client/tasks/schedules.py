@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import math
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.cron import CronLine
@@ -15,12 +15,19 @@ if TYPE_CHECKING:
     from datetime import tzinfo
 
     from kvorum_client import Transaction
-    from kvorum_client.tasks.app import Task
     from kvorum_client.tasks.records import Record
     from kvorum_client.tasks.store import Store
 
 FORGET_S: Final = 7 * 86_400.0
 """A schedule that no worker has run for so long after its due time is forgotten."""
+
+
+class _Task(Protocol):
+    """What a schedule needs of a `Task`."""
+
+    name: str
+
+    def job_for(self, args: Sequence[Any], kwargs: Mapping[str, Any], codec: Any) -> tuple[Record, bytes]: ...
 
 
 class Schedule:
@@ -29,7 +36,7 @@ class Schedule:
     def __init__(
         self,
         name: str,
-        task: Task[..., Any],
+        task: _Task,
         queue: str,
         call: tuple[Sequence[Any], Mapping[str, Any]],
         when: str | float,

@@ -3,11 +3,11 @@ import signal
 import time
 
 from asgiref.sync import sync_to_async
+from bakery.models import Order
 from django.db import connection, transaction
 from django.tasks import task
 
 import kvorum
-from bakery.models import Order
 from kvorum_client.tasks.django import site_tasks
 
 app = site_tasks()

@@ -1,9 +1,8 @@
+from bakery.models import Order
+from bakery.tasks import bake
 from django.db import transaction
 from django.http import JsonResponse
 from django.urls import path
-
-from bakery.models import Order
-from bakery.tasks import bake
 
 
 @transaction.atomic
