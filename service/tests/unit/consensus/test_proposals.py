@@ -50,6 +50,7 @@ class FakeHost:
     takes_requests = True
     stalled = False
     clock_due = math.inf
+    hides_keys = False
     uncommitted_bytes = 0
     transferring_to = None
     last_index = 0
