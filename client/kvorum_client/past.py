@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from kvorum_client.batches import PAGE_KEYS, look_up
+from kvorum_client.batches import PAGE_KEYS, key_pages, look_up
 from kvorum_client.errors import InvalidRequestError
 from kvorum_client.transaction import means_unknown_family
 from kvorum_client.wire import new_struct
@@ -90,6 +90,20 @@ class Past:
             rows = [Row(key, each.value, _ttl_s(each)) if each.found else Row(key, b"", None) for key, each in results]
             self.unknown += sum(row.ttl_s == UNKNOWN for row in rows)
             yield rows
+
+    async def keys_with_ttl(self) -> set[bytes]:
+        """Those that may have a time to live. It reads all keys, but no value."""
+        fields: dict[str, object] = {**self._range, "read_version": self._version}
+        found = set()
+        try:
+            async for page in key_pages(self._call, fields, None, one_moment=True):
+                for first in range(0, len(page.keys), PAGE_KEYS):
+                    ttls = await self._ttls_then(page.keys[first : first + PAGE_KEYS])
+                    found |= {key for key, ttl_s in ttls.items() if ttl_s not in {None, math.inf}}
+        except InvalidRequestError as problem:
+            if not means_unknown_family(problem, self._family):
+                raise
+        return found
 
     async def _look_up(self, keys: list[bytes], **when: object) -> Any:
         fields = {"keys": keys, "column_family": self._family, "keys_only": True, "with_ttl": True}

@@ -172,7 +172,7 @@ class Export:
         try:
             with earlier.open("rb") as file:
                 reader = Reader(file)
-                # History does not tell of a time to live that was extended or removed.
+                # History does not tell of a time to live that was given, extended or removed.
                 keys = {db.space.prefix + row.key for row in reader if row.ttl_s not in {None, math.inf}}
         except LineError as problem:
             fail(f"{earlier}: {problem}")
@@ -186,6 +186,7 @@ class Export:
                 if event.type == "clear":
                     fail(f"a range of keys was cleared since {earlier}; {instead}")
                 keys.add(event.key)
+            keys.update(await Past(db.client, *span_of(db.space), self._family, version).keys_with_ttl())
 
         try:
             runner.run(follow(since))

@@ -264,6 +264,7 @@ def test_subspace_moves_as_the_page_on_scaling_says(tmp_path):
         shop, moved = source / "shop", target / "shop"
         fill(shop)
         shop.set("kept", 1, ttl=1000)
+        shop.set("ends", 1)
         run(*lines[0]), run(*lines[1])
         shop.increment("visits")
         shop.remove(("item", 7))
@@ -271,9 +272,11 @@ def test_subspace_moves_as_the_page_on_scaling_says(tmp_path):
         shop.set("new", 1, ttl=2000)
         shop.expire(("session", "ana"), 5000)
         shop.persist("kept")
+        shop.expire("ends", 3000)
         source.set("other", 1)
-        assert "exported 6 keys" in run(*lines[2]).stderr
+        assert "exported 7 keys" in run(*lines[2]).stderr
         run(*lines[3])
+        assert 2000 < moved.ttl("ends") < 3001
         shop.remove(("item", 8))
         assert everything(moved) == everything(shop)
         assert (moved.ttl("kept"), moved.ttl("new") < 2001, moved.ttl(("session", "ana")) > 4000) == (math.inf, 1, 1)
