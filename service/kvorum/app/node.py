@@ -514,6 +514,7 @@ class Node:
         enough = self.space.look()
         self.consensus.manager.space_changed(Silence.RESERVE_USED, enough)
         room_bytes = self.space.free_bytes - self.settings.database.reserve_bytes
+        self.consensus.cutter.log_room_bytes = min(room_bytes, self.quota.log_room_bytes)
         if self.quota.on:
             room_bytes = min(room_bytes, self._watch_quota())
         self.consensus.upkeep.room_bytes = self.consensus.cutter.room_bytes = room_bytes

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from math import inf
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
@@ -17,6 +18,8 @@ class StoreQuota:
         self.limit_bytes = settings.soft_limit_bytes
         """Limit in force; 0 means none."""
         self.exceeded = False
+        self.log_room_bytes = inf
+        """By how much the log may grow until the store is at its quota."""
 
     def look(self, store_bytes: int, log_bytes: int, volume_bytes: int) -> bool:
         """Update the limit, for the volume may have grown, and return whether the store has reached it."""
@@ -25,6 +28,7 @@ class StoreQuota:
         if settings.volume_share:
             # On a small volume the log takes a large part of the space, and deletes do not shorten it.
             limits.append(max(1, int(settings.volume_share * volume_bytes) - log_bytes))
+            self.log_room_bytes = limits[-1] - store_bytes
         self.limit_bytes = min(limits, default=0)
         self.exceeded = 0 < self.limit_bytes <= store_bytes
         return self.exceeded

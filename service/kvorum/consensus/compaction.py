@@ -33,6 +33,9 @@ Entries after a snapshot that is being sent, or was just installed, are kept up 
 Beyond that they are kept while there is as much room left: without them the follower would need the next snapshot.
 """
 
+ARCHIVE_ROOM_BYTES: Final = 64 * 1024 * 1024
+"""Entries are kept for an archiver while the log may still double, or grow by this: the most between two cuts."""
+
 
 class LogCutter:
     """Decides what the log still has to hold, each time the state machine became durable."""
@@ -73,6 +76,8 @@ class LogCutter:
         self.cut_total = 0
         self.room_bytes = 0.0
         """By how much the node's files may still grow."""
+        self.log_room_bytes = inf
+        """By how much the log may grow before that stops writes."""
         self.archived_index: Callable[[], Index | None] = lambda: None
         """Entries above it are kept for an archiver, within the byte bound."""
         self._segment_ended_at = -inf
@@ -116,8 +121,8 @@ class LogCutter:
         return self._cut_to(self._applier.durable_index)
 
     def _kept_for_archive(self, bound: Index) -> Index:
-        archived = self.archived_index()
-        if archived is None or self._log.statistics().get("size_bytes", 0) > self._retain_bytes:
+        archived, size = self.archived_index(), self._log.statistics().get("size_bytes", 0)
+        if archived is None or size > self._retain_bytes or self.log_room_bytes < min(size, ARCHIVE_ROOM_BYTES):
             return bound
         return min(bound, archived)
 

@@ -21,6 +21,14 @@ def test_quota_is_the_lower_of_bytes_and_share(soft_limit_bytes: int, volume_sha
     assert quota.look(max(0, limit - 1), 100, 1000) is False
 
 
+@pytest.mark.parametrize(("volume_share", "room"), [(0.0, float("inf")), (0.5, 150)])
+def test_only_a_share_of_the_volume_limits_the_log(volume_share: float, room: float) -> None:
+    """A limit in bytes is about the store alone, so it takes nothing from an archiver."""
+    quota = StoreQuota(Quota(soft_limit_bytes=260, volume_share=volume_share))
+    quota.look(250, 100, 1000)
+    assert quota.log_room_bytes == room
+
+
 def test_quota_follows_a_volume_that_is_enlarged() -> None:
     """Nobody has to clear anything."""
     quota = StoreQuota(Quota(volume_share=0.5))

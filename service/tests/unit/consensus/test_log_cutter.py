@@ -81,6 +81,14 @@ def test_cut_of_a_log_that_is_too_long_goes_to_the_durable_index() -> None:
     assert full.cutter.cut() == 1000
 
 
+@pytest.mark.parametrize(("room", "base"), [(BYTES, 400), (BYTES - 1, 900), (-1, 900)])
+def test_log_is_kept_for_an_archiver_while_there_is_as_much_room_left(room: int, base: int) -> None:
+    """A dead bucket must not fill a small volume."""
+    host = Host(1000, {}, size=BYTES)
+    host.cutter.archived_index, host.cutter.log_room_bytes = lambda: 400, room
+    assert host.cutter.cut() == base
+
+
 def test_log_is_kept_for_a_snapshot_while_there_is_as_much_room_left() -> None:
     """However long the transfer takes: else the follower would need the next snapshot, and the next."""
     for room, base in ((100 * BYTES, 400), (100 * BYTES - 1, 1000)):
