@@ -36,6 +36,7 @@ SILENCE_S: Final = 60.0
 """A request without a body is made again if nothing arrives for so long."""
 PART_S: Final = 3600.0
 """The time for a part, since obstore does not tell how far one has got. TCP notices a dead link much sooner."""
+SLOW_BYTES_PER_S: Final = 10 << 10
 
 
 class _Patience:
@@ -194,10 +195,22 @@ class Bucket:
         return [path.rstrip("/").rpartition("/")[2] for path in found["common_prefixes"]]
 
     def put(self, name: str, data: bytes) -> None:
-        """See `Folder`."""
+        """See `Folder`. Sending counts as silence, so after a timeout it gets the time that a slow link needs."""
+        store = self._top._store  # noqa: SLF001 - of this class
+
+        def send() -> None:
+            nonlocal store
+            try:
+                obstore.put(store, self._prefix + name, data, use_multipart=False)
+            except BaseError as problem:
+                if "kind: Timeout" in str(problem):
+                    seconds = SILENCE_S + len(data) / SLOW_BYTES_PER_S
+                    store = self._open({"max_retries": 0}, timeout=timedelta(seconds=seconds))
+                raise
+
         with self._failing(name, "written"):
             try:
-                self._ask(lambda: obstore.put(self._top._store, self._prefix + name, data, use_multipart=False))  # noqa: SLF001
+                self._ask(send)
             except BaseError as problem:
                 if not self._adds_checksums(problem):
                     raise

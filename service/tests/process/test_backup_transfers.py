@@ -165,6 +165,15 @@ def test_upload_may_take_longer_than_a_download_may_be_silent(weed, monkeypatch)
     assert (stored(weed, "slow/one") == CONTENT, weather.moved < 1.1 * len(CONTENT)) == (True, True)
 
 
+def test_piece_of_an_archive_may_take_longer_too(weed, monkeypatch):
+    """Or an archiver behind a slow link would send its first full piece for ever."""
+    monkeypatch.setattr(buckets, "SILENCE_S", 0.2)
+    monkeypatch.setattr(buckets, "PATIENCE_S", 20)
+    with Proxy(weed, Weather(2 * MB, 1000 * MB).relay) as proxy:
+        bucket(proxy.variables, "slow").put("piece", CONTENT[:MB])
+    assert stored(weed, "slow/piece") == CONTENT[:MB]
+
+
 def test_node_waits_for_a_save_as_long_as_the_save_waits_for_its_parts():
     """Meanwhile the save reads nothing."""
     assert admin.DOWNLOAD_STALL_S >= buckets.PART_S
