@@ -20,7 +20,7 @@ from bench.clusters import BenchError, Kvorum
 from bench.runner import Harness, Parser
 from bench.verdicts import at_least, at_most
 from kvorum.backup.archive import History, histories
-from kvorum.backup.archive_pieces import encode_piece, read_piece
+from kvorum.backup.archive_pieces import encode_piece, open_piece
 from kvorum.backup.envelope import sealed
 from kvorum.backup.places import locate
 from kvorum.config.moment import show_time
@@ -166,7 +166,8 @@ class Campaign:
         history = self.history()
         for piece in [each for each in history.pieces(version) if each.first <= version]:
             shelf = history.folder.below(str(piece.shelf))
-            crc_before, entries = read_piece(shelf, history.cluster_id, piece, [self.key])
+            stored = b"".join(shelf.read(piece.name))
+            crc_before, entries = open_piece(stored, piece.name, history.cluster_id, piece, [self.key])
             lost = entries.pop(version - piece.first)
             if blank:
                 entries.insert(

@@ -36,8 +36,9 @@ AGE_MS_MAX: Final = 30 * 86_400_000
 HOLD_S: Final = 3600.0
 """For so long after an archiver's last report, nodes keep the entries that it has not stored."""
 
-_LOOK_BYTES: Final = 256 << 10
-"""More than a cluster appends by itself between two pieces."""
+LOOK_BYTES: Final = 256 << 10
+"""Searched for a write that the archive lacks. An archiver lets only half as much of other entries wait."""
+
 _INDEX_MAX: Final = 1 << 53
 _TIME_MS_MAX: Final = 1 << 47
 _NUMBERS: Final = {"bytes": _INDEX_MAX, "index": _INDEX_MAX, "age_ms": AGE_MS_MAX}
@@ -150,7 +151,7 @@ class BackupRecord:
         if after + 1 < self._log.first_index:
             return unknown_ms
         try:
-            entries = self._log.read(after + 1, applied, _LOOK_BYTES)
+            entries = self._log.read(after + 1, applied, LOOK_BYTES)
         except StorageFailedError:
             return unknown_ms
         times = (entry.time_ms for entry in entries if is_write(entry))
@@ -159,7 +160,7 @@ class BackupRecord:
     def archived_index(self) -> Index | None:
         """Up to where the log may be cut, as far as the archive is concerned; None if nobody archives."""
         found = self._own("archive")
-        return found["stored"] if found and _now_ms() - found["time_ms"] < HOLD_S * 1000 else None
+        return found["stored"] if found and abs(_now_ms() - found["time_ms"]) < HOLD_S * 1000 else None
 
     def backup_index(self) -> Index:
         """Of the last backup; 0 if there was none."""

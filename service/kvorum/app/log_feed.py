@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import time
 from typing import TYPE_CHECKING, Final
 from zlib import crc32
 
@@ -18,8 +17,8 @@ if TYPE_CHECKING:
 
 ANSWER_BYTES: Final = 2 << 20
 """An answer ends with the entry that passes this size."""
-STEP_BYTES: Final = 128 << 10
-"""Read in one turn of the loop: about a millisecond."""
+STEP_BYTES: Final = 256 << 10
+"""Read in one turn of the loop, in about 2 ms. Each read also parses some 64 KiB of the log in vain."""
 CONFIRM_S: Final = 3.0
 
 
@@ -31,7 +30,7 @@ class LogFeed:
 
     async def after(self, after: Index | None) -> tuple[dict[str, object], bytes] | Refusal:
         """Where the cluster stands, and the first of the records above this index; none if they have left the log."""
-        consensus, time_ms = self._consensus, time.time_ns() // 1_000_000
+        consensus, time_ms = self._consensus, self._consensus.wall_clocks.attested().earliest_ms
         if (refusal := await confirm(consensus.reads, consensus.clock, CONFIRM_S)) is not None:
             return refusal
         applied = consensus.standing.applied_index  # committed, and durable in this log

@@ -8,9 +8,7 @@ only once it is whole. Until the log is durable too, the directory belongs to no
 from __future__ import annotations
 
 import asyncio
-import concurrent.futures
 import os
-import threading
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, TypeVar
 
@@ -20,6 +18,7 @@ from kvorum.app.replay import Replay
 from kvorum.app.restore import begin_life, whole
 from kvorum.backup.source import EmptyPrefixError, find_backup
 from kvorum.backup.tail import Moment
+from kvorum.backup.threads import in_thread
 from kvorum.config.moment import END, read_time_ms
 from kvorum.consensus.tasks import create_task
 from kvorum.core.errors import KvorumError, WriteStalledError
@@ -253,14 +252,4 @@ async def _unstalled(write: Callable[[], T]) -> T:
 
 async def _in_thread(call: Callable[[], T]) -> T:
     """Like `asyncio.to_thread`, but an object store that does not answer cannot keep the process from ending."""
-    outcome: concurrent.futures.Future[T] = concurrent.futures.Future()
-    outcome.set_running_or_notify_cancel()
-
-    def run() -> None:
-        try:
-            outcome.set_result(call())
-        except BaseException as error:  # noqa: BLE001 - raised in whoever waits
-            outcome.set_exception(error)
-
-    threading.Thread(target=run, name="restore", daemon=True).start()
-    return await asyncio.wrap_future(outcome)
+    return await asyncio.wrap_future(in_thread(call))

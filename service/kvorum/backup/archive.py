@@ -7,11 +7,13 @@ import re
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from functools import cached_property
+from itertools import takewhile
 from typing import TYPE_CHECKING, Final
 from zlib import crc32
 
-from kvorum.backup.archive_pieces import ArchiveError, Piece, read_piece
+from kvorum.backup.archive_pieces import ArchiveError, Piece, open_piece
 from kvorum.backup.names import backups_in
+from kvorum.backup.threads import ahead
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator, Sequence
@@ -46,7 +48,7 @@ class History:
     """
     The backups and the archive of one cluster, as they were when it was first asked for them.
 
-    Pieces lie in shelves, which are listed one at a time: an archive of months does not have to fit into memory.
+    Pieces lie in shelves, which are listed a few at a time: an archive of months does not have to fit into memory.
     """
 
     def __init__(self, prefix: Folder, cluster_id: str, backups: Sequence[Listed] | None = None) -> None:
@@ -76,25 +78,25 @@ class History:
     def pieces(self, reaching: int = 0) -> Iterator[Piece]:
         """Those that end at this index or later, by their first index. They may overlap."""
         waiting: list[Piece] = []
-        for shelf in self.shelves:
+        shelves = [each for each in self.shelves if each not in self._spans or self._spans[each].last >= reaching]
+        for shelf, listed in ahead(self.on_shelf, shelves):
             while waiting and waiting[0].first < shelf:
                 yield heapq.heappop(waiting)
-            if shelf not in self._spans or self._spans[shelf].last >= reaching:
-                waiting = sorted(waiting + [each for each in self.on_shelf(shelf) if each.last >= reaching])
+            waiting = sorted(waiting + [each for each in listed.result() if each.last >= reaching])
         yield from waiting
 
     @cached_property
     def windows(self) -> list[Window]:
         """Oldest first; between two of them is a gap. A backup without an archive is a window of one version."""
         found: list[Window] = []
-        ahead = self.backups[::-1]
+        coming = self.backups[::-1]
         for piece in self.pieces():
             found[-1:] = [_extended(window, piece) for window in found[-1:]]
-            while ahead and ahead[-1].index <= piece.last:
-                backup = ahead.pop()
+            while coming and coming[-1].index <= piece.last:
+                backup = coming.pop()
                 if not found or found[-1].last < backup.index:
                     found.append(_extended(_opened_by(backup, piece), piece))
-        for backup in reversed(ahead):
+        for backup in reversed(coming):
             if not found or found[-1].last < backup.index:
                 found.append(_opened_by(backup, None))
         return found
@@ -133,7 +135,8 @@ class History:
         if not around:
             return window.first
         piece = max(around, key=lambda each: each.last)
-        earlier = (entry.index for entry in self._read(piece, identities)[1] if entry.time_ms <= time_ms)
+        _, entries = self._open(piece, self._fetch(piece), identities)
+        earlier = (entry.index for entry in entries if entry.time_ms <= time_ms)
         return min(max(window.first, piece.first - 1, *earlier), window.last)
 
     def batches(self, after: int, up_to: int, identities: Sequence[object] = ()) -> Generator[list[Entry], None, None]:
@@ -145,13 +148,14 @@ class History:
                 damaged or foreign unless another one has its entries.
         """
         crc, flaw = 0, None
-        for piece in self.pieces(after + 1) if after < up_to else ():
+        needed = takewhile(lambda each: each.first <= up_to, self.pieces(after + 1) if after < up_to else ())
+        for piece, stored in ahead(self._fetch, (each for each in needed if each.first <= each.last), _size):
             if piece.first > after + 1:
                 break
             if piece.last <= after:
                 continue
             try:
-                crc_before, entries = self._read(piece, identities)
+                crc_before, entries = self._open(piece, stored.result(), identities)
             except ArchiveError as problem:
                 flaw = str(problem)
                 continue
@@ -177,8 +181,15 @@ class History:
     def _shelf(self, piece: Piece) -> Folder:
         return self.folder.below(str(piece.shelf))
 
-    def _read(self, piece: Piece, identities: Sequence[object]) -> tuple[int, list[Entry]]:
-        return read_piece(self._shelf(piece), self.cluster_id, piece, identities)
+    def _fetch(self, piece: Piece) -> bytes:
+        return b"".join(self._shelf(piece).read(piece.name))
+
+    def _open(self, piece: Piece, stored: bytes, identities: Sequence[object]) -> tuple[int, list[Entry]]:
+        return open_piece(stored, self._shelf(piece).show(piece.name), self.cluster_id, piece, identities)
+
+
+def _size(piece: Piece) -> int:
+    return piece.size
 
 
 def _extended(window: Window, piece: Piece) -> Window:

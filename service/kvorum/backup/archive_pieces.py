@@ -12,13 +12,11 @@ from zlib import crc32
 from kvorum.backup.age import WrongKeyError
 from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.envelope import opened
-from kvorum.backup.folders import PlaceError
 from kvorum.core.entries import RecordDamagedError, parse_records
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from kvorum.backup.folders import Folder
     from kvorum.core.entries import Entry
 
 FORMAT: Final = 1
@@ -73,23 +71,23 @@ def encode_piece(cluster_id: str, piece: Piece, crc_before: int, records: Sequen
     return [header, *records, digest.digest()]
 
 
-def read_piece(shelf: Folder, cluster_id: str, piece: Piece, identities: Sequence[object]) -> tuple[int, list[Entry]]:
+def open_piece(
+    stored: bytes, shown: str, cluster_id: str, piece: Piece, identities: Sequence[object]
+) -> tuple[int, list[Entry]]:
     """
     The CRC of the record before the piece (0 if not known), and its entries.
 
     Raises:
-        SnapshotFileError: It cannot be read or decrypted; `ArchiveError` if it is not what its name says.
+        SnapshotFileError: It cannot be decrypted; `ArchiveError` if it is not what its name says.
     """
     try:
-        with closing(opened(shelf.read(piece.name), identities)) as plain:
+        with closing(opened(iter([stored]), identities)) as plain:
             return _decode(b"".join(plain), cluster_id, piece)
-    except PlaceError:
-        raise
     except WrongKeyError as problem:
-        message = f"{shelf.show(piece.name)} cannot be opened: {problem}"
+        message = f"{shown} cannot be opened: {problem}"
         raise WrongKeyError(message) from problem
     except (SnapshotFileError, RecordDamagedError) as problem:
-        message = f"{shelf.show(piece.name)} cannot be used: {problem}"
+        message = f"{shown} cannot be used: {problem}"
         raise ArchiveError(message) from problem
 
 

@@ -66,7 +66,8 @@ class ArchiveWriter:
         """End a piece, even an empty one. Whatever was acknowledged until ``complete_ms`` must have been added."""
         if self._shelved >= SHELF_PIECES:
             self._shelf, self._shelved = self._first, 0
-        until_ms = max(self._until_ms, complete_ms) or self._since_ms
+        # Only entries set the time back: the next piece would otherwise claim times that earlier ones have.
+        until_ms = max(self._until_ms or self._since_ms, complete_ms)
         since_ms = min(self._since_ms, until_ms)
         piece = Piece(self._first, self.last, since_ms, until_ms, self.crc, bool(self._recipients), 0, self._shelf)
         content = encode_piece(self.cluster_id, piece, self._crc_before, self._blocks)

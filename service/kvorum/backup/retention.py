@@ -9,6 +9,7 @@ from itertools import takewhile
 from typing import TYPE_CHECKING, Final
 
 from kvorum.backup.archive import History
+from kvorum.backup.threads import ahead
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
@@ -17,6 +18,8 @@ if TYPE_CHECKING:
     from kvorum.backup.names import Listed
 
 _PROMISE: Final = re.compile(r"keep-for-([0-9]{1,13})s")
+_FUTURE_MS: Final = 86_400_000
+"""A piece that is so far ahead of all clocks was written by a wrong one, and holds nothing back."""
 _UNIT_S: Final = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 7 * 86400}
 
 
@@ -65,32 +68,41 @@ class Retention:
             if other != name:
                 history.folder.delete(other)
 
-    def apply(self, prefix: Folder, backups: Sequence[Listed], saved: Listed) -> Iterator[str]:
+    def apply(self, prefix: Folder, backups: Sequence[Listed], saved: Listed, cluster_ms: int) -> Iterator[str]:
         """
         Delete what `expired` says, and the pieces before the oldest backup that stays; yields what was deleted.
 
         With an archive, an age keeps moments and not backups: the oldest of them needs the backup before it.
+        ``cluster_ms`` is the time by the cluster's clock, or 0.
         """
         history, expired = History(prefix, saved.cluster_id, backups), self.expired(backups, saved)
-        if expired and history.shelves:
+        if self != Retention() and history.shelves:
             ages = [float(found[1]) for found in map(_PROMISE.fullmatch, history.folder.sizes()) if found]
             if age_s := max([*ages, self.age.total_seconds() if self.age else 0]):
-                older = takewhile(lambda each: (saved.time - each.time).total_seconds() > age_s, history.backups)
-                needless = list(older)[:-1]
-                expired = [each for each in expired if each in needless]
+                needless = _needless(history, age_s, saved, cluster_ms)
+                expired = [each for each in Retention(self.count or 1).expired(backups, saved) if each in needless]
         for old in expired:
             prefix.delete(old.name)
             yield prefix.show(old.name)
         oldest, count = min(each.index for each in history.backups if each not in expired), 0
         for shelf in takewhile(lambda number: number <= oldest, history.shelves):
             folder, pieces = history.folder.below(str(shelf)), history.on_shelf(shelf)
-            for piece in (each for each in pieces if each.last < oldest):
-                folder.delete(piece.name)
+            for _, deleted in ahead(folder.delete, (each.name for each in pieces if each.last < oldest)):
+                deleted.result()
                 count += 1
             if shelf != history.shelves[-1]:
                 folder.prune()
         if count:
             yield f"{count:,} pieces before version {oldest} in {history.folder.show('')}"
+
+
+def _needless(history: History, age_s: float, saved: Listed, cluster_ms: int) -> list[Listed]:
+    """The backups before the last one that is older than the age, both by its saver's clock and by the cluster's."""
+    saved_ms = saved.time.timestamp() * 1000
+    since_ms, until_ms = min(saved_ms, cluster_ms or saved_ms) - age_s * 1000, max(saved_ms, cluster_ms) + _FUTURE_MS
+    kept = next((each.last for each in history.pieces() if since_ms < each.until_ms < until_ms), saved.index)
+    old = [each for each in history.backups if each.index <= kept and each.time.timestamp() * 1000 < since_ms]
+    return history.backups[: history.backups.index(old[-1])] if old else []
 
 
 def _order(backup: Listed) -> tuple[int, float]:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
+from kvorum.backup.age import WrongKeyError
 from kvorum.backup.archive import histories
 from kvorum.backup.archive_pieces import ArchiveError
 from kvorum.config.moment import show_time
@@ -59,9 +61,22 @@ class Tail:
                 f"{saved.cluster_id.hex()}; move it away"
             )
             raise ArchiveError(message)
+        if self.version > saved.index and self._term_at(saved.index) not in {None, saved.term}:
+            message = (
+                f"{self.backup.name} holds entries that the cluster replaced, as a save of a directory may, so the "
+                "archive does not continue it; move it away"
+            )
+            raise ArchiveError(message)
         for batch in self.history.batches(saved.index, self.version, self.identities):
             self.advanced(entry_bytes(batch))
             yield batch
+
+    def _term_at(self, index: int) -> int | None:
+        """None if the archive cannot tell; replay does not need that entry."""
+        with suppress(ArchiveError, WrongKeyError):
+            [entry] = self.history.entries(index - 1, index, self.identities)
+            return entry.term
+        return None
 
 
 def find_tail(

@@ -225,9 +225,8 @@ class SaveCommand:
                 if why := doubt(backups):
                     note(f"{folder.show('')} {why}")
                 for own in (each for each in backups if folder.show(each.name) == saved.name):
-                    for deleted in (
-                        self._retention.apply(folder, backups, own) if self._retention != Retention() else ()
-                    ):
+                    deletions = self._retention.apply(folder, backups, own, saved.summary.manifest.time_ms)
+                    for deleted in deletions if self._retention != Retention() else ():
                         note(f"deleted {deleted}")
             except SnapshotFileError as problem:
                 if self._retention != Retention():

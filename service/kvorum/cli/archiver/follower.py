@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Final
 
 import structlog
 
-from kvorum.app.last_backup import is_write
+from kvorum.app.last_backup import LOOK_BYTES, is_write
 from kvorum.backup.archive import History, Window
 from kvorum.backup.archive_pieces import ArchiveError
 from kvorum.backup.archive_writer import ArchiveWriter
@@ -35,7 +35,7 @@ _LAST_SHELVES: Final = 8
 """Listed to find the archive's end: of two archivers, the one with the older shelf may have got further."""
 
 _Start = tuple[int, int, int]
-"""Index, time and CRC of the entry after which a run begins."""
+"""Index, time and CRC of the entry after which a run begins; 0 for what only the cluster can tell."""
 
 log = structlog.get_logger("kvorum.archive")
 
@@ -101,7 +101,7 @@ class Follower:
             if writer.waiting_bytes >= PIECE_BYTES:
                 self._store(writer.seal())
                 self._report()
-        due = run.stored[0] < run.last_backup <= writer.last
+        due = run.stored[0] < run.last_backup <= writer.last or writer.waiting_bytes >= LOOK_BYTES // 2
         if flush or due or self._urgent or monotonic() - self._stored_at >= IDLE_S:
             self._store(writer.seal(goal.time_ms))
 
@@ -122,7 +122,7 @@ class Follower:
         end = max(pieces, key=lambda piece: (piece.last, piece.until_ms), default=None)
         starts = [(end.last, end.until_ms, end.crc)] if end else []
         later = (each for each in history.backups[-1:] if end is None or each.index > end.last)
-        starts += [(each.index, int(each.time.timestamp() + 1) * 1000, 0) for each in later]
+        starts += [(each.index, 0, 0) for each in later]
         answer, (after, since_ms, crc) = self._first_served(starts)
         if answer.cluster_id != cluster_id:
             message = "the nodes belong to different clusters; see kvorum status"
@@ -139,7 +139,7 @@ class Follower:
         for start in starts:
             answer = self._nodes.entries(start[0])
             if answer.entries or answer.applied <= start[0]:
-                return answer, start
+                return answer, (start[0], start[1] or answer.time_ms, start[2])
         answer = self._nodes.entries(None)
         return answer, (answer.applied, answer.time_ms, 0)
 

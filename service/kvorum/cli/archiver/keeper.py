@@ -73,7 +73,7 @@ class Keeper:
         """Why a backup is due."""
         if (newest := self._newest) is None:
             return "the archive has none to build on"
-        if datetime.now(UTC) - newest.time >= self._every:
+        if abs(datetime.now(UTC) - newest.time) >= self._every:  # its saver's clock may have been ahead
             return "the last one is old"
         if run.stored[0] - newest.index > max(REPLAY_ENTRIES, newest.size // BACKUP_BYTES_PER_ENTRY):
             return "replay would take long"
@@ -93,7 +93,7 @@ class Keeper:
         backups = backups_in(self._prefix)
         if self._newest is None or self._newest not in backups:
             return
-        if deleted := list(self._retention.apply(self._prefix, backups, self._newest)):
+        if deleted := list(self._retention.apply(self._prefix, backups, self._newest, run.stored[1])):
             log.info("retention", deleted=", ".join(deleted))
             self._survey(run)
 

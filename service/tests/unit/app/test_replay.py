@@ -221,6 +221,23 @@ def test_what_cannot_be_restored_leaves_no_cluster(old, tmp_path, harm, flags, s
         assert restored(f"{old.prefix}/", tmp_path / "new", "--at-version", 102)["replayed"]["entries"] == 2
 
 
+@pytest.mark.parametrize("ends_a_piece", [False, True])
+def test_backup_with_an_entry_that_was_never_committed_is_not_continued(old, ends_a_piece):
+    """As the directory of a deposed leader has it: the mixture would be a state that the cluster never had."""
+    replaced = Entry.create(101, 4, EntryKind.NOOP, T0 + 1000, b"")
+    old.do(put("lost"))
+    deposed = old.save()
+    old.writer = ArchiveWriter(old.id.hex(), 100, T0)
+    old.writer.add([replaced])
+    if ends_a_piece:
+        old.archive()
+    old.writer.add([Entry.create(102, 4, EntryKind.NOOP, T0 + 2000, b"")])
+    old.archive()
+    assert f"{deposed.name} holds entries that" in run("snapshot", "prove", f"{old.prefix}/").stderr
+    deposed.unlink()
+    assert proven(f"{old.prefix}/")["replayed"]["version"] == 102
+
+
 def test_entry_of_a_newer_release_is_refused(old, tmp_path):
     """It could not be applied as the cluster did."""
     old.writer.add([Entry.create(101, 3, EntryKind.CLUSTER_VERSION, T0 + 1, encode_version(NEWEST + 1))])

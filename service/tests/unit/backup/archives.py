@@ -27,8 +27,8 @@ def archive(path, *ends, cluster=CLUSTER, payload=b"x"):
     return files
 
 
-def backup(path, index):
-    time = datetime.fromtimestamp(T0 / 1000 + index, UTC)
+def backup(path, index, ahead_s=0):
+    time = datetime.fromtimestamp(T0 / 1000 + index + ahead_s, UTC)
     (path / f"kvorum-{time:%Y%m%dT%H%M%SZ}-{CLUSTER}-{index}.snapshot.zst").write_bytes(b"")
 
 

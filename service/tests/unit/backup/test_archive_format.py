@@ -1,11 +1,14 @@
 """Pieces of the log archive: written, listed and read without a node."""
 
+import threading
+
 import pytest
 
-from kvorum.backup import archive_writer
+from kvorum.backup import archive_writer, threads
 from kvorum.backup.archive import Window
 from kvorum.backup.archive_pieces import ArchiveError
-from tests.unit.backup.archives import T0, archive, backup, entry, history
+from kvorum.backup.folders import Directory
+from tests.unit.backup.archives import CLUSTER, T0, archive, backup, entry, history
 
 
 def test_overlapping_pieces_give_each_entry_once(tmp_path, monkeypatch):
@@ -21,6 +24,39 @@ def test_overlapping_pieces_give_each_entry_once(tmp_path, monkeypatch):
         assert after == 30 or found.version_at(T0 + 1000 * after + 999) == after
         for up_to in range(after, 31):
             assert list(found.entries(after, up_to)) == [entry(index) for index in range(after + 1, up_to + 1)]
+
+
+def test_clock_that_is_behind_while_nobody_writes_moves_no_time_to_a_later_version(tmp_path):
+    """A restore to the time before a mistake would then have the mistake."""
+    backup(tmp_path, 10)
+    writer = archive_writer.ArchiveWriter(CLUSTER, 10, T0 + 10_000)
+    for indexes, complete_ms in ((range(11, 20), 0), ((), T0 - 3_600_000), (range(20, 30), 0)):
+        writer.add([entry(index) for index in indexes])
+        writer.seal(complete_ms).store(Directory(tmp_path))
+    assert [history(tmp_path).version_at(T0 + 1000 * index) for index in range(10, 30)] == [*range(10, 30)]
+
+
+def test_small_pieces_are_fetched_many_at_a_time(tmp_path, monkeypatch):
+    """A day has 17,000 of them. The last ones here are answered only once all of them are asked for."""
+    backup(tmp_path, 10)
+    slow = {file.name for file in archive(tmp_path, *range(10, 61))[-threads.AHEAD :]}
+    together, read = threading.Barrier(threads.AHEAD), Directory.read
+
+    def waiting(folder, name):
+        if name in slow:
+            together.wait(60)
+        return read(folder, name)
+
+    monkeypatch.setattr(Directory, "read", waiting)
+    assert list(history(tmp_path).entries(10, 60)) == [entry(index) for index in range(11, 61)]
+
+
+def test_large_pieces_are_fetched_few_at_a_time():
+    """What waits to be replayed is in memory."""
+    numbers = iter(range(100))
+    fetched = threads.ahead(str, numbers, lambda _: threads.AHEAD_BYTES // 2)
+    assert [next(fetched)[1].result() for _ in range(50)] == [*map(str, range(50))]
+    assert next(numbers) == 52
 
 
 def test_a_gap_ends_a_window_and_a_backup_opens_the_next(tmp_path):

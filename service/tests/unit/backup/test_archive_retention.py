@@ -7,14 +7,15 @@ import pytest
 
 from kvorum.backup import archive_writer
 from kvorum.backup.folders import Directory
-from kvorum.backup.names import backups_in
+from kvorum.backup.names import backups_in, newest
 from kvorum.backup.retention import Retention
-from tests.unit.backup.archives import T0, archive, backup, entry, history
+from tests.unit.backup.archives import CLUSTER, T0, archive, backup, entry, history
 
 
 def apply(path, rule):
     backups = backups_in(Directory(path))
-    return list(rule.apply(Directory(path), backups, backups[-1]))
+    saved = newest(backups, CLUSTER)
+    return list(rule.apply(Directory(path), backups, saved, T0 + 1000 * saved.index))
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -41,6 +42,24 @@ def test_every_moment_of_the_age_stays_restorable_and_little_else(tmp_path, monk
     assert [each.index for each in found.backups] == saved[saved.index(oldest) :]
     assert min(piece.last for piece in found.pieces()) >= oldest
     assert all(found.on_shelf(shelf) for shelf in found.shelves)
+
+
+@pytest.mark.parametrize("wrong", [30, 70, 100])
+@pytest.mark.parametrize("ahead_s", [-3e7, -45, 45, 3e7])
+@pytest.mark.parametrize("end", [60, 105])
+def test_wrong_clock_of_a_saver_neither_deletes_a_kept_moment_nor_stops_retention(tmp_path, wrong, ahead_s, end):
+    """Whichever backup has the wrong name, also one that the archive has not reached."""
+    for index in (10, 30, 70, 100):
+        backup(tmp_path, index, ahead_s if index == wrong else 0)
+    archive(tmp_path, *range(10, end + 1, 5))
+    rule = Retention(age=timedelta(seconds=50))
+    apply(tmp_path, rule)
+    assert history(tmp_path).backup_for(history(tmp_path).version_at(T0 + 50_000)).index in {10, 30}
+
+    backup(tmp_path, 200)
+    backup(tmp_path, 300)
+    apply(tmp_path, rule)
+    assert ([each.index for each in history(tmp_path).backups], [*history(tmp_path).pieces()]) == ([200, 300], [])
 
 
 def test_count_rules_once_the_archiver_has_no_age_and_spares_other_clusters(tmp_path):
