@@ -8,6 +8,7 @@ import contextlib
 import os
 import pickle
 import sys
+import threading
 from contextvars import ContextVar
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
@@ -105,6 +106,8 @@ class _Child:
     async def run_async(self, db: AsyncDatabase) -> None:
         loop, closed = asyncio.get_running_loop(), asyncio.Event()
         self._note_steps(loop)
+        if (thread := threading.current_thread()) is not threading.main_thread():
+            threading.Thread(target=_end_with, args=[thread], daemon=True).start()
 
         def read() -> None:
             try:
@@ -147,6 +150,12 @@ class _Child:
             return call_soon(callback, *arguments, context=context)
 
         vars(loop)["call_soon"] = noting
+
+
+def _end_with(thread: threading.Thread) -> None:
+    """A task can end the loop of the client, as by SystemExit in a subtask; the other jobs would then wait for ever."""
+    thread.join()
+    os._exit(1)
 
 
 @contextlib.contextmanager

@@ -45,7 +45,10 @@ class Chores:
         return await steps.promote(self._store, tr, queue, jobs.wall())
 
     async def _sweep(self, queue: str, tr: Transaction) -> float:
-        return 0 if await steps.sweep(self._store, tr, queue) else jobs.wall() + SWEEP_S
+        if await steps.sweep(self._store, tr, queue):
+            return 0
+        await self._store.recount(tr, queue)
+        return jobs.wall() + SWEEP_S
 
     def _bring_forward(self, name: tuple[str, str], due: float) -> None:
         if due < self._due[name]:

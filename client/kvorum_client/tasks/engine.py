@@ -16,7 +16,14 @@ from functools import partial
 from itertools import takewhile
 from typing import TYPE_CHECKING, Final, Protocol
 
-from kvorum_client.database import ConflictError, KeptLease, KvorumError, LeaseNotFoundError, TransactionTooOldError
+from kvorum_client.database import (
+    ConflictError,
+    KeptLease,
+    KvorumError,
+    LeaseNotFoundError,
+    TooLargeError,
+    TransactionTooOldError,
+)
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.queue import must_be_name
 from kvorum_client.recipes.stop import PAUSE_S, outlasted
@@ -118,7 +125,7 @@ class Engine:
         self._app, self._client, self._executor, self._ttl = app, db.client, executor, ttl_of(ttl, LEASE_TTL)
         self._store = Store(db.space, db.codec)
         self._about = {"name": holder_name(), "queues": self.queues, "slots": executor.slots, "started_at": jobs.wall()}
-        self._line = Line(db.client, self._store, self.queues, self._rules)
+        self._line = Line(db.client, self._store, self.queues, self._claimable)
         ours = [each for each in app.schedules.values() if schedules and each.queue in self.queues]
         self._chores = Chores(db.client, self._store, self.queues, ours)
         self._lease: KeptLease | None = None
@@ -128,6 +135,8 @@ class Engine:
         self._spare: deque[_Held] = deque()
         self._running: list[_Held] = []
         self._async_slots, self._awaiting = async_slots, set[_Held]()
+        self._passed: bool | None = None
+        """Whether it passes over async jobs (True) or blocking ones (False), because all their slots stay taken."""
         self._ended: list[_Held] = []
         self._ahead = 0
         self._room, self._has_ends, self._doubt, self._stop, self._idle = (asyncio.Event() for _ in range(5))
@@ -239,6 +248,10 @@ class Engine:
             self._warn("jobs of %s wait for a worker that has this task", name)
         return None if task is None else task.options
 
+    def _claimable(self, name: str) -> Options | None:
+        options = self._rules(name)
+        return None if options is None or self._is_async({"task": name}) == self._passed else options
+
     # --- the lease, and what the store says of this worker ---
 
     async def _check(self) -> None:
@@ -266,8 +279,10 @@ class Engine:
         store, here = self._store, dict(self._held)
         await store.check_format(tr, mark=True)
         records, slots = await steps.held_by(store, tr, self.id, self.queues)
-        strays = [record for record in records if record["claim"] not in here][:PAGE]
-        store.move(tr, [(record, steps.ended(store, tr, record, steps.RETURNED)) for record in strays])
+        strays = [record for record in records if record["claim"] not in here]
+        store.move(tr, [(record, steps.ended(store, tr, record, steps.RETURNED)) for record in strays[:PAGE]])
+        if len(strays) > PAGE:
+            self._doubt.set()
         for key in slots:
             if store.parts(key)[3] not in here:
                 tr.delete(key)
@@ -298,10 +313,21 @@ class Engine:
 
     # --- claims ---
 
+    def _free_by_kind(self) -> dict[bool, int]:
+        free = {False: self._executor.slots - len(self._running) + len(self._awaiting)}
+        return free | ({True: self._async_slots - len(self._awaiting)} if self._async_slots else {})
+
     def _free(self) -> int:
-        """How many more jobs can begin, of whichever kind they are."""
-        free = self._executor.slots - len(self._running) + len(self._awaiting)
-        return min(free, self._async_slots - len(self._awaiting)) if self._async_slots else free
+        """How many more jobs can begin, of whichever kind they are that it claims."""
+        return min(free for kind, free in self._free_by_kind().items() if kind != self._passed)
+
+    def _pass_over(self) -> None:
+        """Not at once, and only in a program with both kinds: it costs a write for each job that is in the way."""
+        full = [kind for kind, free in self._free_by_kind().items() if free <= 0]
+        kinds = {self._is_async({"task": name}) for name in [*self._app.tasks]}
+        if len(full) == 1 and len(kinds) == 2 and self._passed is None and not self._spare:
+            self._passed = full[0]
+            self._room.set()
 
     def _wanted(self) -> int:
         """How many jobs to claim now. While it has many ahead, it waits until a commit is worth while."""
@@ -315,12 +341,18 @@ class Engine:
         try:
             while self._wanted() <= 0:
                 self._room.clear()
-                await self._room.wait()
+                timer = asyncio.get_running_loop().call_later(AHEAD_S, self._pass_over)
+                try:
+                    await self._room.wait()
+                finally:
+                    timer.cancel()
             if self._line.dry:
                 await self._line.wait()
             async with self._claiming:
                 if (count := self._wanted()) > 0:
+                    passed = self._passed
                     await self._commit_claim(count)
+                    self._line.dry &= passed == self._passed
         except ConflictError:
             self._line.raced(won=False)
         except KvorumError:
@@ -413,6 +445,9 @@ class Engine:
         if outcome.kind == "failed" and held.stopped is not None:
             outcome = held.stopped
         self._ahead = min(self._ahead + 1, AHEAD_MAX) if monotonic() < began + QUICK_S else self._ahead // 2
+        if (held in self._awaiting) == self._passed:
+            self._passed = None
+            self._line.close()
         self._running.remove(held)
         self._awaiting.discard(held)
         self._finish(held, outcome)
@@ -444,16 +479,26 @@ class Engine:
         # A cluster that was restored since the claim has other versions.
         is_recent = monotonic() < first.claimed_at + 1 and all(h.claim.version == first.claim.version for h in batch)
         try:
-            tr = self._client.transaction()
-            await self._store_ends(batch, first.claim.version if is_recent else None, tr)
-            await tr.commit()
-        except (ConflictError, TransactionTooOldError):
-            await self._client.run(partial(self._store_ends, batch, None))
+            await self._commit_ends(batch, first.claim.version if is_recent else None)
+        except TooLargeError as problem:  # the cluster's limits may be lower than that of a result
+            largest = max(batch, key=lambda held: len(held.outcome.result) if held.outcome else 0)
+            if not (largest.outcome and largest.outcome.result):
+                raise
+            largest.outcome = failure(problem, final=True)
+            return
         del self._ended[: len(batch)]
         for held in batch:
             del self._held[held.claim.record["claim"]]
         self._room.set()
         self._idle.set()
+
+    async def _commit_ends(self, batch: list[_Held], version: int | None) -> None:
+        try:
+            tr = self._client.transaction()
+            await self._store_ends(batch, version, tr)
+            await tr.commit()
+        except (ConflictError, TransactionTooOldError):
+            await self._client.run(partial(self._store_ends, batch, None))
 
     async def _store_ends(self, batch: list[_Held], version: int | None, tr: Transaction) -> None:
         await steps.end(self._store, tr, [(held.claim.record, held.outcome) for held in batch if held.outcome], version)

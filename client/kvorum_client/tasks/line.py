@@ -32,7 +32,7 @@ STALE_S: Final = 1.0
 
 
 class Line:
-    """``rules`` gives the options of a task, or None if this worker does not know it."""
+    """``rules`` gives the options of a task, or None if this worker does not take its jobs."""
 
     def __init__(
         self, client: KvorumClient, store: Store, queues: Sequence[str], rules: Callable[[str], Options | None]
@@ -44,6 +44,7 @@ class Line:
         self._patience_s = 0.0
         self._looked = 0
         """The version at which it last read the lanes."""
+        self._looked_at = -math.inf
         self._paused: set[str] = set()
         self._limited = False
         """Whether a job waits for a slot."""
@@ -72,6 +73,9 @@ class Line:
                 chosen.append(record)
             elif record["lane"] == COMMON and len(aside) < PAGE:
                 aside.append(record)
+        if aside:
+            self._spread = WINDOW_MAX / (count + 1)  # so that many are moved aside at once
+        self._looked_at = monotonic()
         self.dry = not aside and (not chosen or (self.dry and len(chosen) <= count))
         chosen = self._pick(chosen, count)
         for record in chosen + aside:
@@ -89,11 +93,8 @@ class Line:
                 self._paused.add(queue)
             for lane, pairs in (lanes or {}).items():
                 if lane == COMMON or self._rules(lane) is not None:
-                    records = [json.loads(value) for _, value in pairs]
-                    found += records
+                    found += [json.loads(value) for _, value in pairs]
                     self.dry &= len(pairs) < limit
-                    if lane == COMMON and limit < PAGE and any(self._rules(each["task"]) is None for each in records):
-                        self._spread = WINDOW_MAX / (count + 1)  # so that many are moved aside at once
         self._looked = await tr.get_read_version()
         return sorted(found, key=urgency)
 
@@ -124,6 +125,8 @@ class Line:
     async def wait(self) -> None:
         """Wait until there may be a job to claim."""
         store, began, self.dry = self._store, monotonic(), False
+        if began > self._looked_at + STALE_S:
+            return
         if self._watch is None or began > self._watched_at + STALE_S:
             self.close()
             spans = [store.space.range("slot"), *(store.span(queue, "waiting") for queue in self._queues)]

@@ -36,6 +36,8 @@ _current: Final[ContextVar[JobInfo | None]] = ContextVar("kvorum job", default=N
 class RetryTask(Exception):  # noqa: N818 - a request, no error
     """Raise it in a task to have the next attempt ``after`` so many seconds, if one is left."""
 
+    after: float | None = None
+
     def __init__(self, *args: object, after: Seconds | None = None) -> None:
         super().__init__(*args)
         self.after = None if after is None else max(0.0, seconds_of("after", after))
@@ -53,6 +55,7 @@ class _Attempt:
         self._job = JobInfo(claim.record, db.codec, claim.arguments)
         self._is_final = True
         """Outside of the task and its hooks, another attempt would fail alike."""
+        self._has_waited = False
         self.task = app.find(self._job.task)
         self.outcome = Outcome("failed", error="a hook of app.around has swallowed the task's exception")
 
@@ -106,7 +109,7 @@ class _Attempt:
         tries = itertools.count()
 
         async def body(tr: AsyncTransaction) -> Outcome:
-            tr.client.on_failure = _wait_out
+            tr.client.on_failure = self._wait_out
             if next(tries) and await tr.client.stored(entry) is None:
                 raise lost
             outcome = self.done(await call(tr))
@@ -117,19 +120,26 @@ class _Attempt:
             self._store.move(tr.client, [(record, steps.ended(self._store, tr.client, record, outcome))])
             return Outcome("committed")
 
-        try:
-            self.outcome = await self._db.run(body)
-        except JobLostError as problem:
-            if problem is not lost:
+        while True:
+            self._has_waited = False
+            try:
+                self.outcome = await self._db.run(body)
+            except JobLostError as problem:
+                if problem is not lost:
+                    raise
+                self.outcome = Outcome("committed")  # or by an earlier try, whose reply was lost
+            except KvorumError as problem:
+                if self._has_waited and problem.transient:  # the wait has used up the time for further tries
+                    continue
                 raise
-            self.outcome = Outcome("committed")  # or by an earlier try, whose reply was lost
+            return
 
-
-async def _wait_out(problem: KvorumError) -> bool:
-    """Reads and the commit wait through an outage. The commit deletes a key that it requires, so it is done once."""
-    if waits := outlasted(problem) and not problem.retry_transaction:
-        await sleep(OUTAGE_PAUSE_S)
-    return waits
+    async def _wait_out(self, problem: KvorumError) -> bool:
+        """Reads and the commit wait through an outage. The commit deletes a key that it needs, so it is done once."""
+        if waits := outlasted(problem) and not problem.retry_transaction:
+            self._has_waited = True
+            await sleep(OUTAGE_PAUSE_S)
+        return waits
 
 
 def run_job(app: Tasks, claim: Claim) -> Outcome:

@@ -140,12 +140,15 @@ class Store:
         return cast("Record | None", json.loads(await tr.get(self.key("job", job_id)) or "null"))
 
     async def records(self, tr: Transaction, entries: list[KeyValue], *, tidy: bool = True) -> list[Record]:
-        """The jobs of a list's entries. With ``tidy``, entries that have lost their job are deleted."""
+        """The jobs of a list's entries. With ``tidy``, entries whose job is gone or in another list are deleted."""
         found = await tr.get_many(self.key("job", json.loads(value)["id"]) for _, value in entries)
+        records = []
         for (key, _), stored in zip(entries, found, strict=True):
-            if stored is None and tidy:
+            if stored is not None and self.entry(record := json.loads(stored)) == key:
+                records.append(record)
+            elif tidy:
                 tr.delete(key)
-        return [json.loads(stored) for stored in found if stored is not None]
+        return records
 
     async def lanes(self, tr: Transaction, queue: str, limit: int) -> dict[str, list[KeyValue]] | None:
         """The first jobs of each lane, with one read for each long one; None while the queue is paused."""
@@ -245,6 +248,17 @@ class Store:
             tr.add_read_conflict_range(*span)
             tr.delete(self.key("count", queue, state))
         return len(entries)
+
+    async def recount(self, tr: Transaction, queue: str) -> None:
+        """Mend the counts of short lists, which a purge at the quota or an import may have left wrong."""
+        for state in COUNTED:
+            key, entries = (
+                self.key("count", queue, state),
+                await tr.snapshot.get_range(*self._listed(queue, state), limit=PAGE),
+            )
+            if len(entries) < PAGE and (missing := len(entries) - number(await tr.snapshot.get(key))):
+                tr.add_read_conflict_key(key)
+                tr.add(key, missing)
 
     async def page(
         self, tr: Transaction, queue: str, state: str, *, after: str | None = None, limit: int = 50

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import http.client
 import os
 import runpy
@@ -18,6 +19,7 @@ import kvorum
 from kvorum.testing import find_free_ports, wait_for
 from kvorum_client import WatchRange
 from kvorum_client.toolkit import on_loop
+from tests.process.console_page import started
 from tests.support.fork_server import KVORUM, kvorum_with, run, spawn
 
 PROGRAM = Path(__file__).parents[1] / "support" / "worker_tasks.py"
@@ -44,7 +46,7 @@ class Site:
         (folder / PROGRAM.name).symlink_to(PROGRAM)
 
     def start(self, *options, command=KVORUM, **variables):
-        command = [*command, "worker", "worker_tasks:app", "-q", self.queue, "-c", "2", *options]
+        command = [*command, "worker", "worker_tasks:app", "-q", self.queue, "-c", "2", "--lease", "120", *options]
         with (self.folder / "output").open("ab") as output:
             how = {"env": self.environment | variables, "cwd": self.folder, "stdout": output, "stderr": output}
             self.workers.append(spawn(command, **how))
@@ -280,7 +282,8 @@ def test_sigterm_lets_running_jobs_end(site):
 @pytest.mark.parametrize("signals", [[signal.SIGTERM], [signal.SIGTERM, signal.SIGINT]])
 def test_jobs_that_outlast_the_grace_period_keep_their_attempt(site, signals):
     """Ctrl-C during that period ends it."""
-    worker = site.start("--grace", "0.1" if len(signals) == 1 else "600")
+    patient = kvorum_with("kvorum_client.tasks.engine", LEAVE_S=600)
+    worker = site.start("--grace", "0.1" if len(signals) == 1 else "600", command=patient)
     jobs = [site.enqueue("stuck", "blocking"), site.enqueue("agated", "async")]
     pids = site.told("blocking") + site.told("async")
     for number in signals:
@@ -307,6 +310,33 @@ def test_task_may_fork_and_exit(site):
 
     assert site.call("forking") == -signal.SIGTERM
     assert "SystemExit: 5" in site.dead(site.enqueue("leaving")).error
+
+
+@pytest.mark.parametrize("variables", [{}, {"OPENED": "1"}])
+def test_async_task_that_ends_the_loop_is_a_crash(site, variables):
+    """Also if that is the loop of the program's database."""
+    site.start(**variables)
+
+    assert "exited with code 1" in site.dead(site.enqueue("aleaving")).error
+    assert site.call("acount", site.queue) is None
+
+
+async def test_result_that_the_cluster_refuses_makes_a_dead_letter(make_cluster, tmp_path):
+    """Its limit for values is lower than that for results. The worker goes on."""
+    _, node = await started(make_cluster, "[limits]\nmax_value_bytes = 20000\n")
+    url = f"kvorum://{node.endpoint}?timeout=60"
+
+    def check(db):
+        site = Site(runpy.run_path(str(PROGRAM), {"db": db}, "worker_tasks")["app"], url, tmp_path)
+        with site.start() as worker:
+            try:
+                info = site.dead(site.enqueue("repeated", 30_000))
+                assert (info.attempts, "TooLargeError" in info.error, site.call("repeated", 2)) == (1, True, "xx")
+            finally:
+                worker.kill()
+
+    with kvorum.connect(url) as db:
+        await asyncio.to_thread(check, db)
 
 
 def test_child_owns_no_directory(site):

@@ -44,6 +44,11 @@ def pid(echo=None):
 
 
 @app.task
+def repeated(times):
+    return "x" * times
+
+
+@app.task
 def count(tr, key):
     tr.add(key)
 
@@ -124,6 +129,14 @@ def forking():
 @app.task(attempts=1)
 def leaving():
     sys.exit(5)
+
+
+@app.task(attempts=1)
+async def aleaving():
+    async def leave():
+        sys.exit(5)
+
+    await asyncio.gather(leave())
 
 
 @app.task(attempts=1)

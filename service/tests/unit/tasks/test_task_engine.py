@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import itertools
+import json
 
 import pytest
 
@@ -12,6 +13,7 @@ import kvorum
 from kvorum_client.recipes import jobs
 from kvorum_client.tasks import engine
 from kvorum_client.tasks.engine import Engine, LoopExecutor
+from kvorum_client.tasks.records import Outcome
 from tests.unit.database import simulation
 from tests.unit.database.queues import Clock
 
@@ -308,6 +310,7 @@ async def test_at_the_quota_workers_wait_and_purge_makes_room(site):
     """The counts are right afterwards."""
     program, proposals = await Program(site, "a").work(), site.world.leader().consensus.proposals
     job = await program.nap.aenqueue("job", 1)
+    await site.until(lambda: program.inside)
     await program.fill(range(250), program.nap.using(delay=DAY))
     proposals.over_quota = True
     await asyncio.sleep(5)
@@ -380,3 +383,126 @@ async def test_tasks_of_a_later_format_are_refused(site):
     for call in (program.nap.aenqueue(1), Engine(program.app, program.db, LoopExecutor(None, None, 1)).run()):
         with pytest.raises(kvorum.KvorumError, match="upgrade kvorum"):
             await call
+
+
+@pytest.mark.parametrize("full", ["async", "blocking"])
+@simulated
+async def test_kind_of_task_without_a_free_slot_does_not_hold_up_the_other(site, full):
+    """Its own jobs go on, in their order, when a slot is free again."""
+    program, begun = Program(site, "a"), []
+    tasks = {"async": program.nap, "blocking": program.app.task(name="blocking")(lambda value, seconds=0: None)}
+
+    class Sleeper:
+        slots = 1
+
+        async def run(self, claim):
+            (value,), kwargs = json.loads(claim.arguments)
+            begun.append(value)
+            await asyncio.sleep(kwargs.get("seconds", 0))
+            return Outcome("done", b"[0]")
+
+    await program.fill(range(300), tasks.pop(full), seconds=10)
+    (other,) = tasks.values()
+    program.engine = Engine(program.app, program.db, Sleeper(), async_slots=1)
+    program.running = asyncio.create_task(program.engine.run())
+    for name in ("behind", "later"):
+        await (await other.aenqueue(name)).aresult(3)
+        await asyncio.sleep(1.5)
+    await site.until(lambda: len(begun) == 5, 25)
+    assert begun == [0, "behind", "later", 1, 2]
+
+
+@simulated
+async def test_many_jobs_at_their_limit_are_passed_quickly(site):
+    """Their producer does not know of the limit."""
+    producer, worker = Program(site, "producer"), Program(site, "worker", limit=1)
+    await producer.fill(range(600), seconds=60)
+    other = await worker.app.task(name="other")(worker._nap).aenqueue("other")
+    await worker.work(slots=2)
+    assert await other.aresult(2) == "other"
+
+
+@simulated
+async def test_job_that_outlasts_the_history_causes_no_warning(site, caplog):
+    """The worker had no free slot meanwhile, and so did not follow the queue."""
+    program = await Program(site, "a").work()
+    await (await program.nap.aenqueue("long", 330)).aresult()
+    await asyncio.sleep(1)
+    assert await (await program.nap.aenqueue("next")).aresult(1) == "next"
+    assert "waits for the cluster" not in caplog.text
+
+
+@simulated
+async def test_conflict_after_a_long_wait_for_the_cluster_costs_no_attempt(site):
+    """The wait has used up the time in which a transaction is begun again."""
+    program = Program(site, "a")
+
+    @program.app.task(attempts=1)
+    async def raise_by_one(tr, name):
+        count = await tr.get("count", 0)
+        await program._nap(tr, name, 1)
+        tr.set("count", count + 1)
+
+    handles = await program.fill("ab", raise_by_one)
+    await program.work(slots=2)
+    await site.until(lambda: len(program.inside) == 2)
+    site.stop()
+    await asyncio.sleep(80)
+    await site.start()
+    await results(handles)
+    assert await program.db.get("count") == 2
+
+
+@simulated
+async def test_old_keys_written_over_newer_ones_stop_no_worker(site, clock):
+    """As by an import without ``--replace``: jobs run again, and the lists and their counts mend."""
+    program = Program(site, "a", attempts=1, timeout=2)
+    dead, _ = await program.nap.aenqueue("dead", 60), await program.nap.aenqueue("done")
+    later = await program.nap.using(delay=DAY).aenqueue("later")
+    export = await program.db.client.get_range()
+    await later.aretry()
+    await program.work()
+    await later.aresult(5)
+    program.engine.stop()
+    await program.running
+    async with program.db.client.transaction() as tr:
+        for key, value in export:
+            tr.set(key, value)
+    await program.work()
+    await asyncio.sleep(5)
+    clock.ahead += DAY
+    await later.aresult(70)
+    clock.ahead += 3600
+    await asyncio.sleep(61)
+    assert (await state_of(dead), (await program.queue.astats())[:4]) == (("dead", 1), (0, 0, 0, 1))
+    assert program.begun == ["dead", "done", "later"] * 2
+
+
+@simulated
+async def test_worker_mends_the_count_that_an_interrupted_purge_has_left(site):
+    """At the quota, a purge cannot lower it."""
+    program = Program(site, "a")
+    await program.fill(range(250), program.nap.using(delay=DAY))
+    await program.db.client.run(lambda tr: program.app.store.purge(tr, "default", "delayed", at_quota=True))
+    for name in "bc":
+        await Program(site, name).work()
+    await asyncio.sleep(2)
+    assert (await program.queue.astats()).delayed == 50
+
+
+@simulated
+async def test_worker_puts_back_more_jobs_than_one_commit_moves(site, monkeypatch):
+    """A restore says that it runs them, but it has finished them since."""
+    monkeypatch.setattr(engine, "PAGE", 4)
+    program = Program(site, "a")
+    handles = await program.fill(range(30), seconds=3)
+    await program.work(slots=30)
+    await site.until(lambda: len(program.inside) == 30)
+    backup = await program.db.client.get_range()
+    await results(handles[-1:])
+    await asyncio.sleep(2)
+    async with program.db.client.transaction() as tr:
+        tr.clear_range(b"", None)
+        for key, value in backup:
+            tr.set(key, value)
+    await site.until(lambda: len(program.begun) == 60)
