@@ -179,6 +179,7 @@ class Engine:
             self._stop.set()
             for task in tasks:
                 task.cancel()
+            self._line.close()
             await asyncio.gather(*tasks, return_exceptions=True)
             await self._leave()
 
@@ -202,7 +203,6 @@ class Engine:
 
     async def _leave(self) -> None:
         """If the cluster does not answer soon, the end of the lease brings the jobs back."""
-        self._line.close()
         self._return_spare(math.inf)
         for held in [*self._running]:
             self._abort(held, steps.RETURNED)

@@ -376,6 +376,19 @@ async def test_schedule_enqueues_one_job_for_each_due_time(site, clock, when):
 
 
 @simulated
+async def test_worker_that_is_cancelled_twice_closes_its_watch(site):
+    """Else the garbage collector would, in any thread."""
+    program = await Program(site, "a").work()
+    await asyncio.sleep(1)
+    watch = program.engine._line._watch
+    for _ in range(2):
+        program.running.cancel()
+        await asyncio.sleep(0)
+    await asyncio.wait([program.running])
+    assert await asyncio.wait_for(anext(watch, "closed"), 1) == "closed"
+
+
+@simulated
 async def test_tasks_of_a_later_format_are_refused(site):
     """By producers and by workers."""
     program = Program(site, "a")
