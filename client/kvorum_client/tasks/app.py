@@ -48,18 +48,25 @@ class Task(Generic[P, R]):
         functools.update_wrapper(self, function, updated=())
         self.app, self.function, self.name, self.options = app, function, must_be_name(name), options
         self.is_async = inspect.iscoroutinefunction(function)
-        parameters = [*inspect.signature(function).parameters.values()]
-        self.takes_tr = bool(parameters) and parameters[0].name == "tr"
-        self.signature = inspect.Signature(parameters[self.takes_tr :])
+        first = next(iter(inspect.signature(function).parameters), None)
+        if first in {"self", "cls"}:
+            msg = f"no job can give {first} to {name}: make it a plain function; kvorum.current_job() has its job"
+            raise TypeError(msg)
+        self.takes_tr = first == "tr"
+        self.signature = signature_of(function, skip=self.takes_tr)
         """Of the arguments that a job has."""
-        self._using: dict[str, Any] = {"queue": options.queue, "priority": options.priority}
+        self._using: dict[str, Any] = {}
+        self._plain = function
 
     def __repr__(self) -> str:
         return f"Task({self.name!r})"
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
         """Call the plain function, here and now."""
-        return self.function(*args, **kwargs)
+        if self._using:
+            msg = f"this would call {self.name} now, without its options: write using(...).enqueue(...)"
+            raise TypeError(msg)
+        return self._plain(*args, **kwargs)
 
     def using(
         self,
@@ -107,7 +114,8 @@ class Task(Generic[P, R]):
     def job_for(self, args: Sequence[Any], kwargs: Mapping[str, Any], codec: Any) -> tuple[dict[str, Any], bytes]:
         """The fields and the stored arguments of a new job; raises TypeError if the function cannot take these."""
         self.check(args, kwargs)
-        now, using = jobs.wall(), self._using
+        using: dict[str, Any] = {"queue": self.options.queue, "priority": self.options.priority, **self._using}
+        now = jobs.wall()
         due = max(using.get("at", 0), now + using.get("delay", 0))
         fields: Record = {name: using[name] for name in ("queue", "priority", "key", "meta") if name in using}
         fields |= {"task": self.name, "state": "delayed" if due > now else "waiting", "enqueued": now, "due": due}
@@ -120,6 +128,8 @@ class Task(Generic[P, R]):
             self.signature.bind(*args, **kwargs)
         except TypeError as problem:
             msg = f"the arguments do not fit the task {self.name}{self.signature}: {problem}"
+            for name in (kwargs.keys() - self.signature.parameters) & inspect.signature(self.using).parameters.keys():
+                msg += f"; as an option, it is using({name}=...).enqueue(...)"
             raise TypeError(msg) from None
 
     async def _put(self, job: tuple[Record, bytes], tr: AsyncTransaction | None) -> JobHandle[R]:
@@ -140,10 +150,14 @@ class Task(Generic[P, R]):
     def aenqueue(self, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, JobHandle[R]]:
         """See `enqueue`. A transaction does not commit if ``await`` is forgotten."""
         job, tr = self.job_for(args, kwargs, self.app.store.codec), self._using.get("tr")
+
+        async def aenqueue() -> JobHandle[R]:  # Python's warning of a forgotten await names it
+            return await self.app.connection.arun(self._put(job, None))
+
         if tr is None:
-            return self.app.connection.arun(self._put(job, None))
+            return aenqueue()
         must_be(tr, AsyncTransaction, "aenqueue needs the tr of an async db.run; in blocking code, call enqueue")
-        return must_be_awaited(tr, "aenqueue", self._put(job, tr))
+        return must_be_awaited(tr, "task.using(tr=tr).aenqueue", self._put(job, tr))
 
 
 class Decorator(Protocol):
@@ -210,6 +224,7 @@ class Tasks:
         self.task: Decorator = self._task
         """Makes a function a task, as ``@app.task`` or ``@app.task(attempts=3)``; docs/tasks.md has the options."""
         self._store: tuple[AsyncDatabase, Store] | None = None
+        self._scheduled: dict[str, object] = {}
         self._probe = jobs.new_id()
         self._checked: weakref.WeakSet[object] = weakref.WeakSet()
 
@@ -231,9 +246,8 @@ class Tasks:
         if function is None:
             return functools.partial(self._task, name=name, **options)
         task = self.task_class(self, function, name or _name_of(function), rules)
-        known = self.tasks.get(task.name)
-        if known is not None and _name_of(known.function) != _name_of(function):
-            msg = f"there is a task {task.name!r} already: give one of them another name"
+        if (known := self.tasks.get(task.name)) is not None and not _is_reloaded(known.function, function):
+            msg = f"there is a task {task.name!r} already: give one of them another name, as in task(name=...)"
             raise ValueError(msg)
         self.tasks[task.name] = task
         return task
@@ -256,14 +270,22 @@ class Tasks:
     ) -> None:
         """Have the workers of a task's queue enqueue it at each due time; with ``overlap`` also beside the last job."""
         must_be(task, Task, "a schedule needs a function with @app.task")
+        if not isinstance(args, list | tuple):
+            msg = f"args must be a list or a tuple, not {type(args).__name__}"
+            raise TypeError(msg)
         task.check(args, kwargs or {})
         if (cron is None) == (every is None):
             msg = "a schedule needs either cron or every"
             raise ValueError(msg)
         when = cron if cron is not None else _seconds("every", every, least=0.1)
         task = task if overlap else task.using(key=("kvorum.schedule", name))
-        queue = task._using["queue"]  # noqa: SLF001 - of this module
-        self.schedules[must_be_name(name)] = Schedule(name, task, queue, (args, kwargs or {}), when, timezone)
+        queue = task._using.get("queue", task.options.queue)  # noqa: SLF001 - of this module
+        given = task.name, queue, when, timezone, repr((args, kwargs or {}))
+        if must_be_name(name) in self.schedules and self._scheduled.get(name) != given:
+            msg = f"there is a schedule {name!r} already: give one of them another name"
+            raise ValueError(msg)
+        self.schedules[name] = Schedule(name, task, queue, (args, kwargs or {}), when, timezone)
+        self._scheduled[name] = given
 
     def job(self, job_id: str) -> JobHandle[Any]:
         """The job with this id; nothing is read yet."""
@@ -288,6 +310,9 @@ class Tasks:
 
 def options_of(**given: Any) -> Options:
     """The options of `Tasks.task`, checked."""
+    if unknown := sorted(given.keys() - (known := inspect.signature(Options).parameters)):
+        msg = f"a task has no option {', '.join(unknown)}, but name, {', '.join(known)}"
+        raise TypeError(msg)
     raw = Options(**given)
     final = given.get("final", ())
     final = final if isinstance(final, tuple | list) else (final,)
@@ -304,6 +329,20 @@ def options_of(**given: Any) -> Options:
         None if raw.limit is None else _whole("limit", raw.limit, 1, LIMIT_MAX),
         _seconds("keep", raw.keep, least=1),
     )
+
+
+def signature_of(function: Callable[..., Any], *, skip: bool) -> inspect.Signature:
+    """A decorator may supply arguments, so its wrapper counts. With ``skip``, the worker supplies the first."""
+    parameters = [*inspect.signature(function, follow_wrapped=not inspect.isfunction(function)).parameters.values()]
+    if skip and parameters and parameters[0].kind is not inspect.Parameter.VAR_POSITIONAL:
+        del parameters[0]
+    return inspect.Signature(parameters)
+
+
+def _is_reloaded(old: Any, new: Any) -> bool:
+    """Lambdas, closures, partials and bound methods share their names with others; a module's function does not."""
+    name = _name_of(new)
+    return name == _name_of(old) and "<" not in name and hasattr(new, "__qualname__") and not inspect.ismethod(new)
 
 
 def _name_of(function: Any) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import logging
 import math
 from typing import TYPE_CHECKING, Final
 
@@ -16,6 +17,8 @@ from kvorum_client.tasks.store import PAGE
 if TYPE_CHECKING:
     from kvorum_client import Transaction
     from kvorum_client.tasks.app import Tasks
+
+log: Final = logging.getLogger("kvorum")
 
 ATTEMPTS_MAX: Final = 1000
 
@@ -90,4 +93,6 @@ async def _end(app: Tasks, claim: Claim, outcome: Outcome) -> list[JobInfo]:
         await steps.end(app.store, tr, [(claim.record, outcome)])
         return await app.store.info(tr, claim.record["id"])
 
+    if outcome.kind == "failed":
+        log.warning("attempt %d of %s failed\n%s", claim.record["attempts"], claim.record["task"], outcome.error)
     return [info] if (info := await app.connection.db.client.run(end)) else []

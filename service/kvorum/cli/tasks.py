@@ -99,7 +99,7 @@ async def list_jobs(
     state: State,
     limit: Annotated[int, typer.Option(help="At most so many; 0: all.", min=0)] = 100,
 ) -> int:
-    """Show the jobs in one state, one a line: id, task, attempts, arguments unless they are large, and error."""
+    """Show the jobs in one state, one a line: id, task, attempts, arguments unless large, and error or result."""
     found: list[dict[str, Any]] = []
     async with _opened(keys, name) as app:
         async for info in _listed(app, name, _checked(state)):
@@ -110,7 +110,8 @@ async def list_jobs(
     if keys.target.json:
         print_json(found)
     for job in () if keys.target.json else found:
-        texts = job["task"], str(job["attempts"]), show_json(job.get("arguments", "…")), job["error"] or ""
+        end = show_json(job.get("result", "…")) if job["state"] == "done" else job["error"] or ""
+        texts = job["task"], str(job["attempts"]), show_json(job.get("arguments", "…")), end
         write_bytes(("\t".join([job["id"], *map(cut, map(summary, texts))]) + "\n").encode("utf-8", "backslashreplace"))
     return keys.ending
 

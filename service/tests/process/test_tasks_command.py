@@ -31,6 +31,7 @@ async def test_jobs_are_listed_shown_and_changed(tmp_path):
         assert (
             await run("jobs", "mail", "dead") == f'{ids["dead"]}\tmail\t1\t[["fail", "mail"], {{}}]\tValueError: mail\n'
         )
+        assert (await run("jobs", "mail", "done")).endswith('\t{"sent": "mail"}\n')
         assert json.loads(await run("show", ids["done"]))["result"] == {"sent": "mail"}
         assert await run("retry", "--dead", "mail") == "1 retried\n"
         assert await run("cancel", ids["running"], ids["done"], code=3) == "1 cancelled\n"

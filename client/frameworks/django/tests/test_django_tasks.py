@@ -71,6 +71,14 @@ class TestInATestCase(TasksMixin, TestCase):
         with pytest.raises(TaskResultDoesNotExist):
             tasks.bake.get_result(refused)
 
+    def test_arguments_that_do_not_fit_are_refused_at_once(self):
+        """Not first by a worker, at each due time of a schedule."""
+        with pytest.raises(TypeError, match="do not fit"):
+            tasks.mail.enqueue()
+        with pytest.raises(TypeError, match="do not fit"):
+            app.schedule("wrong", tasks.mail, every=60)
+        assert self.run_tasks() == []
+
     def test_callbacks_that_the_test_has_run_enqueue_once(self):
         """Django leaves them in its list."""
         with self.captureOnCommitCallbacks(execute=True), transaction.atomic():
@@ -165,14 +173,14 @@ def test_a_job_fails_with_its_last_attempt_or_a_final_exception(kvorum_tasks, he
 
 def test_only_a_task_that_asks_for_it_is_tried_again(kvorum_tasks):
     """By RetryTask, or by the defaults of the settings."""
-    later, wrong = tasks.later.enqueue(), tasks.tick.enqueue("an argument too many")
+    later, wrong = tasks.later.enqueue(), tasks.divide.enqueue(0)
     assert [(job.id, job.state) for job in kvorum_tasks.run(app)] == [
         (later.id, "delayed"),
         (wrong.id, "dead"),
         (later.id, "done"),
     ]
     with configured(DEFAULTS={"attempts": 2}):
-        tasks.tick.enqueue("an argument too many")
+        tasks.divide.enqueue(0)
         assert [job.state for job in kvorum_tasks.run(app)] == ["delayed", "dead"]
 
 

@@ -17,7 +17,7 @@ from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
 from django.tasks.signals import task_enqueued, task_finished, task_started
 from django.utils.json import normalize_json
 
-from kvorum_client.tasks.app import options_of
+from kvorum_client.tasks.app import options_of, signature_of
 from kvorum_client.tasks.django.paths import find_task
 from kvorum_client.tasks.django.site import SiteTask, site_tasks
 from kvorum_client.tasks.handles import JobFailedError, JobNotFoundError
@@ -89,7 +89,9 @@ class KvorumBackend(BaseTaskBackend):
     def _resolve(self, path: str) -> SiteTask[..., Any] | None:
         if path not in self._known and (task := find_task(path)) is not None:
             rules = self._rules(task)
-            self._known[path] = SiteTask(self.app, partial(self._run, task, rules), path, rules)
+            found: SiteTask[..., Any] = SiteTask(self.app, partial(self._run, task, rules), path, rules)
+            found.signature = signature_of(task.func, skip=task.takes_context)
+            self._known[path] = found
         return self._known.get(path)
 
     def task_for(self, task: Any) -> SiteTask[..., Any]:

@@ -37,11 +37,7 @@ class SiteTask(Task[P, R]):
 
     def __init__(self, app: Tasks, function: Callable[..., Any], name: str, options: Options) -> None:
         super().__init__(app, function, name, options)
-        self._plain, self.function = function, sql.renewing(function)
-
-    def __call__(self, *args: Any, **kwargs: Any) -> Any:
-        """Call the plain function, with the caller's connections."""
-        return self._plain(*args, **kwargs)
+        self.function = sql.renewing(function)
 
     def submit(self, args: Sequence[Any], kwargs: Mapping[str, Any], then: Callable[[JobInfo], object]) -> JobInfo:
         """Enqueue now or on commit, and ``then`` tell; returns the job at once."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -29,6 +30,10 @@ def app(kvorum_tasks):
 @pytest.fixture
 def echo(app):
     return app.tasks["echo"]
+
+
+def greet(greeting, name):
+    return f"{greeting} {name}"
 
 
 @pytest.mark.parametrize("value", [None, 0, {"a": [1]}, "x" * 5000], ids=lambda value: str(value)[:9])
@@ -218,7 +223,16 @@ def test_job_that_can_never_succeed_is_dead_at_once_and_says_why(kvorum_tasks, a
         ("echo.using(tr=app.db).enqueue()", "needs the tr"),
         ("app.task(limit=0)", "limit must be"),
         ("app.task(final=['ValueError'])", "classes of exceptions"),
-        ("app.task(retries=3)", "retries"),
+        ("app.task(retries=3)", "no option retries, but name, .*attempts"),
+        ("app.task(lambda self, order: None)", "plain function"),
+        ("echo.enqueue(1, delay=5)", r"using\(delay="),
+        ("echo.using(delay=5)(1)", "without its options"),
+        ("app.schedule('s', echo, every=5, args='a')", "list or a tuple"),
+        ("[app.schedule('s', echo, every=5, args=[n]) for n in (1, 2)]", "another name"),
+        ("[app.schedule('s', echo, every=n) for n in (1, 2)]", "another name"),
+        ("[app.task(lambda n=n: n) for n in (1, 2)]", "another name"),
+        ("[app.task(functools.partial(greet, n)) for n in (1, 2)]", "another name"),
+        ("[app.task(kvorum.Tasks().queue) for _ in (1, 2)]", "another name"),
         ("app.task('name')", "by name"),
         ("app.task(lambda: (yield))", "function that returns"),
         ("app.task(name='echo')(len)", "another name"),
@@ -236,6 +250,54 @@ def test_mistake_is_refused_where_it_is_made(app, echo, mistake, said):
     with pytest.raises((TypeError, ValueError), match=said):
         eval(mistake, globals() | {"app": app, "echo": echo})
     assert app.db.count() == 0
+
+
+def test_module_may_define_its_tasks_and_schedules_again(app):
+    """As when it is reloaded."""
+    for _ in range(2):
+        task = app.task(functools.wraps(greet)(functools.partial(greet)))
+        app.schedule("s", task, every=5, args=["hello", "Ana"])
+    assert (app.tasks[task.name], [*app.schedules]) == (task, ["s"])
+
+
+def test_decorator_may_supply_arguments(kvorum_tasks, app):
+    """And ``tr`` is found below decorators."""
+
+    def polite(function):
+        return functools.wraps(function)(lambda *args: function(*args, session="open"))
+
+    @app.task
+    @polite
+    def plain(order, session):
+        return order, session
+
+    @app.task
+    @polite
+    def with_tr(tr, order, session):
+        return tr.get("missing", order), session
+
+    @app.task
+    @kvorum.transactional
+    def transactional(tr, order):
+        return tr.get("missing", order)
+
+    for order, task in enumerate((plain, with_tr, transactional)):
+        task.enqueue(order)
+    assert [job.result for job in kvorum_tasks.run(app)] == [[0, "open"], [1, "open"], 2]
+
+
+def test_forgotten_await_is_named_in_the_warning(echo):
+    """Once, and not as a function inside of kvorum."""
+    with pytest.warns(RuntimeWarning, match="aenqueue' was never awaited"):
+        echo.aenqueue()
+
+
+def test_fixture_logs_why_an_attempt_failed(kvorum_tasks, app, caplog):
+    """Pytest shows that with a test that fails."""
+    app.task(name="broken", attempts=1)(lambda: 1 / 0).enqueue()
+    kvorum_tasks.run(app)
+    assert "attempt 1 of broken failed" in caplog.text
+    assert "ZeroDivisionError" in caplog.text
 
 
 def test_queue_is_paused_listed_and_purged(kvorum_tasks, app, echo):
@@ -303,7 +365,7 @@ async def test_async_twins_and_tasks_in_an_async_test(kvorum_tasks, app, echo):
     assert await jobs[3].acancel()
     assert [job.state for job in await kvorum_tasks.arun(app)] == ["done", "done", "dead"]
     assert await waiting is True
-    assert "aenqueue" in (await queue.ajobs("dead"))[0].error
+    assert "await task.using(tr=tr).aenqueue(" in (await queue.ajobs("dead"))[0].error
     assert (await jobs[2].aretry(), (await jobs[2].ainfo()).state, await queue.apurge()) == (True, "waiting", 1)
     assert (await queue.astats()).done == 2
 

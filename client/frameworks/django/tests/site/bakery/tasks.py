@@ -97,6 +97,11 @@ def echo(*args, **kwargs):
 
 
 @task
+def divide(by):
+    return 1 / by
+
+
+@task
 def tick():
     app.db.increment("ticks")
 
