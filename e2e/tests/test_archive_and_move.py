@@ -201,8 +201,8 @@ def test_cleared_subspace_comes_back_while_the_others_go_on(
 
     where = ("--backup", PREFIX, "--subspace", "shop")
     (version,) = re.findall(r"(?:clear|delete); before: --at-version (\d+)", archived.kvorum("history", *where))
-    exported = archived.kvorum("export", *where, "--at-version", version)
-    desk("kvorum", "import", "-", "--url", desk.urls[0], "--replace", given=exported)
+    desk("sh", "-c", "cat > shop.jsonl", given=archived.kvorum("export", *where, "--at-version", version))
+    desk("kvorum", "import", "shop.jsonl", "--url", desk.urls[0], "--replace")
 
     assert desk.orders() == written.keys()
     others.go_on()

@@ -35,7 +35,8 @@ def start_workers(home: Kubectl, release: Release, replicas: int) -> None:
     pod, ours = deployment["spec"]["template"]["spec"], program("", release, "shop", "")["spec"]
     (worker,) = pod["containers"]
     worker |= {key: ours["containers"][0][key] for key in ("image", "env", "securityContext", "volumeMounts")}
-    worker |= {"workingDir": "/app", "resources": {"limits": worker["resources"]["limits"]}}
+    worker["workingDir"] = "/app"
+    worker["resources"]["requests"]["cpu"] = "150m"  # four pods must fit on a small node
     worker["volumeMounts"].append({"name": "tasks", "mountPath": "/app/shop"})
     pod |= {key: ours[key] for key in ("serviceAccountName", "securityContext", "volumes")}
     pod["volumes"].append({"name": "tasks", "configMap": {"name": "tasks"}})
