@@ -34,6 +34,10 @@ def main() -> None:
         _end(f"{problem.name} is not installed; the command needs it: pip install 'kvorum[server]'")
     except KeyboardInterrupt:
         raise SystemExit(ExitCode.INTERRUPTED) from None
+    except RuntimeError as problem:  # Python 3.11 wraps an interrupt that hits the making of a class, or a lock
+        if not isinstance(problem.__context__, KeyboardInterrupt):
+            raise
+        raise SystemExit(ExitCode.INTERRUPTED) from None
     except BrokenPipeError:
         _end(None)
     except OSError as problem:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import socket
 import sys
-from http.client import HTTPConnection, HTTPException, HTTPResponse
+from http.client import BadStatusLine, HTTPConnection, HTTPException, HTTPResponse
 from ipaddress import ip_address
 from typing import TYPE_CHECKING, Any, Final, NoReturn
 
@@ -202,6 +202,8 @@ class AdminClient:
             raise AdminError(message, "TIMEOUT") from problem
         except (OSError, HTTPException) as problem:
             message = f"{http} broke off: {str(problem) or type(problem).__name__}; check with kvorum member list"
+            if type(problem) is BadStatusLine:  # its subclass is a connection that was closed
+                message = f"{http} is no HTTP port: --endpoints takes client ports, and --http-endpoints HTTP ports"
             raise AdminError(message, "TIMEOUT") from problem
         raise _refusal(http, response.status, text)
 

@@ -17,6 +17,7 @@ import typer
 
 from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.destination import Destination
+from kvorum.backup.names import backups_in
 from kvorum.backup.retention import Retention, parse_age
 from kvorum.cli.admin_client import http_endpoints
 from kvorum.cli.archiver.follower import Follower
@@ -30,12 +31,16 @@ from kvorum.cli.target import Target, cluster
 if TYPE_CHECKING:
     from collections.abc import Callable
 
+    from kvorum.backup.folders import Folder
+
 BACKUP_EVERY: Final = timedelta(days=1)
 BACKUPS_PER_AGE: Final = 4
 """Retention deletes from backup to backup, so a short age needs them more often."""
 TURN_S: Final = 0.5
 STOP_S: Final = 20.0
 """For the last piece; Kubernetes kills after 30 s."""
+SAME_SIGNAL_S: Final = 1.0
+"""Wrappers such as ``timeout`` pass one signal on twice; only a later one gives up the last piece."""
 
 
 @command("archive", cluster())
@@ -87,8 +92,16 @@ def archive(
     _log_to_stderr(as_json=target.json)
     if retention == Retention():
         structlog.get_logger().info("without --keep-for or --keep, this process deletes no backup")
+    if not to.recipients:
+        threading.Thread(target=_warn_of_plain_text, args=[to.folder], daemon=True).start()
     nodes, stop = Nodes(http_endpoints(target.endpoints, target.http_endpoints), target.admin), threading.Event()
     _run(Follower(nodes, to.folder, to.recipients), Keeper(nodes, to, retention, oldest, stop), every_s, stop)
+
+
+def _warn_of_plain_text(prefix: Folder) -> None:
+    with suppress(SnapshotFileError):  # the follower tells of a store that fails
+        if any(each.encrypted for each in backups_in(prefix)):
+            structlog.get_logger().warning("DEST has encrypted backups, but --encrypt-to is missing")
 
 
 def _run(follower: Follower, keeper: Keeper, every_s: float, stop: threading.Event) -> None:
@@ -110,14 +123,17 @@ def _run(follower: Follower, keeper: Keeper, every_s: float, stop: threading.Eve
             if follower.run is not None and follower.failure is None:
                 keeper.round(follower.run)
 
+    signalled: list[float] = []  # an exception from the handler could break the locks of `wait`
     for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, signal.default_int_handler)
+        signal.signal(number, lambda *_: signalled.append(monotonic()))
     works = [_in_thread(follow), _in_thread(keep)]
-    with suppress(KeyboardInterrupt):
-        wait(works, return_when=FIRST_COMPLETED)
+    while not signalled and not wait(works, TURN_S, FIRST_COMPLETED).done:
+        pass
     stop.set()
-    with suppress(KeyboardInterrupt):
-        wait(works, STOP_S)
+    began = monotonic()
+    while wait(works, TURN_S).not_done and monotonic() < began + STOP_S:
+        if signalled and signalled[-1] > began + SAME_SIGNAL_S:
+            break
     for work in filter(Future.done, works):
         work.result()
     if not works[0].done() or follower.failure is not None:

@@ -19,12 +19,12 @@ from kvorum.cli.export_lines import line_of
 from kvorum.cli.exports import path_of, span_of
 from kvorum.cli.notation import read_key, show_key
 from kvorum.cli.output import note, usage_error
-from kvorum.cli.snapshot_output import one_line_if_it_fails
+from kvorum.cli.snapshot_output import note_gap, one_line_if_it_fails
 from kvorum.cli.snapshot_save import CloudCredentials
 from kvorum.cli.snapshots import TIMES, Identities, reading, time_of
 from kvorum.cli.target import OUTPUT, Target, target_from
 from kvorum.cli.text import for_terminal
-from kvorum.config.moment import show_time
+from kvorum.config.moment import END, show_time
 from kvorum.core.limits import KEY_BYTES_MAX
 from kvorum_client.subspace import Subspace
 
@@ -68,10 +68,10 @@ def history(
     space, name = Subspace(path_of(subspace)), b"" if family == "default" else family.encode()
     ranges = [(name, *each) for each in _ranges(space, key, prefix)]
     since_ms = None if since is None else time_of("--since", since)
-    until_ms = None if until is None else time_of("--until", until)
+    until_ms = None if until is None or until == END else time_of("--until", until)
     if since_ms is not None and until_ms is not None and since_ms > until_ms:
         usage_error("--since is after --until")
-    printer = _Printer(space, as_json=target.json)
+    printer, total = _Printer(space, as_json=target.json), 0
     with one_line_if_it_fails():
         spans = find_spans(backup, since_ms, until_ms, SPAN_MS, identities=identity or (), cloud=cloud_credentials)
         for found, window in spans:
@@ -81,7 +81,11 @@ def history(
             ):
                 assert tail is not None
                 tell_changes(chunks, tail, Path(directory), ranges, window.first, printer.add)
-            note(f"{printer.finish():,} commits {window}, in cluster {tail.backup.cluster_id}")
+            total += (commits := printer.finish())
+            note(f"{commits:,} commit{'s' * (commits != 1)} {window}, in cluster {tail.backup.cluster_id}")
+            note_gap(tail.history, window.last)
+    if not total:
+        note("nothing changed these keys then; check --subspace (the path of the program's URL), --family and --since")
 
 
 def _ranges(space: Subspace, key: str | None, prefix: str | None) -> list[tuple[bytes, bytes]]:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from kvorum.backup.archive import histories
 from kvorum.cli.admin_client import AdminError, end
-from kvorum.cli.output import OutputFormat, console, fail, print_json
+from kvorum.cli.output import OutputFormat, console, fail, note, print_json
 from kvorum.core.errors import KvorumError
 from kvorum.core.exit_codes import ExitCode
 
@@ -20,6 +20,7 @@ if TYPE_CHECKING:
 
     from rich.console import Console
 
+    from kvorum.backup.archive import History
     from kvorum.backup.chunks import SnapshotSummary
     from kvorum.backup.folders import Folder
     from kvorum.backup.names import Listed
@@ -43,11 +44,21 @@ def one_line_if_it_fails(interrupted: str = "interrupted") -> Iterator[None]:
             fail(interrupted, ExitCode.INTERRUPTED)
 
 
+def note_gap(archive: History, version: int) -> None:
+    """Say so if a window ends at this version although the cluster went on."""
+    ends = [each.last for each in archive.windows]
+    if version in ends and (version != ends[-1] or any(archive.pieces(version + 1))):
+        until = "and no backup follows it" if version == ends[-1] else "up to the next backup"
+        note(f"{archive.folder.show('')} has a gap after version {version}, {until}")
+
+
 def print_list(folder: Folder, backups: Sequence[Listed], output: OutputFormat) -> None:
     """Print one line for each backup, and one for each window of an archive."""
-    windows = [
-        (each.cluster_id, window) for each in histories(folder, backups) if each.shelves for window in each.windows
-    ]
+    archives = [each for each in histories(folder, backups) if each.shelves]
+    windows = [(each.cluster_id, window) for each in archives for window in each.windows]
+    for archive in archives:
+        for window in archive.windows:
+            note_gap(archive, window.last)
     if output is OutputFormat.JSON:
         rows = [
             {

@@ -9,20 +9,22 @@ import socket
 import sys
 import tempfile
 import time
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from kvorum.backup.archive import History
+from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.names import backups_in
 from kvorum.backup.places import PIPE, locate
 from kvorum.backup.source import NoBackupError, find_backup
 from kvorum.backup.tail import Moment
 from kvorum.cli.declare import command
 from kvorum.cli.nodes import ask
-from kvorum.cli.output import fail, print_json, usage_error
+from kvorum.cli.output import fail, note, print_json, usage_error
 from kvorum.cli.progress import progress
 from kvorum.cli.snapshot_output import one_line_if_it_fails, print_list, print_summary
 from kvorum.cli.snapshot_save import PLACES, CloudCredentials
@@ -63,12 +65,12 @@ NoArchive = Annotated[
 ]
 
 
-def time_of(option: str, text: str) -> int:
-    """Milliseconds since 1970 of an option's value."""
+def time_of(option: str, text: str, hint: str = "") -> int:
+    """Milliseconds since 1970 of an option's value; the hint follows an error."""
     try:
         return read_time_ms(text, time.time_ns() // 1_000_000)
     except ValueError as problem:
-        usage_error(f"{option}: {problem}")
+        usage_error(f"{option}: {problem}{hint}")
 
 
 def moment_of(at: str | None, at_version: int | None, no_archive: bool) -> Moment | None:
@@ -77,7 +79,8 @@ def moment_of(at: str | None, at_version: int | None, no_archive: bool) -> Momen
         usage_error("give only one of --at, --at-version and --no-archive")
     if at is None and at_version is None:
         return None
-    return Moment(None if at is None or at == END else time_of("--at", at), at_version)
+    hint = f". There are also --at {END} and --at-version"
+    return Moment(None if at is None or at == END else time_of("--at", at, hint), at_version)
 
 
 @contextmanager
@@ -106,11 +109,22 @@ def found(
         usage_error("standard input is a terminal; pipe a backup into it, or name a file")
     with one_line_if_it_fails():
         try:
-            return find_backup(
+            backup = find_backup(
                 source, identities=identities or (), cloud_credentials=cloud, moment=moment, replay=replay
             )
         except NoBackupError as problem:
             usage_error(str(problem))
+        if replay and backup.tail is None and source != PIPE and _is_beside_archive(source, cloud=cloud):
+            note(f"this takes the backup as it is; to replay the archive beside it too, add --at {END}")
+    return backup
+
+
+def _is_beside_archive(source: str, *, cloud: bool) -> bool:
+    with suppress(SnapshotFileError):  # a backup that is named needs no right to list
+        folder, name = locate(source, cloud_credentials=cloud)
+        backups = backups_in(folder) if name.startswith("kvorum-") else []
+        return any(History(folder, each.cluster_id, backups).shelves for each in backups if each.name == name)
+    return False
 
 
 @command("snapshot list", target_from(OUTPUT))
@@ -161,13 +175,13 @@ def prove_snapshot(
     ):
         proof = prove(chunks, Path(directory), tail)
     assert backup.summary is not None
-    note = f"proven: the restored store has the hash of the saved one; state hash {proof.state_hash}"
+    text = f"proven: the restored store has the hash of the saved one; state hash {proof.state_hash}"
     more: dict[str, object] = {"state_hash": proof.state_hash}
     if tail is not None and proof.replayed is not None:
-        replayed, text = _replayed(tail, proof.replayed.time_ms)
+        replayed, words = _replayed(tail, proof.replayed.time_ms)
         more["replayed"] = replayed | {"state_hash": proof.replayed_hash}
-        note += f"\n{text}; state hash {proof.replayed_hash}"
-    print_summary(backup.name, backup.size or 0, backup.summary, target.output, note, **more)
+        text += f"\n{words}; state hash {proof.replayed_hash}"
+    print_summary(backup.name, backup.size or 0, backup.summary, target.output, text, **more)
 
 
 def _verified(backup: Backup) -> SnapshotSummary:

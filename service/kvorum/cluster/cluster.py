@@ -121,7 +121,7 @@ class Cluster:
         return {
             **({"waits_for": waits_for} if waits_for else {}),
             **({"refused_by": refusals} if refusals else {}),
-            **({"called_from_cluster": other.hex()} if other else {}),
+            **({"called_from_cluster": other.hex()} if other and other != self._standing.cluster_id else {}),
             **self.membership.versions.status(),
             **({"restored_from_older_copy": True} if self._standing.doubted else {}),
         }

@@ -6,6 +6,7 @@ import asyncio
 import json
 import random
 import shutil
+import signal
 import threading
 from contextlib import contextmanager
 from datetime import timedelta
@@ -314,6 +315,22 @@ def test_archiver_needs_the_right_to_back_up_and_a_failed_save_is_shown(tmp_path
             )
             kvorum("snapshot", "save", f"{tmp_path}/backups/", *job).check_returncode()
             wait_for(lambda: {"archive", "backup_failure"} & node.status().keys() == {"archive"}, "good save", [node])
+
+
+def test_archiver_warns_of_a_forgotten_key_and_takes_two_signals_at_once_for_one(tmp_path) -> None:
+    """``timeout`` signals a command and its group. The last write is stored all the same."""
+    (place := tmp_path / "place").mkdir()
+    (place / f"kvorum-20200101T000000Z-{'a' * 32}-1.snapshot.zst.age").touch()
+    with (
+        serving(tmp_path / "nodes", size=1) as (cluster, db),
+        archiver(tmp_path / "out", f"{place}/", "--url", cluster.url, "--every", "1h") as one,
+    ):
+        wait_for(lambda: "bytes=" in one.text and "--encrypt-to is missing" in one.text, "backup and warning", [one])
+        db.set("key", b"the last write")
+        for number in (signal.SIGSTOP, signal.SIGINT, signal.SIGTERM, signal.SIGCONT):
+            one.signal(number)
+        assert one.wait(120) == 0, one.text
+    assert b"the last write" in logged(histories(Directory(place))[-1])
 
 
 @pytest.mark.parametrize(

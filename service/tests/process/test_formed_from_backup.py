@@ -121,6 +121,7 @@ async def test_newest_backup_forms_the_cluster_once(saved, make_cluster) -> None
     first = cluster.nodes[0]
     page, later = first.page(), await write(first, 5)
     assert page["restore"]["backup"] == str(saved.newest)
+    assert not any("called_from_cluster" in node.page() for node in cluster.nodes), "it is their own by now"
 
     cluster.kill()
     shutil.rmtree(cluster.data_directory(0))

@@ -318,6 +318,42 @@ def test_history_lists_what_commits_did(old):
     assert "has nothing of that time" in run(*asked, "--until", show_time(T0 - 1)).stderr
 
 
+def test_list_and_history_name_each_gap(old):
+    """Otherwise the archive would seem to end there, and a commit in the gap never to have happened."""
+    pieces = []
+    for key in range(3):
+        old.do(put(key))
+        pieces.append(old.archive())
+
+    def notes():
+        return [run(*asked, old.prefix).stderr for asked in (["snapshot", "list"], ["history", "--backup"])]
+
+    assert not any("gap" in each for each in notes())
+    pieces[1].unlink()
+    assert all("gap after version 101, and no backup follows it" in each for each in notes())
+    old.save()
+    assert all(each.count("gap after") == each.count("version 101, up to the next backup") == 1 for each in notes())
+
+
+def test_commands_hint_at_what_was_probably_meant(old, tmp_path):
+    """A key without its subspace, a version for a time, and a backup's name for all that can be restored."""
+    assert "--at end" not in run("snapshot", "prove", old.backup).stderr
+    old.do(put("k"))
+    old.archive()
+    history = ["history", "k", "--backup", old.prefix, "--until", "end"]
+    assert "check --subspace" in run(*history).stderr
+    assert run(*history, "--subspace", "shop").stderr.splitlines()[-1].startswith("kvorum: 1 commit from")
+    assert "--at-version" in run("snapshot", "prove", f"{old.prefix}/", "--at", old.index).stderr
+    for asked in (
+        ["snapshot", "prove"],
+        ["snapshot", "restore", "--db-path", tmp_path / "new"],
+        ["export", "--backup"],
+    ):
+        assert "add --at end" in run(*asked, old.backup).stderr
+    for flags in (["--at", "end"], ["--no-archive"]):
+        assert "--at end" not in run("snapshot", "prove", old.backup, *flags).stderr
+
+
 def test_long_log_is_swept_on_the_way(old, monkeypatch):
     """The store holds the history that the cluster kept, not all that was ever written."""
     monkeypatch.setattr(replay, "GARBAGE_BYTES_MIN", 1000)

@@ -71,6 +71,13 @@ def nobody() -> Iterator[str]:
         yield f"127.0.0.1:{held.getsockname()[1]}"
 
 
+def test_admin_client_names_a_port_that_speaks_no_http(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
+    """An HTTP port in --endpoints leads to the peer port, whose greeting tells a user nothing."""
+    monkeypatch.setattr(node.server.RequestHandlerClass, "protocol_version", "kvpeer")
+    with pytest.raises(AdminError, match="is no HTTP port: --endpoints takes client ports"):
+        AdminClient([node.endpoint], 30).open("GET", "/log")
+
+
 def test_admin_client_skips_nodes_that_are_down(node: Node, nobody: str) -> None:
     """A refused connection certainly changed nothing, so the next node is asked."""
     client = AdminClient([nobody, node.endpoint], 5)

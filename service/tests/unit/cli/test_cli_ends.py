@@ -37,6 +37,18 @@ def test_every_command_documents_every_exit_code(path):
     assert missing == []
 
 
+def test_interrupt_while_a_class_is_made_is_no_traceback():
+    """A command spends its first half second importing, and Python 3.11 makes a RuntimeError of Ctrl-C there."""
+    script = (
+        "import signal, kvorum.cli.commands\n"
+        "class Field:\n def __set_name__(*_): signal.default_int_handler(2, None)\n"
+        "kvorum.cli.commands.app = lambda **_: type('Any', (), {'field': Field()})\n"
+        "kvorum.cli.main()"
+    )
+    ended = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=False)
+    assert (ended.returncode, ended.stderr) == (ExitCode.INTERRUPTED, "")
+
+
 def test_manual_has_every_exit_code():
     """Its table says what the help says, and the sentences below it name the other numbers."""
     page = (Path(__file__).parents[4] / "docs/command.md").read_text(encoding="utf-8")
