@@ -286,6 +286,7 @@ def test_archiver_waits_for_the_upgrade_of_an_old_node(tmp_path) -> None:
         node.stop()
         node.program = THIRD.program
         node.start()
+        cluster.leader()  # it shows its last backup before it leads, and saves only then
         [backup] = rounds.history().backups
         wait_for(lambda: (node.status()["last_backup"] or {}).get("index") == backup.index, "last backup", [node])
         old = Process(THIRD.program, ["snapshot", "save", f"{tmp_path}/backups/", "--keep=1"], tmp_path / "old.out")
