@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast
 from kvorum_client import WatchRange
 from kvorum_client.database import HistoryGoneError, KvorumError, QuotaExceededError
 from kvorum_client.recipes.stop import PAUSE_S
-from kvorum_client.tasks.records import FINISHED, JobInfo
+from kvorum_client.tasks.records import FINISHED, JobInfo, current
 from kvorum_client.tasks.store import PAGE, Store, inline
 from kvorum_client.toolkit import on_loop, timeout_of
 
@@ -45,6 +45,13 @@ class _App(Protocol):
 
 async def _step(app: _App, step: Callable[..., Awaitable[T]], *args: Any, **kwargs: Any) -> T:
     return await app.connection.db.client.run(lambda tr: step(app.store, tr, *args, **kwargs))
+
+
+def _patience(timeout: Seconds | None) -> float | None:
+    if timeout is None and current.get() is not None:
+        msg = "inside a task, result needs a timeout: the other job may be waiting for this one's slot"
+        raise RuntimeError(msg)
+    return timeout_of(timeout)
 
 
 class JobHandle(Generic[R]):
@@ -117,11 +124,11 @@ class JobHandle(Generic[R]):
 
     def result(self, timeout: Seconds | None = None) -> R:
         """Wait for what the task returns, through outages; raises JobFailedError, JobNotFoundError or TimeoutError."""
-        return self._app.connection.run(on_loop(self._result(timeout_of(timeout))))
+        return self._app.connection.run(on_loop(self._result(_patience(timeout))))
 
     async def aresult(self, timeout: Seconds | None = None) -> R:  # noqa: ASYNC109 - the twin of `result`
         """See `result`."""
-        return await self._app.connection.arun(self._result(timeout_of(timeout)))
+        return await self._app.connection.arun(self._result(_patience(timeout)))
 
     def cancel(self) -> bool:
         """End it, unless it has finished; after True it gets no result, and no write to its ``tr`` commits."""

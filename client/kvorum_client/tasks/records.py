@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias
 
@@ -17,6 +18,9 @@ UNFINISHED: Final = ("waiting", "delayed", "running")
 FINISHED: Final = ("done", "dead", "cancelled")
 STATES: Final = UNFINISHED + FINISHED
 KEEP_S: Final = 86_400.0
+
+current: Final[ContextVar[JobInfo | None]] = ContextVar("kvorum job", default=None)
+"""The job whose task is running here."""
 
 
 def urgency(record: Record) -> tuple[int, float, str]:

@@ -7,7 +7,6 @@ import contextlib
 import inspect
 import itertools
 import traceback
-from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.database import KvorumError, TooLargeError
@@ -15,7 +14,7 @@ from kvorum_client.recipes import jobs
 from kvorum_client.recipes.jobs import ERROR_CHARACTERS, JobLostError
 from kvorum_client.recipes.stop import outlasted, watch_task
 from kvorum_client.tasks import steps
-from kvorum_client.tasks.records import JobInfo, Outcome
+from kvorum_client.tasks.records import JobInfo, Outcome, current
 from kvorum_client.tasks.store import Store
 from kvorum_client.toolkit import Bridge, encode_value, seconds_of, sleep
 
@@ -30,8 +29,6 @@ if TYPE_CHECKING:
 RESULT_BYTES_MAX: Final = 1024 * 1024
 OUTAGE_PAUSE_S: Final = 0.5
 
-_current: Final[ContextVar[JobInfo | None]] = ContextVar("kvorum job", default=None)
-
 
 class RetryTask(Exception):  # noqa: N818 - a request, no error
     """Raise it in a task to have the next attempt ``after`` so many seconds, if one is left."""
@@ -45,7 +42,7 @@ class RetryTask(Exception):  # noqa: N818 - a request, no error
 
 def current_job() -> JobInfo | None:
     """The job whose task is running here; None outside of one."""
-    return _current.get()
+    return current.get()
 
 
 class _Attempt:
@@ -62,7 +59,7 @@ class _Attempt:
     @contextlib.contextmanager
     def watched(self, passes: Callable[[BaseException], bool]) -> Iterator[None]:
         """Make an outcome of whatever is raised, unless it ``passes``."""
-        token = _current.set(self._job)
+        token = current.set(self._job)
         try:
             yield
         except BaseException as problem:
@@ -72,7 +69,7 @@ class _Attempt:
                 final = self._is_final or isinstance(problem, self.task.options.final if self.task else ())
                 self.outcome = failure(problem, final=final)
         finally:
-            _current.reset(token)
+            current.reset(token)
 
     def begin(self, hooks: contextlib.ExitStack) -> tuple[Task[..., Any], list[Any], dict[str, Any]]:
         """Check the arguments, and enter the hooks."""

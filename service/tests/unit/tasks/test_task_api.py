@@ -292,6 +292,26 @@ def test_forgotten_await_is_named_in_the_warning(echo):
         echo.aenqueue()
 
 
+def test_task_may_wait_for_a_job_only_with_a_timeout(kvorum_tasks, app, echo):
+    """Otherwise such tasks could take all slots for ever."""
+    first = echo.enqueue(1)
+
+    @app.task(attempts=1)
+    def blocking(timeout):
+        return first.result(timeout)
+
+    @app.task(attempts=1)
+    async def awaiting(timeout):
+        return await first.aresult(timeout)
+
+    kvorum_tasks.run(app)
+    for task in (blocking, awaiting):
+        task.enqueue(None)
+        task.enqueue(60)
+        refused, done = kvorum_tasks.run(app)
+        assert ("needs a timeout" in refused.error, done.result) == (True, 1)
+
+
 def test_fixture_logs_why_an_attempt_failed(kvorum_tasks, app, caplog):
     """Pytest shows that with a test that fails."""
     app.task(name="broken", attempts=1)(lambda: 1 / 0).enqueue()
