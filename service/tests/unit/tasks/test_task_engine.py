@@ -515,7 +515,8 @@ async def test_worker_puts_back_more_jobs_than_one_commit_moves(site, monkeypatc
     await results(handles[-1:])
     await asyncio.sleep(2)
     async with program.db.client.transaction() as tr:
-        tr.clear_range(b"", None)
         for key, value in backup:
-            tr.set(key, value)
+            if not key.startswith(program.app.store.key("worker")):  # it keeps its lease
+                tr.set(key, value)
+        tr.set(program.app.store.key("worker", program.engine.id, "check"), b"true")
     await site.until(lambda: len(program.begun) == 60)
