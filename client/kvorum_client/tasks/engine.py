@@ -324,8 +324,8 @@ class Engine:
     def _pass_over(self) -> None:
         """Not at once, and only in a program with both kinds: it costs a write for each job that is in the way."""
         full = [kind for kind, free in self._free_by_kind().items() if free <= 0]
-        kinds = {self._is_async({"task": name}) for name in [*self._app.tasks]}
-        if len(full) == 1 and len(kinds) == 2 and self._passed is None and not self._spare:
+        has_others = any(self._is_async({"task": name}) not in full for name in [*self._app.tasks])
+        if full and has_others and self._passed is None and not self._spare:
             self._passed = full[0]
             self._room.set()
 
