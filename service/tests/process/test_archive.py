@@ -9,7 +9,7 @@ import shutil
 import signal
 import threading
 from contextlib import contextmanager
-from datetime import timedelta
+from datetime import UTC, datetime, timedelta
 
 import pyrage
 import pytest
@@ -28,6 +28,7 @@ from kvorum.testing import Certificates, LocalCluster, Process
 from kvorum.testing.process import wait_for
 from tests.process.console_page import Page
 from tests.releases.released import THIRD
+from tests.support.bad_link import Proxy
 from tests.support.fork_server import KVORUM
 from tests.support.harness import kvorum
 from tests.support.object_store import BUCKET, MISSING, WEED, Weed
@@ -42,11 +43,24 @@ def _patient_reports(monkeypatch):
     monkeypatch.setattr("kvorum.cli.archiver.nodes.TIMEOUT_S", 30)
 
 
+def hasty(program):
+    """The same program, whose only node does not listen for others for seconds at each start."""
+    change = "from kvorum.cluster import birth, sole_voter; birth.ALONE_PATIENCE_S = sole_voter.ALONE_PATIENCE_S = 0"
+    return [*program[:-2], "-c", f"{change}; import runpy; runpy.run_module('kvorum', run_name='__main__')"]
+
+
+def start(cluster, program=KVORUM):
+    for node in cluster.nodes:
+        node.program = hasty(program)
+    cluster.start()
+    for node in cluster.nodes:
+        wait_for(node.ready, "ready node", [node])
+
+
 @contextmanager
 def serving(directory, **options):
     with LocalCluster(directory, **options) as cluster:
-        cluster.start()
-        cluster.leader()
+        start(cluster)
         with library.connect(cluster.url + ("&" if "?" in cluster.url else "?") + "values=bytes&timeout=60") as db:
             yield cluster, db
 
@@ -59,6 +73,15 @@ def archiver(output, *arguments):
         yield process
     finally:
         process.kill()
+
+
+@contextmanager
+def outage(link):
+    """The store carries requests out, and every answer is lost; yields their paths."""
+    broken = []
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(link.RequestHandlerClass, "answered", lambda request: broken.append(request.path))
+        yield broken
 
 
 class Rounds:
@@ -109,10 +132,13 @@ def log_bytes(node):
 
 
 @pytest.mark.skipif(WEED is None, reason=MISSING)
-def test_archive_has_every_commit_although_leader_archivers_and_bucket_are_killed(tmp_path, monkeypatch) -> None:
+def test_archive_has_every_commit_although_leader_and_archivers_are_killed_and_the_bucket_fails(
+    tmp_path, monkeypatch
+) -> None:
     """Two archivers, encrypted. The last write is stored by SIGTERM alone, for that archiver's rounds are rare."""
     weed, identity = Weed(tmp_path / "weed"), pyrage.x25519.Identity.generate()
-    for name, value in weed.variables.items():
+    link = Proxy(weed)
+    for name, value in link.variables.items():
         monkeypatch.setenv(name, value)
     place, values = f"s3://{BUCKET}/shop/", []
 
@@ -141,9 +167,9 @@ def test_archive_has_every_commit_although_leader_archivers_and_bucket_are_kille
                 write()
                 one.start()
                 archived()
-                weed.kill()
-                write()
-                weed.serve()
+                with outage(link) as broken:
+                    write()
+                    wait_for(lambda: len(broken) > 1, "repeated request", [one])
                 with archiver(tmp_path / "two.out", *arguments, "--every", "1h") as two:
                     wait_for(lambda: "archiving" in two.text, "start", [two])
                     archived()
@@ -156,6 +182,7 @@ def test_archive_has_every_commit_although_leader_archivers_and_bucket_are_kille
         assert (len(history.windows), [value for value in values if value not in records]) == (1, [])
         assert "gap" not in one.text + two.text
     finally:
+        link.server_close()
         weed.kill()
 
 
@@ -181,6 +208,11 @@ def test_idle_cluster_costs_no_piece_and_no_entry_until_it_is_time(tmp_path, mon
         monkeypatch.setattr(following, "IDLE_S", 0)
         rounds.follower.round()
         assert until_ms < rounds.health()["window"]["until_ms"] == rounds.history().windows[0].until_ms
+        monkeypatch.setattr(following, "IDLE_S", 600)
+        monkeypatch.setattr(following, "LOOK_BYTES", 2)  # as if many keys had run out: nodes would call that behind
+        stored = rounds.follower.run.stored
+        rounds.follower.round()
+        assert rounds.follower.run.stored > stored
 
 
 def test_nodes_keep_their_log_for_a_dead_store_up_to_their_bound_and_then_a_backup_heals_the_gap(tmp_path) -> None:
@@ -239,6 +271,12 @@ def test_long_replay_calls_for_a_backup_and_retention_follows(tmp_path, monkeypa
         assert first.index + 40 < second.index == window.first == rounds.health()["window"]["first"]
         assert min(piece.last for piece in history.pieces()) >= second.index
 
+        path = tmp_path / "backups" / second.name  # as if its saver's clock had been years ahead
+        path.rename(path.with_name("kvorum-2099" + second.name.removeprefix("kvorum-")[4:].replace("0229T", "0228T")))
+        rounds = Rounds(cluster, tmp_path / "backups", keep=1)
+        rounds.settle()
+        assert [each.time <= datetime.now(UTC) for each in rounds.history().backups] == [True]
+
 
 def test_archiver_follows_a_restored_cluster_and_refuses_one_that_was_set_back(tmp_path) -> None:
     """Both behind the same address. A copy of the volume has the cluster's id, and writes other entries."""
@@ -273,20 +311,17 @@ def test_archiver_waits_for_the_upgrade_of_an_old_node(tmp_path) -> None:
     """And after going back, the old release still shows the last backup, and lists and prunes the prefix."""
     with LocalCluster(tmp_path, size=1) as cluster:
         [node] = cluster.nodes
-        today, node.program = node.program, THIRD.program
-        cluster.start()
-        cluster.leader()
+        start(cluster, THIRD.program)
         rounds = Rounds(cluster, tmp_path / "backups")
         rounds.follower.round()
         assert "older release" in rounds.follower.failure
         node.stop()
-        node.program = today
-        node.start()
+        start(cluster)
         rounds.settle()
         node.stop()
-        node.program = THIRD.program
-        node.start()
+        start(cluster, THIRD.program)
         cluster.leader()  # it shows its last backup before it leads, and saves only then
+        wait_for(node.ready, "old node", [node])
         [backup] = rounds.history().backups
         wait_for(lambda: (node.status()["last_backup"] or {}).get("index") == backup.index, "last backup", [node])
         old = Process(THIRD.program, ["snapshot", "save", f"{tmp_path}/backups/", "--keep=1"], tmp_path / "old.out")
@@ -299,8 +334,8 @@ def test_archiver_needs_the_right_to_back_up_and_a_failed_save_is_shown(tmp_path
     """On a closed cluster over TLS. Through a tunnel, because the node's own machine needs no token."""
     certificates, settings = Certificates(tmp_path / "tls"), "[cluster]\nform_closed = true"
     with LocalCluster(tmp_path, size=1, settings=settings, certificates=certificates) as cluster:
-        cluster.start()
-        node = cluster.leader()
+        start(cluster)
+        [node] = cluster.nodes
         added = kvorum("user", "add", "job", "--url", cluster.url, "-o", "json")
         (tmp_path / "token").write_text(json.loads(added.stdout)["token"])
         with tunnel(node.port - 1000) as (port, _):
@@ -310,6 +345,13 @@ def test_archiver_needs_the_right_to_back_up_and_a_failed_save_is_shown(tmp_path
                 assert not (tmp_path / "backups").exists()
                 kvorum("grant", "job", "backup", "--url", cluster.url).check_returncode()
                 wait_for(lambda: node.status().get("archive", {}).get("window"), "window", [process])
+                kvorum("user", "remove", "job", "--url", cluster.url).check_returncode()
+                added = kvorum("user", "add", "job", "--url", cluster.url, "-o", "json")
+                kvorum("grant", "job", "backup", "--url", cluster.url).check_returncode()
+                applied = node.status()["applied_index"]
+                assert node.status()["archive"]["stored"] < applied
+                (tmp_path / "token").write_text(json.loads(added.stdout)["token"])
+                wait_for(lambda: node.status()["archive"]["stored"] >= applied, "use of the new token", [process])
             assert kvorum("snapshot", "save", f"{tmp_path}/missing/backups/", *job).returncode == 1
             assert (
                 "cannot be created" in wait_for(lambda: node.status().get("backup_failure"), "failure", [node])["text"]
