@@ -121,7 +121,7 @@ class VirtualLoop(BareLoop):
         self._failure: BaseException | None = None
         self._thread: int | None = get_ident()
         """The only thread that may use the loop; None once it is closed."""
-        self._running = False
+        self._running = self._abandoned = False
         self._handler: Callable[[asyncio.AbstractEventLoop, dict[str, Any]], object] | None = None
 
     # --- what a simulated world adds ---
@@ -156,7 +156,7 @@ class VirtualLoop(BareLoop):
         self._check_open()
         story = asyncio.ensure_future(future, loop=self)
         assert not self._running, "the loop is running already"
-        self._running = True
+        self._running, self._abandoned = True, False
         events._set_running_loop(self)  # noqa: SLF001 - documented for loops
         try:
             with_room(self._run, story)
@@ -235,7 +235,7 @@ class VirtualLoop(BareLoop):
                 if not tasks:
                     break
         finally:
-            self._trace = trace
+            self._trace, self._abandoned = trace, True
             events._set_running_loop(None)  # noqa: SLF001
 
     def is_running(self) -> bool:
@@ -287,7 +287,9 @@ class VirtualLoop(BareLoop):
     def call_soon_threadsafe(
         self, callback: Callable[[*Ts], object], *args: *Ts, context: Context | None = None
     ) -> asyncio.Handle:
-        """Like `call_soon`; fails in another thread."""
+        """Like `call_soon`; fails in another thread. After `abandon`, finalizers call it in any, and in vain."""
+        if self._abandoned:
+            return asyncio.Handle(callback, args, self, context)
         return self.call_soon(callback, *args, context=context)
 
     def call_later(

@@ -170,7 +170,7 @@ class History:
                 return
         if after < up_to:
             flaw = flaw or f"{self.folder.show('')} has a gap: version {after + 1} is missing"
-            message = f"{flaw}. Replay reaches version {after}; by the names, {self.restorable()}"
+            message = f"{flaw}. Replay reaches version {after}. Unless a piece is damaged, {self.restorable()}"
             raise ArchiveError(message)
 
     def entries(self, after: int, up_to: int, identities: Sequence[object] = ()) -> Iterator[Entry]:

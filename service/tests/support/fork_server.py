@@ -22,6 +22,7 @@ import socket
 import subprocess
 import sys
 import threading
+import weakref
 from functools import cache
 from pathlib import Path
 from types import ModuleType
@@ -100,13 +101,14 @@ class Forked(subprocess.Popen):
         late = dict(env.items() - early)
         request = json.dumps([command[len(interpreter) :], late, str(Path(cwd or ".").absolute())]).encode()
         self._line, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
+        weakref.finalize(self, self._line.close)  # in a cycle, the socket's own finalizer could come first, and warn
         with theirs, _starting:
             socket.send_fds(_server(interpreter, early), [request], [theirs.fileno(), *streams])
         self._close_pipe_fds(*pipes)
         self.pid = int(self._line.recv(32))
 
     def __del__(self):
-        self._line.close()
+        """The server reaps the child."""
 
     def _look(self, seconds):
         readable = select.poll()
