@@ -156,7 +156,8 @@ def call(client: Any, method: str, fields: dict[str, Any]) -> Any:
 def closed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Closed]:
     """Shared by the table: no cell of it changes rights."""
     folder = tmp_path_factory.mktemp("closed")
-    cluster = Cluster(folder, 3, '[faults]\nenabled = true\n[http]\nadmin = "anyone"\n[reads]\nmax_staleness_ms = 1000')
+    patient = "[reads]\nmax_staleness_ms = 60000"  # else a stall of the machine ends all rights for a moment
+    cluster = Cluster(folder, 3, f'[faults]\nenabled = true\n[http]\nadmin = "anyone"\n{patient}')
     try:
         asyncio.run(cluster.serve())
         yield Closed(cluster)
@@ -253,14 +254,16 @@ def test_a_right_ends_on_every_node(closed: Closed) -> None:
         until(lambda: call(client, "get", {"key": KEY}).error_code == "UNAUTHENTICATED", "the token is refused")
 
 
-def test_node_that_hears_no_leader_trusts_no_right(closed: Closed) -> None:
+def test_node_that_hears_no_leader_trusts_no_right(make_cluster) -> None:
     """What was taken away meanwhile it cannot know, and reads of the past need no leader."""
-    cut_off, *others = closed.cluster.nodes
+    cluster = make_cluster(3, "[reads]\nmax_staleness_ms = 1000")
+    asyncio.run(cluster.serve())
+    closed, (cut_off, *others) = Closed(cluster), cluster.nodes
     with closed.client(cut_off) as client:
-        closed.authenticate(client, "reader")
-        version = call(client, "getReadVersion", {}).read_version
-        past = {"key": KEY, "read_version": version}
-        assert call(client, "snapshotGet", past).error_code is None
+        until(lambda: call(client, "authenticate", {"token": closed.tokens["reader"]}).user == "reader", "a login")
+        until(lambda: call(client, "setKey", {"key": KEY, "value": b""}).error_code in DENIED, "it enforces rights")
+        past = {"key": KEY, "read_version": until(lambda: call(client, "getReadVersion", {}).read_version, "a version")}
+        until(lambda: call(client, "snapshotGet", past).error_code is None, "it reads")
         for node in others:
             node.pause()
         try:
