@@ -181,7 +181,10 @@ def failure(problem: BaseException, *, final: bool = False) -> Outcome:
         part if len(part) <= most else part[:most] + "...\n"
         for part in traceback.format_exception(kind, problem, frames)
     ]
-    error, name = "".join(parts).strip()[-ERROR_CHARACTERS:], f"{kind.__module__}.{kind.__qualname__}"
+    while len(parts) > 1 and sum(map(len, parts)) > ERROR_CHARACTERS:
+        del parts[0]
+    # A file's name may hold a lone surrogate, which no log or terminal could write.
+    error, name = "".join(parts).strip().encode(errors="replace").decode(), f"{kind.__module__}.{kind.__qualname__}"
     if isinstance(problem, RetryTask):
         return Outcome("failed", error=error, error_type=name, after=problem.after)
     return Outcome("failed", error=error, error_type=name, final=final)
