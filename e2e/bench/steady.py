@@ -30,7 +30,7 @@ from bench import operations, sampling
 from bench.clusters import BenchError, Etcd, Kvorum
 from bench.runner import Harness, Parser, Result
 from bench.steady_verdicts import Run, judge, summary
-from kvorum.cli.admin_client import AdminClient, AdminError
+from kvorum.admin.client import AdminClient, AdminError
 from kvorum.testing import Process, stop_all, wait_for
 
 Load = Iterator[dict[str, float]]

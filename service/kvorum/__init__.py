@@ -28,7 +28,7 @@ with contextlib.suppress(RuntimeError):
 @atexit.register
 def _halt_embedded() -> None:
     """Registered at the import, so that it runs after the program's own exit handlers, which may use a database."""
-    if halt_all := getattr(sys.modules.get("kvorum.app.embedded"), "halt_all", None):
+    if halt_all := getattr(sys.modules.get("kvorum.embedded.node"), "halt_all", None):
         halt_all()
 
 

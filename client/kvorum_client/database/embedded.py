@@ -40,7 +40,7 @@ def is_thread_of_node() -> bool:
 
 
 class EmbeddedNode(Protocol):
-    """`kvorum.app.embedded.EmbeddedNode` or `kvorum.app.shared.SharedNode`, as far as the client needs it."""
+    """`kvorum.embedded.node.EmbeddedNode` or `kvorum.embedded.shared.SharedNode`, as far as the client needs it."""
 
     async def connect(
         self, protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int
@@ -107,7 +107,7 @@ def _open(directory: str | None, opener: Callable[[ModuleType], object]) -> Embe
         raise KvorumError(msg)
     try:
         # By name: the client can be installed without the service.
-        module = import_module("kvorum.app.shared")
+        module = import_module("kvorum.embedded.shared")
     except ModuleNotFoundError as error:
         msg = f"a database in this process needs the whole of kvorum ({error}): pip install 'kvorum[server]'"
         raise ImportError(msg) from error

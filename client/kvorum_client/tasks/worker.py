@@ -199,7 +199,7 @@ def _checked(app: Tasks, settings: Settings) -> list[str]:
 def _import_server() -> None:
     """Every process needs it for a directory. Imported before the fork, it costs its time and memory once."""
     try:
-        importlib.import_module("kvorum.app.shared")
+        importlib.import_module("kvorum.embedded.shared")
     except ModuleNotFoundError as problem:
         msg = f"file: needs the whole of kvorum ({problem}): pip install 'kvorum[server]'"
         raise ValueError(msg) from None

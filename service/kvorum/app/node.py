@@ -73,12 +73,12 @@ if TYPE_CHECKING:
 
     from kvorum.app.access import AccessAdministration
     from kvorum.app.declared_access import DeclaredAccess
-    from kvorum.app.restoring import Restoring
     from kvorum.config.settings import Settings
     from kvorum.core.ids import Index, NodeId
     from kvorum.core.ports import EngineStatistics, StorageEngine
     from kvorum.kubernetes.credentials import Follower
     from kvorum.observe.http import ObserveServer, Pages
+    from kvorum.restore.at_startup import Restoring
 
 STOP_GRACE_S = 5.0
 """How long a stopping node answers what is under way: well inside Kubernetes' default grace of 30 s."""
@@ -335,7 +335,7 @@ class Node:
 
     def _offer_backup(self) -> None:
         if self.settings.restore.source is not None:
-            from kvorum.app.restoring import Restoring  # noqa: PLC0415 - other nodes must not pay for it
+            from kvorum.restore.at_startup import Restoring  # noqa: PLC0415 - other nodes must not pay for it
 
             events = self.scaler.events if self.scaler is not None else None
             self.cluster.birth.listed.backup = self._restoring = Restoring(

@@ -6,8 +6,8 @@ from contextlib import ExitStack
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from kvorum.app.directory_snapshot import manifest_of
 from kvorum.core.errors import StartupError
+from kvorum.restore.directory_snapshot import manifest_of
 from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.storage.data_directory import DataDirectory
 from kvorum.storage.engines import open_engine

@@ -10,8 +10,9 @@ from urllib.parse import unquote
 
 import typer
 
-from kvorum.cli.admin_client import AdminError, end
+from kvorum.admin.client import AdminError
 from kvorum.cli.declare import command
+from kvorum.cli.http_ports import end
 from kvorum.cli.output import note, print_json, usage_error
 from kvorum.cli.target import Target, cluster
 from kvorum_client.database.url import split, stray_in

@@ -3,44 +3,35 @@
 from __future__ import annotations
 
 import gc
-import signal
 import sys
 import threading
-from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import suppress
 from datetime import timedelta
-from time import monotonic, sleep
 from typing import TYPE_CHECKING, Annotated, Final
 
 import structlog
 import typer
 
+from kvorum.archiver.copier import Copier
+from kvorum.archiver.keeper import Keeper
+from kvorum.archiver.nodes import Nodes
+from kvorum.archiver.process import run_until_stopped
 from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.destination import Destination
 from kvorum.backup.names import backups_in
 from kvorum.backup.retention import Retention, parse_age
-from kvorum.cli.admin_client import http_endpoints
-from kvorum.cli.archiver.follower import Follower
-from kvorum.cli.archiver.keeper import Keeper
-from kvorum.cli.archiver.nodes import Nodes
 from kvorum.cli.declare import command
+from kvorum.cli.http_ports import http_endpoints
 from kvorum.cli.output import fail, usage_error
 from kvorum.cli.snapshot_save import CloudCredentials, Keep, Recipients, TakeOver, split_recipients
 from kvorum.cli.target import Target, cluster
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
     from kvorum.backup.folders import Folder
 
 BACKUP_EVERY: Final = timedelta(days=1)
 BACKUPS_PER_AGE: Final = 4
 """Retention deletes from backup to backup, so a short age needs them more often."""
-TURN_S: Final = 0.5
-STOP_S: Final = 20.0
-"""For the last piece; Kubernetes kills after 30 s."""
-SAME_SIGNAL_S: Final = 1.0
-"""Wrappers such as ``timeout`` pass one signal on twice; only a later one gives up the last piece."""
 
 
 @command("archive", cluster())
@@ -95,63 +86,15 @@ def archive(
     if not to.recipients:
         threading.Thread(target=_warn_of_plain_text, args=[to.folder], daemon=True).start()
     nodes, stop = Nodes(http_endpoints(target.endpoints, target.http_endpoints), target.admin), threading.Event()
-    _run(Follower(nodes, to.folder, to.recipients), Keeper(nodes, to, retention, oldest, stop), every_s, stop)
+    copier, keeper = Copier(nodes, to.folder, to.recipients), Keeper(nodes, to, retention, oldest, stop)
+    if failure := run_until_stopped(copier, keeper, every_s, stop):
+        fail(f"stopped, and the last commits may not be archived: {failure}")
 
 
 def _warn_of_plain_text(prefix: Folder) -> None:
-    with suppress(SnapshotFileError):  # the follower tells of a store that fails
+    with suppress(SnapshotFileError):  # the copier tells of a store that fails
         if any(each.encrypted for each in backups_in(prefix)):
             structlog.get_logger().warning("DEST has encrypted backups, but --encrypt-to is missing")
-
-
-def _run(follower: Follower, keeper: Keeper, every_s: float, stop: threading.Event) -> None:
-    """Both work in threads, because a request to a store takes no signal."""
-
-    def follow() -> None:
-        while not stop.is_set():
-            began = monotonic()
-            follower.round()
-            stop.wait((every_s if follower.failure is None else min(every_s, 2.0)) - (monotonic() - began))
-        end = monotonic() + STOP_S / 2  # enough for an election
-        follower.round(flush=True)
-        while follower.failure is not None and follower.run is not None and monotonic() < end:
-            sleep(TURN_S)
-            follower.round(flush=True)
-
-    def keep() -> None:
-        while not stop.wait(TURN_S):
-            if follower.run is not None and follower.failure is None:
-                keeper.round(follower.run)
-
-    signalled: list[float] = []  # an exception from the handler could break the locks of `wait`
-    for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda *_: signalled.append(monotonic()))
-    works = [_in_thread(follow), _in_thread(keep)]
-    while not signalled and not wait(works, TURN_S, FIRST_COMPLETED).done:
-        pass
-    stop.set()
-    began = monotonic()
-    while wait(works, TURN_S).not_done and monotonic() < began + STOP_S:
-        if signalled and signalled[-1] > began + SAME_SIGNAL_S:
-            break
-    for work in filter(Future.done, works):
-        work.result()
-    if not works[0].done() or follower.failure is not None:
-        fail(f"stopped, and the last commits may not be archived: {follower.failure or 'the last piece took too long'}")
-
-
-def _in_thread(work: Callable[[], None]) -> Future[None]:
-    done: Future[None] = Future()
-
-    def run() -> None:
-        try:
-            work()
-            done.set_result(None)
-        except BaseException as problem:  # noqa: BLE001 - raised in the main thread
-            done.set_exception(problem)
-
-    threading.Thread(target=run, name=f"kvorum-{work.__name__}", daemon=True).start()
-    return done
 
 
 def _log_to_stderr(*, as_json: bool) -> None:

@@ -16,7 +16,6 @@ import typer
 
 from kvorum.backup.folders import Directory
 from kvorum.cli.declare import command
-from kvorum.cli.export_lines import LineError, Reader, first_line, last_line, line_of
 from kvorum.cli.notation import show_key
 from kvorum.cli.output import client_errors, fail, note, usage_error
 from kvorum.cli.progress import progress
@@ -25,6 +24,7 @@ from kvorum.cli.snapshot_save import CloudCredentials, must_be_writable
 from kvorum.cli.snapshots import At, AtVersion, Identities, NoArchive, found, moment_of, reading
 from kvorum.cli.target import Target, target_from, url_option
 from kvorum.core.limits import KEY_BYTES_MAX
+from kvorum.export.lines import LineError, Reader, first_line, last_line, line_of
 from kvorum_client import TransactionTooOldError
 from kvorum_client.past import Past, Row
 from kvorum_client.subspace import BEHIND_ALL, Subspace
@@ -196,7 +196,7 @@ class Export:
 
     def from_backup(self, backup: Backup, scratch: Path | None) -> None:
         """As it was saved, or at the end of its tail."""
-        from kvorum.app.backup_rows import unpacked
+        from kvorum.restore.backup_rows import unpacked
 
         space = Subspace(path_of(self._subspace))
         with (

@@ -15,7 +15,6 @@ import typer
 
 from kvorum.backup.source import find_spans
 from kvorum.cli.declare import command
-from kvorum.cli.export_lines import line_of
 from kvorum.cli.exports import path_of, span_of
 from kvorum.cli.notation import read_key, show_key
 from kvorum.cli.output import note, usage_error
@@ -26,10 +25,11 @@ from kvorum.cli.target import OUTPUT, Target, target_from
 from kvorum.cli.text import for_terminal
 from kvorum.config.moment import END, show_time
 from kvorum.core.limits import KEY_BYTES_MAX
+from kvorum.export.lines import line_of
 from kvorum_client.subspace import Subspace
 
 if TYPE_CHECKING:
-    from kvorum.app.past_commits import Change
+    from kvorum.restore.past_commits import Change
 
 SPAN_MS: Final = 3_600_000
 KEYS_SHOWN: Final = 10
@@ -63,7 +63,7 @@ def history(
 
     With -o json, each change is a line, with its whole value.
     """
-    from kvorum.app.past_commits import tell_changes
+    from kvorum.restore.past_commits import tell_changes
 
     space, name = Subspace(path_of(subspace)), b"" if family == "default" else family.encode()
     ranges = [(name, *each) for each in _ranges(space, key, prefix)]

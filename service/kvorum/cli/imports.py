@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, Annotated, Final, NamedTuple, cast
 import typer
 
 from kvorum.cli.declare import command
-from kvorum.cli.export_lines import TTL_S_MAX, LineError, Reader
 from kvorum.cli.exports import PIPE, URL_HELP, opened, span_of
 from kvorum.cli.output import fail, note, usage_error
 from kvorum.cli.progress import progress
 from kvorum.cli.target import OUTPUT, Target, target_from, url_option
+from kvorum.export.lines import TTL_S_MAX, LineError, Reader
 from kvorum_client import InvalidRequestError, TooLargeError, UnavailableError
 from kvorum_client.inspection import Inspector
 from kvorum_client.past import UNKNOWN

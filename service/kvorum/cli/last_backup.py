@@ -1,44 +1,15 @@
-"""Tells the cluster of a backup, and shows the last one and the archive in ``kvorum status``."""
+"""Shows the last backup and the archive in ``kvorum status``."""
 
 from __future__ import annotations
 
-from contextlib import suppress
 from datetime import timedelta
 from time import time
 from typing import TYPE_CHECKING, Any
 
 from kvorum.backup.archive import moment
-from kvorum.cli.admin_client import AdminError
-from kvorum.cli.output import note
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
-
-    from kvorum.backup.destination import Saved
-    from kvorum.cli.admin_client import AdminClient
-
-
-def report_backup(client: AdminClient, saved: Saved, age_s: float, *, doubtful: bool) -> None:
-    """A failure is only noted: the backup is good, and an alert on its age errs on the safe side."""
-    name, manifest = saved.name, saved.summary.manifest
-    report = {"name": name if name.isprintable() else ascii(name), "bytes": saved.size, "age_ms": int(age_s * 1000)}
-    report |= {"cluster_id": manifest.cluster_id.hex(), "index": manifest.index, "doubtful": doubtful, "timeout_s": 10}
-    try:
-        client.post("/admin/backup", report)
-    except AdminError as problem:
-        if "older release" not in str(problem):
-            note(f"the backup is good, but kvorum status may not show it: {problem}")
-
-
-def one_line(problem: object) -> str:
-    """An error as a report may hold it."""
-    return "".join(each if each.isprintable() else " " for each in str(problem))[:500] or type(problem).__name__
-
-
-def report_failure(client: AdminClient, problem: Exception) -> None:
-    """Tell the cluster that a save failed, if it listens."""
-    with suppress(AdminError):
-        client.post("/admin/backup", {"failure": one_line(problem), "timeout_s": 3})
 
 
 def backup_lines(pages: Mapping[str, Mapping[str, Any]]) -> list[str]:

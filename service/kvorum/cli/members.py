@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING, Annotated, Any, Final, Literal
 
 import typer
 
-from kvorum.cli.admin_client import NO_CLUSTER, AdminError, end
+from kvorum.admin.client import NO_CLUSTER, AdminError
 from kvorum.cli.declare import command
+from kvorum.cli.http_ports import end
 from kvorum.cli.nodes import Asked, newest_view, without_leader
 from kvorum.cli.output import console, fail, print_json, read_endpoint, read_endpoints, say_waiting, show_behind
 from kvorum.cli.target import Target, cluster, timeout_option

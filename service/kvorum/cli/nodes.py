@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
-from kvorum.cli.admin_client import HTTP_PORT_DISTANCE
+from kvorum.cli.http_ports import HTTP_PORT_DISTANCE
 from kvorum.cli.output import read_endpoints, usage_error
 from kvorum.cli.target import Target
 from kvorum.config.compat import like_first_release

@@ -9,8 +9,9 @@ from dataclasses import asdict
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
+from kvorum.admin.client import AdminError
 from kvorum.backup.archive import histories
-from kvorum.cli.admin_client import AdminError, end
+from kvorum.cli.http_ports import end
 from kvorum.cli.output import OutputFormat, console, fail, note, print_json
 from kvorum.core.errors import KvorumError
 from kvorum.core.exit_codes import ExitCode

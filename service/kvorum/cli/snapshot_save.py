@@ -11,13 +11,13 @@ from typing import IO, TYPE_CHECKING, Annotated, Final, cast
 
 import typer
 
+from kvorum.admin.backup_reports import READ_TIMEOUT_S, REPORT_TIMEOUT_S, report_backup, report_failure
 from kvorum.backup.chunks import SnapshotFileError, read_chunks
 from kvorum.backup.destination import Destination
 from kvorum.backup.folders import Directory, name_is_taken
 from kvorum.backup.names import backups_in, doubt
 from kvorum.backup.retention import Retention, parse_age
 from kvorum.cli.declare import command
-from kvorum.cli.last_backup import report_backup, report_failure
 from kvorum.cli.output import OutputFormat, fail, note, usage_error
 from kvorum.cli.progress import progress
 from kvorum.cli.snapshot_output import one_line_if_it_fails, print_summary
@@ -28,10 +28,6 @@ if TYPE_CHECKING:
 
     from kvorum.backup.destination import Saved
     from kvorum.backup.names import Listed
-
-READ_TIMEOUT_S: Final = 60.0
-"""How long a node may send nothing before the transfer counts as broken."""
-REPORT_TIMEOUT_S: Final = 5.0
 
 _INTERRUPTED: Final = "interrupted; no file was written"
 
@@ -182,12 +178,13 @@ class SaveCommand:
             text = f"kvorum snapshot status {saved.name if self._to.folder else '-'} reads it again"
             with one_line_if_it_fails("interrupted; the backup is good"):
                 doubtful = isinstance(backups, list) and doubt(backups) is not None
-                report_backup(client, saved, monotonic() - began, doubtful=doubtful)
+                if remark := report_backup(client, saved, monotonic() - began, doubtful=doubtful):
+                    note(remark)
         self._finish(saved, text, backups)
 
     def from_directory(self, directory: Path, up_to: int | None) -> None:
         """Save a data directory on which no node runs, up to an entry of its log or to the end."""
-        from kvorum.app.directory_snapshot import directory_snapshot
+        from kvorum.restore.directory_snapshot import directory_snapshot
 
         with one_line_if_it_fails(_INTERRUPTED), closing(directory_snapshot(directory, up_to)) as chunks:
             saved = self._write(chunks)

@@ -164,7 +164,7 @@ def prove_snapshot(
     no_archive: NoArchive = False,
 ) -> None:
     """Restore in a scratch directory. Exit code 1 unless the hash is the saved one, and the archive replays."""
-    from kvorum.app.proof import prove
+    from kvorum.restore.proof import prove
 
     moment = moment_of(at, at_version, no_archive)
     backup = found(file, identity, cloud=cloud_credentials, moment=moment, replay=not no_archive)
@@ -270,7 +270,7 @@ def _restore(target: Target, backup: Backup, settings: Settings, *, keep_expired
 
 def _fill(backup: Backup, settings: Settings, *, keep_expired: bool) -> Manifest:
     from kvorum.app.node import first_configuration
-    from kvorum.app.restore import restore as fill
+    from kvorum.restore.new_cluster import restore as fill
     from kvorum.storage.data_directory import RESTORING
 
     try:

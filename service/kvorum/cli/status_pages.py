@@ -7,7 +7,7 @@ import json
 from http.client import HTTPConnection, HTTPException
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum.cli.admin_client import CONNECT_TIMEOUT_S, HTTPS_ONLY, AdminError, NodeConnection
+from kvorum.admin.client import CONNECT_TIMEOUT_S, HTTPS_ONLY, AdminError, NodeConnection
 from kvorum_client import KvorumError
 
 if TYPE_CHECKING:

@@ -10,8 +10,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 import typer
 
-from kvorum.cli.admin_client import AdminClient, http_endpoints
+from kvorum.admin.client import AdminClient
 from kvorum.cli.declare import Shared, option
+from kvorum.cli.http_ports import http_endpoints
 from kvorum.cli.output import OutputFormat, fail, note, print_json, read_endpoints, say_waiting, usage_error
 from kvorum.config.text import clean_path
 from kvorum_client import KvorumClient, Tls, Token

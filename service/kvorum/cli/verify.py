@@ -9,7 +9,7 @@ from functools import partial
 from http.client import HTTPException
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
-from kvorum.cli.admin_client import HTTP_HINT, AdminError
+from kvorum.admin.client import HTTP_HINT, AdminError
 from kvorum.cli.declare import command
 from kvorum.cli.nodes import Asked
 from kvorum.cli.output import console, print_json

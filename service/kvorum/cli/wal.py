@@ -8,8 +8,9 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from kvorum.cli.admin_client import NO_CLUSTER, AdminError, http_endpoints
+from kvorum.admin.client import NO_CLUSTER, AdminError
 from kvorum.cli.declare import command
+from kvorum.cli.http_ports import http_endpoints
 from kvorum.cli.members import ANSWER_MARGIN_S
 from kvorum.cli.output import console, fail, print_json, usage_error
 from kvorum.cli.target import OUTPUT, Target, cluster, target_from, timeout_option

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
+from kvorum.core.limits import LAG_MAX
+
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
@@ -11,7 +13,6 @@ Problem: TypeAlias = tuple[str, str, str]
 """Its level, the name of its alert, and its text."""
 
 CRITICAL, WARNING = "critical", "warning"
-LAG_MAX: Final = 5000
 QUOTA_SHARE: Final = 0.8
 FAILED_SHARE: Final = 0.05
 BEHIND_MS: Final = 60_000

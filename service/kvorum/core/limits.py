@@ -112,3 +112,6 @@ PEER_QUEUE_BYTES_MAX = 64 * 1024 * 1024
 
 MEMBERS_CEILING = 1024
 """No configuration names more members: one that does is damaged or forged."""
+
+LAG_MAX = 5000
+"""A node that is so many entries behind counts as lagging."""

@@ -15,15 +15,15 @@ import pyrage
 import pytest
 
 import kvorum as library
+from kvorum.admin.client import AdminClient
+from kvorum.archiver import copier as copying
+from kvorum.archiver import keeper as keeping
+from kvorum.archiver.nodes import Nodes
 from kvorum.backup.archive import histories
 from kvorum.backup.destination import Destination
 from kvorum.backup.folders import Directory
 from kvorum.backup.places import locate
 from kvorum.backup.retention import Retention
-from kvorum.cli.admin_client import AdminClient
-from kvorum.cli.archiver import follower as following
-from kvorum.cli.archiver import keeper as keeping
-from kvorum.cli.archiver.nodes import Nodes
 from kvorum.testing import Certificates, LocalCluster, Process
 from kvorum.testing.process import wait_for
 from tests.process.console_page import Page
@@ -40,7 +40,7 @@ SMALL_LOG = f"[wal]\nsegment_bytes = {MIB}\nretain_entries = 0\nretain_bytes = {
 
 @pytest.fixture(autouse=True)
 def _patient_reports(monkeypatch):
-    monkeypatch.setattr("kvorum.cli.archiver.nodes.TIMEOUT_S", 30)
+    monkeypatch.setattr("kvorum.archiver.nodes.TIMEOUT_S", 30)
 
 
 def hasty(program):
@@ -90,7 +90,7 @@ class Rounds:
     def __init__(self, cluster, path, keep=None):
         nodes = Nodes([node.http_endpoint for node in cluster.nodes], lambda _, https: AdminClient(https, 30))
         self.cluster, self.prefix = cluster, Directory(path)
-        self.follower = following.Follower(nodes, self.prefix, ())
+        self.copier = copying.Copier(nodes, self.prefix, ())
         to = Destination(f"{path}/")
         self.keeper = keeping.Keeper(nodes, to, Retention(keep), timedelta(days=1), threading.Event())
 
@@ -98,13 +98,13 @@ class Rounds:
         """Until the first node shows that a restore would lose nothing, and the keeper has no more to do."""
 
         def settled():
-            self.follower.round()
-            if run := self.follower.run:
+            self.copier.round()
+            if run := self.copier.run:
                 self.keeper.round(run)
-                self.follower.round()
+                self.copier.round()
                 window = (self.health() or {}).get("window")
                 listed = self.keeper._listed == (run, run.last_backup)
-                return listed and not self.follower.failure and window and window["last"] == run.stored[0]
+                return listed and not self.copier.failure and window and window["last"] == run.stored[0]
             return False
 
         wait_for(settled, "settled archive", self.cluster.nodes)
@@ -194,25 +194,25 @@ def test_idle_cluster_costs_no_piece_and_no_entry_until_it_is_time(tmp_path, mon
         rounds.settle()
         before, health = [*rounds.history().pieces()], rounds.health()
         for _ in range(5):
-            rounds.follower.round()
-            rounds.keeper.round(rounds.follower.run)
+            rounds.copier.round()
+            rounds.keeper.round(rounds.copier.run)
         assert ([*rounds.history().pieces()], rounds.health()) == (before, health)
         assert (health["behind_ms"], node.metrics()["kvorum_archive_behind_seconds"]) == (0, 0)
         assert (
             node.metrics()["kvorum_restorable_since_timestamp_seconds"] == rounds.history().windows[0].since_ms / 1000
         )
         assert kvorum("user", "add", "newcomer", "--url", cluster.url).returncode == 0
-        rounds.follower.round()
+        rounds.copier.round()
         assert b"newcomer" in logged(rounds.history())
         until_ms = rounds.health()["window"]["until_ms"]
-        monkeypatch.setattr(following, "IDLE_S", 0)
-        rounds.follower.round()
+        monkeypatch.setattr(copying, "IDLE_S", 0)
+        rounds.copier.round()
         assert until_ms < rounds.health()["window"]["until_ms"] == rounds.history().windows[0].until_ms
-        monkeypatch.setattr(following, "IDLE_S", 600)
-        monkeypatch.setattr(following, "LOOK_BYTES", 2)  # as if many keys had run out: nodes would call that behind
-        stored = rounds.follower.run.stored
-        rounds.follower.round()
-        assert rounds.follower.run.stored > stored
+        monkeypatch.setattr(copying, "IDLE_S", 600)
+        monkeypatch.setattr(copying, "LOOK_BYTES", 2)  # as if many keys had run out: nodes would call that behind
+        stored = rounds.copier.run.stored
+        rounds.copier.round()
+        assert rounds.copier.run.stored > stored
 
 
 def test_nodes_keep_their_log_for_a_dead_store_up_to_their_bound_and_then_a_backup_heals_the_gap(tmp_path) -> None:
@@ -227,7 +227,7 @@ def test_nodes_keep_their_log_for_a_dead_store_up_to_their_bound_and_then_a_back
             place.rename(tmp_path / "away")
             place.touch()
             db.set("key", b"first of an outage")
-            rounds.follower.round()
+            rounds.copier.round()
             yield
             place.unlink()
             (tmp_path / "away").rename(place)
@@ -302,7 +302,7 @@ def test_archiver_follows_a_restored_cluster_and_refuses_one_that_was_set_back(t
         node.start()
         for number in range(10):
             db.set("key", b"%d" % number)
-            Rounds(cluster, tmp_path / "backups").follower.round()
+            Rounds(cluster, tmp_path / "backups").copier.round()
             assert "not the one that was archived" in rounds.health()["failure"]
         assert [*rounds.history().pieces()] == pieces
 
@@ -313,8 +313,8 @@ def test_archiver_waits_for_the_upgrade_of_an_old_node(tmp_path) -> None:
         [node] = cluster.nodes
         start(cluster, THIRD.program)
         rounds = Rounds(cluster, tmp_path / "backups")
-        rounds.follower.round()
-        assert "older release" in rounds.follower.failure
+        rounds.copier.round()
+        assert "older release" in rounds.copier.failure
         node.stop()
         start(cluster)
         rounds.settle()

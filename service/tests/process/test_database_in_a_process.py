@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 import kvorum
-from kvorum.app import embedded
-from kvorum.app.embedded import _from_environment
+from kvorum.embedded import node as embedded
+from kvorum.embedded.node import _from_environment
 from kvorum.testing import LocalCluster
 from tests.support.programs import PYTHON
 from tests.support.waiting import until

@@ -16,7 +16,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 import kvorum
-from kvorum.cli.export_lines import LineError, Reader, line_of
+from kvorum.export.lines import LineError, Reader, line_of
 from kvorum_client.database.codecs import JsonCodec
 from kvorum_client.past import UNKNOWN
 from kvorum_client.tuples import pack

@@ -18,8 +18,9 @@ from pathlib import Path
 import pytest
 
 import kvorum
-from kvorum.app import embedded, owner_socket
 from kvorum.consensus.standing import Silence
+from kvorum.embedded import node as embedded
+from kvorum.embedded import owner_socket
 from kvorum.testing import NodeProcess, find_free_ports
 from tests.support import fork_server
 from tests.support.fork_server import KVORUM, spawn
@@ -386,7 +387,7 @@ def holder(directory):
 
 NO_LOCKS = """
 import fcntl, sys, kvorum
-from kvorum.app import owner_socket
+from kvorum.embedded import owner_socket
 from kvorum.storage import data_directory
 fcntl.flock = lambda *_: None
 if sys.argv[2] == "another container":

@@ -28,7 +28,17 @@ from pathlib import Path
 from types import ModuleType
 
 KVORUM = [sys.executable, "-m", "kvorum"]
-PACKAGES = ("kvorum.cli", "kvorum.app", "kvorum.backup", "kvorum.console", "kvorum.security", "kvorum_client")
+PACKAGES = (
+    "kvorum.cli",
+    "kvorum.app",
+    "kvorum.backup",
+    "kvorum.console",
+    "kvorum.embedded",
+    "kvorum.queue_metrics",
+    "kvorum.restore",
+    "kvorum.security",
+    "kvorum_client",
+)
 IMPORTED = (
     "aiohttp.web",
     "encodings.idna",

@@ -8,12 +8,12 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from kvorum.app.directory_snapshot import directory_snapshot
 from kvorum.core.cluster import Configuration, Member
 from kvorum.core.codec import TAG_BYTES, encode_operation
 from kvorum.core.entries import Entry, EntryBatch, EntryKind, HardState
 from kvorum.core.errors import StartupError, StorageFailedError
 from kvorum.core.operations import Mutation, MutationKind
+from kvorum.restore.directory_snapshot import directory_snapshot
 from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.statemachine.transfer import Import
 from kvorum.storage.data_directory import DataDirectory

@@ -9,7 +9,6 @@ from datetime import UTC, datetime
 import pytest
 from typer.testing import CliRunner
 
-from kvorum.app import replay
 from kvorum.backup.archive_writer import ArchiveWriter
 from kvorum.backup.envelope import sealed
 from kvorum.backup.folders import Directory
@@ -26,6 +25,7 @@ from kvorum.core.expiry import Expiry
 from kvorum.core.maintenance import Maintenance
 from kvorum.core.operations import AccessChange, AtomicCommit, GrantLease, Mutation, MutationKind, bound
 from kvorum.core.snapshot import Manifest
+from kvorum.restore import replay
 from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.statemachine.layout import ORIGIN_KEY, RESTORED_KEY
 from kvorum.statemachine.transfer import Export, Import

@@ -7,7 +7,6 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from kvorum.app.restore import restore
 from kvorum.core.cluster import Configuration, Member
 from kvorum.core.codec import TAG_BYTES, encode_operation
 from kvorum.core.entries import Entry, EntryKind
@@ -15,6 +14,7 @@ from kvorum.core.errors import RemoteError, StartupError
 from kvorum.core.life import make_cluster_id
 from kvorum.core.operations import Mutation, MutationKind
 from kvorum.core.snapshot import Manifest
+from kvorum.restore.new_cluster import restore
 from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.statemachine.layout import STATE_KEY, pack_state
 from kvorum.statemachine.transfer import Export

@@ -13,8 +13,6 @@ import pyrage
 import pytest
 
 import kvorum
-from kvorum.app import proof
-from kvorum.app.directory_snapshot import directory_snapshot
 from kvorum.app.last_backup import record_of
 from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.destination import Destination
@@ -22,6 +20,8 @@ from kvorum.backup.folders import Directory
 from kvorum.backup.names import Listed
 from kvorum.backup.retention import Retention, parse_age
 from kvorum.backup.source import EmptyPrefixError, find_backup
+from kvorum.restore import proof
+from kvorum.restore.directory_snapshot import directory_snapshot
 from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.statemachine.layout import CURRENT, HISTORY
 from kvorum.statemachine.transfer import Import

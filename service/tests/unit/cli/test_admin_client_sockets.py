@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from kvorum.cli.admin_client import AdminClient, AdminError
+from kvorum.admin.client import AdminClient, AdminError
 
 
 def test_connection_is_closed_after_a_timeout():

@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Any
 import pytest
 from typer.testing import CliRunner
 
-from kvorum.cli.admin_client import AdminClient, AdminError, http_endpoints
+from kvorum.admin.client import AdminClient, AdminError
 from kvorum.cli.commands import app
+from kvorum.cli.http_ports import http_endpoints
 from kvorum.cli.nodes import Node as Asked
 from kvorum.cli.output import show_behind
 from kvorum.cli.status_pages import different_clusters, read_pages, reasons

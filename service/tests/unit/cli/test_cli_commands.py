@@ -12,8 +12,8 @@ from typer.main import get_command
 from typer.testing import CliRunner
 
 import kvorum
-from kvorum.cli.admin_client import http_endpoint
 from kvorum.cli.commands import app
+from kvorum.cli.http_ports import http_endpoint
 from kvorum.cli.local_cluster import LocalCluster, find_free_ports
 from kvorum.cli.verify import Verdict
 

@@ -8,13 +8,13 @@ import time
 import pytest
 
 import kvorum
-from kvorum.app.embedded import open_embedded
-from kvorum.app.restore import _date_clock
 from kvorum.consensus.settings import RetentionSettings
 from kvorum.consensus.standing import Silence
 from kvorum.core.codec import encode_operation
 from kvorum.core.errors import ErrorCode
 from kvorum.core.operations import Consistency, GrantLease
+from kvorum.embedded.node import open_embedded
+from kvorum.restore.new_cluster import _date_clock
 from kvorum.statemachine.expiry import Lifetimes
 from tests.support.alone import EMBEDDED, Node, Waiter, put
 

@@ -46,9 +46,9 @@ MAY_CREATE_TASKS: frozenset[str] = frozenset(
         "service/kvorum_sim/programs/workers.py",
         "service/kvorum_sim/programs/tasks.py",
         # The task that starts a node tells everybody who waits for the node how it went.
-        "service/kvorum/app/embedded.py",
+        "service/kvorum/embedded/node.py",
         # One short task per accepted connection; the node does not stop before they have ended.
-        "service/kvorum/app/owner_socket.py",
+        "service/kvorum/embedded/owner_socket.py",
         # The owner of the peer links keeps every task of every link and cancels them in `stop`.
         "service/kvorum/peers/tcp.py",
         # One task per handshake, limited in number and time; it handles whatever the other side causes.
@@ -56,7 +56,7 @@ MAY_CREATE_TASKS: frozenset[str] = frozenset(
         # Awaited by whoever starts it or kept until it ends; what it raises ends the process.
         "service/kvorum/consensus/tasks.py",
         # Made by that module's `create_task`.
-        "service/kvorum/app/restoring.py",
+        "service/kvorum/restore/at_startup.py",
         "service/kvorum/consensus/consensus.py",
         "service/kvorum/consensus/snapshots.py",
         "service/kvorum/cluster/cluster.py",
@@ -79,8 +79,8 @@ MAY_CREATE_TASKS: frozenset[str] = frozenset(
         # Its shop ends with its one worker.
         "service/kvorum/cli/demo_shop.py",
         # One task each, which is kept, and cancelled when the HTTP port closes; what it raises is logged.
-        "service/kvorum/app/queue_search.py",
-        "service/kvorum/console/queue_metrics.py",
+        "service/kvorum/queue_metrics/search.py",
+        "service/kvorum/queue_metrics/metrics.py",
     )
 )
 

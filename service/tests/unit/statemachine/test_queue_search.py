@@ -7,8 +7,8 @@ import time
 
 import pytest
 
-from kvorum.app import queue_search
 from kvorum.consensus.scheduler import Scheduler
+from kvorum.queue_metrics import search as queue_search
 from kvorum_client.tuples import pack
 from tests.support.waiting import eventually
 

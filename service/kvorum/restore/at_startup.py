@@ -14,20 +14,19 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 import structlog
 
-from kvorum.app.replay import Replay
-from kvorum.app.restore import begin_life, whole
 from kvorum.backup.source import EmptyPrefixError, find_backup
 from kvorum.backup.tail import Moment
 from kvorum.backup.threads import in_thread
 from kvorum.config.moment import END, read_time_ms
 from kvorum.consensus.tasks import create_task
 from kvorum.core.errors import KvorumError, WriteStalledError
+from kvorum.restore.new_cluster import begin_life, whole
+from kvorum.restore.replay import Replay
 from kvorum.statemachine.transfer import Import
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from kvorum.app.restore import Life
     from kvorum.backup.source import Backup
     from kvorum.backup.tail import Tail
     from kvorum.config.settings import Restore, Settings
@@ -35,6 +34,7 @@ if TYPE_CHECKING:
     from kvorum.core.cluster import Configuration
     from kvorum.core.snapshot import Manifest
     from kvorum.kubernetes.events import Events
+    from kvorum.restore.new_cluster import Life
     from kvorum.storage.staging import StagedStores
 
 T = TypeVar("T")

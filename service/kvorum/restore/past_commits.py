@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from kvorum.app.backup_rows import filled
-from kvorum.app.replay import Replay
+from kvorum.restore.backup_rows import filled
+from kvorum.restore.replay import Replay
 from kvorum.statemachine.layout import KIND_CLEAR, KIND_DELETE, KIND_EXPIRED, KIND_SET
 
 if TYPE_CHECKING:

@@ -17,16 +17,16 @@ from concurrent.futures import Future, wait
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from kvorum.app import embedded
-from kvorum.app.embedded import NODE, STOP_S, EmbeddedNode, holder_of, open_embedded
-from kvorum.app.owner_socket import SOCKET, Claim, ClaimedError, Held, dial, has_candidate, stand_for_owner
 from kvorum.core.errors import KvorumError, StartupError
+from kvorum.embedded import node as embedded
+from kvorum.embedded.node import NODE, STOP_S, EmbeddedNode, holder_of, open_embedded
+from kvorum.embedded.owner_socket import SOCKET, Claim, ClaimedError, Held, dial, has_candidate, stand_for_owner
 from kvorum.storage.data_directory import DataDirectory, DirectoryInUseError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from kvorum.app.owner_process import OwnerProcess
+    from kvorum.embedded.owner_process import OwnerProcess
 
 __all__ = ["DirectoryInUseError", "KvorumError", "SharedNode", "open_embedded"]
 
@@ -122,7 +122,7 @@ class SharedNode:
 
     def _take_over(self) -> None:
         if not self._can_own():
-            from kvorum.app.owner_process import OwnerProcess, UnsharedError  # noqa: PLC0415 - few programs need it
+            from kvorum.embedded.owner_process import OwnerProcess, UnsharedError  # noqa: PLC0415 - few programs need it
 
             self._let_go()
             try:

@@ -15,13 +15,13 @@ from typing import TYPE_CHECKING, Final
 
 import structlog
 
-from kvorum.app.queue_search import QueueSearch
-from kvorum.console.problems import LAG_MAX
+from kvorum.core.limits import LAG_MAX
 from kvorum.observe.metrics import Metric, gauge, render_only
+from kvorum.queue_metrics.search import QueueSearch
 
 if TYPE_CHECKING:
     from kvorum.app.node import Node
-    from kvorum.console.queue_figures import Figures
+    from kvorum.queue_metrics.figures import Figures
 
 PATIENCE_S: Final = 2.0
 """A scrape waits so long for new figures; then it gets the previous ones."""
@@ -94,7 +94,7 @@ class QueueMetrics:
         await self._search.update()
         figures, is_complete = None, self._search.is_complete
         if self._search.homes:
-            module = await asyncio.to_thread(import_module, "kvorum.console.queue_figures")
+            module = await asyncio.to_thread(import_module, "kvorum.queue_metrics.figures")
             began = time.monotonic()
             figures = await module.read(self._search, self._settings.queue_metrics_max)
             self._rests_until = time.monotonic() + min(REST * (time.monotonic() - began), STALE_S / 3)

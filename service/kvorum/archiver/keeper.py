@@ -8,22 +8,21 @@ from typing import IO, TYPE_CHECKING, Final, cast
 
 import structlog
 
+from kvorum.admin.backup_reports import READ_TIMEOUT_S, REPORT_TIMEOUT_S, report_backup, report_failure
+from kvorum.admin.client import AdminError
 from kvorum.backup.archive import History
 from kvorum.backup.chunks import SnapshotFileError, read_chunks
 from kvorum.backup.names import backups_in, doubt
-from kvorum.cli.admin_client import AdminError
-from kvorum.cli.last_backup import report_backup, report_failure
-from kvorum.cli.snapshot_save import READ_TIMEOUT_S, REPORT_TIMEOUT_S
 
 if TYPE_CHECKING:
     from datetime import timedelta
     from threading import Event
 
+    from kvorum.archiver.copier import Run
+    from kvorum.archiver.nodes import Nodes
     from kvorum.backup.destination import Destination
     from kvorum.backup.names import Listed
     from kvorum.backup.retention import Retention
-    from kvorum.cli.archiver.follower import Run
-    from kvorum.cli.archiver.nodes import Nodes
 
 REPLAY_ENTRIES: Final = 5_000_000
 """So many entries after a backup call for the next: some minutes of replay."""
@@ -52,7 +51,7 @@ class Keeper:
         """Do what is due, which mostly takes no request."""
         if monotonic() < self._retry_at or run.stored[0] < run.last_backup:
             return
-        is_news = False  # the follower reports a store that is down, and also that it is back
+        is_news = False  # the copier reports a store that is down, and also that it is back
         try:
             if self._listed != (run, run.last_backup) or self._reason(run):
                 self._survey(run)
@@ -105,7 +104,8 @@ class Keeper:
         log.info("saved", name=saved.name, bytes=saved.size)
         if why := doubt(backups_in(self._prefix)):
             log.warning(f"{self._prefix.show('')} {why}")  # noqa: G004 - a sentence
-        report_backup(client, saved, monotonic() - began, doubtful=why is not None)
+        if remark := report_backup(client, saved, monotonic() - began, doubtful=why is not None):
+            log.warning(remark)
         self._listed = None
         if saved.summary.manifest.cluster_id.hex() == run.cluster_id:
             run.last_backup = max(run.last_backup, saved.summary.manifest.index)

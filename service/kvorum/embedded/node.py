@@ -2,7 +2,7 @@
 A node inside somebody's program: the whole engine, without ports, on a thread of its own.
 
 Clients connect through pairs of sockets, so they get the same answers as from a cluster. Everybody in the process who
-opens the same directory shares one node; other processes reach it as `kvorum.app.shared` says.
+opens the same directory shares one node; other processes reach it as `kvorum.embedded.shared` says.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ import uvloop
 
 from kvorum.app.descriptors import DESCRIPTORS_MAX
 from kvorum.app.node import Node
-from kvorum.app.owner_socket import Claim, Listener, close_inherited, is_served, no_fork
 from kvorum.config.settings import Database, Expiry, Mvcc, Settings, Wal
 from kvorum.config.sources import build_sections, read_environment
 from kvorum.core.errors import KvorumError, StartupError
 from kvorum.core.limits import KEY_BYTES_MAX
+from kvorum.embedded.owner_socket import Claim, Listener, close_inherited, is_served, no_fork
 from kvorum.storage.data_directory import DirectoryInUseError, is_data_directory
 
 if TYPE_CHECKING:

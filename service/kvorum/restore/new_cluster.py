@@ -14,7 +14,6 @@ import time
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from kvorum.app.replay import Replay
 from kvorum.backup.lineage import Restored
 from kvorum.config.moment import show_time
 from kvorum.core.algorithms import DEFAULT
@@ -26,6 +25,7 @@ from kvorum.core.errors import RemoteError, StartupError
 from kvorum.core.life import BIRTH_TERM, FIRST_INDEX_MAX, first_index, first_index_of, formed_by, make_cluster_id
 from kvorum.core.operations import AccessChange
 from kvorum.core.snapshot import Manifest
+from kvorum.restore.replay import Replay
 from kvorum.statemachine.access import AccessRecords
 from kvorum.statemachine.expiry import CLOCK_AT_KEY, Lifetimes
 from kvorum.statemachine.layout import (

@@ -21,7 +21,7 @@ from kvorum_client.tuples import pack, unpack
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Iterator
 
-    from kvorum.app.queue_search import QueueSearch
+    from kvorum.queue_metrics.search import QueueSearch
     from kvorum_client import Transaction
 
 ROWS_MAX: Final = 2000

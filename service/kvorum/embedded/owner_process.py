@@ -18,9 +18,9 @@ import sys
 from pathlib import Path
 from typing import Final
 
-from kvorum.app.embedded import NODE, STOP_S, open_embedded, refuse_data_directory
-from kvorum.app.owner_socket import Claim, ClaimedError, has_candidate, no_fork, not_for_children
 from kvorum.core.errors import KvorumError, StartupError
+from kvorum.embedded.node import NODE, STOP_S, open_embedded, refuse_data_directory
+from kvorum.embedded.owner_socket import Claim, ClaimedError, has_candidate, no_fork, not_for_children
 from kvorum.storage.data_directory import DirectoryInUseError
 
 LOOK_S: Final = 0.1

@@ -1,4 +1,4 @@
-"""Sends requests of the operators' commands to nodes over HTTP, and finds their HTTP ports."""
+"""Sends requests of the operators' commands to nodes over HTTP."""
 
 from __future__ import annotations
 
@@ -7,18 +7,13 @@ import socket
 import sys
 from http.client import BadStatusLine, HTTPConnection, HTTPException, HTTPResponse
 from ipaddress import ip_address
-from typing import TYPE_CHECKING, Any, Final, NoReturn
+from typing import TYPE_CHECKING, Any, Final
 
-from kvorum.cli.output import fail, read_endpoints, usage_error
 from kvorum.config.endpoints import local_socket
-from kvorum.core.exit_codes import ExitCode
 from kvorum_client import KvorumError, Tls, Token, split_endpoint
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
-
-HTTP_PORT_DISTANCE: Final = 1000
-"""A node's HTTP port is its client port minus this, unless it is configured otherwise."""
 
 HTTP_HINT: Final = "a node started without a list of nodes serves HTTP only with --http-port"
 
@@ -38,27 +33,6 @@ class AdminError(Exception):
     def __init__(self, text: str, code: str = "UNAVAILABLE") -> None:
         super().__init__(text)
         self.code = code
-
-
-def end(problem: AdminError, *, change: bool) -> NoReturn:
-    """End the command. The exit code says whether there is a cluster, and whether a change may have been made."""
-    code = ExitCode.NO_CLUSTER if problem.code in NO_CLUSTER else ExitCode.FAILED
-    fail(str(problem), ExitCode.UNKNOWN if change and problem.code == "TIMEOUT" else code)
-
-
-def http_endpoint(endpoint: str) -> str:
-    """Default HTTP endpoint of the node with this client endpoint."""
-    host, port = split_endpoint(endpoint)
-    if port <= HTTP_PORT_DISTANCE:
-        usage_error(f"{endpoint} has no HTTP port by default; name it with --http-endpoints")
-    return f"{host}:{port - HTTP_PORT_DISTANCE}"
-
-
-def http_endpoints(endpoints: str, given: str | None) -> list[str]:
-    """The HTTP endpoints to ask: those given, else those that belong to the client endpoints."""
-    if given is not None:
-        return read_endpoints(given)
-    return [http_endpoint(endpoint) for endpoint in read_endpoints(endpoints)]
 
 
 class NodeConnection(HTTPConnection):

@@ -6,11 +6,11 @@ from collections import deque
 from contextlib import closing
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from kvorum.app.replay import Replay
-from kvorum.app.restore import restore
 from kvorum.core.cluster import Configuration, Member
 from kvorum.core.errors import StorageFailedError
 from kvorum.core.snapshot import ChunkKind, Manifest, decode_chunk
+from kvorum.restore.new_cluster import restore
+from kvorum.restore.replay import Replay
 from kvorum.statemachine.expiry import CLOCK_AT_KEY
 from kvorum.statemachine.hashing import hash_state
 from kvorum.statemachine.layout import CURRENT, ORIGIN_KEY, RESTORED_KEY, STATE_KEY

@@ -6,9 +6,9 @@ import contextlib
 import math
 from typing import TYPE_CHECKING, Final
 
-from kvorum.app.replay import Replay
-from kvorum.app.restore import whole
 from kvorum.core.engines import DEFAULT
+from kvorum.restore.new_cluster import whole
+from kvorum.restore.replay import Replay
 from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.statemachine.expiry import NO_BACKLOG, lease_index
 from kvorum.statemachine.ranges import RangeQuery, RangeResult

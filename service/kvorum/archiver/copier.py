@@ -9,21 +9,21 @@ from typing import TYPE_CHECKING, Final
 
 import structlog
 
+from kvorum.admin.backup_reports import one_line
+from kvorum.admin.client import AdminError
 from kvorum.app.last_backup import LOOK_BYTES, is_write
 from kvorum.backup.archive import History, Window
 from kvorum.backup.archive_pieces import ArchiveError
 from kvorum.backup.archive_writer import ArchiveWriter
 from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.folders import Directory
-from kvorum.cli.admin_client import AdminError
-from kvorum.cli.last_backup import one_line
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
+    from kvorum.archiver.nodes import Answer, Nodes
     from kvorum.backup.archive_writer import Sealed
     from kvorum.backup.folders import Folder
-    from kvorum.cli.archiver.nodes import Answer, Nodes
 
 PIECE_BYTES: Final = 4 << 20
 """A piece ends with the answer that passes this size."""
@@ -42,7 +42,7 @@ log = structlog.get_logger("kvorum.archive")
 
 @dataclass(eq=False, slots=True)
 class Run:
-    """A stretch of one cluster's log without a gap; what the follower and the keeper know of each other."""
+    """A stretch of one cluster's log without a gap; what the copier and the keeper know of each other."""
 
     cluster_id: str
     stored: tuple[int, int]
@@ -53,7 +53,7 @@ class Run:
     """The one that the run continues, as the keeper has last listed it."""
 
 
-class Follower:
+class Copier:
     """Holds at most one piece: while that cannot be stored, the entries wait in the nodes' logs."""
 
     def __init__(self, nodes: Nodes, prefix: Folder, recipients: Sequence[object]) -> None:

@@ -7,13 +7,13 @@ from dataclasses import dataclass, fields
 from http.client import HTTPException
 from typing import TYPE_CHECKING, Final
 
-from kvorum.cli.admin_client import AdminError
+from kvorum.admin.client import AdminError
 from kvorum.core.entries import parse_records
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
-    from kvorum.cli.admin_client import AdminClient
+    from kvorum.admin.client import AdminClient
     from kvorum.core.entries import Entry
 
 TIMEOUT_S: Final = 4.0

@@ -1,0 +1,40 @@
+"""Tells the cluster of a backup, or of its failure."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import TYPE_CHECKING, Final
+
+from kvorum.admin.client import AdminError
+
+if TYPE_CHECKING:
+    from kvorum.admin.client import AdminClient
+    from kvorum.backup.destination import Saved
+
+READ_TIMEOUT_S: Final = 60.0
+"""How long a node may send nothing before the transfer counts as broken."""
+REPORT_TIMEOUT_S: Final = 5.0
+
+
+def report_backup(client: AdminClient, saved: Saved, age_s: float, *, doubtful: bool) -> str | None:
+    """Returns a remark if that fails: the backup is good, and an alert on its age errs on the safe side."""
+    name, manifest = saved.name, saved.summary.manifest
+    report = {"name": name if name.isprintable() else ascii(name), "bytes": saved.size, "age_ms": int(age_s * 1000)}
+    report |= {"cluster_id": manifest.cluster_id.hex(), "index": manifest.index, "doubtful": doubtful, "timeout_s": 10}
+    try:
+        client.post("/admin/backup", report)
+    except AdminError as problem:
+        if "older release" not in str(problem):
+            return f"the backup is good, but kvorum status may not show it: {problem}"
+    return None
+
+
+def one_line(problem: object) -> str:
+    """An error as a report may hold it."""
+    return "".join(each if each.isprintable() else " " for each in str(problem))[:500] or type(problem).__name__
+
+
+def report_failure(client: AdminClient, problem: Exception) -> None:
+    """Tell the cluster that a save failed, if it listens."""
+    with suppress(AdminError):
+        client.post("/admin/backup", {"failure": one_line(problem), "timeout_s": 3})
