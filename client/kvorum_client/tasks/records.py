@@ -4,15 +4,50 @@ from __future__ import annotations
 
 from contextvars import ContextVar
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypedDict
 
 from kvorum_client.toolkit import decode_value
 
 if TYPE_CHECKING:
     from kvorum_client.database import Codec
 
-Record: TypeAlias = dict[str, Any]
-"""A job as it is stored."""
+
+class Record(TypedDict, total=False):
+    """A job as it is stored; docs/formats/tasks.md explains each field. Fields of later releases are kept."""
+
+    # From the producer.
+    id: str
+    task: str
+    queue: str
+    lane: str
+    priority: int
+    state: str
+    arguments: str | Literal[True]
+    enqueued: float
+    due: float
+    keep: float
+    attempts: int
+    key: str
+    meta: dict[str, Any]
+    trace: dict[str, str]
+
+    # From the latest claim.
+    worker: str
+    claim: int
+    ahead: bool
+    started: float
+    attempts_max: int
+    backoff: float
+
+    # From the ends of attempts.
+    result: str | Literal[True]
+    finished: float
+    failures: int
+    error: str
+    error_type: str | None
+    suspect: bool
+    alone: bool
+
 
 UNFINISHED: Final = ("waiting", "delayed", "running")
 FINISHED: Final = ("done", "dead", "cancelled")
