@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import math
 from typing import TYPE_CHECKING, Any, Final
 from uuid import UUID
 
@@ -46,3 +47,13 @@ def show_key(key: Key) -> str:
     if isinstance(key, str) and key.isprintable() and not key.startswith("("):
         return key
     return repr(key if type(key) is tuple else (key,))
+
+
+def jsonable(value: Any) -> Any:
+    """A value of CBOR, in which what JSON does not have is a string, as Python writes it."""
+    if isinstance(value, dict):
+        return {key if isinstance(key, str) else repr(key): jsonable(each) for key, each in value.items()}
+    if isinstance(value, list):
+        return [*map(jsonable, value)]
+    is_json = isinstance(value, str | int | None) or (isinstance(value, float) and math.isfinite(value))
+    return value if is_json else repr(value)

@@ -112,6 +112,8 @@ class JobInfo:
         self.priority: int = record["priority"]
         self.attempts: int = record["attempts"]
         """How many have begun. Inside a task, the number of the present one."""
+        self.attempts_max: int | None = record.get("attempts_max")
+        """How many its task allows; None until a worker has claimed it."""
         self.error: str | None = record.get("error")
         """Why the latest failed attempt failed."""
         self.error_type: str | None = record.get("error_type")

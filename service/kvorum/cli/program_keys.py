@@ -6,7 +6,6 @@ from __future__ import annotations
 
 import codecs
 import json
-import math
 import os
 from collections.abc import AsyncGenerator, AsyncIterator, Iterator
 from contextlib import asynccontextmanager, contextmanager
@@ -22,6 +21,7 @@ from kvorum.core.exit_codes import ExitCode
 from kvorum_client import KvorumClient, KvorumError
 from kvorum_client.database import AsyncDatabase, Change
 from kvorum_client.database.codecs import codec_named
+from kvorum_client.notation import jsonable
 from kvorum_client.subspace import Key, Subspace
 
 
@@ -109,7 +109,7 @@ class ProgramKeys(Keys):
         except ValueError as problem:
             self.cannot_show(f"key {show_key(key)}: {problem}")
             return {"error": str(problem)}
-        return {"value": _for_json(value) if self._values == "cbor" else value}
+        return {"value": jsonable(value) if self._values == "cbor" else value}
 
     def line(self, key: Key, fields: dict[str, Any]) -> bytes:
         """A key, and its value if there is one to show."""
@@ -163,13 +163,3 @@ class ProgramKeys(Keys):
             line |= {"expired": True} if change.expired else {}
             return json.dumps(line, ensure_ascii=False).encode("utf-8", "backslashreplace")
         return kind.encode() + b"\t" + self.line(change.key, value)
-
-
-def _for_json(value: Any) -> Any:
-    """A value of CBOR, in which what JSON does not have is a string, as Python writes it."""
-    if isinstance(value, dict):
-        return {key if isinstance(key, str) else repr(key): _for_json(each) for key, each in value.items()}
-    if isinstance(value, list):
-        return [*map(_for_json, value)]
-    is_json = isinstance(value, str | int | None) or (isinstance(value, float) and math.isfinite(value))
-    return value if is_json else repr(value)

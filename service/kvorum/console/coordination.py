@@ -148,7 +148,9 @@ async def queue(question: Question) -> dict[str, Any]:
     with readable():
         counts = (await _queue(question, question.text("queue")).stats())._asdict()
         job = counts.pop("oldest")
-        return counts | {"oldest": job and {"age_s": max(0, time.time() - job.due_at), **values.preview(job.value)}}
+        return counts | {
+            "oldest": job and {"age_s": max(0, time.time() - job.due_at), **values.preview(job.value, question.cbor)}
+        }
 
 
 async def dead_letters(question: Question) -> dict[str, Any]:
@@ -158,7 +160,13 @@ async def dead_letters(question: Question) -> dict[str, Any]:
             after=question.text("from") or None, limit=LETTERS_MAX
         )
     rows = [
-        {"id": job.id, "attempts": job.attempt, "due_at": job.due_at, "error": job.error, **values.preview(job.value)}
+        {
+            "id": job.id,
+            "attempts": job.attempt,
+            "due_at": job.due_at,
+            "error": job.error,
+            **values.preview(job.value, question.cbor),
+        }
         for job in jobs
     ]
     path = tree.path_of_folder(question.folder(question.text("queue")), question.home)

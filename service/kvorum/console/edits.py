@@ -25,7 +25,7 @@ async def _replace(question: Question, key: bytes, value: bytes | None) -> dict[
         present = await tr.get(key, family=question.family)
         if values.tag_of(present) != seen:
             msg = f"Somebody has {'deleted' if present is None else 'changed'} this key meanwhile. Nothing was written."
-            raise RefusedError("conflict", msg, value=None if present is None else values.shown(present))
+            raise RefusedError("conflict", msg, value=None if present is None else values.shown(present, question.cbor))
         if value is None:
             tr.delete(key, family=question.family)
         else:
@@ -37,7 +37,9 @@ async def _replace(question: Question, key: bytes, value: bytes | None) -> dict[
 
 async def save(question: Question) -> dict[str, Any]:
     """Give a key what was typed."""
-    return await _replace(question, question.key(), values.stored(question.text("form"), question.text("text")))
+    return await _replace(
+        question, question.key(), values.stored(question.text("form"), question.text("text"), question.cbor)
+    )
 
 
 async def delete(question: Question) -> dict[str, Any]:
@@ -60,7 +62,7 @@ async def create(question: Question) -> dict[str, Any]:
         key = folder.prefix + (name.encode() if is_raw else Subspace().pack(read_key(name)))
     except Exception as problem:  # noqa: BLE001 - the types in a tuple are given whatever was typed
         invalid(f"This is no key: {problem}")
-    value = values.stored(question.text("form"), question.text("text"))
+    value = values.stored(question.text("form"), question.text("text"), question.cbor)
     ttl_s = question.get("ttl_s", int) or None
     if not await question.client.set_if_absent(key, value, family=question.family, ttl_s=ttl_s):
         invalid("There is such a key already.")

@@ -26,9 +26,13 @@ NEAR_VERSIONS: Final = 65_536
 """How far back it reads when a key is opened; further only on request."""
 
 
-def _event(event: Any) -> dict[str, Any]:
+def _event(question: Question, event: Any) -> dict[str, Any]:
     kind = "expired" if event.expired else event.type
-    return {"version": event.version, "type": kind, **(values.preview(event.value) if kind == "set" else {})}
+    return {
+        "version": event.version,
+        "type": kind,
+        **(values.preview(event.value, question.cbor) if kind == "set" else {}),
+    }
 
 
 async def changes(question: Question) -> dict[str, Any]:
@@ -41,7 +45,7 @@ async def changes(question: Question) -> dict[str, Any]:
         return {"events": [], "missed": True, "version": await question.version()}
     low, high = folder.span
     events = [
-        _event(event)
+        _event(question, event)
         | {"path": tree.path(event.key, folder) if event.type != "clear" and low <= event.key < high else []}
         for event in reply.events[-CHANGES_MAX:]
     ]
@@ -62,7 +66,7 @@ async def stored_at(question: Question) -> bytes:
 
 async def earlier_value(question: Question) -> dict[str, Any]:
     """The same for the page."""
-    return values.shown(await stored_at(question))
+    return values.shown(await stored_at(question), question.cbor)
 
 
 async def earlier_values(question: Question) -> dict[str, Any]:
@@ -96,14 +100,14 @@ async def _since(question: Question, key: bytes, start: int, until: int) -> list
     before = await question.inspector.value(key, start)
     if before is not None:
         # It is named by the last version that has it, which stays in history for longest.
-        found.append({"version": until, "type": "before", **values.preview(before)})
+        found.append({"version": until, "type": "before", **values.preview(before, question.cbor)})
     while start < until:
         reply = await question.inspector.changes([(key, key + b"\0")], start, 1000)
         for event in reply.events:
             if event.type == "set" or (found and "size" in found[-1]):  # a clear may have found nothing
                 if found and found[-1]["type"] == "before":
                     found[-1]["version"] = event.version - 1
-                found.append(_event(event))
+                found.append(_event(question, event))
         if reply.resume_version == start:
             await asyncio.sleep(0.05)  # this node is behind the one that named the version
         start = reply.resume_version

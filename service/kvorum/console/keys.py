@@ -30,7 +30,9 @@ async def _rows(question: Question, paths: Sequence[list[dict[str, Any]]]) -> li
     """Each path, with a preview if it leads to a key."""
     keys = [path[-1]["key"] for path in paths if "key" in path[-1]]
     described = zip(keys, await question.inspector.describe([*map(bytes.fromhex, keys)]), strict=False)
-    details = {key: values.preview(found.value) | lifetime(found) for key, found in described if found.found}
+    details = {
+        key: values.preview(found.value, question.cbor) | lifetime(found) for key, found in described if found.found
+    }
     return [{"path": path, **details.get(path[-1].get("key"), {})} for path in paths]
 
 
@@ -46,6 +48,7 @@ async def page(question: Question) -> dict[str, Any]:
     return {
         "version": version,
         "home": _home(question),
+        "cbor": question.cbor is not None,
         "path": tree.path_of_folder(folder, question.home),
         "rows": await _rows(question, [[step.shown()] for step in found[:PAGE_ROWS]]),
         "next": found[PAGE_ROWS - 1].end.hex() if len(found) > PAGE_ROWS else None,
@@ -94,7 +97,7 @@ async def key(question: Question) -> dict[str, Any]:
     """One key with its value, or None."""
     wanted, version = question.key(), await question.version()
     (found,) = await question.inspector.describe([wanted])
-    value = values.shown(found.value) if found.found else None
+    value = values.shown(found.value, question.cbor) if found.found else None
     return {
         "version": version,
         "home": _home(question),

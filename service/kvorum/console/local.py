@@ -9,6 +9,7 @@ import secrets
 import signal
 import socket
 import sys
+import warnings
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -19,12 +20,14 @@ from kvorum.console.source import END, RefusedError, Session, Span, Visitor
 from kvorum.console.web import add_console
 from kvorum.observe.callers import Callers
 from kvorum_client.database.aio import open_database
+from kvorum_client.database.codecs import codec_named
 from kvorum_client.subspace import BEHIND_ALL, Subspace
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
     from kvorum_client import KvorumClient
+    from kvorum_client.database import Codec
     from kvorum_client.database.url import Address
 
 HOST: Final = "127.0.0.1"
@@ -42,6 +45,11 @@ class LocalSource:
     def __init__(self, address: Address) -> None:
         self._address = replace(address, values="bytes", timeout_s=min(address.timeout_s, TIMEOUT_S), max_age_s=None)
         self._client = open_database(self._address).client
+        self.cbor: Codec | None = None
+        try:
+            self.cbor = codec_named("cbor") if address.values == "cbor" else None
+        except ImportError as problem:
+            warnings.warn(f"values are shown as hex: {problem}", stacklevel=1)
         self.home = Subspace(address.path).prefix
         self.name = address.directory or "/".join((*address.endpoints[:1], *address.path)) or "memory:"
         self.is_embedded = not address.endpoints
@@ -99,8 +107,14 @@ def _is_own_user(request: web.Request) -> bool:
 
 
 def application(source: LocalSource) -> web.Application:
-    """The console at the top."""
+    """The console at the top. The path at which a node has it leads there."""
+
+    async def to_top(request: web.Request) -> web.Response:
+        return web.Response(status=302, headers={"Location": "../" if request.path.endswith("/") else "./"})
+
     made = web.Application()
+    for path in ("/console", "/console/"):
+        made.router.add_get(path, to_top)
     add_console(made, source)
     return made
 

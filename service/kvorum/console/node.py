@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
     from kvorum.app.node import Node
     from kvorum_client import KvorumClient
+    from kvorum_client.database import Codec
 
 OWN: Final = "this-node.invalid"
 """What its clients call the node."""
@@ -32,6 +33,7 @@ class NodeSource:
 
     home = b""
     name: str | None = None
+    cbor: Codec | None = None
     has_login = True
     is_embedded = False
 

@@ -25,7 +25,7 @@ class Question:
     def __init__(self, source: Source, session: Session, arguments: dict[str, Any]) -> None:
         self._source, self.session, self._arguments = source, session, arguments
         self.client = session.client
-        self.home = Folder(source.home)
+        self.home, self.cbor = Folder(source.home), source.cbor
         self.family = self.text("family") or None
         self.inspector = Inspector(self.client, self.family)
 

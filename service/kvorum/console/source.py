@@ -10,6 +10,7 @@ if TYPE_CHECKING:
     from aiohttp import web
 
     from kvorum_client import KvorumClient
+    from kvorum_client.database import Codec
 
 Span: TypeAlias = tuple[bytes, bytes]
 """The first key of a range, and the key after it."""
@@ -56,6 +57,8 @@ class Source(Protocol):
     """The subspace to which the console is confined; empty for all keys."""
     name: str | None
     """Of the database, where the page's address does not tell."""
+    cbor: Codec | None
+    """The codec of a URL with ``values=cbor``. The console reads the values of other codecs without one."""
     has_login: bool
     """Whether a visitor's rights are those of a token."""
     is_embedded: bool

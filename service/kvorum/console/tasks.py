@@ -31,7 +31,7 @@ JOBS_MAX: Final = 50
 SEARCHED_PAGES: Final = 20
 """Of jobs, in one request."""
 
-_FIELDS: Final = ("id", "task", "queue", "state", "priority", "attempts", "error", "worker")
+_FIELDS: Final = ("id", "task", "queue", "state", "priority", "attempts", "attempts_max", "error", "worker")
 _TIMES: Final = ("enqueued_at", "due_at", "started_at", "finished_at")
 
 
@@ -62,15 +62,24 @@ async def _stats(store: Store, tr: Transaction, names: list[str]) -> list[dict[s
     return [{"name": name, "workers": served[name], **(await store.stats(tr, name))._asdict()} for name in names]
 
 
-def _job(info: JobInfo, show: Callable[[bytes], dict[str, Any]]) -> dict[str, Any]:
+def _legible(question: Question, stored: bytes | None) -> bytes | None:
+    """Arguments or a result; as JSON if they are CBOR."""
+    decoded = stored and values.cbor_as_json(stored, question.cbor)
+    return decoded.encode() if decoded else stored
+
+
+def _job(question: Question, info: JobInfo, show: Callable[[bytes], dict[str, Any]]) -> dict[str, Any]:
     """A result is stored as a list of one; in JSON, it is shown without that."""
-    result = info.stored_result
+    result = _legible(question, info.stored_result)
     if result is not None and result.startswith(b"[") and result.endswith(b"]"):
         result = result[1:-1]
-    fields = {name: None if (field := getattr(info, name)) is None else str(field) for name in _FIELDS}
-    fields |= {name: getattr(info, name) for name in _TIMES}
-    parts = {"arguments": info.stored_arguments, "result": result}
-    return fields | {name: None if stored is None else show(stored) for name, stored in parts.items()}
+    fields: dict[str, Any] = {name: getattr(info, name) for name in _TIMES}
+    fields |= {name: None if (field := getattr(info, name)) is None else str(field) for name in _FIELDS}
+    parts = {"arguments": _legible(question, info.stored_arguments), "result": result}
+    for name, legible in parts.items():
+        stored = getattr(info, f"stored_{name}")
+        fields[name] = None if legible is None else show(legible) | {"size": len(stored)}
+    return fields
 
 
 @_in_transaction
@@ -91,9 +100,9 @@ async def jobs(question: Question, store: Store, tr: Transaction) -> dict[str, A
     for _ in range(SEARCHED_PAGES if text else 1):
         found, after = await store.page(tr, queue, state, after=after, limit=JOBS_MAX)
         for each in found:
-            arguments = (each.stored_arguments or b"").decode(errors="replace")
+            arguments = (_legible(question, each.stored_arguments) or b"").decode(errors="replace")
             if text in f"{each.task}\n{arguments}\n{each.error or ''}".casefold():
-                rows.append(_job(each, values.preview))
+                rows.append(_job(question, each, values.preview))
         if after is None or len(rows) >= JOBS_MAX:
             break
     return {"rows": rows, "next": after, "stats": (await _stats(store, tr, [queue]))[0]}
@@ -105,7 +114,7 @@ async def job(question: Question, store: Store, tr: Transaction) -> dict[str, An
     if (info := await store.info(tr, question.text("id"))) is None:
         return {"job": None}
     names = [each.name for each in await store.workers(tr) if each.id == info.worker]
-    return {"job": _job(info, values.shown), "worker": str(names[0]) if names else None}
+    return {"job": _job(question, info, values.shown), "worker": str(names[0]) if names else None}
 
 
 @_in_transaction

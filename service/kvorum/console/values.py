@@ -1,15 +1,19 @@
-"""Values as JSON, text and hex. What is not edited keeps its bytes: numbers are never read and written again."""
+"""Values as JSON, CBOR, text and hex. What is not edited keeps its bytes: numbers are never read and written again."""
 
 from __future__ import annotations
 
 import hashlib
 import json
 import re
-from typing import Any, Final, NoReturn
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from kvorum.console.question import invalid
 from kvorum.console.tree import text_of
+from kvorum_client.notation import jsonable
 from kvorum_idl.values import as_counter, is_counter
+
+if TYPE_CHECKING:
+    from kvorum_client.database import Codec
 
 SHOWN_BYTES_MAX: Final = 128 * 1024
 PREVIEW_BYTES: Final = 120
@@ -62,14 +66,26 @@ def _escaped_or_hex(start: bytes) -> str:
     return text_of(start) if is_legible else start[: PREVIEW_BYTES // 4].hex(" ")
 
 
-def preview(value: bytes) -> dict[str, Any]:
+def cbor_as_json(value: bytes, cbor: Codec | None) -> str | None:
+    """None without the codec, or if the value is no CBOR."""
+    if cbor is None:
+        return None
+    try:
+        return json.dumps(jsonable(cbor.decode(value)), ensure_ascii=False, separators=(",", ":"))
+    except (ValueError, RecursionError):
+        return None
+
+
+def preview(value: bytes, cbor: Codec | None = None) -> dict[str, Any]:
     """Its size, and one line of it."""
+    if (decoded := cbor_as_json(value, cbor)) is not None:
+        return {"size": len(value), "preview": decoded[:PREVIEW_BYTES], "binary": False}
     text = _text(value, PREVIEW_BYTES)
     line = text if text is not None else _number(value) or _escaped_or_hex(value[:PREVIEW_BYTES])
     return {"size": len(value), "preview": line, "binary": text is None and not is_counter(value)}
 
 
-def shown(value: bytes) -> dict[str, Any]:
+def shown(value: bytes, cbor: Codec | None = None) -> dict[str, Any]:
     """The forms that a value has, and the one in which to show it first."""
     text, is_cut = _text(value, SHOWN_BYTES_MAX), len(value) > SHOWN_BYTES_MAX
     as_json = _number(value) or (text if text is not None and not is_cut and _flaw(text) is None else None)
@@ -77,11 +93,15 @@ def shown(value: bytes) -> dict[str, Any]:
     is_json = as_json is not None and (text is None or (as_json == text and not _INTEGER.fullmatch(text.strip())))
     forms = {"json": as_json, "text": text, "hex": value[:SHOWN_BYTES_MAX].hex()}
     first = "json" if is_json else "hex" if text is None else "text"
-    return {"size": len(value), "cut": is_cut, "forms": forms, "form": first, "tag": tag_of(value)}
+    found = {"size": len(value), "cut": is_cut, "forms": forms, "form": first, "tag": tag_of(value)}
+    if cbor is not None and (decoded := cbor_as_json(value, cbor)) is not None:
+        forms["cbor"], is_cut = decoded[:SHOWN_BYTES_MAX], is_cut or len(decoded) > SHOWN_BYTES_MAX
+        found |= {"form": "cbor", "cut": is_cut, "lossy": is_cut or json.loads(decoded) != cbor.decode(value)}
+    return found
 
 
-def stored(form: str, text: str) -> bytes:
-    """The bytes of what somebody typed; JSON as `kvorum.connect` stores it."""
+def stored(form: str, text: str, cbor: Codec | None = None) -> bytes:
+    """The bytes of what somebody typed; JSON and CBOR, which is typed as JSON, as `kvorum.connect` stores them."""
     if form == "text":
         return text.encode()
     if form == "hex":
@@ -89,12 +109,17 @@ def stored(form: str, text: str) -> bytes:
             return bytes.fromhex(text)
         except ValueError:
             invalid("Hex needs two digits from 0-9 and a-f for each byte.")
-    if form != "json":
-        invalid("A value is JSON, text or hex.")
+    if form != "json" and (form != "cbor" or cbor is None):
+        invalid("A value is JSON, text or hex; or CBOR, if the console's URL has values=cbor.")
     text = text.removeprefix("\ufeff")
     if (flaw := _flaw(text)) is not None:
         invalid(f"This is no JSON: {flaw}. A string needs straight double quotes.")
     compact = _STRING_OR_SPACE.sub(r"\1", text)
     if compact == "null":
         invalid("null cannot be stored, because programs read a missing key as that. Delete the key instead.")
+    if form == "cbor" and cbor is not None:
+        try:
+            return cbor.encode(json.loads(compact))
+        except (TypeError, ValueError) as problem:
+            invalid(f"This cannot be stored as CBOR: {problem}.")
     return (as_counter(int(compact)) if _INTEGER.fullmatch(compact) else None) or compact.encode()

@@ -41,7 +41,7 @@ function valueCard(page, { value, ttl_s: ttl, lease }) {
   }
   const copy = () => navigator.clipboard.writeText(value.forms[form]).then(() => notify("Copied."), (error) => notify(error.message));
   const fact = (name, text) => h("div", h("dt.muted", name), h("dd", text));
-  const tabs = h("div.tabs", { role: "group", "aria-label": "Show as" }, Object.entries(FORMS).map(([name, title]) =>
+  const tabs = h("div.tabs", { role: "group", "aria-label": "Show as" }, Object.entries(FORMS).filter(([name]) => name in value.forms).map(([name, title]) =>
     button(title, choose(name), { "aria-pressed": name === form, disabled: value.forms[name] === null })));
   return card("Value", [tabs, isSecureContext && !value.cut && button("Copy", copy), action("Edit", edit, { class: "primary", id: "edit" })],
     valueBox(value, form),

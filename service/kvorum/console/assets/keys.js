@@ -5,6 +5,7 @@ import {
   action, badge, bytes, card, confirm, count, counted, empty, field, heading, icon, lifetime, link, loaded, names, pager, preview, table,
 } from "./parts.js";
 import { ask, follow, insist, notify, resource } from "./state.js";
+import { FORMS } from "./value.js";
 
 const CHANGES_SHOWN = 30;
 const FRESH_MS = 2000;
@@ -92,7 +93,7 @@ function feed(changes, family, error) {
     changes.length ? h("ol.feed", changes.map(item)) : empty("Nothing yet", "Writes to these keys appear here as they happen."));
 }
 
-function create({ folder, family }, { home, path }) {
+function create({ folder, family }, { home, path, cbor }) {
   const isRaw = path.at(-1)?.type === "raw";
   const content = [
     path.length > 0 && h("p.muted", "Below ", names(path)),
@@ -101,10 +102,12 @@ function create({ folder, family }, { home, path }) {
     !path.length && !home && h("label.check", h("input", { name: "raw", type: "checkbox" }), "Plain bytes, for clients in other languages"),
     field("Value", h("textarea.mono", { name: "text", rows: 5, spellcheck: "false" })),
     h("div.pair",
-      field("Stored as", h("select", { name: "form" }, [["json", "JSON"], ["text", "Text"], ["hex", "Hex"]].map(([value, name]) =>
+      field("Stored as", h("select", { name: "form" }, Object.entries(FORMS).filter(([value]) => cbor || value !== "cbor").map(([value, name]) =>
         h("option", { value, selected: isRaw && value === "text" }, name)))),
       field("Time to live in seconds", h("input", { name: "ttl_s", type: "number", min: 1, max: 315360000, placeholder: "for ever" }))),
-    !isRaw && h("small.muted", 'kvorum.connect reads JSON, in which a string has "quotes". For Text and Hex, its URL needs values=bytes.'),
+    !isRaw && h("small.muted", cbor
+      ? 'Type CBOR as JSON, in which a string has "quotes". Programs with values=cbor read no other form.'
+      : 'kvorum.connect reads JSON, in which a string has "quotes". For Text and Hex, its URL needs values=bytes.'),
   ];
   confirm("New key", "Create", content, async (typed) => {
     const { key } = await ask("create", { ...typed, raw: "raw" in typed, ttl_s: Number(typed.ttl_s), folder, family });

@@ -24,6 +24,14 @@ const capital = (word) => word[0].toUpperCase() + word.slice(1);
 const place = (path) => (path.length ? names(path) : "no subspace");
 const lastLine = (error) => error.trim().split("\n").at(-1);
 const exact = (seconds) => (seconds < 1 ? `${Math.max(0, Math.round(seconds * 1000))} ms` : seconds < 10 ? `${rounded(seconds)} s` : duration(seconds));
+const attempts = (job) => (job.attempts_max === null ? job.attempts : `${job.attempts} of ${job.attempts_max}`);
+
+/** "every 21600 s" as "every 6 h", in the largest unit that rounds nothing. */
+function rule(text) {
+  const seconds = Number(text.match(/^every (\S+) s$/)?.[1]);
+  const unit = [["d", 86400], ["h", 3600], ["min", 60]].find(([, size]) => seconds % size === 0);
+  return unit ? `every ${count(seconds / unit[1])} ${unit[0]}` : text;
+}
 
 function when(time, now) {
   if (typeof time !== "number") return "–";
@@ -147,7 +155,7 @@ export const schedulesView = (fields, signal) => section("schedules", "schedules
       key: each.name,
       cells: [
         [h("strong", h("bdi", each.name)), h("div.muted", h("bdi.mono", each.task), " in ", h("bdi", each.queue))],
-        h("bdi.mono", each.when),
+        h("bdi.mono", rule(String(each.when))),
         each.last_at === null ? "not yet" : when(each.last_at, now),
         each.state ? h("a.badge", { class: TONES[each.state], href: link("job", { app, id: each.job }) }, each.state) : "–",
         isLate ? badge("critical", `${duration(now - each.next_at)} late`) : when(each.next_at, now),
@@ -185,7 +193,7 @@ export function jobsView(fields, signal) {
         canPick() && h("input", { type: "checkbox", "aria-label": `Select ${job.id}`, checked: picked.has(job.id), onchange: pick([job.id]) }),
         h("div", h("a.entry", { href: link("job", { app, id: job.id }) }, h("strong", h("bdi", job.task))), call(job))),
       job.state === "done" ? job.result && preview(job.result) : job.error && h("bdi.preview.critical", lastLine(job.error)),
-      job.attempts,
+      attempts(job),
       job.state === "done" ? exact(job.finished_at - job.started_at) : job.priority,
       when(job[timeField], now),
     ],
@@ -230,8 +238,8 @@ export function jobView({ app, id }, signal) {
   const kept = (job, part) => job?.[part] && job[part].tag === found.data?.job?.[part]?.tag && (job[part] = found.data.job[part]);
   const found = poll(signal, 2, () => ask("job", { app, id }).then((answer) => (kept(answer.job, "arguments"), kept(answer.job, "result"), answer)));
   const fact = (name, text) => text != null && text !== false && h("div", h("dt.muted", name), h("dd", text));
-  const value = (title, shown, note) =>
-    shown && card(title, h("span.muted", note, bytes(shown.size), shown.cut && "; the first 128 KiB are shown"), valueBox(shown, shown.form, title));
+  const value = (title, shown, isCall) =>
+    shown && card(title, h("span.muted", bytes(shown.size), shown.cut && "; the first 128 KiB are shown"), valueBox(shown, shown.form, title, isCall));
   function draw({ job, worker, path, now }) {
     if (!job) return [crumbs(app, path), card(null, null, empty("There is no such job", "It has expired, was deleted, or is of another subspace."))];
     const hasRun = job.started_at !== null && ["running", "done", "dead"].includes(job.state);
@@ -239,12 +247,12 @@ export function jobView({ app, id }, signal) {
       crumbs(app, path, h("a", { href: link("jobs", { app, queue: job.queue, state: job.state }) }, h("bdi.names", job.queue)), h("bdi.names", job.id)),
       card(h("bdi", job.task), badge(TONES[job.state] + " dot", job.state),
         h("dl.facts",
-          fact("Attempts", job.attempts), fact("Priority", job.priority), fact("Enqueued", when(job.enqueued_at, now)),
+          fact("Attempts", attempts(job)), fact("Priority", job.priority), fact("Enqueued", when(job.enqueued_at, now)),
           fact("Due", when(job.due_at, now)), fact("Waited", hasRun && exact(job.started_at - job.due_at)),
           fact("Started", job.started_at && when(job.started_at, now)), fact("Ran for", hasRun && exact((job.finished_at ?? now) - job.started_at)),
           fact("Ended", job.finished_at && when(job.finished_at, now)), fact("Worker", job.worker && h("bdi.mono", worker ?? job.worker)))),
       job.error && card("Last error", null, h("pre.value-box", { tabindex: 0, role: "group", "aria-label": "Last error" }, job.error)),
-      h("div.split.halves", value("Arguments", job.arguments, "by position, then by name · "), value("Result", job.result)),
+      h("div.split.halves", value("Arguments", job.arguments, true), value("Result", job.result)),
     ];
   }
   const tools = () => found.data?.job && jobActions(found, app, found.data.job.state, [id]);

@@ -1,24 +1,43 @@
-// A value as JSON, text or hex. JSON is laid out token by token, so that no number is rounded.
+// A value as JSON, CBOR, text or hex. JSON is laid out token by token, so that no number is rounded; CBOR comes as JSON.
 
 import { h } from "./dom.js";
 
-export const FORMS = { json: "JSON", text: "Text", hex: "Hex" };
+export const FORMS = { cbor: "CBOR", json: "JSON", text: "Text", hex: "Hex" };
 const TOKEN = /"(?:[^"\\]|\\.)*"|[{[]\s*[}\]]|[{}[\],:]|[^\s{}[\],:"]+/g;
 const INDENT_MAX = 20;
 const COLOURED_MAX = 5000;
+const LINE_MAX = 48;
 
 /** Pairs of a text and its class. */
-function laidOut(json) {
+function laidOut(json, inOneLine = false) {
   const tokens = json.match(TOKEN) ?? [];
   let depth = 0;
-  const line = () => "\n" + "  ".repeat(Math.min(depth, INDENT_MAX));
+  const line = () => (inOneLine ? "" : "\n" + "  ".repeat(Math.min(depth, INDENT_MAX)));
   return tokens.map((token, place) => {
     if (token === "{" || token === "[") return depth++, [token + line()];
     if (token === "}" || token === "]") return depth--, [line() + token];
-    if (token === "," || token === ":") return [token + (token === "," ? line() : " ")];
+    if (token === "," || token === ":") return [token + ((token === "," && line()) || " ")];
     if (token[0] === '"') return [token, tokens[place + 1] === ":" ? "json-name" : "json-string"];
     return [token, /^[{[]/.test(token) ? null : "json-literal"];
   });
+}
+
+/** The same for a job's arguments, which are stored as a list and an object: written as in a call. */
+function laidOutAsCall(json) {
+  const all = [[]];
+  let depth = 0;
+  for (const token of json.match(TOKEN)) {
+    if (token === "}" || token === "]") depth--;
+    depth > 2 || (depth === 2 && token !== ",") ? all.at(-1).push(token) : all.push([]);
+    if (token === "{" || token === "[") depth++;
+  }
+  const between = json.length > LINE_MAX ? ",\n" : ", ";
+  const parts = all.filter((tokens) => tokens.length).flatMap((tokens, place) => {
+    const isNamed = tokens[1] === ":";
+    const value = tokens.slice(isNamed ? 2 : 0).join("");
+    return [[place ? between : ""], [isNamed ? `${tokens[0].slice(1, -1)}=` : "", "json-name"], ...laidOut(value, value.length <= LINE_MAX)];
+  });
+  return parts.length ? parts : [["none", "muted"]];
 }
 
 const hexLines = (hex) => (hex.match(/.{1,32}/g) ?? []).map((line) => line.match(/../g));
@@ -27,20 +46,21 @@ const hexLines = (hex) => (hex.match(/.{1,32}/g) ?? []).map((line) => line.match
 export function draftOf(value, form) {
   const text = value.forms[form];
   if (form === "hex") return hexLines(text).map((pairs) => pairs.join(" ")).join("\n");
-  return form === "json" ? laidOut(text).map(([part]) => part).join("") : text;
+  return form === "text" ? text : laidOut(text).map(([part]) => part).join("");
 }
 
 /** Why a value cannot be edited in this form, if so. */
 export function obstacle(value, form) {
   if (value.size > (form === "hex" ? 18 : 56) * 1024) return `This value is too large to edit as ${FORMS[form]}. Use kvorum set.`;
+  if (form === "cbor" && value.lossy) return "As JSON, this value would lose its types, such as a UUID or bytes. Edit it as Hex.";
   return form === "text" && value.forms.text.includes("\r") && "A browser would change the line ends of this text. Edit it as Hex.";
 }
 
-function content(value, form) {
+function content(value, form, isCall) {
   if (form === "text") return value.forms.text;
-  if (form === "json") {
-    const parts = laidOut(value.forms.json);
-    if (parts.length > COLOURED_MAX) return draftOf(value, form);
+  if (form !== "hex") {
+    const parts = (isCall ? laidOutAsCall : laidOut)(value.forms[form]);
+    if (parts.length > COLOURED_MAX) return parts.map(([text]) => text).join("");
     return parts.map(([text, kind]) => (kind ? h("span", { class: kind }, text) : text));
   }
   const letter = (pair) => (pair >= "20" && pair < "7f" ? String.fromCharCode(parseInt(pair, 16)) : "·");
@@ -49,8 +69,8 @@ function content(value, form) {
     .join("\n");
 }
 
-export function valueBox(value, form, label = "Value") {
+export function valueBox(value, form, label = "Value", isCall = false) {
   value.drawn ??= {};
-  value.drawn[form] ??= value.size ? content(value, form) : h("span.muted", "empty");
+  value.drawn[form] ??= value.size ? content(value, form, isCall) : h("span.muted", "empty");
   return h("pre.value-box", { class: form, tabindex: 0, role: "group", "aria-label": label }, value.drawn[form]);
 }

@@ -4,10 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import json
+import uuid
+from urllib.parse import urljoin
 
+import kvorum
 from kvorum.console import history
 from kvorum_client.tuples import pack
 from tests.process.console_page import folder, key, names
+from tests.unit.console.conftest import console
 
 KEY = key("k")
 VALUES = [0, -1, 2**53 + 1, 2**63 - 1, 2**63, -(2**70), 0.1, 1e300, 1.0, 123456.5, True, "", "12", "123456"]
@@ -129,3 +133,33 @@ async def test_previews(page, db) -> None:
         "00 01 02 61",
         "é" * 60,
     ]
+
+
+async def test_a_url_with_cbor_shows_and_stores_it(url, db) -> None:
+    """A value that JSON would change is marked, and one that is no CBOR keeps its other forms."""
+    url, order = f"{url}?values=cbor", uuid.UUID(int=7)
+    async with kvorum.connect_async(url) as program, console(url) as page:
+        await program.set("k", {"order": order, 2: b"\0"})
+        value, text = await shown(page), json.dumps({"order": repr(order), "2": "b'\\x00'"}, separators=(",", ":"))
+        assert (value["form"], value["forms"]["cbor"], value["lossy"]) == ("cbor", text, True)
+        assert [row["preview"] for row in (await page.ask("keys"))["rows"]] == [text]
+        assert (await earlier(page))[0] == ("set", text)
+
+        for each in VALUES:
+            assert await save(page, json.dumps(each), "cbor") == {}
+            value = await shown(page)
+            assert (await program.get("k"), json.loads(value["forms"]["cbor"]), value["lossy"]) == (each, each, False)
+        for wrong in ("null", "[" * 200 + "]" * 200, '"\\ud800"', "{"):
+            assert (await save(page, wrong, "cbor"))["error"]["code"] == "invalid"
+
+        await db.set("k", {"of": "another program"})
+        assert (await shown(page))["form"] == "json"
+        await save(page, "d81c81d81d00", "hex")  # a list that contains itself
+        assert (await shown(page))["form"] == "hex"
+
+
+async def test_the_path_of_a_node_leads_to_the_console(page) -> None:
+    """With its slash and without."""
+    for path in ("console", "console/"):
+        status, headers, _ = await page.send(path)
+        assert (status, urljoin(page.address + path, headers["Location"])) == (302, page.address)
