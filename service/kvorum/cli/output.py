@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import sys
 from contextlib import contextmanager
 from enum import StrEnum
@@ -56,7 +57,9 @@ def write_bytes(data: bytes) -> None:
 
 def print_json(value: object) -> None:
     """Print one JSON document, in UTF-8 whatever the locale says."""
-    write_bytes(json.dumps(value, indent=2, ensure_ascii=False).encode("utf-8", "backslashreplace") + b"\n")
+    text = json.dumps(value, indent=2, ensure_ascii=False)
+    text = re.sub(r"[\x7f-\x9f]", lambda found: f"\\u{ord(found[0]):04x}", text)  # terminals obey these too
+    write_bytes(text.encode("utf-8", "backslashreplace") + b"\n")
 
 
 def console() -> Console:

@@ -143,5 +143,6 @@ def print_table(rows: Sequence[tuple[Any, ...]]) -> None:
 
     table = Table("queue", *COLUMNS[1:-1], "oldest", box=None, pad_edge=False)
     for name, *counts, age in rows:
-        table.add_row(Text(name), *(f"{count:,}" for count in counts), "-" if age is None else f"{age:,} s")
+        shown = "".join(each if each.isprintable() else ascii(each)[1:-1] for each in name)
+        table.add_row(Text(shown), *(f"{count:,}" for count in counts), "-" if age is None else f"{age:,} s")
     console().print(table)

@@ -41,3 +41,15 @@ async def test_jobs_are_listed_shown_and_changed(tmp_path):
         assert not (await app.queue("mail").astats()).paused
         for arguments, code in ((("pause", "typo"), 3), (("show", "x"), 3), (("purge", "mail", "running"), 2)):
             await run(*arguments, code=code)
+
+
+def test_names_send_no_codes_to_the_terminal(tmp_path):
+    """Neither as text nor as JSON, which still holds the name itself."""
+    url, name = f"file:{tmp_path}/data", "a\x1b[2J\x9b31m\nz"
+    with kvorum.connect(url) as db:
+        job = kvorum.Tasks(db).task(name=name, queue=name)(lambda _: None).enqueue(name)
+        commands = ("list",), ("jobs", name, "waiting"), ("show", job.id)
+        listed, jobs, shown = (harness.kvorum("tasks", *each, "--url", url).stdout for each in commands)
+    assert listed.splitlines()[1].split()[:2] == [r"a\x1b[2J\x9b31m\nz", "1"]
+    assert (jobs.split("\t")[0], json.loads(shown)["queue"]) == (job.id, name)
+    assert not {"\x1b", "\x9b"} & {*listed, *jobs, *shown}
