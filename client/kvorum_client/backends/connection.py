@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar, cast
 
 from kvorum_client.backends.values import Values
 from kvorum_client.database import AsyncDatabase, Database, connect
+from kvorum_client.database.url import parse
 from kvorum_client.toolkit import Bridge
 
 if TYPE_CHECKING:
@@ -27,15 +28,23 @@ def shared_database(url: str | None) -> Database:
     """One database for each URL, open until the process ends: frameworks make a back end for each thread or request."""
     databases = _stand_ins[-1] if _stand_ins else _databases
     if (database := databases.get(url)) is None:
-        opened = connect("memory:" if _stand_ins else url)
+        opened = connect(_in_memory_like(url) if _stand_ins else url)
         if (database := databases.setdefault(url, opened)) is not opened:
             opened.close()
     return database
 
 
+def _in_memory_like(url: str | None) -> str:
+    """A stand-in takes the values that the URL's database takes. Tests need no valid URL."""
+    try:
+        return f"memory:?values={parse(url).values}"
+    except ValueError:
+        return "memory:"
+
+
 @contextlib.contextmanager
 def in_memory() -> Iterator[None]:
-    """Give each URL an empty database in memory, also for back ends that exist already."""
+    """Give each URL an empty database in memory with its ``values=``, also for back ends that exist already."""
     _stand_ins.append({})
     try:
         yield
