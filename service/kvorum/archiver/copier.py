@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from math import inf
 from time import monotonic
@@ -80,6 +81,12 @@ class Copier:
                 log.info("archiving again")
             self.failure = None
         self._report()
+
+    def begin_again(self) -> None:
+        """Forget what the store has said, as a restart would. A held piece stays unless store and nodes answer."""
+        with suppress(AdminError, SnapshotFileError):
+            self._begin(self._nodes.entries(None).cluster_id)
+            self._unstored = None
 
     def _copy(self, *, flush: bool) -> None:
         self._store()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import signal
 import threading
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from time import monotonic, sleep
@@ -13,22 +12,18 @@ if TYPE_CHECKING:
 
     from kvorum.archiver.copier import Copier
     from kvorum.archiver.keeper import Keeper
+    from kvorum.archiver.supervisor import Supervisor
 
 TURN_S: Final = 0.5
 STOP_S: Final = 20.0
 """For the last piece; Kubernetes kills after 30 s."""
-SAME_SIGNAL_S: Final = 1.0
-"""Wrappers such as ``timeout`` pass one signal on twice; only a later one gives up the last piece."""
 
 
-def run_until_stopped(copier: Copier, keeper: Keeper, every_s: float, stop: threading.Event) -> str | None:
+def run_until_stopped(copier: Copier, keeper: Keeper, supervisor: Supervisor, stop: threading.Event) -> str | None:
     """Returns why the last commits may not be archived. Both work in threads: a request to a store takes no signal."""
 
     def follow() -> None:
-        while not stop.is_set():
-            began = monotonic()
-            copier.round()
-            stop.wait((every_s if copier.failure is None else min(every_s, 2.0)) - (monotonic() - began))
+        supervisor.follow(copier, stop)
         end = monotonic() + STOP_S / 2  # enough for an election
         copier.round(flush=True)
         while copier.failure is not None and copier.run is not None and monotonic() < end:
@@ -40,19 +35,17 @@ def run_until_stopped(copier: Copier, keeper: Keeper, every_s: float, stop: thre
             if copier.run is not None and copier.failure is None:
                 keeper.round(copier.run)
 
-    signalled: list[float] = []  # an exception from the handler could break the locks of `wait`
-    for number in (signal.SIGTERM, signal.SIGINT):
-        signal.signal(number, lambda *_: signalled.append(monotonic()))
     works = [_in_thread(follow), _in_thread(keep)]
-    while not signalled and not wait(works, TURN_S, FIRST_COMPLETED).done:
+    while supervisor.goes_on(copier) and not wait(works, TURN_S, FIRST_COMPLETED).done:
         pass
     stop.set()
     began = monotonic()
     while wait(works, TURN_S).not_done and monotonic() < began + STOP_S:
-        if signalled and signalled[-1] > began + SAME_SIGNAL_S:
+        if supervisor.is_urged:
             break
     for work in filter(Future.done, works):
         work.result()
+    supervisor.log_end(copier)
     if not works[0].done() or copier.failure is not None:
         return copier.failure or "the last piece took too long"
     return None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copy
 import os
 import sys
 from contextlib import closing
@@ -20,7 +21,7 @@ from kvorum.backup.places import PIPE, is_url, locate
 from kvorum.backup.streams import require
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator
+    from collections.abc import Callable, Iterable, Iterator, Mapping
 
     from kvorum.backup.chunks import SnapshotSummary
     from kvorum.backup.folders import Folder
@@ -48,6 +49,7 @@ class Destination:
         replace: bool = False,
         cloud_credentials: bool = False,
         take_over: bool = False,
+        environment: Mapping[str, str] = os.environ,
     ) -> None:
         """
         Check the arguments, without a request.
@@ -58,6 +60,7 @@ class Destination:
             replace: Whether a name that was given may be taken.
             cloud_credentials: Without keys in the environment, ask the cloud's metadata service and the like.
             take_over: Let a cluster that was restored at other addresses save into the prefix of the original.
+            environment: The variables of the object store; they may change.
         """
         self.recipients = parse_recipients(encrypt_to)
         self.folder: Folder | None = None
@@ -65,7 +68,7 @@ class Destination:
         self.name = place
         """In the folder; empty if each backup gets its own."""
         if place != PIPE:
-            self.folder, self.name = locate(place, cloud_credentials=cloud_credentials)
+            self.folder, self.name = locate(place, cloud_credentials=cloud_credentials, environment=environment)
         if self.name.endswith(".age") and not self.recipients:
             message = f"the name {self.name} says that it is encrypted: add --encrypt-to"
             raise SnapshotFileError(message)
@@ -74,6 +77,12 @@ class Destination:
         self._plain = not (is_url(place) or place.endswith(("/", ".zst")) or place == PIPE or self.recipients)
         if not self._plain:
             require("zstandard", "compression")
+
+    def for_recipients(self, encrypt_to: Iterable[str]) -> Destination:
+        """The same prefix, with other public keys."""
+        other = copy.copy(self)
+        other.recipients = parse_recipients(encrypt_to)
+        return other
 
     def write(self, chunks: Iterable[bytes], advanced: Callable[[int, int], None] = lambda _, __: None) -> Saved:
         """

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from datetime import timedelta
 from itertools import takewhile
 from typing import TYPE_CHECKING, Final
 
@@ -13,6 +12,7 @@ from kvorum.backup.threads import ahead
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator, Sequence
+    from datetime import timedelta
 
     from kvorum.backup.folders import Folder
     from kvorum.backup.names import Listed
@@ -20,21 +20,6 @@ if TYPE_CHECKING:
 _PROMISE: Final = re.compile(r"keep-for-([0-9]{1,13})s")
 _FUTURE_MS: Final = 86_400_000
 """A piece that is so far ahead of all clocks was written by a wrong one, and holds nothing back."""
-_UNIT_S: Final = {"s": 1, "m": 60, "h": 3600, "d": 86400, "w": 7 * 86400}
-
-
-def parse_age(text: str) -> timedelta:
-    """
-    Read ``30d`` or ``1d12h``.
-
-    Raises:
-        ValueError: It is something else, or zero.
-    """
-    parts = re.findall(r"(\d+)(.)", text) if re.fullmatch(r"([0-9]{1,6}[smhdw]){1,5}", text.strip()) else []
-    if seconds := sum(int(count) * _UNIT_S[unit] for count, unit in parts):
-        return timedelta(seconds=seconds)
-    message = f"{text!r} is no time: give a number above 0 and s, m (minutes), h, d or w, for example 30d"
-    raise ValueError(message)
 
 
 @dataclass(frozen=True, slots=True)

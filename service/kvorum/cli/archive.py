@@ -7,24 +7,30 @@ import sys
 import threading
 from contextlib import suppress
 from datetime import timedelta
+from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
 
 import structlog
 import typer
 
+from kvorum.app.last_backup import HOLD_S
 from kvorum.archiver.copier import Copier
+from kvorum.archiver.health import VARIABLE, Health
 from kvorum.archiver.keeper import Keeper
 from kvorum.archiver.nodes import Nodes
 from kvorum.archiver.process import run_until_stopped
+from kvorum.archiver.secret import Secret
+from kvorum.archiver.supervisor import Supervisor
 from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.destination import Destination
 from kvorum.backup.names import backups_in
-from kvorum.backup.retention import Retention, parse_age
+from kvorum.backup.retention import Retention
 from kvorum.cli.declare import command
 from kvorum.cli.http_ports import http_endpoints
 from kvorum.cli.output import fail, usage_error
 from kvorum.cli.snapshot_save import CloudCredentials, Keep, Recipients, TakeOver, split_recipients
 from kvorum.cli.target import Target, cluster
+from kvorum.config.moment import read_duration
 
 if TYPE_CHECKING:
     from kvorum.backup.folders import Folder
@@ -60,6 +66,27 @@ def archive(
     encrypt_to: Recipients = None,
     cloud_credentials: CloudCredentials = False,
     take_over: TakeOver = False,
+    credentials_directory: Annotated[
+        Path | None,
+        typer.Option(
+            "--credentials-directory",
+            envvar="KVORUM_CREDENTIALS_DIRECTORY",
+            help="A file for each variable of the store, and for KVORUM_ENCRYPT_TO, as in a mounted Secret. "
+            "Changes need no restart.",
+        ),
+    ] = None,
+    health_file: Annotated[
+        Path | None, typer.Option("--health-file", envvar=VARIABLE, help="Say in this file whether archiving works.")
+    ] = None,
+    linger: Annotated[
+        str | None,
+        typer.Option(
+            "--linger",
+            envvar="KVORUM_LINGER",
+            metavar="TIME",
+            help="After SIGTERM, go on for so long, for nodes that are stopped at the same time.",
+        ),
+    ] = None,
 ) -> None:
     """
     Copy the log to DEST/ until stopped, so that any moment can be restored. It takes the backups that this needs.
@@ -67,27 +94,47 @@ def archive(
     It waits for nodes and a store that are down. SIGTERM and Ctrl-C store what was acknowledged until then.
     """
     try:
-        every_s, retention = (
-            parse_age(every).total_seconds(),
-            Retention(keep, parse_age(keep_for) if keep_for else None),
-        )
+        every_s = read_duration(every, "--every").total_seconds()
+        linger_s = read_duration(linger, "--linger").total_seconds() if linger else 0.0
+        retention = Retention(keep, read_duration(keep_for, "--keep-for") if keep_for else None)
         oldest = min(BACKUP_EVERY, retention.age / BACKUPS_PER_AGE) if retention.age else BACKUP_EVERY
-        oldest = parse_age(backup_every) if backup_every else oldest
-        recipients = split_recipients(encrypt_to or [])
-        to = Destination(prefix, encrypt_to=recipients, cloud_credentials=cloud_credentials, take_over=take_over)
+        oldest = read_duration(backup_every, "--backup-every") if backup_every else oldest
+        secret = Secret(credentials_directory, encrypt_to or [], split_recipients)
+        to = Destination(
+            prefix,
+            encrypt_to=secret.recipients,
+            cloud_credentials=cloud_credentials,
+            take_over=take_over,
+            environment=secret.variables,
+        )
+        health = Health(health_file)
+    except OSError as problem:
+        usage_error(f"--health-file: {health_file} cannot be written: {problem.strerror}")
     except (ValueError, SnapshotFileError) as problem:
         usage_error(str(problem))
     if to.folder is None or to.name:
         usage_error("an archive needs a directory or prefix, with / at its end")
+    supervisor = Supervisor(every_s, linger_s, health, secret)
     gc.set_threshold(100_000)  # above the entries of one answer, which would each be traced
     _log_to_stderr(as_json=target.json)
     if retention == Retention():
         structlog.get_logger().info("without --keep-for or --keep, this process deletes no backup")
+    if every_s >= HOLD_S:
+        structlog.get_logger().warning(
+            "--every is an hour or more; the nodes may cut their logs before they are archived"
+        )
     if not to.recipients:
         threading.Thread(target=_warn_of_plain_text, args=[to.folder], daemon=True).start()
-    nodes, stop = Nodes(http_endpoints(target.endpoints, target.http_endpoints), target.admin), threading.Event()
-    copier, keeper = Copier(nodes, to.folder, to.recipients), Keeper(nodes, to, retention, oldest, stop)
-    if failure := run_until_stopped(copier, keeper, every_s, stop):
+    nodes = Nodes(http_endpoints(target.endpoints, target.http_endpoints), target.admin)
+    while True:  # once for each set of recipients
+        stop, folder = threading.Event(), to.folder
+        assert folder is not None
+        copier, keeper = Copier(nodes, folder, to.recipients), Keeper(nodes, to, retention, oldest, stop)
+        failure = run_until_stopped(copier, keeper, supervisor, stop)
+        if supervisor.is_stopping:
+            break
+        to = to.for_recipients(secret.recipients)
+    if failure:
         fail(f"stopped, and the last commits may not be archived: {failure}")
 
 

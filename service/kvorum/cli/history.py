@@ -23,7 +23,7 @@ from kvorum.cli.snapshot_save import CloudCredentials
 from kvorum.cli.snapshots import TIMES, Identities, reading, time_of
 from kvorum.cli.target import OUTPUT, Target, target_from
 from kvorum.cli.text import for_terminal
-from kvorum.config.moment import END, show_time
+from kvorum.config.moment import is_end, show_time
 from kvorum.core.limits import KEY_BYTES_MAX
 from kvorum.export.lines import line_of
 from kvorum_client.subspace import Subspace
@@ -68,7 +68,7 @@ def history(
     space, name = Subspace(path_of(subspace)), b"" if family == "default" else family.encode()
     ranges = [(name, *each) for each in _ranges(space, key, prefix)]
     since_ms = None if since is None else time_of("--since", since)
-    until_ms = None if until is None or until == END else time_of("--until", until)
+    until_ms = None if until is None or is_end(until) else time_of("--until", until)
     if since_ms is not None and until_ms is not None and since_ms > until_ms:
         usage_error("--since is after --until")
     printer, total = _Printer(space, as_json=target.json), 0

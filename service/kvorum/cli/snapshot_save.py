@@ -16,12 +16,13 @@ from kvorum.backup.chunks import SnapshotFileError, read_chunks
 from kvorum.backup.destination import Destination
 from kvorum.backup.folders import Directory, name_is_taken
 from kvorum.backup.names import backups_in, doubt
-from kvorum.backup.retention import Retention, parse_age
+from kvorum.backup.retention import Retention
 from kvorum.cli.declare import command
 from kvorum.cli.output import OutputFormat, fail, note, usage_error
 from kvorum.cli.progress import progress
 from kvorum.cli.snapshot_output import one_line_if_it_fails, print_summary
 from kvorum.cli.target import Target, cluster
+from kvorum.config.moment import read_duration
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -142,7 +143,7 @@ class SaveCommand:
         self._output = output
         recipients = split_recipients(encrypt_to)
         try:
-            self._retention = Retention(keep, None if keep_for is None else parse_age(keep_for))
+            self._retention = Retention(keep, None if keep_for is None else read_duration(keep_for, "--keep-for"))
             self._to = Destination(
                 place, encrypt_to=recipients, replace=force, cloud_credentials=cloud, take_over=take_over
             )

@@ -30,7 +30,7 @@ from kvorum.cli.snapshot_output import one_line_if_it_fails, print_list, print_s
 from kvorum.cli.snapshot_save import PLACES, CloudCredentials
 from kvorum.cli.target import OUTPUT, Target, target_from
 from kvorum.config.endpoints import join_endpoint
-from kvorum.config.moment import END, read_time_ms, show_time
+from kvorum.config.moment import END, is_end, read_time_ms, show_time
 from kvorum.core.errors import StartupError
 from kvorum.core.exit_codes import ExitCode
 from kvorum.core.life import BIRTH_TERM
@@ -80,7 +80,7 @@ def moment_of(at: str | None, at_version: int | None, no_archive: bool) -> Momen
     if at is None and at_version is None:
         return None
     hint = f". There are also --at {END} and --at-version"
-    return Moment(None if at is None or at == END else time_of("--at", at, hint), at_version)
+    return Moment(None if at is None or is_end(at) else time_of("--at", at, hint), at_version)
 
 
 @contextmanager

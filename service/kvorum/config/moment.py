@@ -1,11 +1,12 @@
-"""Reads a moment as people type it. A time that could mean two moments is refused."""
+"""Reads times and durations as people type them. What could mean two things is refused."""
 
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from datetime import UTC, datetime, timedelta, timezone, tzinfo
 from typing import Final, NoReturn
-from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError, available_timezones
 
 END: Final = "end"
 """Instead of a time: as far as the archive goes."""
@@ -13,14 +14,44 @@ END: Final = "end"
 _UNITS: Final = {
     "s|secs?|seconds?": 1,
     "m|mins?|minutes?": 60,
-    "h|hours?": 3600,
+    "h|hrs?|hours?": 3600,
     "d|days?": 86_400,
-    "w|weeks?": 604_800,
+    "w|wks?|weeks?": 604_800,
 }
-_PART: Final = rf"(\d{{1,6}}(?:\.\d{{1,3}})?) ?({'|'.join(_UNITS)})(?![a-zA-Z]) ?"
-_TIME: Final = re.compile(r"(\d{4}-\d\d-\d\d[Tt ]\d\d:\d\d(?::\d\d(?:[.,]\d+)?)?|\d{8}T\d{6}) ?(.*)", re.ASCII)
+_PART: Final = rf"(\d{{1,6}}(?:\.\d{{1,3}})?) ?({'|'.join(_UNITS)})(?![a-z])"
+_DURATION: Final = re.compile(rf"{_PART}(?:,? ?(?:and )?{_PART}){{0,4}}", re.ASCII)
+_TIME: Final = re.compile(r"(\d{4}-\d\d-\d\d[Tt ]\d\d?:\d\d(?::\d\d(?:[.,]\d+)?)?|\d{8}T\d{6}) ?(.*)", re.ASCII)
 _OFFSET: Final = re.compile(r"(?:UTC|GMT)?([+-])(\d\d?)(?::?([0-5]\d))?(?: [A-Z]{3,5})?", re.ASCII)
 _EPOCH: Final = datetime.fromtimestamp(0, UTC)
+
+
+def is_end(text: str) -> bool:
+    """Whether it is `END`, in any case."""
+    return text.strip().lower() == END
+
+
+def read_duration(text: str, option: str) -> timedelta:
+    """
+    Read ``30d``, ``1d12h`` or ``1 week``.
+
+    Raises:
+        ValueError: It is something else, or zero. The message begins with the option.
+    """
+    if seconds := _seconds(" ".join(text.split())):
+        return timedelta(seconds=seconds)
+    message = (
+        f"{option}: {text[:60]!r} is no time: give a number above 0 and s, m (minutes), h, d or w, "
+        "for example 30d, 1h30m or '7 days'"
+    )
+    raise ValueError(message)
+
+
+def _seconds(text: str) -> float | None:
+    """None if it is no duration. A capital M may mean months, unless it follows hours."""
+    if not _DURATION.fullmatch(text.lower()) or re.search(r"^[^Hh]*\d ?M(?![A-Za-z])", text):
+        return None
+    parts = re.findall(_PART, text.lower())
+    return sum(float(count) * s for count, unit in parts for names, s in _UNITS.items() if re.fullmatch(names, unit))
 
 
 def read_time_ms(text: str, now_ms: int | None = None) -> int:
@@ -29,23 +60,21 @@ def read_time_ms(text: str, now_ms: int | None = None) -> int:
 
     Args:
         text: The time.
-        now_ms: If it is given, ``10m ago`` is read too.
+        now_ms: If it is given, ``now`` and ``10m ago`` are read too.
 
     Raises:
         ValueError: It is no time, or not a certain one.
     """
     text = " ".join(text.split())
-    if now_ms is not None and re.fullmatch(rf"(?:{_PART}){{1,5}}ago", text, re.ASCII):
-        parts = re.findall(_PART, text)
-        seconds = (
-            float(count) * s for count, unit in parts for names, s in _UNITS.items() if re.fullmatch(names, unit)
-        )
-        return max(0, now_ms - round(1000 * sum(seconds)))
+    if now_ms is not None and text.lower() == "now":
+        return now_ms
+    if now_ms is not None and text.lower().endswith("ago") and (seconds := _seconds(text[:-3].rstrip())) is not None:
+        return max(0, now_ms - round(1000 * seconds))
     if (found := _TIME.fullmatch(text)) is None:
         ago = "" if now_ms is None else ", or '10m ago'"
         _refuse(text, f"is no time: write 2030-01-31T14:05:00Z, '2030-01-31 14:05 Europe/Berlin'{ago}")
     try:
-        written = datetime.fromisoformat(found[1])
+        written = datetime.fromisoformat(re.sub(r"(?<=[Tt ])(?=\d:)", "0", found[1]))
     except ValueError as problem:
         _refuse(text, f"is no time: {problem}")
     zone = _zone(text, found[2])
@@ -65,14 +94,16 @@ def show_time(time_ms: int) -> str:
 def _zone(text: str, name: str) -> tzinfo:
     if name.upper() in {"Z", "UTC", "GMT"}:
         return UTC
-    if (offset := _OFFSET.fullmatch(name)) and int(offset[2]) < 24:
+    if (offset := _OFFSET.fullmatch(name.upper())) and int(offset[2]) < 24:
         return timezone(int(f"{offset[1]}1") * timedelta(hours=int(offset[2]), minutes=int(offset[3] or 0)))
     if "/" not in name:  # abbreviations such as CST stand for several zones
         _refuse(text, "does not say for certain in which zone: end it with Z for UTC, +01:00 or Europe/Berlin")
-    try:
+    with suppress(ZoneInfoNotFoundError, ValueError, OSError):
         return ZoneInfo(name)
-    except (ZoneInfoNotFoundError, ValueError, OSError):
+    known = {each.lower(): each for each in available_timezones()}.get(name.lower().replace(" ", "_"))
+    if known is None:
         _refuse(text, "has a zone that this machine does not know; give the offset, such as +01:00")
+    return ZoneInfo(known)
 
 
 def _refuse(text: str, why: str) -> NoReturn:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Annotated, ClassVar, Literal, TypeAlias, cast
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, create_model
 
 from kvorum.config.endpoints import split_endpoint
-from kvorum.config.moment import END, read_time_ms
+from kvorum.config.moment import END, is_end, read_time_ms
 from kvorum.config.pod import Pod
 from kvorum.core import limits
 from kvorum.core.algorithms import ALGORITHMS, DEFAULT
@@ -211,7 +211,9 @@ _MOMENT = f'a time with its zone, such as "2030-01-31T14:05:00Z" or "2030-01-31 
 def _moment(value: object) -> object:
     """TOML has times of its own. ``10m ago`` is refused: it would be another moment at each attempt."""
     value = value.isoformat() if isinstance(value, datetime) else value
-    if isinstance(value, str) and value != END:
+    if isinstance(value, str):
+        if is_end(value):
+            return END
         read_time_ms(value)
     return value
 

@@ -18,8 +18,9 @@ from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.destination import Destination
 from kvorum.backup.folders import Directory
 from kvorum.backup.names import Listed
-from kvorum.backup.retention import Retention, parse_age
+from kvorum.backup.retention import Retention
 from kvorum.backup.source import EmptyPrefixError, find_backup
+from kvorum.config.moment import read_duration
 from kvorum.restore import proof
 from kvorum.restore.directory_snapshot import directory_snapshot
 from kvorum.statemachine.executor import KvStoreExecutor
@@ -159,7 +160,9 @@ def test_name_that_is_taken_during_a_save_is_not_overwritten(tmp_path) -> None:
 def test_retention_keeps_what_either_rule_keeps(count, age, gone) -> None:
     """Of daily backups 1 to 5, number 4 was just saved; it and the later one stay whatever the rules."""
     days = [Listed(datetime(2030, 1, day, tzinfo=UTC), day, "a", str(day), 1, encrypted=False) for day in range(1, 6)]
-    assert [each.index for each in Retention(count, age and parse_age(age)).expired(days, days[3])] == gone
+    assert [
+        each.index for each in Retention(count, age and read_duration(age, "--keep-for")).expired(days, days[3])
+    ] == gone
 
 
 def test_retention_deletes_only_backups_of_its_cluster(directory, chunks, tmp_path) -> None:

@@ -3,7 +3,7 @@
 import pytest
 
 from kvorum.config.load import load_settings
-from kvorum.config.moment import read_time_ms, show_time
+from kvorum.config.moment import read_duration, read_time_ms, show_time
 from kvorum.config.settings import Flags
 from kvorum.core.errors import StartupError
 
@@ -26,6 +26,13 @@ NOW = read_time_ms("2030-07-01T13:35:00Z")
         "1h30m ago",
         "1 hour 30 minutes ago",
         "1.5 hours ago",
+        "1H30M AGO",
+        "90 MIN ago",
+        "1 hr and 30 mins ago",
+        "1.5 hrs ago",
+        "2030-07-01 9:05 utc-3",
+        "2030-07-01T8:05:00 america/new_york",
+        "2030-07-01 14:05 europe/berlin",
     ],
 )
 def test_spellings_of_one_moment(text):
@@ -62,6 +69,21 @@ def test_what_is_not_certain_is_refused(text, why):
         read_time_ms(text, NOW)
 
 
+def test_now_is_a_time():
+    assert read_time_ms("Now", NOW) == NOW
+
+
+@pytest.mark.parametrize("text", ["7d", "7D", "7 days", " 1 week ", "1w", "6d24h", "6 Days, 24 hrs", "0.5w 84h"])
+def test_spellings_of_one_duration(text):
+    assert read_duration(text, "--keep-for").total_seconds() == 7 * 86_400
+
+
+@pytest.mark.parametrize("text", ["", "7", "0s", "-1d", "1M", "1 M", "1 month", "1y", "500ms", "7d ago", "7d,", "1,5h"])
+def test_doubtful_duration_is_refused_with_the_name_of_its_option(text):
+    with pytest.raises(ValueError, match=r"^--keep-for: .* is no time"):
+        read_duration(text, "--keep-for")
+
+
 def settings_of(tmp_path, lines):
     (tmp_path / "kvorum.toml").write_text(f"[restore]\n{lines}\n")
     return load_settings(config_file=tmp_path / "kvorum.toml", environment={}, flags=Flags())[0].restore
@@ -72,11 +94,16 @@ def test_setting_takes_a_time_of_toml(tmp_path):
     assert read_time_ms(settings_of(tmp_path, "at = 2030-07-01T15:35:00+02:00").at) == NOW
 
 
+def test_setting_takes_the_end_in_capitals(tmp_path):
+    assert settings_of(tmp_path, 'at = "END"').at == "end"
+
+
 @pytest.mark.parametrize(
     ("lines", "why"),
     [
         ("at = 2030-07-01T15:35:00", "a time with its zone"),
         ('at = "10m ago"', "a time with its zone"),
+        ('at = "now"', "a time with its zone"),
         ('at = "end"\nat_version = 7', "exclude each other"),
         ("atVersion = 7", "could restore another moment"),
     ],
