@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from typing import TYPE_CHECKING, Any, Final
 
-from cluster.release import CLIENT_PORT, NAME
+import yaml
+
+from cluster.release import CLIENT_PORT, NAME, ROOT
 
 if TYPE_CHECKING:
     from cluster.commands import Kubectl
@@ -45,6 +48,15 @@ def program(name: str, release: Release, subspace: str, source: str, *arguments:
         "volumes": [{"name": "kvorum", "projected": {"sources": sources}}],
     }
     return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": name}, "spec": spec}
+
+
+def worker_examples(of_release: str = "data", of_workers: str = "shop") -> dict[str, Any]:
+    """The objects of docs/workers.md by kind, and its ``values`` of the chart, for these two namespaces."""
+    page = (ROOT / "docs" / "workers.md").read_text(encoding="utf-8")
+    text = "---\n".join(re.findall(r"```yaml\n(.*?)```", page, re.DOTALL))
+    text = re.sub(r'(?<=kvorum[.-])data\b|(?<=namespace=")data\b', of_release, text)
+    text = re.sub(r"(?<=namespace: )shop\b|(?<=[\[ ])shop(?=/)", of_workers, text)
+    return {each.get("kind", "values"): each for each in yaml.safe_load_all(text)}
 
 
 def secret(name: str, content: dict[str, str]) -> dict[str, object]:

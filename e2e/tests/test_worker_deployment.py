@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import json
-import re
 from typing import TYPE_CHECKING, Any, Final
 
 import pytest
-import yaml
 
 from cluster import monitoring
 from cluster.commands import not_yet, say, wait_until
-from cluster.programs import ACCOUNT, program, user
+from cluster.programs import ACCOUNT, program, worker_examples
 from cluster.release import READY_S, ROOT
 
 if TYPE_CHECKING:
@@ -25,25 +23,39 @@ pytestmark = pytest.mark.cluster
 ERRANDS: Final = (ROOT / "e2e" / "errands.py").read_text(encoding="utf-8")
 WORKERS: Final = "deployment/shop-worker"
 ALERT: Final = "KvorumQueueWithoutWorkers"
+NAMES_IN_METRICS: Final = {"config.http.queue_names": "always"}
+"""The chart's default with its network policy, which `monitoring.install` turns off."""
 
 
 def start_workers(home: Kubectl, release: Release, replicas: int) -> None:
-    """Command, probes and grace period are those of the page; image and rights those of any program here."""
-    page = (ROOT / "docs" / "workers.md").read_text(encoding="utf-8")
-    blocks = map(yaml.safe_load, re.findall(r"```yaml\n(.*?)```", page, re.DOTALL))
-    (deployment,) = (each for each in blocks if each["kind"] == "Deployment")
-    pod, ours = deployment["spec"]["template"]["spec"], program("", release, "shop", "")["spec"]
+    """Apply the page's objects. Only the program is ours: the image, with the tasks mounted into it."""
+    page = worker_examples(release.namespace, home.namespace)
+    deployment = page["Deployment"]
+    pod = deployment["spec"]["template"]["spec"]
     (worker,) = pod["containers"]
-    worker |= {key: ours["containers"][0][key] for key in ("image", "env", "securityContext", "volumeMounts")}
-    worker["workingDir"] = "/app"
+    worker |= {"image": release.image, "imagePullPolicy": "IfNotPresent", "workingDir": "/app"}
     worker["resources"]["requests"]["cpu"] = "150m"  # four pods must fit on a small node
     worker["volumeMounts"].append({"name": "tasks", "mountPath": "/app/shop"})
-    pod |= {key: ours[key] for key in ("serviceAccountName", "securityContext", "volumes")}
     pod["volumes"].append({"name": "tasks", "configMap": {"name": "tasks"}})
     deployment["spec"]["replicas"] = replicas
     tasks = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "tasks"}, "data": {"tasks.py": ERRANDS}}
-    home.apply(ACCOUNT, tasks, deployment)
+    home.apply(page["ServiceAccount"], tasks, deployment)
     home("rollout", "status", WORKERS, "--timeout=240s", timeout_s=250)
+
+
+def values(home: Kubectl, release: Release) -> dict[str, object]:
+    """Those of the page. ``closed`` is the chart's default, which `Release.install` would turn off."""
+    return {
+        "closed": True,
+        "access.users": worker_examples(release.namespace, home.namespace)["values"]["access"]["users"],
+    }
+
+
+def start_producer(home: Kubectl, release: Release, source: str) -> None:
+    """With the ServiceAccount that the page names for producers."""
+    pod = program("producer", release, "shop", source)
+    pod["spec"]["serviceAccountName"] = "web"
+    home.apply(ACCOUNT | {"metadata": {"name": "web"}}, pod)
 
 
 def enqueues(home: Kubectl, more: int) -> None:
@@ -77,9 +89,9 @@ def outcome(home: Kubectl) -> dict[str, Any]:
 
 def test_rollout_of_workers_fails_no_task(release: Release, shop: Kubectl) -> None:
     """Two workers are replaced twice, while blocking, async and transactional jobs run."""
-    release.install({"closed": True, "access.users.shop": user(shop, "shop")})
+    release.install(values(shop, release))
     start_workers(shop, release, 2)
-    shop.apply(program("producer", release, "shop", ERRANDS))
+    start_producer(shop, release, ERRANDS)
     enqueues(shop, 100)
 
     for _ in range(2):
@@ -92,9 +104,9 @@ def test_rollout_of_workers_fails_no_task(release: Release, shop: Kubectl) -> No
 
 
 def test_alert_fires_for_a_queue_without_workers(release: Release, shop: Kubectl, artifacts: Path) -> None:
-    """In a real Prometheus, after the rule's own time, though no worker has ever run. A worker ends it."""
+    """In a real Prometheus, after the rule's own time, though no worker has ever run. KEDA's query counts the job."""
     monitoring.needed()
-    given = monitoring.install(release, {"access.users.shop": user(shop, "shop")})
+    given = monitoring.install(release, values(shop, release) | NAMES_IN_METRICS)
     enqueue = "import kvorum; app = kvorum.Tasks(); app.task(name='blocking')(lambda number: 0).enqueue(1)"
 
     with monitoring.watch(release, given, artifacts) as prometheus:
@@ -103,13 +115,15 @@ def test_alert_fires_for_a_queue_without_workers(release: Release, shop: Kubectl
             if (alerts := prometheus.alerts()).get(ALERT) != state:
                 not_yet(str(alerts))
 
-        shop.apply(ACCOUNT, program("producer", release, "shop", enqueue))
+        start_producer(shop, release, enqueue)
         wait_until(lambda: alert_is("firing"), f"{ALERT} fires", 420, pause_s=2.0)
         (alert,) = (each for each in prometheus.ask("alerts")["alerts"] if each["labels"]["alertname"] == ALERT)
         say(alert["annotations"]["description"])
         assert (
             alert["labels"].items() >= {"namespace": release.namespace, "subspace": "shop", "queue": "default"}.items()
         )
+        (trigger,) = worker_examples(release.namespace, shop.namespace)["ScaledObject"]["spec"]["triggers"]
+        assert prometheus.query(trigger["metadata"]["query"]) == [1]
 
         start_workers(shop, release, 1)
         wait_until(lambda: alert_is(None), f"{ALERT} ends", 120, pause_s=2.0)

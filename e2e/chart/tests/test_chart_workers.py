@@ -1,0 +1,36 @@
+"""The Deployment of docs/workers.md names what the chart makes from that page's values. Needs the `helm` command."""
+
+from __future__ import annotations
+
+import json
+import tomllib
+from pathlib import PurePosixPath
+
+from cluster.programs import worker_examples
+from cluster.rendering import needs_helm, render
+from kvorum_client.database.url import parse
+from kvorum_client.tokens import POD_FILE
+
+pytestmark = needs_helm
+
+
+def test_the_workers_of_the_page_fit_the_defaults_of_the_chart():
+    """Service, port, CA, token, ServiceAccount and subspace."""
+    page = worker_examples()
+    made = {(each["kind"], each["metadata"]["name"]): each for each in render(file=json.dumps(page["values"]))}
+    home, pod = page["Deployment"]["metadata"]["namespace"], page["Deployment"]["spec"]["template"]["spec"]
+    (worker,), (volume,) = pod["containers"], pod["volumes"]
+    (url,), (mount,), (token, ca) = worker["env"], worker["volumeMounts"], volume["projected"]["sources"]
+    address, folder, service = parse(url["value"]), PurePosixPath(mount["mountPath"]), made["Service", "kvorum"]
+
+    hosts = {f"kvorum.{service['metadata']['namespace']}.svc:{port['port']}" for port in service["spec"]["ports"]}
+    assert (url["name"], mount["name"]) == ("KVORUM_URL", volume["name"])
+    assert {*address.endpoints} <= hosts
+    assert made["ConfigMap", ca["configMap"]["name"]]["metadata"]["namespace"] == home
+    assert str(address.tls.ca_file) == str(folder / ca["configMap"]["items"][0]["path"])
+    assert token["serviceAccountToken"] == {"audience": "kvorum", "path": str(POD_FILE.relative_to(folder))}
+
+    user = tomllib.loads(made["ConfigMap", "kvorum-access"]["data"]["access.toml"])["users"]["shop"]
+    assert page["ServiceAccount"]["metadata"] == {"name": pod["serviceAccountName"], "namespace": home}
+    assert f"{home}/{pod['serviceAccountName']}" in user["service_accounts"]
+    assert user["grants"] == [{"rights": ["read", "write"], "subspace": "/".join(address.path)}]
