@@ -65,3 +65,30 @@ def test_a_zone_of_pytz_is_taken_by_its_name():
 
     start = datetime(2025, 7, 1, tzinfo=UTC).timestamp()
     assert next(CronLine("0 3 * * *", Winter()).after(start)) == start + 3600
+
+
+@pytest.mark.parametrize(
+    ("written", "plain"),
+    [
+        ("0 9 * * SAT-SUN", "0 9 * * 0,6"),
+        ("0 9 * * FRI-MON", "0 9 * * 0,1,5,6"),
+        ("0 9 * * wed,fri-tue/2", "0 9 * * 0,2,3,5"),
+        ("0 9 * * 7-1", "0 9 * * 0,1"),
+        ("0 9 * * monday-Thurs", "0 9 * * 1-4"),
+        ("0 0 9 * * Sunday#2", "0 0 9 * * 0#2"),
+        ("0 9 L November-feb *", "0 9 L 1,2,11,12 *"),
+        (" @DAILY", "0 0 * * *"),
+    ],
+)
+def test_names_in_any_case_and_ranges_that_wrap(written, plain):
+    """Each has the due times of its plain form."""
+    first, second = (zip(range(20), CronLine(line, "UTC").after(1.8e9), strict=False) for line in (written, plain))
+    assert [*first] == [*second]
+
+
+@pytest.mark.parametrize("line", ["0 9 * * 8-1", "0 9 * 12-0 *", "0 9 * * mondays", "0 9 * * FRI-MON/0", "@often"])
+def test_wrong_line_is_refused_as_it_was_written(line):
+    """No range or name is guessed at."""
+    with pytest.raises(ValueError, match="is no cron line") as caught:
+        CronLine(line, "UTC")
+    assert repr(line) in str(caught.value)

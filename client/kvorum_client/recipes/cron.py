@@ -7,6 +7,7 @@ at midnight, at a quarter to three, or by half an hour.
 
 from __future__ import annotations
 
+import re
 from collections import deque
 from datetime import UTC, datetime, timedelta, tzinfo
 from itertools import takewhile
@@ -24,6 +25,11 @@ NICKNAMES: Final = {
     "@yearly": "0 0 1 1 *",
     "@annually": "0 0 1 1 *",
 }
+DAYS: Final = ("SUNDAY", "MONDAY", "TUESDAY", "WEDNESDAY", "THURSDAY", "FRIDAY", "SATURDAY")
+MONTHS: Final = (
+    *("JANUARY", "FEBRUARY", "MARCH", "APRIL", "MAY", "JUNE"),
+    *("JULY", "AUGUST", "SEPTEMBER", "OCTOBER", "NOVEMBER", "DECEMBER"),
+)
 YEARS_MAX: Final = 50
 """How far ahead to look: a line may match only times that daylight saving skips."""
 
@@ -32,10 +38,13 @@ class CronLine:
     """A line and its zone; raises ValueError if one of them cannot be understood, and ImportError without cronsim."""
 
     def __init__(self, line: str, timezone: str | tzinfo) -> None:
-        self._line = NICKNAMES.get(str(line).strip(), str(line))
+        self._given = str(line)
+        fields = NICKNAMES.get(self._given.strip().lower(), self._given).upper().split()
+        if len(fields) >= 5:
+            fields[-2:] = _plain(fields[-2], MONTHS, 1), _plain(fields[-1], DAYS, 0)
+        self._line = " ".join(fields)
         self._zone = _zone(timezone)
         self._readings(datetime.now())  # noqa: DTZ005 - any will do
-        fields = self._line.split()
         self._is_fixed = len(fields) == 5 and not any(field.startswith("*") for field in fields[:2])
         """Whether it is due once where daylight saving skips or repeats its time; others follow the clock."""
 
@@ -48,7 +57,7 @@ class CronLine:
         try:
             readings = CronSim(self._line, start, reverse=reverse)
         except CronSimError as error:
-            msg = f"{self._line!r} is no cron line (minute hour day-of-month month day-of-week): {error}"
+            msg = f"{self._given!r} is no cron line (minute hour day-of-month month day-of-week): {error}"
             raise ValueError(msg) from None
         return takewhile(lambda each: abs(each.year - start.year) <= YEARS_MAX, readings)
 
@@ -87,16 +96,38 @@ class CronLine:
                 again += times[1:]
 
 
+def _plain(field: str, names: tuple[str, ...], first: int) -> str:
+    """Months or days as cronsim takes them: names become numbers, and a range such as FRI-MON becomes a list."""
+
+    def number(word: re.Match[str]) -> str:
+        found = [index for index, name in enumerate(names, first) if len(word[0]) >= 3 and name.startswith(word[0])]
+        return str(found[0]) if found else word[0]
+
+    def listed(term: str) -> str:
+        if (span := re.fullmatch(r"([0-9]{1,2})-([0-9]{1,2})(?:/([1-9][0-9]?))?", term)) is None:
+            return term
+        begin, end, step = map(int, span.groups("1"))
+        if not first <= end < begin <= len(names):
+            return term
+        return ",".join(map(str, [*range(begin, first + len(names)), *range(first, end + 1)][::step]))
+
+    return ",".join(map(listed, re.sub(r"[A-Z]+", number, field).split(",")))
+
+
 def _zone(given: str | tzinfo) -> tzinfo:
     given = getattr(given, "zone", None) or given  # of pytz, whose zones give wrong offsets with `datetime.replace`
     if isinstance(given, tzinfo):
         return given
     if given == "UTC":
         return UTC
-    from zoneinfo import ZoneInfo  # noqa: PLC0415 - few programs need it
+    from zoneinfo import ZoneInfo, available_timezones  # noqa: PLC0415 - few programs need it
 
     try:
         return ZoneInfo(given)
     except (KeyError, ValueError, TypeError, OSError):
-        msg = f"there is no time zone {given!r}: write it as 'Europe/Oslo'"
+        wanted, known = str(given).strip().lower().replace(" ", "_"), sorted({"UTC", *available_timezones()}, key=len)
+        meant = [name for name in known if f"/{name.lower()}".endswith(f"/{wanted}")]
+        advice = f"write it as {meant[0]!r}" if meant else "give a name such as 'UTC' or 'Europe/Oslo', or a tzinfo"
+        advice = advice if len(known) > 1 or meant else "this system has no time zones; pip install tzdata"
+        msg = f"there is no time zone {given!r}: {advice}"
         raise ValueError(msg) from None
