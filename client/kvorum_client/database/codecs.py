@@ -6,6 +6,7 @@ import inspect
 import json
 import re
 import warnings
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final, NoReturn, Protocol
 
 from kvorum_client.interrupts import pass_on
@@ -18,11 +19,21 @@ if TYPE_CHECKING:
     from kvorum_client.subspace import Key, Subspace
 
 # `json.dumps` and `json.loads` without their layers of Python, which cost as much as the work on a small value.
-_refuse: Final = json.JSONEncoder().default
 _new_encoder: Final = json.encoder.c_make_encoder  # type: ignore[attr-defined]
 _from_json: Final = json.JSONDecoder().scan_once  # type: ignore[attr-defined]
 _MAY_BE_NO_STRING: Final = re.compile(r'"(?:[-0-9][-+.0-9e]*|true|false|null)":')
 """A key of a dict as JSON writes those that were no strings; only with one is the value itself searched."""
+
+
+class _NoJsonError(TypeError):
+    """A value that CBOR cannot hold either."""
+
+
+def _refuse(value: object) -> NoReturn:
+    modules = {kind.__module__ for kind in type(value).__mro__}
+    suits_cbor = isinstance(value, Mapping | Sequence | set | frozenset) or modules & {"datetime", "decimal", "uuid"}
+    msg = f"Object of type {type(value).__name__} is not JSON serializable"
+    raise (TypeError if suits_cbor else _NoJsonError)(msg)
 
 
 def _to_json(value: Any) -> str:
@@ -60,6 +71,9 @@ class JsonCodec:
             raise TypeError(msg)
         try:
             text = _to_json(value)
+        except _NoJsonError as error:
+            msg = f"{error}: make a dict of it, pass its id, or use a codec of your own"
+            raise TypeError(msg) from None
         except TypeError as error:
             pass_on(error)
             msg = f"{error}: connect with values=cbor for more types, or with values=bytes to store bytes of your own"
