@@ -2,6 +2,12 @@
 
 from __future__ import annotations
 
+import functools
+import inspect
+import sys
+from types import FunctionType, MethodType
+from typing import Any
+
 from kvorum_client.database import AsyncDatabase
 
 
@@ -10,6 +16,34 @@ def must_be(given: object, kind: type, rule: str) -> None:
     if not isinstance(given, kind):
         msg = f"{rule}, not {type(given).__name__}"
         raise TypeError(msg)
+
+
+def signature(function: Any, *, follow_wrapped: bool = True) -> inspect.Signature:
+    """Like `inspect.signature`, which since Python 3.14 evaluates annotations; they may name what is not imported."""
+    if sys.version_info >= (3, 14):
+        from annotationlib import Format  # noqa: PLC0415 - new in 3.14
+
+        bare = _without_annotations(function, follow_wrapped=follow_wrapped)
+        return inspect.signature(bare, follow_wrapped=follow_wrapped, annotation_format=Format.STRING)
+    return inspect.signature(function, follow_wrapped=follow_wrapped)
+
+
+def _without_annotations(given: Any, *, follow_wrapped: bool) -> Any:
+    """A function with the same parameters. Even `Format.STRING` runs the annotations once, and ignores their errors."""
+    strip = functools.partial(_without_annotations, follow_wrapped=follow_wrapped)
+    if isinstance(given, MethodType):
+        return MethodType(strip(given.__func__), given.__self__)
+    if hasattr(given, "__signature__"):
+        return given
+    if follow_wrapped and hasattr(given, "__wrapped__"):
+        return strip(given.__wrapped__)
+    if isinstance(given, functools.partial):
+        return functools.partial(strip(given.func), *given.args, **given.keywords)
+    if not isinstance(given, FunctionType):
+        return given
+    bare = FunctionType(given.__code__, given.__globals__, None, given.__defaults__, given.__closure__)
+    bare.__kwdefaults__ = given.__kwdefaults__
+    return bare
 
 
 def must_be_async(db: object) -> AsyncDatabase:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, Self, TypeVar, cast
 
 from kvorum_client.database import AsyncTransaction, InvalidRequestError, QuotaExceededError, Subspace
 from kvorum_client.recipes import jobs
-from kvorum_client.recipes.checks import must_be, must_be_async
+from kvorum_client.recipes.checks import must_be, must_be_async, signature
 from kvorum_client.recipes.jobs import QUEUES, Job, Jobs, QueueStats
 from kvorum_client.recipes.stop import Stop
 from kvorum_client.recipes.taker import Taker
@@ -274,7 +274,7 @@ def must_take_two(handler: Callable[..., object]) -> None:
     """Refuse a handler with which every job would become a dead letter."""
     try:
         with contextlib.suppress(ValueError):  # it has no signature
-            inspect.signature(handler, follow_wrapped=False).bind(None, None)
+            signature(handler, follow_wrapped=False).bind(None, None)
     except TypeError:
         msg = f"{handler!r} must take a transaction and a job: def handler(tr, job)"
         raise TypeError(msg) from None
