@@ -73,10 +73,7 @@ class Watch:
 
     def __init__(self, caller: Caller, ranges: Sequence[WatchRange], from_version: int | None) -> None:
         self._caller = caller
-        self._ranges = [
-            new_struct("WatchRange", begin_key=begin, end_key=end, column_family=family)
-            for begin, end, family in ranges
-        ]
+        self._ranges = _on_wire(ranges)
         self.version = from_version
         """
         Every event up to this version was handed out: where another watch has to go on, once you are done with the
@@ -95,6 +92,7 @@ class Watch:
         """Whether the cluster was there for it; from then on it outlasts any outage."""
         self._start = caller.start_watch(from_version)
         self._closed = False
+        self._wait_s = WAIT_S
 
     async def __aenter__(self) -> Self:
         """Wait until the cluster has said at which version the watch starts."""
@@ -159,6 +157,19 @@ class Watch:
             self.version = self._position = int(self._start.result().read_version)
             self._begun = True
 
+    async def _poll(self, ranges: Sequence[WatchRange], from_version: int, wait_s: float) -> tuple[list[Any], int]:
+        """
+        Instead of iterating: one reply about any ranges, on the connection of the last call if that was answered.
+
+        Returns the events as they arrive, none if ``wait_s`` has passed, and the version up to which they are complete.
+        """
+        if self._reply is not None:
+            self._hang_up()
+        self._ranges, self._position, self._wait_s = _on_wire(ranges), from_version, wait_s
+        reply = await self._next_reply()
+        self._caller.news += bool(reply.events)
+        return reply.events, reply.resume_version
+
     # --- calls --------------------------------------------------------------------------------------------------------
 
     def _ask(self) -> None:
@@ -169,7 +180,7 @@ class Watch:
         fields: dict[str, object] = {
             "ranges": self._ranges,
             "from_version": self._position,
-            "timeout_ms": int(WAIT_S * 1000),
+            "timeout_ms": int(self._wait_s * 1000),
             "limit": EVENTS_MAX,
         }
         sequence = connection.next_sequence()
@@ -253,6 +264,10 @@ class Watch:
         assert self._connection is not None
         text = self._connection.explained(code, answer.error or "no text")
         raise error_of(code, text, self.endpoint, kind=CallKind.SNAPSHOT)
+
+
+def _on_wire(ranges: Sequence[WatchRange]) -> list[Any]:
+    return [new_struct("WatchRange", begin_key=begin, end_key=end, column_family=name) for begin, end, name in ranges]
 
 
 def _end(connection: Connection | None, reply: asyncio.Future[Any] | None) -> None:

@@ -6,18 +6,21 @@ import copy
 import functools
 import inspect
 import json
+import logging
 import sys
+import traceback
 import weakref
 from datetime import datetime
+from numbers import Integral, Real
 from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Protocol, Self, TypeVar, overload
 
 from kvorum_client.backends.connection import Connection, Source
 from kvorum_client.database import AsyncDatabase, AsyncTransaction, Database, Subspace, Transaction
 from kvorum_client.recipes import jobs
-from kvorum_client.recipes.checks import must_be
+from kvorum_client.recipes.checks import must_be, signature
 from kvorum_client.recipes.queue import KEY_BYTES_MAX, must_be_name
 from kvorum_client.tasks.handles import JobHandle, TaskQueue
-from kvorum_client.tasks.records import KEEP_S, Options
+from kvorum_client.tasks.records import KEEP_S, Options, current
 from kvorum_client.tasks.schedules import Schedule
 from kvorum_client.tasks.store import COMMON, Store
 from kvorum_client.toolkit import KEY_TTL, check_url, current_task, encode_value, must_be_awaited, seconds_of
@@ -36,6 +39,8 @@ R = TypeVar("R")
 PRIORITY_MAX: Final = 100
 LIMIT_MAX: Final = 1000
 
+log: Final = logging.getLogger("kvorum")
+
 
 class Task(Generic[P, R]):
     """A function that workers run. `Tasks.task` makes it."""
@@ -48,7 +53,7 @@ class Task(Generic[P, R]):
         functools.update_wrapper(self, function, updated=())
         self.app, self.function, self.name, self.options = app, function, must_be_name(name), options
         self.is_async = inspect.iscoroutinefunction(function)
-        first = next(iter(inspect.signature(function).parameters), None)
+        first = next(iter(signature(function).parameters), None)
         if first in {"self", "cls"}:
             msg = f"no job can give {first} to {name}: make it a plain function; kvorum.current_job() has its job"
             raise TypeError(msg)
@@ -84,9 +89,10 @@ class Task(Generic[P, R]):
 
         Args:
             tr: Enqueue if and when this transaction commits.
-            delay: Seconds before the job may run.
+            delay: Seconds before the job may run; less than 0 counts as 0.
             at: When it may run: a datetime with a time zone, or as `time.time` counts.
             key: While a job of this task with this key is unfinished, enqueue nothing and give that one.
+                That job itself may enqueue its successor.
             priority: Instead of the task's.
             queue: Instead of the task's.
             meta: A little JSON for `JobInfo.meta`.
@@ -94,10 +100,13 @@ class Task(Generic[P, R]):
         if isinstance(at, datetime) and at.utcoffset() is None:
             msg = f"at needs a time zone, as in datetime.now(UTC); {at} has none"
             raise ValueError(msg)
+        if not isinstance(at, datetime | Real | None):
+            msg = f"at must be a datetime with a time zone, or seconds since 1970, not {type(at).__name__}"
+            raise TypeError(msg + "; datetime.fromisoformat reads text" * isinstance(at, str))
         at = at.timestamp() if isinstance(at, datetime) else at
         given = {
             "tr": tr,
-            "delay": None if delay is None else _seconds("delay", delay),
+            "delay": None if delay is None else _seconds("delay", max(seconds_of("delay", delay), 0)),
             "at": None if at is None else _seconds("at", at, most=jobs.wall() + KEY_TTL[1]),
             "key": None if key is None else _short("key", Subspace().pack(key)).hex(),
             "priority": None if priority is None else _whole("priority", priority, -PRIORITY_MAX, PRIORITY_MAX),
@@ -120,6 +129,8 @@ class Task(Generic[P, R]):
         fields: Record = {name: using[name] for name in ("queue", "priority", "key", "meta") if name in using}
         fields |= {"task": self.name, "state": "delayed" if due > now else "waiting", "enqueued": now, "due": due}
         fields |= {"lane": self.name if self.options.limit else COMMON, "keep": self.options.keep}
+        if "key" in fields and (caller := current.get()) is not None:
+            fields["behind"] = caller.id
         return fields | _trace(), encode_value(codec, self.name, [list(args), dict(kwargs)])
 
     def check(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
@@ -225,6 +236,8 @@ class Tasks:
         """Makes a function a task, as ``@app.task`` or ``@app.task(attempts=3)``; docs/tasks.md has the options."""
         self._store: tuple[AsyncDatabase, Store] | None = None
         self._scheduled: dict[str, object] = {}
+        self._has_worker = False
+        """Whether a worker of this process has taken the schedules."""
         self._probe = jobs.new_id()
         self._checked: weakref.WeakSet[object] = weakref.WeakSet()
 
@@ -284,7 +297,11 @@ class Tasks:
         if must_be_name(name) in self.schedules and self._scheduled.get(name) != given:
             msg = f"there is a schedule {name!r} already: give one of them another name"
             raise ValueError(msg)
-        self.schedules[name] = Schedule(name, task, queue, (args, kwargs or {}), when, timezone)
+        schedule = Schedule(name, task, queue, (args, kwargs or {}), when, timezone)
+        if name not in self.schedules and (self._has_worker or current.get() is not None or not _is_starting()):
+            text = "schedule %r comes too late to run: call app.schedule in a module that workers import at start"
+            log.warning(text, name, stacklevel=2)
+        self.schedules[name] = schedule
         self._scheduled[name] = given
 
     def job(self, job_id: str) -> JobHandle[Any]:
@@ -333,10 +350,22 @@ def options_of(**given: Any) -> Options:
 
 def signature_of(function: Callable[..., Any], *, skip: bool) -> inspect.Signature:
     """A decorator may supply arguments, so its wrapper counts. With ``skip``, the worker supplies the first."""
-    parameters = [*inspect.signature(function, follow_wrapped=not inspect.isfunction(function)).parameters.values()]
+    parameters = [*signature(function, follow_wrapped=not inspect.isfunction(function)).parameters.values()]
     if skip and parameters and parameters[0].kind is not inspect.Parameter.VAR_POSITIONAL:
         del parameters[0]
     return inspect.Signature(parameters)
+
+
+def _is_starting() -> bool:
+    """Whether the caller is an import, Django's setup or a script's own code; and no view, thread or callback."""
+    frames = [
+        (frame.f_globals.get("__name__", ""), frame.f_code.co_name)
+        for frame, _ in traceback.walk_stack(inspect.currentframe())
+    ]
+    return all(module in {"__main__", "runpy", __name__} for module, _ in frames) or any(
+        module == "django.apps.registry" or (function == "<module>" and module != "__main__")
+        for module, function in frames
+    )
 
 
 def _is_reloaded(old: Any, new: Any) -> bool:
@@ -355,10 +384,10 @@ def _name_of(function: Any) -> str:
 
 
 def _whole(name: str, given: Any, least: int, most: int) -> int:
-    if type(given) is not int or not least <= given <= most:
+    if isinstance(given, bool) or not isinstance(given, Integral) or not least <= int(given) <= most:
         msg = f"{name} must be a whole number from {least} to {most}, not {given!r}"
         raise ValueError(msg)
-    return given
+    return int(given)
 
 
 def _seconds(name: str, given: Any, least: float = 0, most: float = KEY_TTL[1]) -> float:

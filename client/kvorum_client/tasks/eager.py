@@ -85,6 +85,7 @@ async def _candidates(app: Tasks, tr: Transaction) -> tuple[list[Record], list[R
         if (lanes := await store.lanes(tr, queue, PAGE)) is not None:
             waiting += [json.loads(value) for pairs in lanes.values() for _, value in pairs]
             later += await store.records(tr, await tr.get_range(*store.span(queue, "delayed"), limit=PAGE))
+    later = [each for each in later if not await store.unfinished(tr, each.get("behind"))]
     return [each for each in waiting if app.find(each["task"])], [each for each in later if app.find(each["task"])]
 
 

@@ -4,15 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
-from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast
 
-from kvorum_client import WatchRange
-from kvorum_client.database import HistoryGoneError, KvorumError, QuotaExceededError
+from kvorum_client.database import HistoryGoneError, KvorumError
 from kvorum_client.recipes.stop import PAUSE_S
+from kvorum_client.tasks import purging, waiters
 from kvorum_client.tasks.records import FINISHED, JobInfo, current
-from kvorum_client.tasks.store import PAGE, Store, inline
+from kvorum_client.tasks.store import Store, inline
 from kvorum_client.toolkit import on_loop, timeout_of
 
 if TYPE_CHECKING:
@@ -75,20 +73,13 @@ class JobHandle(Generic[R]):
 
     async def _finished(self) -> JobInfo:
         client, store = self._app.connection.db.client, self._app.store
-        key, tr = store.key("job", self.id), client.transaction()
-        if (info := self._found(await store.info(tr, self.id))).state in FINISHED:
-            return info
-        watch = client.watch(ranges=[WatchRange(key, key + b"\x00")], from_version=await tr.get_read_version())
-        with contextlib.closing(watch):
-            async for event in watch:
-                if event.value is None:
-                    break
-                record = json.loads(event.value)
-                if record["state"] in FINISHED:
-                    if record.get("result") is True:
-                        break
-                    return JobInfo(record, store.codec, None, inline(record, "result"))
-        return await self._finished()
+        while True:
+            tr = client.transaction()
+            if (info := self._found(await store.info(tr, self.id))).state in FINISHED:
+                return info
+            record = await waiters.end_of(client, store, self.id, await tr.get_read_version())
+            if record is not None and record.get("result") is not True:
+                return JobInfo(record, store.codec, None, inline(record, "result"))
 
     async def _result(self, seconds: float | None) -> R:
         info = await self._info() if seconds is not None and seconds <= 0 else await self._wait(seconds)
@@ -139,7 +130,7 @@ class JobHandle(Generic[R]):
         return await self._app.connection.arun(_step(self._app, Store.cancel, self.id))
 
     def retry(self) -> bool:
-        """Line it up now, if it is dead, cancelled or delayed; returns whether it was."""
+        """Line it up now, if it is dead, cancelled or delayed, and no other job has its key; returns whether it did."""
         return self._app.connection.run(_step(self._app, Store.retry, self.id))
 
     async def aretry(self) -> bool:
@@ -155,17 +146,18 @@ class TaskQueue:
         self._app = app
 
     async def _purge(self, states: tuple[str, ...]) -> int:
-        total = 0
-        for state in states or ("waiting", "delayed"):
-            step, count = partial(_step, self._app, Store.purge, self.name, state), PAGE
-            while count == PAGE:
-                try:
-                    count = await step()
-                except QuotaExceededError:
-                    step = partial(step, at_quota=True)
-                    count = await step()
-                total += count
-        return total
+        return await purging.purge(self._app.connection.db.client, self._app.store, self.name, states)
+
+    async def _delete(self) -> None:
+        await _step(self._app, Store.must_be_empty, self.name)
+        await self._purge(("done", "cancelled"))
+        await _step(self._app, Store.forget, self.name)
+
+    async def _jobs(self, state: str, limit: int) -> list[JobInfo]:
+        if limit < 0:
+            msg = f"limit must be 0 or more, not {limit}"
+            raise ValueError(msg)
+        return (await _step(self._app, Store.listing, self.name, state, limit or 1))[:limit]
 
     def stats(self) -> TaskQueueStats:
         """How many jobs there are in each state."""
@@ -177,11 +169,11 @@ class TaskQueue:
 
     def jobs(self, state: str, limit: int = 100) -> list[JobInfo]:
         """The first jobs in a state; of finished ones, the latest."""
-        return self._app.connection.run(_step(self._app, Store.page, self.name, state, limit=limit))[0]
+        return self._app.connection.run(self._jobs(state, limit))
 
     async def ajobs(self, state: str, limit: int = 100) -> list[JobInfo]:
         """See `jobs`."""
-        return (await self._app.connection.arun(_step(self._app, Store.page, self.name, state, limit=limit)))[0]
+        return await self._app.connection.arun(self._jobs(state, limit))
 
     def pause(self) -> None:
         """Have workers claim no more of its jobs; those that they have go on."""
@@ -201,8 +193,16 @@ class TaskQueue:
 
     def purge(self, *states: str) -> int:
         """Delete the jobs in these states, by default waiting and delayed; returns how many. It works at the quota."""
-        return self._app.connection.run(self._purge(states))
+        return self._app.connection.run(on_loop(self._purge(states)))
 
     async def apurge(self, *states: str) -> int:
         """See `purge`."""
         return await self._app.connection.arun(self._purge(states))
+
+    def delete(self) -> None:
+        """Remove it from lists and metrics, with its results; ValueError if it has unfinished jobs or dead letters."""
+        self._app.connection.run(on_loop(self._delete()))
+
+    async def adelete(self) -> None:
+        """See `delete`."""
+        await self._app.connection.arun(self._delete())

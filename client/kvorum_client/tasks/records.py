@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import re
 from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypedDict
 
+from kvorum_client.database.codecs import codec_named
 from kvorum_client.toolkit import decode_value
 
 if TYPE_CHECKING:
@@ -28,6 +30,7 @@ class Record(TypedDict, total=False):
     keep: float
     attempts: int
     key: str
+    behind: str
     meta: dict[str, Any]
     trace: dict[str, str]
 
@@ -130,20 +133,44 @@ class JobInfo:
         """The producer's trace context, for ``opentelemetry.propagate.extract``."""
         self.meta: dict[str, Any] = record.get("meta", {})
         self.stored_arguments = arguments
-        """As the codec wrote them; None in a list of jobs, if they are large. The same holds for the result."""
+        """As the codec wrote them; None if they are large and were not loaded. The same holds for the result."""
         self.stored_result = result
         self._codec = codec
 
     @property
     def arguments(self) -> tuple[list[Any], dict[str, Any]]:
         """Those by position, and those by name."""
-        args, kwargs = decode_value(self._codec, self.id, self.stored_arguments or b"")
+        args, kwargs = self._decoded("arguments", self.stored_arguments)
         return args, kwargs
 
     @property
     def result(self) -> Any:
         """What the task has returned; None until it is done."""
-        return None if self.stored_result is None else decode_value(self._codec, self.id, self.stored_result)[0]
+        if self.stored_result is None and self.state != "done":
+            return None
+        return self._decoded("result", self.stored_result)[0]
+
+    @property
+    def error_message(self) -> str | None:
+        """The message of the exception in `error`, without its traceback and its class."""
+        if self.error is None or self.error_type is None:
+            return self.error
+        names = [self.error_type, self.error_type.removeprefix("builtins.").removeprefix("__main__.")]
+        name = "|".join(map(re.escape, names))
+        last = re.split(r"(?m)^(?:  \+ Exception Group )?Traceback \(most recent call last\):\n(?=  )", self.error)[-1]
+        found = re.search(rf"(?m)^(?:{name})(?:: ((?s:.*))|$)|^  \| (?:{name}): (.*)", last)
+        return self.error.rpartition("\n")[2] if found is None else found[1] or found[2] or ""
+
+    def _decoded(self, part: str, stored: bytes | None) -> Any:
+        """Both parts are lists, so their first byte tells JSON from CBOR: jobs outlive a change of ``values=``."""
+        if stored is None:
+            msg = f"this listing has no room for the {part} of job {self.id}: call app.job(id).info()"
+            raise ValueError(msg)
+        codec = self._codec
+        if type(codec).__module__ in {"kvorum_client.database.codecs", "kvorum_client.database.cbor"}:
+            name = {b"[": "json", b"\x81": "cbor", b"\x82": "cbor", b"\xd9": "cbor"}.get(stored[:1])
+            codec = codec if name is None else codec_named(name)
+        return decode_value(codec, self.id, stored)
 
     def __repr__(self) -> str:
         return f"JobInfo(id={self.id!r}, task={self.task!r}, state={self.state!r}, attempts={self.attempts})"

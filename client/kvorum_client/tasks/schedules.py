@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+import logging
 import math
+import re
 from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from kvorum_client.recipes import jobs
@@ -20,6 +22,12 @@ if TYPE_CHECKING:
 
 FORGET_S: Final = 7 * 86_400.0
 """A schedule that no worker has run for so long after its due time is forgotten."""
+RECHECK_S: Final = 120.0
+"""How often a worker looks at a schedule between its due times: a worker of an earlier deploy may have written last."""
+SKIPS_LATE: Final = 2
+"""After so many skipped due times in a row, a schedule counts as late."""
+
+log: Final = logging.getLogger("kvorum")
 
 
 class _Task(Protocol):
@@ -44,7 +52,11 @@ class Schedule:
     ) -> None:
         self.name, self.task, self.queue, self._call = name, task, queue, call
         self._times = CronLine(when, timezone) if isinstance(when, str) else when
-        self.when = f"{when} {timezone}" if isinstance(when, str) else f"every {when:g} s"
+        zone = re.sub(r" at 0x\w+", "", str(timezone))  # the same in every process
+        self.when = f"{when} {zone}" if isinstance(when, str) else f"every {when:g} s"
+        self._began = math.inf
+        """When this worker first ran it."""
+        self._warned_of: str | None = None
 
     def _after(self, time: float) -> float:
         if isinstance(self._times, CronLine):
@@ -57,17 +69,38 @@ class Schedule:
         return self.task.job_for(*self._call, store.codec)
 
     async def tick(self, store: Store, tr: Transaction) -> float:
-        """Enqueue one job if any due time has passed since the last one; returns the next due time."""
-        await store.check_format(tr)
+        """Enqueue one job if any due time has passed since the last one; returns when to do that again."""
         key, now = store.key("schedule", self.name), jobs.wall()
+        self._began = min(self._began, now)
+        await store.check_format(tr)
         old = json.loads(await tr.get(key) or "{}")
         new = {"since": now} | old
-        if self._after(new["since"]) <= now:
-            job = await store.put(tr, *self.job(store))
-            new |= {"since": now} | ({} if job == old.get("job") else {"last_at": now, "job": job})
+        if old.get("when") != self.when:  # a changed rule counts from its deploy
+            new["since"] = max(new["since"], self._began)
+        skipped = new.pop("skipped", None)
+        if skipped and not await store.unfinished(tr, skipped["job"]):
+            skipped = None
+        if (due := self._after(new["since"])) <= now:
+            (fields, arguments), job = self.job(store), jobs.new_id()
+            new |= {"since": now, "job": await store.put(tr, fields | {"id": job}, arguments)}
+            if new["job"] == job:
+                new["last_at"], skipped = now, None
+            else:
+                skipped = skipped or {"job": new["job"], "first_at": due, "count": 0}
+                skipped = skipped | {"count": skipped["count"] + 1}
         following = self._after(new["since"])
         next_at = None if following == math.inf else following
+        if skipped:
+            new["skipped"] = skipped
+            if skipped["count"] >= SKIPS_LATE:
+                next_at = skipped["first_at"]
+                self._warn(skipped["job"])
         new |= {"task": self.task.name, "queue": self.queue, "when": self.when, "next_at": next_at}
         if new != old:
             tr.set(key, encode(new), ttl_s=min(following - now, 400 * FORGET_S) + FORGET_S)
-        return following
+        return min(following, now + RECHECK_S)
+
+    def _warn(self, job: str) -> None:
+        if job != self._warned_of:
+            self._warned_of = job
+            log.warning("the schedule %r keeps being skipped, because its job %s has not finished", self.name, job)

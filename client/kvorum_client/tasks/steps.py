@@ -125,8 +125,9 @@ async def promote(store: Store, tr: Transaction, queue: str, now: float) -> floa
     entries = await tr.snapshot.get_range(*store.span(queue, "delayed"), limit=PAGE + 1)
     dues: list[float] = [*(store.parts(key)[3] / 1e6 for key, _ in entries), math.inf]
     count = sum(due <= now for due in dues[:PAGE])
-    store.move(tr, [(each, each | {"state": "waiting"}) for each in await store.records(tr, entries[:count])])
-    return dues[count]
+    moves = [(each, await store.when_due(tr, each)) for each in await store.records(tr, entries[:count])]
+    store.move(tr, moves)
+    return min([dues[count], *(new["due"] for _, new in moves if new["state"] == "delayed")])
 
 
 async def sweep(store: Store, tr: Transaction, queue: str) -> bool:

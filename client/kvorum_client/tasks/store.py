@@ -41,6 +41,10 @@ COUNTED: Final = (*UNFINISHED, "dead")
 """States whose count falls when a job leaves; the others count all that ever came."""
 COMMON: Final = ""
 """The lane of jobs that any worker may take. Each task has another, for jobs that would block this one."""
+BEHIND_S: Final = (0.02, 5.0)
+"""The shortest and the longest time after which a successor asks again whether its predecessor has finished."""
+LISTED_BYTES_MAX: Final = 64 * 1024 * 1024
+"""Of the large arguments and results that one listing loads."""
 
 
 class Store:
@@ -97,7 +101,7 @@ class Store:
                 tr.delete(self.entry(old))
                 counts[old["queue"], old["state"]] -= old["state"] in COUNTED
                 if "key" in old and old["state"] in UNFINISHED and (new is None or new["state"] in FINISHED):
-                    tr.delete(self._unique(old))
+                    tr.compare_and_clear(self._unique(old), encode(old["id"]))  # its successor may have the key
                 if new is None:
                     for key in (self.key("job", old["id"]), *self._large(old)):
                         tr.delete(key)
@@ -169,15 +173,51 @@ class Store:
     # --- producers ---
 
     async def put(self, tr: Transaction, fields: Record, arguments: bytes) -> str:
-        """Add a job, unless an unfinished one of its task has its key; returns the id of whichever it is."""
+        """
+        Add a job, unless an unfinished one of its task has its key; returns the id of whichever it is.
+
+        The job that is named as ``behind`` hands its key on, and the new job stays delayed until that job has finished.
+        """
         await self.check_format(tr, mark=True)
         record = fields | {"id": fields.get("id") or jobs.new_id(), "attempts": 0}
+        caller = record.pop("behind", None)
         if "key" in record:
-            if (holder := await tr.get(self._unique(record))) is not None:
-                return str(json.loads(holder))
+            holder = await self._holder(tr, record)
+            if holder is not None and holder["id"] != caller:
+                if await self._is_stranded(tr, holder, record):
+                    tr.add_read_conflict_key(self.key("job", holder["id"]))
+                    self.move(tr, [(holder, holder | {"queue": record["queue"], "lane": record["lane"]})])
+                return holder["id"]
+            if holder is not None:
+                record |= {"state": "delayed", "behind": holder["id"]}
             tr.set(self._unique(record), encode(record["id"]))
         self.move(tr, [(None, self.attach(tr, record, "arguments", arguments))])
-        return str(record["id"])
+        return record["id"]
+
+    async def unfinished(self, tr: Transaction, job_id: str | None) -> Record | None:
+        """A job, unless it has finished or is gone. The transaction does not depend on it."""
+        record = job_id and json.loads(await tr.snapshot.get(self.key("job", job_id)) or "null")
+        return cast("Record", record) if record and record["state"] in UNFINISHED else None
+
+    async def _holder(self, tr: Transaction, record: Record) -> Record | None:
+        """The job that has the key of a record. An import may have brought a key without its job."""
+        return await self.unfinished(tr, json.loads(await tr.get(self._unique(record)) or "null"))
+
+    async def _is_stranded(self, tr: Transaction, holder: Record, wanted: Record) -> bool:
+        """Whether a job is in another queue than the wanted one, and no worker there takes it."""
+        if holder["queue"] == wanted["queue"] or holder["state"] == "running":
+            return False
+        was_set_aside = holder["lane"] != COMMON and wanted["lane"] == COMMON
+        return was_set_aside or not any(
+            each.alive and holder["queue"] in each.queues for each in await self.workers(tr)
+        )
+
+    async def when_due(self, tr: Transaction, record: Record) -> Record:
+        """What becomes of a delayed job at its due time: it waits in line, unless its predecessor is unfinished."""
+        if await self.unfinished(tr, record.get("behind")) is None:
+            return record | {"state": "waiting"}
+        now = jobs.wall()
+        return record | {"due": now + min(max((now - record["enqueued"]) / 4, BEHIND_S[0]), BEHIND_S[1])}
 
     # --- operators ---
 
@@ -198,18 +238,20 @@ class Store:
         return True
 
     async def retry(self, tr: Transaction, job_id: str) -> bool:
-        """Line up a dead or cancelled job with all its attempts, or a delayed one now; False for any other."""
+        """Line up a dead or cancelled job with all its attempts, or a delayed one now; not if another has its key."""
         old = await self.record(tr, job_id)
         if old is None or old["state"] not in {"dead", "cancelled", "delayed"}:
             return False
+        if await self.unfinished(tr, old.get("behind")) is not None:
+            return False
         new = old | {"state": "waiting", "due": jobs.wall()}
         if old["state"] in FINISHED:
+            if "key" in new:
+                if await self._holder(tr, new) is not None:
+                    return False
+                tr.set(self._unique(new), encode(job_id))
             new["attempts"] = 0
             del new["finished"]
-            if "key" in new and await tr.get(self._unique(new)) is not None:
-                del new["key"]
-            elif "key" in new:
-                tr.set(self._unique(new), encode(job_id))
             for key in self._large(new):
                 tr.expire(key, None)
         self.move(tr, [(old, new)])
@@ -225,29 +267,40 @@ class Store:
             tr.delete(self.pause_key(queue))
 
     def _listed(self, queue: str, state: str) -> tuple[bytes, bytes]:
-        if state not in STATES:
-            msg = f"there is no state {state!r}, but {', '.join(STATES)}"
-            raise ValueError(msg)
-        begin, end = self.span(queue, state)
+        begin, end = self.span(queue, must_be_state(state))
         return self.pause_key(queue) + b"\x00" if state == "waiting" else begin, end
 
-    async def purge(self, tr: Transaction, queue: str, state: str, *, at_quota: bool = False) -> int:
+    async def purge(
+        self, tr: Transaction, queue: str, state: str, *, before: bytes | None = None, at_quota: bool = False
+    ) -> list[bytes]:
         """
-        Delete up to `PAGE` jobs that are not running; returns how many.
+        Delete the last `PAGE` jobs of a list, or the last ``before`` an entry; returns their entries, last first.
+
+        Workers take from the head of a list, and new jobs join its tail. So a purge from the tail meets neither.
 
         The quota lets only deletes pass. So the count then stays too high until the last page, which deletes it.
         """
         await self.check_format(tr)
-        if state == "running":
-            msg = "running jobs cannot be purged: cancel them"
-            raise ValueError(msg)
-        span = self._listed(queue, state)
-        entries = await tr.snapshot.get_range(*span, limit=PAGE)
+        begin, end = self._listed(queue, state)
+        entries = await tr.snapshot.get_range(begin, end if at_quota else before or end, limit=PAGE, reverse=True)
         self.move(tr, [(record, None) for record in await self.records(tr, entries)], count=not at_quota)
         if at_quota and len(entries) < PAGE and state in COUNTED:
-            tr.add_read_conflict_range(*span)
+            tr.add_read_conflict_range(begin, end)
             tr.delete(self.key("count", queue, state))
-        return len(entries)
+        return [key for key, _ in entries]
+
+    async def must_be_empty(self, tr: Transaction, queue: str) -> None:
+        """Raise ValueError if a queue has unfinished jobs or dead letters."""
+        await self.check_format(tr)
+        if left := [state for state in COUNTED if await tr.get_keys(*self._listed(queue, state), limit=1)]:
+            msg = f"the queue {queue!r} still has {' and '.join(left)} jobs: let them finish, or purge them"
+            raise ValueError(msg)
+
+    async def forget(self, tr: Transaction, queue: str) -> None:
+        """Delete the counts and the pause of an empty queue, so that `queues` no longer has it."""
+        await self.must_be_empty(tr, queue)
+        for key in (*await tr.get_keys(*self.space.range(("count", queue))), self.pause_key(queue)):
+            tr.delete(key)
 
     async def recount(self, tr: Transaction, queue: str) -> None:
         """Mend the counts of short lists, which a purge at the quota or an import may have left wrong."""
@@ -273,10 +326,23 @@ class Store:
         entries = await tr.get_range(begin, max(begin, end), limit=limit, reverse=reverse)
         found = await self.records(tr, entries, tidy=False)
         infos = [JobInfo(each, self.codec, inline(each, "arguments"), inline(each, "result")) for each in found]
-        return infos, entries[-1].key.removeprefix(stem).hex() if len(entries) == limit else None
+        return infos, entries[-1].key.removeprefix(stem).hex() if entries and len(entries) == limit else None
+
+    async def listing(self, tr: Transaction, queue: str, state: str, limit: int) -> list[JobInfo]:
+        """The first `page`, with large arguments and results up to `LISTED_BYTES_MAX`."""
+        infos, room = (await self.page(tr, queue, state, limit=limit))[0], LISTED_BYTES_MAX
+        missing = [(info, "arguments") for info in infos if info.stored_arguments is None]
+        missing += [(info, "result") for info in infos if info.stored_result is None and state == "done"]
+        while missing and room > 0:
+            batch, missing = missing[:8], missing[8:]
+            found = await tr.get_many(self.key(part, info.id) for info, part in batch)
+            for (info, part), stored in zip(batch, found, strict=True):
+                setattr(info, f"stored_{part}", stored)
+                room -= len(stored or b"")
+        return infos
 
     async def queues(self, tr: Transaction) -> list[str]:
-        """All that ever had a job or a worker."""
+        """All that have had a job or a worker, and were not deleted since."""
         await self.check_format(tr)
         return sorted({self.parts(key)[1] for key, _ in await tr.get_range(*self.space.range("count"))})
 
@@ -311,6 +377,14 @@ class Store:
         await self.check_format(tr)
         found = await tr.get_range(*self.space.range("schedule"))
         return [ScheduleInfo(self.parts(key)[1], *fields(value, ScheduleInfo._fields[1:])) for key, value in found]
+
+
+def must_be_state(state: str) -> str:
+    """Refuse what is no state of a job."""
+    if state not in STATES:
+        msg = f"there is no state {state!r}, but {', '.join(STATES)}"
+        raise ValueError(msg)
+    return state
 
 
 def fields(stored: bytes, names: Iterable[str]) -> list[Any]:

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import enum
 import functools
+import itertools
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -12,6 +14,7 @@ from opentelemetry import propagate, trace
 from opentelemetry.sdk.trace import TracerProvider
 
 import kvorum
+from kvorum_client.tasks import store
 from kvorum_client.toolkit import on_loop
 
 
@@ -179,17 +182,138 @@ def test_retried_job_does_not_expire(app, echo):
 
 
 def test_key_holds_while_a_job_is_unfinished(kvorum_tasks, app, echo):
-    """A retried job does not take the key from a later one."""
+    """Also against `retry`."""
     once = echo.using(key=("order", 7))
     first = once.enqueue(1)
     assert once.enqueue(2).id == first.id
     first.cancel()
     second = once.using(delay=60).enqueue(3)
-    first.retry()
-    assert [job.result for job in kvorum_tasks.run(app, delayed=False)] == [1]
+    assert (first.retry(), first.info().state) == (False, "cancelled")
     assert once.enqueue(4).id == second.id != first.id
+    assert [job.result for job in kvorum_tasks.run(app)] == [3]
+    assert (first.retry(), once.enqueue(5).id) == (True, first.id)
+
+
+def test_key_without_its_job_is_free(app, echo):
+    """As after an import of a part of the keys."""
+    first = echo.using(key=7).enqueue()
+    app.db.delete(("kvorum.tasks", "job", first.id))
+    assert echo.using(key=7).enqueue().info().state == "waiting"
+
+
+@pytest.mark.parametrize("with_tr", [False, True])
+def test_task_enqueues_its_successor_under_its_own_key(kvorum_tasks, app, with_tr):
+    """An attempt that fails afterwards neither forks the chain nor is overtaken."""
+    runs = []
+
+    @app.task(backoff=100)
+    def poll(tr, left):
+        runs.append(left)
+        if left:
+            following = poll.using(tr=tr if with_tr else None, key=7).enqueue(left - 1)
+            assert following.id != kvorum.current_job().id
+        if runs == [2]:
+            raise OSError
+
+    poll.using(key=7).enqueue(2)
+    with pytest.raises(RuntimeError, match="do not end"):
+        kvorum_tasks.run(app, most=2)
+    assert poll.using(key=7).enqueue(9).info().arguments == ([1], {})
     kvorum_tasks.run(app)
-    assert once.enqueue(5).id != second.id
+    assert (runs, app.db.count(("kvorum.tasks", "key"))) == ([2, 2, 1, 0], 0)
+
+
+def test_keyed_job_follows_its_task_out_of_a_queue_without_workers(app, echo):
+    """With its id, its arguments and its due time."""
+    job = echo.using(queue="old", key=7, delay=60).enqueue("first")
+    due_at = job.info().due_at
+    info = echo.using(key=7).enqueue("second").info()
+    assert (info.id, info.queue, info.due_at, info.arguments) == (job.id, "default", due_at, (["first"], {}))
+    assert (app.queue("old").stats().delayed, app.queue().stats().delayed) == (0, 1)
+
+
+def test_listing_has_large_values_or_says_where_they_are(kvorum_tasks, app, echo, monkeypatch):
+    """It loads only so many bytes."""
+    for _ in range(10):
+        echo.enqueue("x" * 2000)
+    kvorum_tasks.run(app)
+    assert {(job.result, job.arguments[0][0]) for job in app.queue().jobs("done")} == {("x" * 2000,) * 2}
+    assert app.queue().jobs("done", 0) == []
+    monkeypatch.setattr(store, "LISTED_BYTES_MAX", 1)
+    with pytest.raises(ValueError, match=r"info\(\)"):
+        _ = app.queue().jobs("done")[-1].result
+
+
+def test_jobs_outlive_a_change_between_json_and_cbor(kvorum_tasks, app):
+    """Old and new producers and workers meet during the rollout."""
+    apps = [kvorum.Tasks(app.db.with_codec(name)) for name in ("json", "cbor")]
+    tasks = [each.task(name="same")(lambda value: value) for each in apps]
+    for worker, value in itertools.product(apps, ("abc", "abcdef", {"a": [1]})):
+        jobs = [task.enqueue(value) for task in tasks]
+        kvorum_tasks.run(worker)
+        assert [job.result(0) for job in jobs] == [value, value]
+
+
+class DeclinedError(Exception):
+    pass
+
+
+@pytest.mark.parametrize(
+    "raised",
+    [
+        ValueError("no such order: 7"),
+        KeyError("a"),
+        OSError(),
+        DeclinedError("two\nValueError: lines"),
+        ExceptionGroup("several", [OSError("inner")]),
+    ],
+    ids=repr,
+)
+def test_error_message_is_that_of_the_last_exception(kvorum_tasks, app, raised):
+    """Without its class, its traceback and its cause."""
+
+    @app.task(attempts=1)
+    def broken():
+        try:
+            int("cause")
+        except ValueError as cause:
+            raise raised from cause
+
+    assert broken.enqueue().info().error_message is None
+    assert kvorum_tasks.run(app)[0].error_message == str(raised)
+
+
+def test_options_take_enums_and_a_delay_that_has_passed(app, echo):
+    """As in ``delay=deadline - now``."""
+    info = echo.using(priority=enum.IntEnum("Rank", "LOW HIGH").HIGH, delay=-0.01).enqueue().info()
+    assert (info.priority, info.state) == (2, "waiting")
+
+
+def test_schedule_that_comes_too_late_says_so(kvorum_tasks, app, echo, caplog):
+    """In a view or in a task, also in a module that the task imports; but not at the import of the program."""
+    module = {"__name__": "shop", "app": app, "echo": echo}
+    exec("app.schedule('early', echo, every=5)", module)
+    assert not caplog.text
+    app.schedule("view", echo, every=5)
+    app.task(lambda: exec("app.schedule('task', echo, every=5)", module)).enqueue()
+    kvorum_tasks.run(app)
+    assert [each.args for each in caplog.records if "too late" in each.msg] == [("view",), ("task",)]
+
+
+def test_queue_is_deleted_once_it_is_empty(kvorum_tasks, app, echo):
+    """A purge with a wrong state deletes nothing."""
+    queue = app.queue()
+    echo.enqueue()
+    echo.using(delay=60).enqueue()
+    kvorum_tasks.run(app, delayed=False)
+    queue.pause()
+    with pytest.raises(ValueError, match="no state 'typo'"):
+        queue.purge("delayed", "typo")
+    with pytest.raises(ValueError, match="still has delayed jobs"):
+        queue.delete()
+    assert (queue.purge(), len(queue.jobs("done"))) == (1, 1)
+    queue.delete()
+    assert [*app.db.keys()] == [("kvorum.tasks", "format")]
 
 
 @pytest.mark.parametrize(
@@ -215,7 +339,13 @@ def test_job_that_can_never_succeed_is_dead_at_once_and_says_why(kvorum_tasks, a
     ("mistake", "said"),
     [
         ("echo.enqueue(1, 2)", "do not fit"),
-        ("echo.enqueue(object())", "JSON"),
+        ("echo.enqueue(object())", "JSON serializable: make a dict of it"),
+        ("echo.enqueue(datetime.now(UTC))", "values=cbor"),
+        ("echo.using(at='2030-01-01')", "datetime.fromisoformat"),
+        ("echo.using(priority=True)", "priority must be"),
+        ("app.queue().jobs('dead', -1)", "0 or more"),
+        ("app.schedule('s', echo, cron='@daily', timezone='utc')", "write it as 'UTC'"),
+        ("app.schedule('s', echo, cron='@daily', timezone='new york')", "write it as 'America/New_York'"),
         ("echo.using(at=datetime(2030, 1, 1))", "time zone"),
         ("echo.using(at=1, delay=1)", "not both"),
         ("echo.using(delay=float('nan'))", "delay must be"),

@@ -1,0 +1,126 @@
+"""
+Any number of callers wait for the ends of jobs, on at most `WATCHES_MAX` connections of their client.
+
+The first few callers have a watch each. All others share the last watch, whose ranges change from call to call.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import json
+import math
+import weakref
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final
+
+from kvorum_client import WatchRange
+from kvorum_client.tasks.records import FINISHED
+from kvorum_client.toolkit import monotonic
+from kvorum_client.transaction import WATCH_RANGES_MAX
+from kvorum_client.watch import WAIT_S
+
+if TYPE_CHECKING:
+    from kvorum_client import KvorumClient, Watch
+    from kvorum_client.tasks.records import Record
+    from kvorum_client.tasks.store import Store
+
+WATCHES_MAX: Final = 4
+BRIEF_S: Final = 0.02
+BUSY_S: Final = 1.0
+"""For so long after a caller has joined others, calls last only `BRIEF_S`, so that the next caller is soon included."""
+LINGER_S: Final = 2.0
+"""How long a connection without waiters is kept for the next one."""
+
+
+@dataclass(eq=False)
+class _Waiter:
+    key: bytes
+    version: int
+    """Up to this version the job has not finished."""
+    end: asyncio.Future[Record | None]
+
+
+class _SharedWatch:
+    def __init__(self, watch: Watch) -> None:
+        self.waiters: dict[_Waiter, None] = {}
+        self._watch = watch
+        self._task: asyncio.Task[None] | None = None
+        self._linger: asyncio.TimerHandle | None = None
+        self._busy_until = -math.inf
+        self._is_brief = False
+        """Whether the call under way ends soon by itself. Any other is given up for a new waiter."""
+
+    async def wait(self, key: bytes, version: int) -> Record | None:
+        waiter = _Waiter(key, version, asyncio.get_running_loop().create_future())
+        if self.waiters:
+            self._busy_until = monotonic() + BUSY_S
+        if self._linger is not None:
+            self._linger.cancel()
+        self.waiters[waiter] = None
+        if self._task is None or self._task.done() or not self._is_brief:
+            self._restart()
+        try:
+            return await waiter.end
+        finally:
+            self.waiters.pop(waiter, None)
+            if not self.waiters and self._task is not None:
+                self._task.cancel()
+                self._task = None
+                self._linger = waiter.end.get_loop().call_later(LINGER_S, self._watch._hang_up)  # noqa: SLF001 - of this package
+
+    def _restart(self) -> None:
+        if self._task is not None:
+            self._task.cancel()
+        self._is_brief = monotonic() < self._busy_until
+        self._task = asyncio.create_task(self._follow(), context=contextvars.Context())
+
+    async def _follow(self) -> None:
+        while self.waiters:
+            asked: dict[bytes, list[_Waiter]] = {}
+            for waiter in self.waiters:
+                asked.setdefault(waiter.key, []).append(waiter)
+            since, self._is_brief = min(each.version for each in self.waiters), monotonic() < self._busy_until
+            try:
+                wait_s = BRIEF_S if self._is_brief else WAIT_S
+                events, version = await self._watch._poll(_covering(sorted(asked)), since, wait_s)  # noqa: SLF001 - of this package
+                self._tell(asked, events, version)
+            except Exception as problem:  # noqa: BLE001 - each waiter raises it
+                for waiter in [*self.waiters]:
+                    del self.waiters[waiter]
+                    if not waiter.end.done():
+                        waiter.end.set_exception(problem)
+
+    def _tell(self, asked: dict[bytes, list[_Waiter]], events: list[Any], version: int) -> None:
+        for event in events:
+            is_clear = event.type == "clear"
+            if not (told := [*self.waiters] if is_clear else asked.get(event.key)):
+                continue
+            record = None if is_clear or event.value is None else json.loads(event.value)
+            for waiter in told if record is None or record["state"] in FINISHED else ():
+                if event.version > waiter.version and not waiter.end.done():
+                    del self.waiters[waiter]
+                    waiter.end.set_result(record)
+        for waiters in asked.values():
+            for waiter in waiters:
+                waiter.version = max(waiter.version, version)
+
+
+def _covering(keys: list[bytes]) -> list[WatchRange]:
+    """A range for each key. Beyond what a watch takes, neighbours share a range, with the jobs between them."""
+    step = math.ceil(len(keys) / WATCH_RANGES_MAX)
+    groups = (keys[first : first + step] for first in range(0, len(keys), step))
+    return [WatchRange(group[0], group[-1] + b"\x00") for group in groups]
+
+
+_watches: Final = weakref.WeakKeyDictionary["KvorumClient", dict[object, list[_SharedWatch]]]()
+
+
+async def end_of(client: KvorumClient, store: Store, job_id: str, version: int) -> Record | None:
+    """Wait, on the client's loop, for a job that was unfinished at a version. None: it may be gone, so read it."""
+    # A forked process has another loop. Two subspaces share no range, because rights may end between them.
+    watches = _watches.setdefault(client, {}).setdefault((asyncio.get_running_loop(), store.space.prefix), [])
+    if len(watches) < WATCHES_MAX and all(each.waiters for each in watches):
+        watches.append(_SharedWatch(client.watch(from_version=version)))
+    watch = next((each for each in watches if not each.waiters), watches[-1])
+    return await watch.wait(store.key("job", job_id), version)
