@@ -6,6 +6,7 @@ import contextlib
 import json
 import ssl
 import sys
+import time
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
@@ -14,6 +15,7 @@ from urllib.parse import quote
 
 from kvorum.testing.ports import HTTP_PORT_DISTANCE, find_free_ports
 from kvorum.testing.process import START_S, Process, stop_all, wait_for
+from kvorum.testing.settling import is_settled
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -106,6 +108,8 @@ class LocalNode(NodeProcess):
 class LocalCluster:
     """Nodes of one cluster below one directory. As a context manager it stops what still runs."""
 
+    _is_starting = True
+
     def __init__(
         self,
         directory: str | PathLike[str],
@@ -157,13 +161,38 @@ class LocalCluster:
 
     def start(self) -> None:
         """Start every node that does not run."""
+        self._is_starting = True
         for node in self.nodes:
             if not node.running:
                 node.start()
 
     def leader(self, timeout_s: float = START_S) -> LocalNode:
-        """The node that leads; waits while there is none, as `wait_for` does."""
-        return wait_for(lambda: next(filter(LocalNode.leads, self.nodes), None), "leader", self.nodes, timeout_s)
+        """
+        The node that leads; waits while there is none, as `wait_for` does.
+
+        The first call after `start` also waits until the cluster has settled: its version has risen, and all running
+        members vote. Until then the state changes by itself, and the loss of one node may stop the cluster.
+        A cluster that has a leader but does not settle in time is no error.
+        """
+        deadline = time.monotonic() + timeout_s
+        leader = wait_for(self._leading, "leader", self.nodes, timeout_s)
+        if not self._is_starting:
+            return leader
+        self._is_starting = False
+        with contextlib.suppress(TimeoutError):
+            wait_for(self._is_settled, "settled cluster", self.nodes, deadline - time.monotonic())
+        return self._leading() or leader
+
+    def _leading(self) -> LocalNode | None:
+        return next(filter(LocalNode.leads, self.nodes), None)
+
+    def _is_settled(self) -> bool:
+        pages = []
+        for node in self.nodes:
+            if node.running:
+                with contextlib.suppress(TimeoutError):  # a paused node
+                    pages.append(node.status(5.0))
+        return is_settled(pages)
 
     def stop(self) -> None:
         """Stop every node, all at the same time."""

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Self
 
 from kvorum.testing import LocalCluster, NodeProcess, find_free_ports
+from kvorum.testing.settling import is_settled
 from tests.support.fork_server import KVORUM, run
 from tests.support.waiting import PATIENCE_S, eventually
 from tests.support.wire import Connection, ConnectionLost, get, get_status, set_key
@@ -143,16 +144,34 @@ class Cluster(LocalCluster):
         """Nodes whose process exists."""
         return [node for node in self.nodes if node.running]
 
-    async def serve(self) -> Node:
+    async def serve(self, *, settled: bool = True) -> Node:
         """Start every node that does not run, and wait as `ready` does; the leader."""
         self.start()
-        return await self.ready()
+        return await self.ready(settled=settled)
 
-    async def ready(self) -> Node:
-        """Wait until each running node serves a write; the leader."""
+    async def ready(self, *, settled: bool = True) -> Node:
+        """
+        Wait until each running node serves a write, and the cluster has settled; the leader.
+
+        With ``settled=False`` the test may meet the rise of the cluster version, or the promotion of a learner.
+        """
         for node in self.running:
             await eventually(lambda node=node: _writes(node), f"{node} takes a write")  # type: ignore[misc]
+        if settled:
+            await self.settled()
         return await self.leader()
+
+    async def settled(self) -> None:
+        """Wait until the cluster version has risen as far as it can, and all running members vote."""
+
+        def so() -> bool:
+            try:
+                return is_settled([node.page() for node in self.running])
+            except ConnectionRefusedError:
+                # A node without peers may have no HTTP port. It raises its version before it opens the client port.
+                return len(self.nodes) == 1
+
+        await eventually(lambda: asyncio.to_thread(so), "a settled cluster")
 
     async def leader(self) -> Node:
         """Wait until exactly one running node leads and every other one follows it."""
