@@ -5,7 +5,9 @@ python surface.py ROOT CONFIG [NAME...]: the release's source, the file of three
 describe besides the exported ones. A fact is a signature or a set of words; `test_surface.py` says how they compare.
 """
 
+import asyncio
 import contextlib
+import dataclasses
 import functools
 import http.client
 import importlib
@@ -18,6 +20,7 @@ import re
 import socket
 import sys
 import tempfile
+import time
 import tomllib
 import typing
 from pathlib import Path
@@ -26,12 +29,13 @@ import typer
 import yaml
 
 import kvorum.cli
+import kvorum_client
 from kvorum.cli.commands import app
 from kvorum.config.settings import Section, Settings
 
 MODULES = """
     kvorum_client kvorum_client.database kvorum_client.subspace kvorum_client.telemetry kvorum_client.tuples
-    kvorum_client.toolkit
+    kvorum_client.toolkit kvorum_client.tasks.eager:EagerWorker kvorum_client.tasks.worker:Settings,add_arguments,work
     kvorum_client.database.blocking:Lock,Lease kvorum_client.database.leases:AsyncLock,AsyncLease
     kvorum_idl:IDL_PATH,load kvorum kvorum.cli.local_cluster kvorum.cli.pytest_plugin kvorum.testing
 """
@@ -54,6 +58,18 @@ COMMANDS = """
     member add {absent}; member remove 3; member remove 9; leader move; check-config -c {config} -n 0
     status -e {absent}; member list -e {absent}; get k -e {absent} --timeout 0.1; get; no-such-command
 """
+COMMANDS_WITH_TASKS = """
+    tasks list --url {root}; tasks jobs default dead --url {root}; tasks show {done} --url {root}
+    tasks show {dead} --url {root}; tasks show absent --url {root}; tasks retry {dead} --url {root}
+    tasks retry --dead default --url {root}; tasks cancel {dead} --url {root}; tasks cancel {done} --url {root}
+    tasks pause default --url {root}; tasks resume default --url {root}; tasks purge default cancelled --url {root}
+    worker no_such_module:app; worker no_such_module:app --concurrency 999
+    snapshot list {archive}; snapshot prove {archive} --at end --identity {key}
+    snapshot prove {archive} --at-version 1 --identity {key}; history b --backup {archive} --identity {key}
+    status --url {root}; reclaim
+"""
+"""For releases from 0.4.0 on, once the cluster has stored tasks and the report of an archiver."""
+FIXTURES = Path(__file__).parents[1] / "fixtures"
 
 
 def word(value):
@@ -181,7 +197,7 @@ def run(arguments, folder):
     return os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]), output.read_text()
 
 
-def outcomes(known, config, endpoints):
+def outcomes(lines, known, config, endpoints):
     """Exit codes and JSON output of those commands that the release has."""
     for module in pkgutil.iter_modules(kvorum.cli.__path__, "kvorum.cli."):
         importlib.import_module(module.name)
@@ -190,9 +206,12 @@ def outcomes(known, config, endpoints):
     with tempfile.TemporaryDirectory() as folder, socket.socket() as absent:
         absent.bind(("127.0.0.1", 0))
         places = {"folder": folder, "file": f"{folder}/file", "config": config, "url": f"kvorum://{endpoints[0]}/app"}
-        places["export"] = Path(__file__).parents[1] / "fixtures/0.3.0/shop.jsonl"
+        places["export"] = FIXTURES / "0.3.0/shop.jsonl"
+        places |= {"root": f"kvorum://{endpoints[0]}", "done": f"{1:028}", "dead": f"{2:028}"}
+        places |= {"archive": f"{FIXTURES}/archive_format_1/backups/", "key": Path(folder, "key")}
+        places["key"].write_text(json.loads((FIXTURES / "archive_format_1/expected.json").read_text())["identity"])
         places["absent"] = f"127.0.0.1:{absent.getsockname()[1]}"
-        for line in re.split(r"\s*[;\n]\s*", COMMANDS.strip()):
+        for line in re.split(r"\s*[;\n]\s*", lines.strip()):
             words = line.split()
             is_group = any(name.startswith(f"command kvorum {words[0]} ") for name in known)
             command = " ".join(["kvorum", *words[: 2 if is_group else 1]])
@@ -205,7 +224,7 @@ def outcomes(known, config, endpoints):
             done.add(line)
             yield f"exit {name}", str(code)
             if as_json and code == 0:
-                document = json.loads(output or "null")
+                document = json.JSONDecoder().raw_decode(output or "null")[0]  # or the first of several lines
                 yield from shape(document, f"json {name} $")
                 if command == "kvorum lease grant":
                     places["lease"] = document["lease_id"]
@@ -214,10 +233,11 @@ def outcomes(known, config, endpoints):
 # --- HTTP ---
 
 
-def ask(endpoint, method, path):
+def ask(endpoint, method, path, content=None):
     host, _, port = endpoint.rpartition(":")
     with contextlib.closing(http.client.HTTPConnection(host, int(port) - 1000, timeout=120)) as connection:
-        connection.request(method, path)
+        body, headers = (json.dumps(content), {"Content-Type": "application/json"}) if content else (None, {})
+        connection.request(method, path, body, headers)
         response = connection.getresponse()
         return response, response.read()
 
@@ -252,6 +272,36 @@ def metrics(root, endpoints):
         yield f"metric {name}", ""
 
 
+# --- tasks and the archive ---
+
+
+async def store_tasks(endpoints):
+    async with kvorum_client.KvorumClient(endpoints, timeout_s=120) as client:
+        for key, value in json.loads((FIXTURES / "tasks-1.json").read_text()).items():
+            await client.set(key.encode("latin-1"), value.encode("latin-1"))
+
+
+def with_tasks(root, known, config, endpoints):
+    """The options of a task, and what nodes and commands show only if there are tasks and an archiver."""
+    options = kvorum.Tasks("memory:").task(name="any")(lambda: None).options
+    for name, default in dataclasses.asdict(options).items():
+        yield f"setting task {name}", f"default={word(default)}"
+    asyncio.run(store_tasks(endpoints))
+    page = json.loads(ask(endpoints[0], "GET", "/status")[1])
+    now_ms = time.time_ns() // 10**6
+    window = {"first": 1, "last": page["applied_index"], "since_ms": now_ms, "until_ms": now_ms}
+    report = {"cluster_id": page["cluster_id"], "stored": window["last"], "window": window}
+    response, body = ask(endpoints[0], "POST", "/admin/archive", report)
+    assert response.status == 200, body
+    deadline = time.monotonic() + 120
+    while not all(b'schedule="hourly"' in ask(each, "GET", "/metrics")[1] for each in endpoints):
+        assert time.monotonic() < deadline, "the nodes export no metrics of the tasks"
+        time.sleep(0.1)
+    yield from metrics(root, endpoints)
+    yield from shape(json.loads(ask(endpoints[0], "GET", "/status")[1]), "json GET /status $")
+    yield from outcomes(COMMANDS_WITH_TASKS, known, config, endpoints)
+
+
 # --- configuration ---
 
 
@@ -278,7 +328,9 @@ def main(root, config, *pinned):
     found = dict(flags(typer.main.get_command(app), "kvorum"))
     values = yaml.safe_load((root / "helm/kvorum/values.yaml").read_text())
     parts = [python(root, pinned), settings(), chart(values, "chart "), metrics(root, endpoints)]
-    parts += [*(routes(root, endpoint) for endpoint in endpoints), outcomes(found, config, endpoints)]
+    parts += [*(routes(root, endpoint) for endpoint in endpoints), outcomes(COMMANDS, found, config, endpoints)]
+    if "command kvorum tasks" in found:
+        parts.append(with_tasks(root, found, config, endpoints))
     for name, fact in itertools.chain(*parts):
         found[name] = found.get(name) or fact  # null in one place says nothing about the type
     json.dump(found, sys.stdout)

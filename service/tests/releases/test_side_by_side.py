@@ -11,7 +11,7 @@ import pytest
 
 from kvorum.core.cluster_version import NEWEST
 from tests.releases import program, shop
-from tests.releases.released import EARLIER, SECOND, THIRD, TODAY, alone, output
+from tests.releases.released import EARLIER, FOURTH, SECOND, TODAY, alone, output
 from tests.support.harness import Writers
 from tests.support.waiting import eventually
 from tests.support.wire import get
@@ -98,24 +98,24 @@ async def test_previous_release_opens_what_today_wrote(make_cluster) -> None:
     (node,) = cluster.nodes
     node.environment = {"KVORUM_HTTP__ENABLED": "true"}
     url = alone(cluster, TODAY)
-    async with program.opened(url, THIRD.name) as (client, db), shop.opened(url) as root:
+    async with program.opened(url, FOURTH.name) as (client, db), shop.opened(url) as root:
         await program.begin(client, db)
         await shop.begin(root / "shop")
     output([*TODAY.program, "wal", "compact", "--endpoints", node.endpoint])
     assert node.stop() == 0
     node.start()
     in_shop = json.loads(output(TODAY.script("shop.py", "crash", url)))
-    contents = json.loads(output(TODAY.script("program.py", "crash", url, THIRD)))
+    contents = json.loads(output(TODAY.script("program.py", "crash", url, FOURTH)))
     node.kill()
 
-    alone(cluster, THIRD)
+    alone(cluster, FOURTH)
 
-    assert json.loads(output(THIRD.script("shop.py", "show", url))) == in_shop
-    assert json.loads(output(THIRD.script("program.py", "show", url, THIRD))) == contents
+    assert json.loads(output(FOURTH.script("shop.py", "show", url))) == in_shop
+    assert json.loads(output(FOURTH.script("program.py", "show", url, FOURTH))) == contents
 
 
 @pytest.mark.parametrize(
-    ("first", "second"), [(SECOND, TODAY), (TODAY, SECOND), (THIRD, TODAY), (TODAY, THIRD)], ids=str
+    ("first", "second"), [(SECOND, TODAY), (TODAY, SECOND), (FOURTH, TODAY), (TODAY, FOURTH)], ids=str
 )
 async def test_clients_of_two_releases_share_a_lock(first, second, make_cluster) -> None:
     """One finds it taken, queues, and gets it with a larger token once the other lets go."""

@@ -19,7 +19,9 @@ from pathlib import Path
 
 from pyrage import x25519
 
+from kvorum.testing import Process
 from tests.releases.released import EARLIER, FIRST, FIXTURES, HERE, ROOT, Release, output
+from tests.releases.write_archive import write_archive
 from tests.support.harness import Cluster
 from tests.support.wire import get_read_version
 
@@ -119,6 +121,23 @@ def write_backends(release: Release, folder: Path) -> dict:
     return json.loads(output([*python, "-c", TWO_YEARS_AGO, str(HERE / "backends.py"), f"file:{folder}/data"]))
 
 
+def write_tasks(release: Release, folder: Path) -> dict:
+    """A `file:` database whose worker was killed in the middle of a job."""
+    folder.mkdir()
+    url = {"KVORUM_URL": f"file:{folder}/data?values=cbor"}
+    arguments = ["worker", "mailer:app", "--concurrency=2", "--lease=3600"]
+    worker = Process([*release.python, "-c", TWO_YEARS_AGO, "kvorum"], arguments, folder / "worker.out")
+    shutil.copy(HERE / "mailer.py", folder)  # its path is stored with each error
+    worker.cwd, worker.environment = folder, url | {"MAILER_TROUBLE": "1"}
+    worker.start()
+    try:
+        back_then(release, HERE / "mailer.py", "begin", **url)
+    finally:
+        worker.kill()
+        worker.wait()
+    return json.loads(back_then(release, HERE / "mailer.py", "crash", **url))
+
+
 def wanted(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
     """Without RocksDB's text log and the names of this machine's users."""
     member.uid, member.gid, member.uname, member.gname = 0, 0, "", ""
@@ -139,6 +158,9 @@ def main(name: str) -> None:
             expected["file"] = write_file_database(release, folder / "file")
         if release.has_recipes:
             expected["backends"] = write_backends(release, folder / "backends")
+        if release.has_tasks:
+            expected["tasks"] = write_tasks(release, folder / "tasks")
+            expected["archive"] = asyncio.run(write_archive(release, folder / "archive"))
         for kind in expected:
             with tarfile.open(target / f"{kind}.tar.xz", "w:xz") as archive:
                 archive.add(folder / kind / "data", "data", filter=wanted)

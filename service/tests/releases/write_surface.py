@@ -8,10 +8,10 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.releases.released import EARLIER, FIXTURES, FOURTH, TODAY, Release, output
+from tests.releases.released import EARLIER, FIXTURES, TODAY, Release, output
 from tests.support.harness import PATIENT_CLUSTER, Cluster
 
-RELEASES = (*EARLIER, FOURTH, TODAY)
+RELEASES = (*EARLIER, TODAY)
 
 
 def pinned(release: Release) -> dict[str, str]:

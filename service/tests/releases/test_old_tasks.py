@@ -1,0 +1,103 @@
+"""Today's programs and workers go on with the tasks that an earlier release left, and work beside its workers."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+
+import pytest
+
+import kvorum
+from kvorum.testing import Process
+from tests.releases import mailer
+from tests.releases.old_data import keeping_ttls
+from tests.releases.released import EARLIER, HERE, TODAY, alone, output
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.parametrize("release", [each for each in EARLIER if each.has_tasks], ids=str)
+
+
+@contextlib.contextmanager
+def working(release, url, folder, *flags):
+    """`kvorum worker` of a release, which must end well."""
+    worker = Process(release.program, ["worker", "mailer:app", "--concurrency=2", *flags], folder / f"{release}.out")
+    worker.cwd, worker.environment = HERE, {"KVORUM_URL": url}
+    worker.start()
+    try:
+        yield
+        worker.terminate()
+        assert worker.wait(120) == 0, worker.text
+    finally:
+        worker.kill()
+
+
+@pytest.fixture
+def url(release, tmp_path, monkeypatch):
+    """Of the old `file:` database, with its TTLs and its worker's lease in force."""
+    release.extract("tasks", tmp_path)
+    for name, value in keeping_ttls(release).items():
+        monkeypatch.setenv(name, value)
+    return f"file:{tmp_path}/data?values=cbor&timeout=120"
+
+
+def test_old_jobs_show_what_they_showed(release, url) -> None:
+    """There are jobs in every state, with large and CBOR values."""
+    with kvorum.connect(url) as db:
+        app = mailer.tasks_of(db)
+        found = mailer.contents(app)
+
+        assert found == release.expected("tasks")
+        assert {job["state"] for job in found["jobs"].values()} == {*mailer.STATES}
+        assert app.job(found["jobs"]["large"]["id"]).result(0) == mailer.LARGE
+        assert app.job(found["jobs"]["cbor"]["id"]).result(0) == mailer.CBOR
+
+
+def test_old_jobs_are_worked_off(release, url, tmp_path) -> None:
+    """A key keeps a duplicate out, the dead worker holds the limit until its lease ends, and schedules catch up."""
+    with kvorum.connect(url) as db:
+        app = mailer.tasks_of(db)
+        jobs = {name: app.job(job["id"]) for name, job in release.expected("tasks")["jobs"].items()}
+        assert app.tasks["echo"].using(key=("order", 7)).enqueue("again").id == jobs["keyed"].id
+        assert jobs["dead"].retry()
+        assert jobs["cancelled"].retry()
+
+        def results(*names):
+            return [jobs[name].result(120) for name in names]
+
+        (lease,) = app.connection.run(db.db.client.list_leases())
+        with working(TODAY, url, tmp_path):
+            assert results("keyed", "delayed", "cancelled") == ["keyed", "delayed", "cancelled"]
+            assert results("dead", "failed once", "large and waiting") == ["sent", "sent", [mailer.LARGE, mailer.CBOR]]
+            assert [jobs[name].info().state for name in ("running", "limited")] == ["running", "waiting"]
+            app.connection.run(db.db.client.revoke_lease(lease.lease_id))
+            assert results("running", "limited") == [1, 2]
+
+            def reports():
+                return {app.job(job.id).result(0) for job in app.queue("reports").jobs("done")}
+
+            until(lambda: reports() == {"hourly", "nightly"}, "a job of each schedule")
+        assert [jobs[name].info().attempts for name in ("running", "failed once", "limited")] == [2, 2, 1]
+        assert app.queue("paused").stats().paused
+        assert jobs["paused"].info().state == "waiting"
+
+
+def test_workers_of_two_releases_pass_jobs_to_each_other(release, make_cluster, tmp_path) -> None:
+    """They share one limit and one queue. Each job commits once, and the old program reads what both have done."""
+    url = alone(make_cluster(1), release) + "?values=cbor&timeout=120"
+    with (
+        kvorum.connect(url) as db,
+        working(release, url, tmp_path, "--queue=old,default"),
+        working(TODAY, url, tmp_path, "--queue=new,default"),
+    ):
+        app = mailer.tasks_of(db)
+        output(release.script("mailer.py", "relay", "new", "old", "new"), KVORUM_URL=url)
+        until(lambda: len(db.get("relayed by") or ()) == 3, "three jobs")
+        assert db.get("relayed by") == [TODAY.name, release.name, TODAY.name]
+
+        relay, value = app.tasks["relay"], [mailer.LARGE, mailer.CBOR]
+        assert app.tasks["echo"].using(queue="old").enqueue(value).result(120) == value
+        for job in [relay.using(meta={"name": str(number)}).enqueue([]) for number in range(20)]:
+            job.result(120)
+
+        assert len(db.get("relayed by")) == 23
+        assert json.loads(output(release.script("mailer.py", "show"), KVORUM_URL=url)) == mailer.contents(app)
