@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, Literal, Self
 
 from kvorum_client.arguments import as_bytes, as_keys, as_range, binding, check_family
 from kvorum_client.batches import commit, look_up, operation, times_left
@@ -116,6 +116,8 @@ class Transaction:
         self._first_reads: list[Read] = []
         self._asking = 0
         """Reads whose answer has not come yet."""
+        self._on_read: Callable[[Literal["wait", "resume"]], None] | None = None
+        """Is told when each of them begins and ends."""
         self._all_read: asyncio.Future[None] | None = None
         """Set while the commit waits for them."""
         self.on_failure: Callable[[KvorumError], Awaitable[bool]] | None = None
@@ -198,6 +200,8 @@ class Transaction:
     async def _ask(self, method: str, fields: dict[str, object], family: str | None = None) -> Any:
         """Make a call that reads; None if the family did not exist at the read version. A failure is remembered."""
         self._asking += 1
+        if self._on_read is not None:
+            self._on_read("wait")
         try:
             while True:
                 try:
@@ -212,6 +216,8 @@ class Transaction:
             raise
         finally:
             self._asking -= 1
+            if self._on_read is not None:
+                self._on_read("resume")
             if not self._asking and self._all_read is not None and not self._all_read.done():
                 self._all_read.set_result(None)
 

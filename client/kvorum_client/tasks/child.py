@@ -9,11 +9,12 @@ import os
 import pickle
 import sys
 import threading
-from contextvars import ContextVar
+from contextvars import ContextVar, copy_context
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.database import Database, connect_async
+from kvorum_client.tasks.reports import Reports
 from kvorum_client.tasks.running import arun_job, failure, run_job
 from kvorum_client.toolkit import Bridge, never_own
 
@@ -28,6 +29,8 @@ if TYPE_CHECKING:
 
 BLOCKING, ASYNC = b"b", b"a"
 """The first byte to a child. Then it gets claims by number, or None to cancel one, and answers with their outcomes."""
+PING: Final = 0
+"""The number of a message that an async child answers at once."""
 
 _number: Final[ContextVar[int]] = ContextVar("number of the claim")
 
@@ -39,7 +42,7 @@ class Messages:
         self._line, self._got = line, bytearray()
 
     @staticmethod
-    def pack(number: int, value: Claim | Outcome | None) -> bytes:
+    def pack(number: int, value: object) -> bytes:
         """The bytes of one."""
         body = pickle.dumps((number, value))
         return len(body).to_bytes(4) + body
@@ -85,17 +88,20 @@ def serve(app: Tasks, line: socket.socket, note: memoryview) -> None:
 class _Child:
     def __init__(self, app: Tasks, line: socket.socket, note: memoryview) -> None:
         self._app, self._line, self._note = app, line, note
+        self._reports = Reports(app, lambda number, news: line.sendall(Messages.pack(number, news)), note)
         self._messages, self._pid = Messages(line), os.getpid()
         self._tasks: dict[int, asyncio.Task[Outcome]] = {}
 
-    def _answer(self, number: int, outcome: Outcome) -> None:
+    def _answer(self, number: int, outcome: Outcome, *, stopped: bool = False) -> None:
         if os.getpid() != self._pid:  # a fork of the task has returned from it
             os._exit(outcome.kind == "failed")
-        self._line.sendall(Messages.pack(number, outcome))
+        self._reports.end(number, stopped=stopped)
+        self._reports.tell(number, outcome)
 
     def run_blocking(self) -> None:
         while True:
             for number, claim in self._messages.read():
+                self._reports.begin(claim)
                 self._note[0] = number
                 try:
                     outcome = run_job(self._app, claim)
@@ -112,8 +118,11 @@ class _Child:
         def read() -> None:
             try:
                 for number, claim in self._messages.read():
-                    if claim is not None:
-                        self._tasks[number] = loop.create_task(self._run(number, claim, db))
+                    if number == PING:
+                        self._reports.tell(PING, None)
+                    elif claim is not None:
+                        (context := copy_context()).run(_number.set, number)  # so that its first step is noted too
+                        self._tasks[number] = loop.create_task(self._run(claim, db), context=context)
                         self._tasks[number].add_done_callback(partial(self._ran, number))
                     elif number in self._tasks:
                         self._tasks[number].cancel()
@@ -124,9 +133,8 @@ class _Child:
         await closed.wait()
         loop.remove_reader(self._line)
 
-    async def _run(self, number: int, claim: Claim, db: AsyncDatabase) -> Outcome:
-        _number.set(number)
-        self._note[0] = number
+    async def _run(self, claim: Claim, db: AsyncDatabase) -> Outcome:
+        self._reports.begin(claim)
         try:
             return await arun_job(self._app, claim, db)
         except (Exception, KeyboardInterrupt) as problem:  # noqa: BLE001 - it costs an attempt
@@ -134,15 +142,12 @@ class _Child:
 
     def _ran(self, number: int, task: asyncio.Task[Outcome]) -> None:
         del self._tasks[number]
-        self._answer(number, failure(asyncio.CancelledError()) if task.cancelled() else task.result())
+        outcome = failure(asyncio.CancelledError()) if task.cancelled() else task.result()
+        self._answer(number, outcome, stopped=task.cancelling() > 0)
 
     def _note_steps(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Note whose step the loop runs, so that a crash is charged to the job that caused it."""
-        call_soon, note = loop.call_soon, self._note
-
-        def step(number: int, callback: Callable[..., object], *arguments: Any) -> None:
-            note[0] = number
-            callback(*arguments)
+        """Note whose step the loop runs: that job is the first suspect after a crash, and the cause of a block."""
+        call_soon, step = loop.call_soon, self._reports.step
 
         def noting(callback: Callable[..., object], *arguments: Any, context: Context | None = None) -> asyncio.Handle:
             if context is not None and _number in context:

@@ -1,4 +1,8 @@
-"""The executor of `kvorum worker`: it hands each job to a child process, and ends the child to stop the job."""
+"""
+The executor of `kvorum worker`: it hands each job to a child process, and ends the child to stop the job.
+
+Only a job that had a child to itself is charged with that child's crash. DESIGN.md says how the others start again.
+"""
 
 from __future__ import annotations
 
@@ -8,12 +12,15 @@ import itertools
 import logging
 import signal
 import socket
-from typing import TYPE_CHECKING, Final
+from collections import deque
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.tasks import forker
-from kvorum_client.tasks.child import ASYNC, BLOCKING, Messages
-from kvorum_client.tasks.records import Outcome
+from kvorum_client.tasks.child import ASYNC, BLOCKING, PING, Messages
+from kvorum_client.tasks.records import Leftovers, Options, Outcome
 from kvorum_client.tasks.steps import RETURNED
+from kvorum_client.tasks.stopwatch import SLOW_S, Stopwatch, timed_out
 from kvorum_client.toolkit import monotonic
 
 if TYPE_CHECKING:
@@ -24,6 +31,10 @@ CANCEL_S: Final = 2.0
 """How long an async task may take to end after its cancellation."""
 EXIT_S: Final = 2.0
 """How long a child without jobs may take to exit."""
+BLOCKED_S: Final = 10
+"""How long one async job may block the loop that it shares with others."""
+SUSPECT_S: Final = 10.0
+"""How long an async job waits for its turn to run alone, before it shares a child with half of the other suspects."""
 ENDS: Final = ("done", "committed")
 
 log: Final = logging.getLogger("kvorum")
@@ -32,11 +43,23 @@ log: Final = logging.getLogger("kvorum")
 class _Child:
     """The parent's end of one."""
 
-    def __init__(self, number: int, line: socket.socket, kind: bytes) -> None:
-        self.number, self.kind, self.pid = number, kind, 0
+    def __init__(self, number: int, line: socket.socket, kind: bytes, *, is_shared: bool) -> None:
+        self.number, self.kind, self.is_shared, self.pid = number, kind, is_shared, 0
         self._loop, self._line, self._messages = asyncio.get_running_loop(), line, Messages(line)
         self._unsent = bytearray()
-        self.jobs: dict[int, asyncio.Future[Outcome]] = {}
+        self.jobs: dict[int, asyncio.Future[Outcome | None]] = {}
+        """By the number of their claim. None is the result if the child ends first."""
+        self.stopwatches: dict[int, Stopwatch] = {}
+        self.leftovers: dict[int, asyncio.Future[None]] = {}
+        self._pong: asyncio.Future[None] | None = None
+        self.is_up = False
+        """It has answered a ping, so it is past its start."""
+        self.how, self.last = "", 0
+        """How it has ended, and its note."""
+        self.suspects: set[asyncio.Timeout] | None = set()
+        """After its end: the waits of its jobs for children of their own. None once the culprit is known."""
+        self.heirs: deque[_Child | None] = deque([None, None])
+        """The two children that its other jobs share then."""
         self.given = 0
         """How many jobs it has got."""
         self.spent = False
@@ -65,8 +88,11 @@ class _Child:
 
     def _read(self) -> bool:
         try:
-            for number, outcome in self._messages.read():
-                self.jobs.pop(number).set_result(outcome)
+            for number, news in self._messages.read():
+                if isinstance(news, Outcome):
+                    self.jobs.pop(number).set_result(news)
+                else:
+                    self._hear(number, news)
         except BlockingIOError:
             return False
         except EOFError:
@@ -74,25 +100,62 @@ class _Child:
             return False
         return True
 
+    def _hear(self, number: int, news: Any) -> None:
+        if number == PING and self._pong is not None:
+            self.is_up = True
+            self._pong.set_result(None)
+        elif isinstance(news, float):  # this job has blocked the loop for so long
+            for other in self.stopwatches.keys() - {number}:
+                self.stopwatches[other].credit(news)
+        elif news == "left":
+            self.leftovers[number] = self._loop.create_future()
+        elif news == "clear":
+            self.leftovers.pop(number).set_result(None)
+        elif number in self.stopwatches:
+            self.stopwatches[number].mark(news)
+
+    def ping(self) -> asyncio.Future[None]:
+        """Done once the loop of an async child has turned, and all that it said before has been heard."""
+        if self._pong is None or self._pong.done():
+            self._pong = self._loop.create_future()
+            self.send(Messages.pack(PING, None))
+        return self._pong
+
     def dismiss(self) -> None:
         """Have it exit."""
         with contextlib.suppress(OSError):
             self._line.shutdown(socket.SHUT_WR)
 
     def ended(self, how: str, last: int | None) -> None:
-        """Charge its end to one of its jobs at most, and give the others back; ``last`` is its note."""
+        """Tell all who wait for it; ``last`` is its note."""
         while self._read():
             pass
         self._loop.remove_reader(self._line)
         self._loop.remove_writer(self._line)
         self._line.close()
-        was_idle = self.kind == BLOCKING and self.given > 1 and last is not None
-        guilty = last if last in self.jobs or was_idle else next(iter(self.jobs), None)
-        for number, job in self.jobs.items():
-            is_charged = number == guilty and not self.killed
-            job.set_result(Outcome("failed", error=f"the task's process {how}") if is_charged else RETURNED)
+        self.how, self.last = how, last or 0
+        for future in (*self.jobs.values(), *self.leftovers.values()):
+            future.set_result(None)
         self.jobs.clear()
+        self.leftovers.clear()
         self.gone.set()
+
+    def is_ended_by(self, number: int) -> bool:
+        """Whether this job is sure to have caused its end. Between two jobs, the note names the earlier one."""
+        return not self.killed and (self.given == 1 or (not self.is_shared and abs(self.last) == number))
+
+    def acquit(self) -> None:
+        """The job that has ended it is known, so the others need no children of their own."""
+        waits, self.suspects = self.suspects, None
+        for wait in waits or ():
+            if not wait.expired():
+                wait.reschedule(0)
+
+
+async def _answers(child: _Child, job: asyncio.Future[Outcome | None], seconds: float) -> bool:
+    """Whether the loop of an async child turns within this time, or the job ends."""
+    either: list[asyncio.Future[Any]] = [job, child.ping()]
+    return bool((await asyncio.wait(either, timeout=seconds, return_when=asyncio.FIRST_COMPLETED))[0])
 
 
 class Children:
@@ -102,7 +165,7 @@ class Children:
     Args:
         app: Says which tasks are async.
         server: The socket of the `forker`.
-        slots: How many blocking jobs may run at once.
+        slots: How many blocking jobs may run at once, and how many suspected async ones may run alone.
         max_jobs: After so many a child is replaced; 0: never.
         margin_s: How long a job with a limit may take to stop.
     """
@@ -111,50 +174,173 @@ class Children:
         self._app, self._server, self.slots, self._max_jobs, self._margin_s = app, server, slots, max_jobs, margin_s
         self._loop, self._numbers = asyncio.get_running_loop(), itertools.count()
         self._all: dict[int, _Child] = {}
-        self._idle: list[_Child] = []
+        self._idle: dict[bytes, list[_Child]] = {BLOCKING: [], ASYNC: []}
+        self._suspects, self._culprits = asyncio.Semaphore(slots), asyncio.Semaphore(slots)
+        """The turns of async jobs to run alone. Long innocent jobs must not hold up a culprit's next attempt."""
+        self._queued = 0
+        self._general: list[_Child] = []
+        """The children that have taken any async job, and still have some."""
         self._shared: _Child | None = None
         self.broken = self._loop.create_future()
         """Done when the fork server has died, and all children with it."""
         self._loop.add_reader(server, self._hear)
 
     async def run(self, claim: Claim) -> Outcome:
-        """See `Executor.run`."""
-        if self.broken.done():
-            return RETURNED
+        """See `Executor.run`. An attempt whose child ends through no known fault of its own begins again."""
         record, began = claim.record, monotonic()
-        task, number = self._app.find(record["task"]), record["claim"]
-        child = (
-            self._for_async() if task and task.is_async else self._idle.pop() if self._idle else self._fork(BLOCKING)
-        )
+        task = self._app.find(record["task"])
+        options, kind = task.options if task else Options(), ASYNC if task and task.is_async else BLOCKING
+        lost: _Child | None = None
+        while True:
+            if kind == BLOCKING or not (lost or "alone" in record):
+                child = self._for_async() if kind == ASYNC else self._for_one(kind)
+                outcome = await self._run_in(child, claim, options)
+            else:
+                child, outcome = await self._run_suspect(claim, options, lost)
+            if outcome is not None:
+                break
+            claim, lost = claim._replace(is_repeated=True), child
+        if outcome.kind in ENDS:
+            with contextlib.suppress(Exception):  # a filter of the program's log must not fail the job
+                log.info("job %s of %s has ended after %.3f s", record["id"], record["task"], monotonic() - began)
+        return outcome
+
+    async def _run_suspect(self, claim: Claim, options: Options, lost: _Child | None) -> tuple[_Child, Outcome | None]:
+        """Run an async job alone, unless it is cleared before its turn. The job that ran last does not queue."""
+        if "alone" in claim.record or lost is None:
+            async with self._culprits:
+                return await self._run_alone(claim, options, None)
+        if abs(lost.last) == claim.record["claim"]:
+            return await self._run_alone(claim, options, lost)
+        if await self._wait_for_turn(lost):
+            try:
+                return await self._run_alone(claim, options, lost)
+            finally:
+                self._suspects.release()
+        lost.heirs.rotate()
+        if (child := lost.heirs[0]) is None or child.killed or not child.jobs:
+            child = lost.heirs[0] = self._fork(ASYNC, is_shared=True)
+            child.spent = True
+        return child, await self._run_in(child, claim, options)
+
+    async def _run_alone(self, claim: Claim, options: Options, lost: _Child | None) -> tuple[_Child, Outcome | None]:
+        outcome = await self._run_in(child := self._for_one(ASYNC), claim, options)
+        if lost is not None and outcome is not None and outcome.alone:
+            lost.acquit()
+        self._dismiss_idle()
+        return child, outcome
+
+    def _dismiss_idle(self) -> None:
+        while len(self._idle[ASYNC]) > self._queued:
+            self._dismiss(self._idle[ASYNC][-1])
+
+    async def _wait_for_turn(self, lost: _Child) -> bool:
+        """False if the job is cleared of ending that child, or has waited too long."""
+        if (waits := lost.suspects) is None or lost.killed:  # the worker knew why it killed
+            return False
+        self._queued += 1
+        wait = asyncio.timeout(SUSPECT_S)
+        try:
+            async with wait:
+                waits.add(wait)
+                return await self._suspects.acquire()
+        except TimeoutError:
+            return False
+        finally:
+            self._queued -= 1
+            waits.discard(wait)
+            self._loop.call_soon(self._dismiss_idle)
+
+    async def _run_in(self, child: _Child, claim: Claim, options: Options) -> Outcome | None:
+        """None if the child has ended, and the job is not known to be the cause."""
+        if self.broken.done():
+            self._all.pop(child.number, None)
+            return RETURNED
+        number = claim.record["claim"]
         child.given += 1
         child.spent |= child.given == self._max_jobs
-        job = child.jobs[number] = asyncio.Future[Outcome]()
+        job = child.jobs[number] = asyncio.Future[Outcome | None]()
         child.send(Messages.pack(number, claim))
         try:
-            outcome = await asyncio.shield(job)
+            if options.timeout is not None and await self._is_overdue(child, number, options.timeout):
+                outcome = await self._time_out(child, number, options)
+            elif (outcome := await asyncio.shield(job)) is None and child.is_ended_by(number):
+                outcome = Outcome("failed", error=f"the task's process {child.how}", alone=child.kind == ASYNC)
         except asyncio.CancelledError:
-            await self._stop(child, number, min(self._margin_s, CANCEL_S) if task and task.options.limit else CANCEL_S)
-            if (outcome := job.result()).kind not in ENDS:
-                raise
+            await self._stop(child, number, min(self._margin_s, CANCEL_S) if options.limit else CANCEL_S)
+            outcome = ended if (ended := job.result()) and ended.kind in ENDS else RETURNED
         finally:
             self._release(child)
-        if outcome.kind in ENDS:
-            log.info("job %s of %s has ended after %.3f s", record["id"], record["task"], monotonic() - began)
+        if outcome is not None and (left := child.leftovers.get(number)) is not None:
+            if options.timeout is not None:
+                timer = self._loop.call_later(options.timeout, self._replace, child)
+                left.add_done_callback(lambda _: timer.cancel())
+            return outcome._replace(leftovers=Leftovers(left, partial(self._kill, child)))
         return outcome
+
+    async def _is_overdue(self, child: _Child, number: int, seconds: float) -> bool:
+        """Wait until the job has ended, or its time is up."""
+        job, stopwatch = child.jobs[number], Stopwatch(seconds)
+        child.stopwatches[number] = stopwatch
+        try:
+            while not job.done():
+                deadline = stopwatch.deadline
+                if deadline is not None and deadline > monotonic():
+                    await asyncio.wait([job], timeout=deadline - monotonic())
+                elif deadline is None:
+                    await asyncio.wait([job], timeout=min(seconds, SLOW_S))
+                    is_held_up = child.kind == ASYNC and stopwatch.has_started and stopwatch.deadline is None
+                    if is_held_up and not await _answers(child, job, max(seconds, CANCEL_S)):
+                        return True
+                elif not child.is_shared or len(child.jobs) == 1 == child.given:
+                    return True
+                elif not await _answers(child, job, CANCEL_S):
+                    self._kill(child)
+                    await asyncio.wait([job])
+                    return job.result() is None and child.last == number
+                elif stopwatch.deadline == deadline and not job.done():  # no other job has taken its time
+                    return True
+            return False
+        finally:
+            del child.stopwatches[number]
+
+    async def _time_out(self, child: _Child, number: int, options: Options) -> Outcome | None:
+        job = child.jobs.get(number)
+        await self._stop(child, number, CANCEL_S)
+        if job is not None and (outcome := job.result()) is not None:
+            return outcome if outcome.kind in ENDS else timed_out(options)
+        if child.is_shared and child.given > 1 and child.last > 0 and child.last != number:
+            return None  # another job has blocked the loop
+        return timed_out(options)._replace(alone=child.kind == ASYNC)
+
+    def _for_one(self, kind: bytes) -> _Child:
+        return self._idle[kind].pop() if self._idle[kind] else self._fork(kind)
 
     def _for_async(self) -> _Child:
         """A spent child goes on taking jobs while the one before it still has some, so there are two at most."""
         child = self._shared
-        if child is None or (child.spent and sum(c.kind == ASYNC and bool(c.jobs) for c in self._all.values()) < 2):
-            child = self._shared = self._fork(ASYNC)
+        if child is None or (child.spent and sum(bool(each.jobs) for each in self._general) < 2):
+            child = self._shared = self._fork(ASYNC, is_shared=True)
+            self._general = [*(each for each in self._general if each.jobs), child]
         return child
 
-    def _fork(self, kind: bytes) -> _Child:
+    def _guard(self, child: _Child, pong: asyncio.Future[None], seconds: int) -> None:
+        """Kill a shared child whose loop stays blocked. It counts its own turns, as the worker may stand still."""
+        if pong.done() or not child.is_up or len(child.jobs) < 2:
+            pong, seconds = child.ping() if len(child.jobs) > 1 else pong, 0
+        if seconds >= BLOCKED_S:
+            self._kill(child)
+        elif not child.gone.is_set():
+            self._loop.call_later(1, self._guard, child, pong, seconds + 1)
+
+    def _fork(self, kind: bytes, *, is_shared: bool = False) -> _Child:
         ours, theirs = socket.socketpair()
-        child = _Child(next(self._numbers), ours, kind)
+        child = _Child(next(self._numbers), ours, kind, is_shared=is_shared)
         self._all[child.number] = child
         with theirs, contextlib.suppress(ConnectionError):  # `_hear` learns of that
             socket.send_fds(self._server, [forker.ORDER.pack(child.number)], [theirs.fileno()])
+        if is_shared:
+            self._guard(child, child.ping(), 0)
         return child
 
     async def _stop(self, child: _Child, number: int, patience_s: float) -> None:
@@ -178,14 +364,18 @@ class Children:
         child.spent = True
         if child is self._shared:
             self._shared = None
-        elif child in self._idle:
-            self._idle.remove(child)
+        elif child in self._idle[child.kind]:
+            self._idle[child.kind].remove(child)
+
+    def _replace(self, child: _Child) -> None:
+        self._retire(child)
+        self._release(child)
 
     def _release(self, child: _Child) -> None:
         if child.spent and not child.jobs:
             self._dismiss(child)
-        elif child.kind == BLOCKING and not child.spent:
-            self._idle.append(child)
+        elif not child.is_shared and not child.spent:
+            self._idle[child.kind].append(child)
 
     def _dismiss(self, child: _Child) -> None:
         self._retire(child)
@@ -216,6 +406,9 @@ class Children:
 
     def _ended(self, child: _Child, how: str, last: int | None) -> None:
         self._retire(self._all.pop(child.number))
+        if child.is_shared and len(child.jobs) > 1:
+            why = "was killed to stop a job, or because one blocked it" if child.killed else how
+            self._loop.call_soon(log.warning, "the process of %d async jobs %s; they start again", len(child.jobs), why)
         child.ended(how, last)
 
     async def close(self) -> None:

@@ -34,8 +34,8 @@ class Chores:
         self._chores |= {("delayed", queue): partial(self._promote, queue) for queue in queues}
         self._chores |= {("schedule", each.name): partial(each.tick, store) for each in schedules}
         self._chores |= {("sweep", queue): partial(self._sweep, queue) for queue in queues}
-        self._due = dict.fromkeys(self._chores, 0.0)
-        """By the wall clock."""
+        self._due = dict.fromkeys(self._chores, math.inf)
+        """By the wall clock. Each start of `listen` makes all due."""
         self._changed = asyncio.Event()
 
     async def _reap(self, tr: Transaction) -> float:
@@ -69,14 +69,18 @@ class Chores:
             async with asyncio.timeout(min(min(self._due.values()) - jobs.wall() + 0.001, CLOCK_S)):
                 await self._changed.wait()
 
-    async def listen(self, worker: str, check: Callable[[], None]) -> None:
-        """Hear of delayed jobs and dead workers; ``check`` is called if others may have changed this worker's jobs."""
+    async def listen(self, worker: str, doubt: Callable[[], None], check: Callable[[], None]) -> None:
+        """
+        Hear of delayed jobs and dead workers.
+
+        ``check`` is called if a job of this worker was cancelled, and ``doubt`` if it may not count as alive any more.
+        """
         store = self._store
         spans = [store.space.range("worker"), *(store.span(queue, "delayed") for queue in self._queues)]
         async with self._client.watch(ranges=[WatchRange(*span) for span in spans]) as watch:
-            check()
-            for name in self._due:
-                self._bring_forward(name, 0)
+            doubt()
+            for name in self._due:  # a sweep takes a dozen requests, so those of many queues take turns
+                self._bring_forward(name, jobs.wall() + self._queues.index(name[1]) if name[0] == "sweep" else 0)
             async for event in watch:
                 if event.type == "clear":
                     return
@@ -85,6 +89,6 @@ class Chores:
                     if event.value is not None:
                         self._bring_forward(("delayed", parts[1]), parts[3] / 1e6)
                 elif parts[1] == worker and (event.value is None or parts[2:] == ("check",)):
-                    check()
+                    doubt() if event.value is None else check()
                 elif parts[2:] == ("alive",):  # deleted, or perhaps imported without its lease
                     self._bring_forward(("reap", ""), 0)

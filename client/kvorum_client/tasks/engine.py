@@ -10,10 +10,7 @@ import asyncio
 import contextlib
 import logging
 import math
-from collections import deque
-from dataclasses import dataclass
 from functools import partial
-from itertools import takewhile
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kvorum_client.database import (
@@ -30,8 +27,10 @@ from kvorum_client.recipes.stop import PAUSE_S, outlasted
 from kvorum_client.tasks import steps
 from kvorum_client.tasks.chores import Chores
 from kvorum_client.tasks.line import Line
-from kvorum_client.tasks.records import Claim, Options, Outcome, Record
+from kvorum_client.tasks.records import Claim, Outcome
 from kvorum_client.tasks.running import RESULT_BYTES_MAX, arun_job, failure
+from kvorum_client.tasks.slots import AHEAD_S, Held, Rules, Slots
+from kvorum_client.tasks.stopwatch import Stopwatch, report, timed_out
 from kvorum_client.tasks.store import PAGE, Store
 from kvorum_client.toolkit import LEASE_TTL, holder_name, monotonic, ttl_of
 
@@ -41,12 +40,11 @@ if TYPE_CHECKING:
     from kvorum_client import Transaction
     from kvorum_client.database import AsyncDatabase
     from kvorum_client.tasks.app import Tasks
+    from kvorum_client.tasks.records import Leftovers
+    from kvorum_client.tasks.stopwatch import Mark
 
-AHEAD_MAX: Final = 64
-"""Jobs that a worker claims beyond its slots, while they are quick."""
 QUICK_S: Final = 0.02
-AHEAD_S: Final = 0.5
-"""A job that was claimed ahead goes back unless it begins within this time."""
+"""A worker claims ahead while its jobs take less."""
 MARGIN: Final = 0.1
 """The share of the lease's time that a job with a limit has for stopping, before its slot may be another's."""
 LEAVE_S: Final = 5.0
@@ -62,7 +60,11 @@ class Executor(Protocol):
     """The engine has at most so many calls of `run` under way."""
 
     async def run(self, claim: Claim) -> Outcome:
-        """Have `run_job` or `arun_job` called. If this is cancelled, it ends only once the task has really stopped."""
+        """
+        Have `run_job` or `arun_job` called, within the task's timeout.
+
+        If this is cancelled, it ends only once the task has really stopped, or returns the task's `Leftovers`.
+        """
         ...
 
 
@@ -74,20 +76,23 @@ class LoopExecutor:
 
     async def run(self, claim: Claim) -> Outcome:
         """See `Executor.run`."""
-        return await arun_job(self._app, claim, self._db)
+        task = self._app.find(claim.record["task"])
+        if task is None or task.options.timeout is None:
+            return await arun_job(self._app, claim, self._db)
+        stopwatch, timeout = Stopwatch(task.options.timeout), asyncio.timeout(None)
 
+        def hear(mark: Mark) -> None:
+            stopwatch.mark(mark)
+            with contextlib.suppress(RuntimeError):  # the time is up, or the attempt is over
+                timeout.reschedule(stopwatch.deadline)
 
-@dataclass(eq=False)
-class _Held:
-    """A job from its claim until its end is stored."""
-
-    claim: Claim
-    options: Options
-    claimed_at: float
-    task: asyncio.Task[Outcome] | None = None
-    outcome: Outcome | None = None
-    stopped: Outcome | None = None
-    """What counts if its run is cancelled."""
+        report.set(hear)
+        with contextlib.suppress(TimeoutError):
+            async with timeout:
+                outcome = await arun_job(self._app, claim, self._db)
+            if outcome.kind != "failed" or not timeout.expired():
+                return outcome
+        return timed_out(task.options)
 
 
 class Engine:
@@ -125,21 +130,27 @@ class Engine:
         self._app, self._client, self._executor, self._ttl = app, db.client, executor, ttl_of(ttl, LEASE_TTL)
         self._store = Store(db.space, db.codec)
         self._about = {"name": holder_name(), "queues": self.queues, "slots": executor.slots, "started_at": jobs.wall()}
-        self._line = Line(db.client, self._store, self.queues, self._claimable)
+        self._blocking = Slots(executor.slots, executor.slots)
+        self._async = Slots(async_slots, executor.slots) if async_slots else self._blocking
+        kinds = [self._async if task.is_async else self._blocking for task in app.tasks.values()]
+        self._kinds = dict.fromkeys(kinds or [self._blocking])
+        """The slots for which the program is known to have tasks."""
+        self._line = Line(db.client, self._store, self.queues, self._rules, self._kinds)
         ours = [each for each in app.schedules.values() if schedules and each.queue in self.queues]
         self._chores = Chores(db.client, self._store, self.queues, ours)
         self._lease: KeptLease | None = None
         self._claims = 0
         self._claiming = asyncio.Lock()
-        self._held: dict[int, _Held] = {}
-        self._spare: deque[_Held] = deque()
-        self._running: list[_Held] = []
-        self._async_slots, self._awaiting = async_slots, set[_Held]()
-        self._passed: bool | None = None
-        """Whether it passes over async jobs (True) or blocking ones (False), because all their slots stay taken."""
-        self._ended: list[_Held] = []
-        self._ahead = 0
-        self._room, self._has_ends, self._doubt, self._stop, self._idle = (asyncio.Event() for _ in range(5))
+        self._held: dict[int, Held] = {}
+        self._ended: list[Held] = []
+        self._lingering: dict[Held, Leftovers] = {}
+        """Attempts that are over, but still count against their limit."""
+        self._room, self._has_ends, self._stop, self._idle = (asyncio.Event() for _ in range(4))
+        self._doubt = asyncio.Event()
+        """The store may have a claim or miss a lease that this worker does not know of. Claims wait meanwhile."""
+        self._unchecked = asyncio.Event()
+        """The store may disagree on which jobs this worker has."""
+        self._watching: asyncio.Timeout | None = None
         self._grace = asyncio.timeout(None)
         self._deadline = math.inf
         self._draining = False
@@ -155,6 +166,10 @@ class Engine:
         """How many jobs the executor has."""
         return len(self._running)
 
+    @property
+    def _running(self) -> list[Held]:
+        return [held for held in self._held.values() if held in held.slots.running]
+
     def stop(self, grace: float = math.inf) -> None:
         """Claim no more. Jobs that still run after ``grace`` seconds are stopped, and keep their attempt."""
         self._deadline = min(self._deadline, monotonic() + grace)
@@ -164,8 +179,8 @@ class Engine:
 
     async def run(self) -> None:
         """Work until `stop`, through any outage. Raises what no waiting mends, such as missing rights."""
-        listen = partial(self._chores.listen, self.id, self._doubt.set)
-        loops = (self._claim, self._chores.step, self._end, self._check, self._guard, listen)
+        listen = partial(self._chores.listen, self.id, self._doubt.set, self._unchecked.set)
+        loops = (self._claim, self._chores.step, self._end, self._sign, self._check, self._guard, listen)
         tasks = [asyncio.create_task(self._repeat(step)) for step in loops]
         tasks.append(asyncio.create_task(self._drain(tasks[:2])))
         try:
@@ -204,9 +219,12 @@ class Engine:
     async def _leave(self) -> None:
         """If the cluster does not answer soon, the end of the lease brings the jobs back."""
         self._return_spare(math.inf)
-        for held in [*self._running]:
+        for held in self._running:
             self._abort(held, steps.RETURNED)
         await asyncio.gather(*(held.task for held in self._running if held.task), return_exceptions=True)
+        for leftovers in self._lingering.values():
+            leftovers.kill()
+        await asyncio.gather(*(leftovers.ended for leftovers in self._lingering.values()))
         if (lease := self._lease) is not None:
             try:
                 async with asyncio.timeout(LEAVE_S):
@@ -238,7 +256,7 @@ class Engine:
             self._warned_at[text] = monotonic()
             log.warning(text, *arguments)
 
-    def _rules(self, name: str) -> Options | None:
+    def _rules(self, name: str) -> Rules | None:
         try:
             task = self._app.find(name)
         except (Exception, SystemExit) as problem:  # noqa: BLE001 - else one job would end every worker
@@ -246,16 +264,20 @@ class Engine:
             task = None
         if task is None:
             self._warn("jobs of %s wait for a worker that has this task", name)
-        return None if task is None else task.options
-
-    def _claimable(self, name: str) -> Options | None:
-        options = self._rules(name)
-        return None if options is None or self._is_async({"task": name}) == self._passed else options
+            return None
+        self._kinds[slots := self._async if task.is_async else self._blocking] = None
+        return Rules(task.options, slots)
 
     # --- the lease, and what the store says of this worker ---
 
-    async def _check(self) -> None:
-        """Agree with the store, after a cancellation, a claim without a reply, a lost lease or a restored backup."""
+    async def _sign(self) -> None:
+        """Count as alive: at the start, and after a claim without a reply, a lost lease or a restored backup."""
+
+        async def sign(lease: int, tr: Transaction) -> None:
+            await self._store.check_format(tr, mark=True)
+            tr.add_read_conflict_key(self._store.key("worker", self.id))
+            steps.sign(self._store, tr, self.id, lease, self._about)
+
         if self.ready.is_set():
             await self._doubt.wait()
         async with self._claiming:
@@ -263,45 +285,46 @@ class Engine:
             try:
                 if self._lease is None or self._lease.ended:
                     self._lease = await KeptLease.grant(self._client, self._ttl)
-                lost = await self._client.run(partial(self._compare, self._lease.id))
+                await self._client.run(partial(sign, self._lease.id))
             except BaseException as problem:
                 if isinstance(problem, LeaseNotFoundError) and self._lease is not None:
                     self._lease.stop()
                 self._doubt.set()
                 raise
-        for held in lost:
-            self._abort(held, Outcome("committed"))
+        if self._claims:
+            self._unchecked.set()
         self.ready.set()
-        self._room.set()
+        self._wake()
 
-    async def _compare(self, lease: int, tr: Transaction) -> list[_Held]:
-        """Put back the jobs that it has only in the store; returns those that it has only here."""
-        store, here = self._store, dict(self._held)
-        await store.check_format(tr, mark=True)
-        records, slots = await steps.held_by(store, tr, self.id, self.queues)
-        strays = [record for record in records if record["claim"] not in here]
-        store.move(tr, [(record, steps.ended(store, tr, record, steps.RETURNED)) for record in strays[:PAGE]])
-        if len(strays) > PAGE:
-            self._doubt.set()
-        for key in slots:
-            if store.parts(key)[3] not in here:
-                tr.delete(key)
-        tr.add_read_conflict_key(store.key("worker", self.id))
-        steps.sign(store, tr, self.id, lease, self._about)
-        lost = []
-        for number in sorted(here.keys() - {record["claim"] for record in records}):
-            now = await store.record(tr, here[number].claim.record["id"]) or {}
-            if (now.get("state"), now.get("worker"), now.get("claim")) != ("done", self.id, number):  # by its own tr
-                lost.append(here[number])
-        return lost
+    async def _check(self) -> None:
+        """Stop the jobs that it has only here, and put back those that it has only in the store. Claims go on."""
+        await self._unchecked.wait()
+        async with self._claiming:
+            self._unchecked.clear()
+            here, last = dict(self._held), self._claims
+        records = [held.claim.record for held in here.values() if held.outcome is None]
+
+        def is_stray(claim: int) -> bool:
+            return claim <= last and claim not in here
+
+        try:
+            for number in sorted(await self._client.run(partial(steps.lost, self._store, records=records))):
+                self._abort(here[number], Outcome("committed"))
+            while await self._client.run(lambda tr: steps.put_back(self._store, tr, self.id, self.queues, is_stray)):
+                pass
+        except BaseException:
+            self._unchecked.set()
+            raise
 
     async def _guard(self) -> None:
         """Stop jobs with a limit before the lease can end, and others get their slots."""
         left_s = self._safe_s()
         if left_s <= 0:
-            for held in [*self._running]:
+            for held in self._running:
                 if held.options.limit:
                     self._abort(held, steps.RETURNED)
+            for leftovers in self._lingering.values():
+                leftovers.kill()
             if self._lease is not None and self._lease.ended:
                 self._doubt.set()
         await asyncio.sleep(left_s if left_s > 0 else self._ttl * MARGIN / 2)
@@ -313,46 +336,40 @@ class Engine:
 
     # --- claims ---
 
-    def _free_by_kind(self) -> dict[bool, int]:
-        free = {False: self._executor.slots - len(self._running) + len(self._awaiting)}
-        return free | ({True: self._async_slots - len(self._awaiting)} if self._async_slots else {})
-
-    def _free(self) -> int:
-        """How many more jobs can begin, of whichever kind they are that it claims."""
-        return min(free for kind, free in self._free_by_kind().items() if kind != self._passed)
-
-    def _pass_over(self) -> None:
-        """Not at once, and only in a program with both kinds: it costs a write for each job that is in the way."""
-        full = [kind for kind, free in self._free_by_kind().items() if free <= 0]
-        has_others = any(self._is_async({"task": name}) not in full for name in [*self._app.tasks])
-        if full and has_others and self._passed is None and not self._spare:
-            self._passed = full[0]
-            self._room.set()
-
-    def _wanted(self) -> int:
-        """How many jobs to claim now. While it has many ahead, it waits until a commit is worth while."""
+    def _has_room(self) -> bool:
         if not self.ready.is_set() or self._doubt.is_set() or len(self._ended) > PAGE or self._stop.is_set():
-            return 0
-        if len(self._spare) > self._ahead // 2:
-            return 0
-        return min(self._free() + self._ahead - len(self._spare), PAGE)
+            return False
+        return any(slots.wanted for slots in self._kinds)
+
+    def _wake(self) -> None:
+        """There may be room for more jobs."""
+        self._room.set()
+        if self._watching is not None and self._line.has_work:
+            if not self._watching.expired():
+                self._watching.reschedule(0)
+            self._watching = None
+
+    async def _wait_for_work(self) -> None:
+        while not (self._has_room() and self._line.has_work):
+            self._room.clear()
+            if not self._has_room():
+                await self._room.wait()
+                continue
+            try:  # one kind has room and no job in sight
+                async with asyncio.timeout(AHEAD_S if self._line.is_moving else None) as self._watching:
+                    await (asyncio.Future() if self._line.is_moving else self._line.wait())
+            except TimeoutError:
+                pass
+            finally:
+                self._watching = None
+            return
 
     async def _claim(self) -> None:
         try:
-            while self._wanted() <= 0:
-                self._room.clear()
-                timer = asyncio.get_running_loop().call_later(AHEAD_S, self._pass_over)
-                try:
-                    await self._room.wait()
-                finally:
-                    timer.cancel()
-            if self._line.dry:
-                await self._line.wait()
+            await self._wait_for_work()
             async with self._claiming:
-                if (count := self._wanted()) > 0:
-                    passed = self._passed
-                    await self._commit_claim(count)
-                    self._line.dry &= passed == self._passed
+                if self._has_room():
+                    await self._commit_claim()
         except ConflictError:
             self._line.raced(won=False)
         except KvorumError:
@@ -360,33 +377,18 @@ class Engine:
             self._doubt.set()
             raise
 
-    def _is_async(self, record: Record) -> bool:
-        task = self._app.find(record["task"]) if self._async_slots else None
-        return task is not None and task.is_async
-
-    async def _choose(self, tr: Transaction, count: int) -> tuple[list[Record], int]:
-        """The jobs to claim, and how many can begin at once. Async ones in a row may double those that run."""
-        room = self._async_slots - len(self._awaiting) if self._free() > 0 and not self._spare else 0
-        chosen = await self._line.choose(tr, max(count, min(room, len(self._awaiting), PAGE)))
-        in_a_row = len([*takewhile(self._is_async, chosen[:room])])
-        count = max(count, in_a_row)
-        self._line.dry &= len(chosen) <= count
-        return chosen[:count], max(self._free() - len(self._spare), in_a_row)
-
-    async def _commit_claim(self, count: int) -> None:
+    async def _commit_claim(self) -> None:
         store, tr = self._store, self._client.transaction()
-        chosen, free = await self._choose(tr, count)
-        moves: list[tuple[Record, Record]] = []
-        taken: list[tuple[Record, bytes, Options]] = []
-        for record in chosen:
-            options, ahead = self._rules(record["task"]), len(moves) >= free
-            if options is None or (ahead and (options.limit or record.get("suspect") or record["arguments"] is True)):
-                self._line.dry, self._ahead = False, 0
-                break
+        chosen = await self._line.choose(tr)
+        free = {slots: slots.free for slots in self._kinds}
+        moves, arguments = [], []
+        for record, (options, slots) in chosen:
             self._claims += 1
-            running = steps.claimed(record, options, self.id, self._claims, ahead=ahead)
-            moves.append((record, running))
-            taken.append((running, await store.attached(tr, record, "arguments") or b"", options))
+            free[slots] -= 1
+            moves.append(
+                (record, running := steps.claimed(record, options, self.id, self._claims, ahead=free[slots] < 0))
+            )
+            arguments.append(await store.attached(tr, record, "arguments") or b"")
             if options.limit:
                 tr.set(steps.slot_key(store, running), b"true")
         if moves:
@@ -396,73 +398,79 @@ class Engine:
             tr.set(store.key("claiming", self.id), b"true", lease=self._lease.id)  # so it fails without the lease
         version = await tr.commit()
         self._line.raced(won=True)
-        for running, arguments, options in taken:
-            held = self._held[running["claim"]] = _Held(Claim(running, arguments, version), options, monotonic())
-            self._spare.append(held)
-        self._start()
-        if self._spare:
-            asyncio.get_running_loop().call_later(AHEAD_S, self._return_spare, monotonic())
+        now = monotonic()
+        for (_, rules), (_, running), stored in zip(chosen, moves, arguments, strict=True):
+            held = self._held[running["claim"]] = Held(Claim(running, stored, version), *rules, now)
+            held.slots.spare.append(held)
+        for slots in free:
+            self._start(slots)
+        if any(slots.spare for slots in free):
+            asyncio.get_running_loop().call_later(AHEAD_S, self._return_spare, now)
 
     def _return_spare(self, claimed_by: float) -> None:
-        while self._spare and self._spare[0].claimed_at <= claimed_by:
-            self._ahead = 0
-            self._finish(self._spare.popleft(), steps.RETURNED)
+        for slots in self._kinds:
+            while slots.spare and slots.spare[0].claimed_at <= claimed_by:
+                slots.ahead = 0
+                self._finish(slots.spare.popleft(), steps.RETURNED)
 
     # --- runs ---
 
-    def _start(self) -> None:
-        while self._spare and self._free() > 0:
-            held = self._spare.popleft()
+    def _start(self, slots: Slots) -> None:
+        while (held := slots.take()) is not None:
             if self._stop.is_set() or (held.options.limit and self._safe_s() <= 0):
                 self._finish(held, steps.RETURNED)
                 continue
+            slots.enter(held)
             held.task = asyncio.create_task(self._executor.run(held.claim))
-            self._running.append(held)
-            if self._is_async(held.claim.record):
-                self._awaiting.add(held)
-            timer = None
-            if (seconds := held.options.timeout) is not None:
-                late = failure(TimeoutError(f"the task ran for longer than its timeout of {seconds:g} s"))
-                late = late._replace(final=issubclass(TimeoutError, held.options.final))
-                timer = asyncio.get_running_loop().call_later(seconds, self._abort, held, late)
-            held.task.add_done_callback(partial(self._ran, held, monotonic(), timer))
+            held.task.add_done_callback(partial(self._ran, held))
 
-    def _abort(self, held: _Held, outcome: Outcome) -> None:
-        if held in self._spare:
-            self._spare.remove(held)
+    def _abort(self, held: Held, outcome: Outcome) -> None:
+        if held in held.slots.spare:
+            held.slots.spare.remove(held)
             self._finish(held, outcome)
         elif held.task is not None and held.stopped is None:
             held.stopped = outcome
             held.task.cancel()
 
-    def _ran(self, held: _Held, began: float, timer: asyncio.TimerHandle | None, task: asyncio.Task[Outcome]) -> None:
-        if timer is not None:
-            timer.cancel()
+    def _ran(self, held: Held, task: asyncio.Task[Outcome]) -> None:
+        held.slots.leave(held, QUICK_S)
         if task.cancelled():
-            outcome = held.stopped or failure(asyncio.CancelledError())
+            outcome = failure(asyncio.CancelledError())
         else:
             outcome = task.result() if (problem := task.exception()) is None else failure(problem)
-        if outcome.kind == "failed" and held.stopped is not None:
+        if outcome.leftovers is not None:
+            self._linger(held, outcome.leftovers)
+        if outcome.kind in {"failed", "returned"} and held.stopped is not None:
             outcome = held.stopped
-        self._ahead = min(self._ahead + 1, AHEAD_MAX) if monotonic() < began + QUICK_S else self._ahead // 2
-        if (held in self._awaiting) == self._passed:
-            self._passed = None
-            self._line.close()
-        self._running.remove(held)
-        self._awaiting.discard(held)
-        self._finish(held, outcome)
-        self._start()
+        try:
+            self._finish(held, outcome)
+        finally:
+            self._start(held.slots)
 
-    def _finish(self, held: _Held, outcome: Outcome) -> None:
+    def _linger(self, held: Held, leftovers: Leftovers) -> None:
+        """The attempt's end is stored at once. A second end, which changes no job, gives the limit's slot back."""
+        rest = Held(held.claim, held.options, held.slots, held.claimed_at, outcome=Outcome("committed"))
+        self._lingering[rest], self._held[held.claim.record["claim"]] = leftovers, rest
+
+        def release(_: object) -> None:
+            del self._lingering[rest]
+            self._ended.append(rest)
+            self._has_ends.set()
+
+        leftovers.ended.add_done_callback(release)
+        if self._safe_s() <= 0:
+            leftovers.kill()
+
+    def _finish(self, held: Held, outcome: Outcome) -> None:
         held.outcome, record = outcome, held.claim.record
+        self._ended.append(held)  # first, since a handler of the log may raise
+        self._has_ends.set()
+        self._wake()
         if outcome.kind == "failed":
             pause_s = steps.pause_s(record, outcome)
             then = "it is now a dead letter" if pause_s is None else f"it is tried again in {pause_s:.1f} s"
             text = "attempt %d of job %s of %s failed; %s\n%s"
             log.warning(text, record["attempts"], record["id"], record["task"], then, outcome.error)
-        self._ended.append(held)
-        self._has_ends.set()
-        self._room.set()
 
     # --- ends ---
 
@@ -470,7 +478,7 @@ class Engine:
         while not self._ended:
             self._has_ends.clear()
             await self._has_ends.wait()
-        batch, size = list[_Held](), 0
+        batch, size = list[Held](), 0
         for held in self._ended[:PAGE]:
             if size < RESULT_BYTES_MAX and held.outcome is not None:
                 batch.append(held)
@@ -487,12 +495,16 @@ class Engine:
             largest.outcome = failure(problem, final=True)
             return
         del self._ended[: len(batch)]
-        for held in batch:
+        for held in [*filter(self._is_last, batch)]:
             del self._held[held.claim.record["claim"]]
-        self._room.set()
+        self._wake()
         self._idle.set()
 
-    async def _commit_ends(self, batch: list[_Held], version: int | None) -> None:
+    def _is_last(self, held: Held) -> bool:
+        """False if the second end of `_linger` follows."""
+        return self._held[held.claim.record["claim"]] is held
+
+    async def _commit_ends(self, batch: list[Held], version: int | None) -> None:
         try:
             tr = self._client.transaction()
             await self._store_ends(batch, version, tr)
@@ -500,8 +512,8 @@ class Engine:
         except (ConflictError, TransactionTooOldError):
             await self._client.run(partial(self._store_ends, batch, None))
 
-    async def _store_ends(self, batch: list[_Held], version: int | None, tr: Transaction) -> None:
+    async def _store_ends(self, batch: list[Held], version: int | None, tr: Transaction) -> None:
         await steps.end(self._store, tr, [(held.claim.record, held.outcome) for held in batch if held.outcome], version)
         for held in batch:
-            if held.options.limit:
+            if held.options.limit and self._is_last(held):
                 tr.delete(steps.slot_key(self._store, held.claim.record))

@@ -1,4 +1,4 @@
-"""One worker's view of the waiting jobs: which to claim next, and its wait while there are none."""
+"""Which waiting jobs a worker claims next, and its wait while there are none."""
 
 from __future__ import annotations
 
@@ -10,19 +10,19 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum_client import WatchRange
 from kvorum_client.recipes import jobs
-from kvorum_client.tasks.records import urgency
+from kvorum_client.tasks.heads import WINDOW_MAX, Heads, first
 from kvorum_client.tasks.store import COMMON, PAGE
 from kvorum_client.toolkit import monotonic
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Callable, Collection, Sequence
 
     from kvorum_client import KvorumClient, Transaction, Watch, WatchEvent
-    from kvorum_client.tasks.records import Options, Record
+    from kvorum_client.tasks.heads import Lane
+    from kvorum_client.tasks.records import Record
+    from kvorum_client.tasks.slots import Rules, Slots
     from kvorum_client.tasks.store import Store
 
-WINDOW_MAX: Final = 256
-"""How far behind the head of a lane a worker looks, to keep out of the way of others."""
 PATIENCE_S_MAX: Final = 0.05
 """How long an idle worker that keeps losing the race for new jobs lets the others go first."""
 ALONE_S: Final = 0.001
@@ -32,86 +32,130 @@ STALE_S: Final = 1.0
 
 
 class Line:
-    """``rules`` gives the options of a task, or None if this worker does not take its jobs."""
+    """``rules`` gives those of a task, or None if this worker does not have it. ``kinds`` are the slots in use."""
 
     def __init__(
-        self, client: KvorumClient, store: Store, queues: Sequence[str], rules: Callable[[str], Options | None]
+        self,
+        client: KvorumClient,
+        store: Store,
+        queues: Sequence[str],
+        rules: Callable[[str], Rules | None],
+        kinds: Collection[Slots],
     ) -> None:
-        self._client, self._store, self._queues, self._rules = client, store, queues, rules
+        self._client, self._store, self._rules, self._kinds = client, store, rules, kinds
+        self._heads = Heads(client, store, queues)
         self._random = random.Random(jobs.new_id())
         self._spread = 1.0
         """Among how many batches at the head it picks one; this grows with conflicts."""
         self._patience_s = 0.0
-        self._looked = 0
-        """The version at which it last read the lanes."""
-        self._looked_at = -math.inf
-        self._paused: set[str] = set()
-        self._limited = False
-        """Whether a job waits for a slot."""
+        self._looked_at = self._watched_at = -math.inf
         self._watch: Watch | None = None
-        self._watched_at = -math.inf
-        self._announced: WatchEvent | None = None
-        self.dry = False
-        """There is nothing to claim but what `wait` will hear of."""
+        self._is_current = False
+        """The watch has just brought the heads up to date."""
+        self._is_clearing = False
+        """The last claim has moved jobs aside, and more may follow."""
+        self._dry: set[Slots] = set()
+        """Kinds with nothing in sight to claim."""
+        self.is_moving = False
+        """Quick jobs are left. The next claim comes soon, and a watch would only hear of that."""
 
-    async def choose(self, tr: Transaction, count: int) -> list[Record]:
-        """The next jobs that this worker may run. Those that would block the common lane are moved to their own."""
-        event, self._announced = self._announced, None
-        if event is not None and event.value is not None:
-            tr.set_read_version(event.version)
-            found, self.dry, self._looked = [json.loads(event.value)], True, event.version
-        else:
-            found = await self._read(tr, count)
-        chosen: list[Record] = []
-        aside: list[Record] = []
-        free: dict[str, float] = {}
-        for record in found:
-            if (task := record["task"]) not in free:
-                free[task] = await self._free(tr, task)
-            if free[task] > 0:
-                free[task] -= 1
-                chosen.append(record)
-            elif record["lane"] == COMMON and len(aside) < PAGE:
-                aside.append(record)
-        if aside:
-            self._spread = WINDOW_MAX / (count + 1)  # so that many are moved aside at once
+    @property
+    def has_work(self) -> bool:
+        """Whether a kind with room may have a job to claim."""
+        return any(slots not in self._dry and slots.wanted for slots in self._kinds)
+
+    async def choose(self, tr: Transaction) -> list[tuple[Record, Rules]]:
+        """The jobs to claim. Those that would block the common lane are moved to their task's own."""
+        limit = min((sum(slots.wanted for slots in self._kinds) + 1) * int(self._spread), WINDOW_MAX)
+        limit = WINDOW_MAX if self._is_clearing else limit
+        is_current, self._is_current, self._dry = self._is_current, False, set()
+        lanes = await self._heads.update(tr, limit, is_current=is_current)
         self._looked_at = monotonic()
-        self.dry = not aside and (not chosen or (self.dry and len(chosen) <= count))
-        chosen = self._pick(chosen, count)
-        for record in chosen + aside:
-            tr.add_read_conflict_key(self._store.entry(record))
-        for queue in {record["queue"] for record in chosen}:
-            tr.add_read_conflict_key(self._store.pause_key(queue))
-        self._store.move(tr, [(record, record | {"lane": record["task"]}) for record in aside])
+        found, has_more = await self._first(tr, lanes, limit)
+        ready, aside = await self._sort(tr, found)
+        chosen: list[tuple[Record, Rules]] = []
+        left: set[Slots] = set()
+        for slots, candidates in ready.items():
+            chosen += (picked := self._pick(slots, candidates))
+            if len(candidates) > len(picked) or slots in has_more:
+                left.add(slots)
+        if None in has_more:  # jobs of either kind may be out of sight
+            hungry = {slots for slots in self._kinds if slots not in left and slots.free > len(ready.get(slots, ()))}
+            full = [slots for slots in left if hungry and slots.free <= slots.wanted and slots.is_slow]
+            ids = {record["id"] for record, _ in chosen if full}
+            aside += [
+                r for slots in full for r, _ in ready.get(slots, ()) if r["lane"] == COMMON and r["id"] not in ids
+            ]
+            left = ({*self._kinds} - hungry) or hungry
+        self._is_clearing = bool(aside) and (None in has_more or len(aside) > PAGE)
+        self._dry = set() if self._is_clearing else {*self._kinds} - left
+        self.is_moving = not all(slots.is_slow for slots in left)
+        self._depend(tr, chosen, aside[:PAGE])
         return chosen
 
-    async def _read(self, tr: Transaction, count: int) -> list[Record]:
-        limit, found = min((count + 1) * int(self._spread), WINDOW_MAX), list["Record"]()
-        self._paused, self._limited, self.dry = set(), False, True
-        for queue in self._queues:
-            if (lanes := await self._store.lanes(tr, queue, limit)) is None:
-                self._paused.add(queue)
-            for lane, pairs in (lanes or {}).items():
-                if lane == COMMON or self._rules(lane) is not None:
-                    found += [json.loads(value) for _, value in pairs]
-                    self.dry &= len(pairs) < limit
-        self._looked = await tr.get_read_version()
-        return sorted(found, key=urgency)
+    async def _first(self, tr: Transaction, lanes: list[Lane], limit: int) -> tuple[list[Record], set[Slots | None]]:
+        """The first jobs of the common lanes, and those of each kind's own; and which of these have more."""
+        groups: dict[Slots | None, dict[Lane, int]] = {}
+        for lane in lanes:
+            if lane.name == COMMON:
+                groups.setdefault(None, {})[lane] = limit
+            elif (rules := self._rules(lane.name)) and (free := await self._free(tr, lane.name, rules)) > 0:
+                groups.setdefault(rules.slots, {})[lane] = int(min(free, limit))
+        found, has_more = list[tuple[bytes, bytes]](), set["Slots | None"]()
+        for kind, group in groups.items():
+            some, more = await first(tr, group, limit)
+            found += some
+            has_more |= {kind} if more else set()
+        return [json.loads(value) for _, value in sorted(found)], has_more
 
-    async def _free(self, tr: Transaction, task: str) -> float:
-        """How many more jobs of a task may run. The claim conflicts with any other that takes a slot meanwhile."""
-        if (options := self._rules(task)) is None or options.limit is None:
-            return 0 if options is None else math.inf
-        self._limited = True
-        return options.limit - len(await tr.get_range(*self._store.space.range(("slot", task))))
+    async def _sort(
+        self, tr: Transaction, found: list[Record]
+    ) -> tuple[dict[Slots, list[tuple[Record, Rules]]], list[Record]]:
+        """The jobs that may run, by kind; and those of the common lanes that may not."""
+        ready: dict[Slots, list[tuple[Record, Rules]]] = {}
+        aside: list[Record] = []
+        known = {task: self._rules(task) for task in dict.fromkeys([record["task"] for record in found])}
+        free = {task: await self._free(tr, task, rules) for task, rules in known.items() if rules}
+        for record in found:
+            if (rules := known[task := record["task"]]) and free[task] > 0:
+                free[task] -= 1
+                ready.setdefault(rules.slots, []).append((record, rules))
+            elif record["lane"] == COMMON:
+                aside.append(record)
+        return ready, aside
 
-    def _pick(self, records: list[Record], count: int) -> list[Record]:
+    async def _free(self, tr: Transaction, task: str, rules: Rules) -> float:
+        """How many more jobs of a task may run."""
+        if rules.options.limit is None:
+            return math.inf
+        if self._heads.taken(task) is None:
+            await self._heads.read_slots(tr)
+        return rules.options.limit - (self._heads.taken(task) or 0)
+
+    def _pick(self, slots: Slots, candidates: list[tuple[Record, Rules]]) -> list[tuple[Record, Rules]]:
         """One of the first batches, but never a job behind one of a higher priority."""
-        first = 0
-        if self._patience_s and len(records) > count:
-            equals = sum(record["priority"] == records[0]["priority"] for record in records)
-            first = self._random.randrange(0, equals, count)
-        return records[first : first + count]
+        start, count = 0, slots.wanted
+        if self._patience_s and len(candidates) > count > 0:
+            equals = sum(record["priority"] == candidates[0][0]["priority"] for record, _ in candidates)
+            start = self._random.randrange(0, equals, count)
+        picked = candidates[start : start + count]
+        for index in range(max(slots.free, 0), len(picked)):
+            record, rules = picked[index]
+            if rules.options.limit or "suspect" in record or record["arguments"] is True:  # never claimed ahead
+                slots.ahead = 0
+                return picked[:index]
+        return picked
+
+    def _depend(self, tr: Transaction, chosen: list[tuple[Record, Rules]], aside: list[Record]) -> None:
+        """The claim conflicts with a pause, and with any other that takes these jobs or a slot of their limits."""
+        store = self._store
+        for record in [record for record, _ in chosen] + aside:
+            tr.add_read_conflict_key(store.entry(record))
+        for queue in {record["queue"] for record, _ in chosen}:
+            tr.add_read_conflict_key(store.pause_key(queue))
+        for task in {record["task"] for record, rules in chosen if rules.options.limit}:
+            tr.add_read_conflict_range(*store.space.range(("slot", task)))
+        store.move(tr, [(record, record | {"lane": record["task"]}) for record in aside])
 
     def raced(self, *, won: bool) -> None:
         """Hear whether the claim has committed."""
@@ -119,44 +163,53 @@ class Line:
             self._spread = max(self._spread * 0.9, 1)
             self._patience_s = 0 if self._spread < 2 else self._patience_s / 2
         else:
-            self._spread, self.dry = min(self._spread * 2, WINDOW_MAX), False
+            self._spread, self._dry = min(self._spread * 2, WINDOW_MAX), set()
             self._patience_s = min(self._patience_s * 2 + PATIENCE_S_MAX / 16, PATIENCE_S_MAX)
 
     async def wait(self) -> None:
-        """Wait until there may be a job to claim."""
-        store, began, self.dry = self._store, monotonic(), False
+        """Wait until there may be a job to claim. It may be cancelled."""
+        heads, began = self._heads, monotonic()
         if began > self._looked_at + STALE_S:
             return
         if self._watch is None or began > self._watched_at + STALE_S:
-            self.close()
-            spans = [store.space.range("slot"), *(store.span(queue, "waiting") for queue in self._queues)]
-            self._watch = self._client.watch(ranges=[WatchRange(*span) for span in spans], from_version=self._looked)
-        async for event in self._watch:
-            if event.version > self._looked and self._is_news(event):
-                self._watched_at = monotonic()
+            self._close_watch()
+            ranges = [WatchRange(*span) for span in heads.spans]
+            self._watch = self._client.watch(ranges=ranges, from_version=heads.version)
+        watch = self._watch
+        async for event in watch:
+            if event.version <= heads.version:
+                continue
+            is_news, self._watched_at = self._is_news(event), monotonic()
+            if is_last := (watch.version or 0) >= event.version:  # of its commit
+                heads.version = event.version
+            if is_news:
+                self._dry = set()
                 if self._patience_s:
                     await asyncio.sleep(self._patience_s * self._random.uniform(0.5, 1))
-                elif event.value and event.value != b"true" and monotonic() > began + ALONE_S and self._is_last(event):
-                    self._announced = event
+                else:
+                    self._is_current = is_last and monotonic() > began + ALONE_S
                 return
 
-    def _is_last(self, event: WatchEvent) -> bool:
-        """Whether its commit has brought no other job, which might have a higher priority."""
-        return self._watch is not None and (self._watch.version or 0) >= event.version
-
     def _is_news(self, event: WatchEvent) -> bool:
+        """Apply a change to the heads, and say whether to look at them."""
         if event.type == "clear":
+            self._heads.forget()
             return True
-        parts = self._store.parts(event.key)
-        if parts[0] == "slot":
-            return self._limited and event.value is None
-        if (lane := parts[3]) is None:  # paused or resumed
-            return True
-        is_ours = parts[1] not in self._paused and (lane == COMMON or self._rules(lane) is not None)
-        return event.value is not None and is_ours
+        if (lane := self._heads.apply(event.key, event.value)) is None:
+            return not self._heads.is_whole
+        task = json.loads(event.value or b"")["task"] if lane == COMMON else lane
+        if (rules := self._rules(task)) is None or (self._heads.taken(task) or 0) >= (rules.options.limit or math.inf):
+            return lane == COMMON
+        self._dry.discard(rules.slots)
+        return bool(rules.slots.wanted) or not rules.slots.is_slow
 
-    def close(self) -> None:
-        """Give up the watch."""
+    def _close_watch(self) -> None:
         if self._watch is not None:
             self._watch.close()
-        self._watch, self._announced, self.dry = None, None, False
+        self._watch = None
+
+    def close(self) -> None:
+        """Give up the watch, and what it knew of the store."""
+        self._close_watch()
+        self._heads.forget()
+        self._is_current, self._dry = False, set()

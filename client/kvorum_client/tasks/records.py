@@ -11,6 +11,9 @@ from kvorum_client.database.codecs import codec_named
 from kvorum_client.toolkit import decode_value
 
 if TYPE_CHECKING:
+    from asyncio import Future
+    from collections.abc import Callable
+
     from kvorum_client.database import Codec
 
 
@@ -87,6 +90,15 @@ class Claim(NamedTuple):
     arguments: bytes
     version: int
     """Of the commit that made it."""
+    is_repeated: bool = False
+    """The attempt has begun before, in a child that has ended. Its ``tr`` may have committed there."""
+
+
+class Leftovers(NamedTuple):
+    """Threads or processes of a job with a limit that outlast its attempt."""
+
+    ended: Future[None]
+    kill: Callable[[], None]
 
 
 class Outcome(NamedTuple):
@@ -101,6 +113,9 @@ class Outcome(NamedTuple):
     """No further attempt, however many are left."""
     after: float | None = None
     """Seconds until the next attempt, instead of the back-off."""
+    alone: bool = False
+    """The job has crashed or blocked its child, so its further attempts share none."""
+    leftovers: Leftovers | None = None
 
 
 class JobInfo:

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import inspect
 import itertools
+import math
 import traceback
 from typing import TYPE_CHECKING, Any, Final
 
@@ -13,7 +14,7 @@ from kvorum_client.database import KvorumError, TooLargeError
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.jobs import ERROR_CHARACTERS, JobLostError
 from kvorum_client.recipes.stop import outlasted, watch_task
-from kvorum_client.tasks import steps
+from kvorum_client.tasks import steps, stopwatch
 from kvorum_client.tasks.records import JobInfo, Outcome, current
 from kvorum_client.tasks.store import Store
 from kvorum_client.toolkit import Bridge, encode_value, seconds_of, sleep
@@ -53,6 +54,7 @@ class _Attempt:
         self._is_final = True
         """Outside of the task and its hooks, another attempt would fail alike."""
         self._has_waited = False
+        self._report = stopwatch.report.get()
         self.task = app.find(self._job.task)
         self.outcome = Outcome("failed", error="a hook of app.around has swallowed the task's exception")
 
@@ -80,9 +82,14 @@ class _Attempt:
         args, kwargs = self._job.arguments
         self.task.check(args, kwargs)
         self._is_final = False
+        self._mark("start")
         for hook in self._app.around:
             hooks.enter_context(hook(self._job))
         return self.task, args, kwargs
+
+    def _mark(self, mark: stopwatch.Mark) -> None:
+        if self._report is not None:
+            self._report(mark)
 
     def done(self, result: object) -> Outcome:
         """Encode a result."""
@@ -103,13 +110,18 @@ class _Attempt:
         record, entry = self._claim.record, self._store.entry(self._claim.record)
         lost = JobLostError(f"job {record['id']} was cancelled, or went back to the queue; nothing was written")
 
-        tries = itertools.count()
+        tries = itertools.count(self._claim.is_repeated)
 
         async def body(tr: AsyncTransaction) -> Outcome:
             tr.client.on_failure = self._wait_out
+            tr.client._on_read = self._report  # noqa: SLF001 - of this package
             if next(tries) and await tr.client.stored(entry) is None:
                 raise lost
-            outcome = self.done(await call(tr))
+            self._mark("start")
+            try:
+                outcome = self.done(await call(tr))
+            finally:
+                self._mark("stop")
             if tr.client.closed:  # by `tr.cancel()`
                 return outcome
             is_recent = abs(jobs.wall() - record["started"]) < 1  # a cluster that was restored has other versions
@@ -129,6 +141,8 @@ class _Attempt:
                 if self._has_waited and problem.transient:  # the wait has used up the time for further tries
                     continue
                 raise
+            finally:
+                self._mark("start")  # for the hooks
             return
 
     async def _wait_out(self, problem: KvorumError) -> bool:
@@ -186,5 +200,14 @@ def failure(problem: BaseException, *, final: bool = False) -> Outcome:
     # A file's name may hold a lone surrogate, which no log or terminal could write.
     error, name = "".join(parts).strip().encode(errors="replace").decode(), f"{kind.__module__}.{kind.__qualname__}"
     if isinstance(problem, RetryTask):
-        return Outcome("failed", error=error, error_type=name, after=problem.after)
+        return Outcome("failed", error=error, error_type=name, after=_pause_of(problem))
     return Outcome("failed", error=error, error_type=name, final=final)
+
+
+def _pause_of(retry: RetryTask) -> float | None:
+    """A subclass may have set ``after`` to a timedelta or a header's text. If it is no time, the back-off applies."""
+    with contextlib.suppress(Exception):
+        after: Any = retry.after
+        seconds = float(after.total_seconds() if hasattr(after, "total_seconds") else after)
+        return None if math.isnan(seconds) else max(0.0, seconds)
+    return None

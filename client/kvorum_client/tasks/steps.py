@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import json
 import math
 import zlib
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.recipes import jobs
 from kvorum_client.tasks.records import FINISHED, Options, Outcome, Record
@@ -12,9 +13,9 @@ from kvorum_client.tasks.store import DEAD_S, PAGE, Store, encode
 from kvorum_client.toolkit import KEY_TTL
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
-    from kvorum_client import Transaction
+    from kvorum_client import KeyValue, Transaction
 
 ERROR_BYTES_MAX: Final = 6000
 """As JSON, so that a `PAGE` of failed jobs fits into one commit."""
@@ -24,8 +25,8 @@ LAPSED: Final = Outcome("failed", error=jobs.LAPSED, after=0)
 
 def claimed(record: Record, options: Options, worker: str, claim: int, *, ahead: bool = False) -> Record:
     """A waiting job as a running one. It carries its rules, for a worker that ends it without knowing its task."""
-    rules = {"attempts_max": options.attempts, "backoff": options.backoff, "keep": options.keep}
-    run = {"state": "running", "worker": worker, "claim": claim, "ahead": ahead, "started": jobs.wall()}
+    rules: Record = {"attempts_max": options.attempts, "backoff": options.backoff, "keep": options.keep}
+    run: Record = {"state": "running", "worker": worker, "claim": claim, "ahead": ahead, "started": jobs.wall()}
     return record | rules | run | {"attempts": record["attempts"] + 1}
 
 
@@ -55,10 +56,12 @@ def ended(store: Store, tr: Transaction, record: Record, outcome: Outcome) -> Re
     error = outcome.error[-jobs.ERROR_CHARACTERS :]
     while len(encode(error)) > ERROR_BYTES_MAX:
         error = error[len(error) // 8 :]
-    failure = {"error": error, "error_type": outcome.error_type, "failures": record.get("failures", 0) + 1}
+    failure: Record = {"error": error, "error_type": outcome.error_type, "failures": record.get("failures", 0) + 1}
+    if outcome.alone:
+        failure["alone"] = True
     if (pause := pause_s(record, outcome)) is None:
         return record | failure | {"state": "dead", "finished": now}
-    return record | failure | ({"state": "delayed", "due": now + pause} if pause else {"state": "waiting"})
+    return record | failure | {"state": "delayed" if pause else "waiting", "due": now + pause}
 
 
 async def end(store: Store, tr: Transaction, ends: list[tuple[Record, Outcome]], version: int | None = None) -> None:
@@ -74,7 +77,7 @@ async def end(store: Store, tr: Transaction, ends: list[tuple[Record, Outcome]],
     store.move(tr, [(record, ended(store, tr, record, outcome)) for record, outcome in ends])
 
 
-def sign(store: Store, tr: Transaction, worker: str, lease: int, about: Record) -> None:
+def sign(store: Store, tr: Transaction, worker: str, lease: int, about: dict[str, Any]) -> None:
     """Count among the workers for as long as a lease lasts. A claim that is still on its way will conflict."""
     tr.set(store.key("worker", worker), encode(about))
     tr.set(store.key("worker", worker, "alive"), b"true", lease=lease)
@@ -84,11 +87,33 @@ def sign(store: Store, tr: Transaction, worker: str, lease: int, about: Record) 
 
 async def held_by(
     store: Store, tr: Transaction, worker: str, queues: Iterable[str]
-) -> tuple[list[Record], list[bytes]]:
-    """The running jobs of a worker, and its slots."""
-    entries = [pair for queue in queues for pair in await tr.get_range(*store.span(queue, "running", worker))]
+) -> tuple[list[KeyValue], list[bytes]]:
+    """The entries of a worker's running jobs, and its slots. ``tr`` does not depend on them."""
+    entries = [p for queue in queues for p in await tr.snapshot.get_range(*store.span(queue, "running", worker))]
     slots = await tr.snapshot.get_range(*store.space.range("slot"))
-    return await store.records(tr, entries), [key for key, _ in slots if store.parts(key)[2] == worker]
+    return entries, [key for key, _ in slots if store.parts(key)[2] == worker]
+
+
+async def lost(store: Store, tr: Transaction, records: list[Record]) -> set[int]:
+    """The claims of these running jobs that were cancelled or taken away, rather than ended by their own ``tr``."""
+    entries = await tr.get_many(store.entry(record) for record in records)
+    gone = [record for record, entry in zip(records, entries, strict=True) if entry is None]
+    found = await tr.get_many(store.key("job", record["id"]) for record in gone)
+    ends = {(now["worker"], now["claim"]) for each in found if each and (now := json.loads(each))["state"] == "done"}
+    return {record["claim"] for record in gone if (record["worker"], record["claim"]) not in ends}
+
+
+async def put_back(
+    store: Store, tr: Transaction, worker: str, queues: Iterable[str], is_stray: Callable[[int], bool]
+) -> bool:
+    """Undo a worker's claims that it does not know of, and depend on no other; True if there are more."""
+    entries, slots = await held_by(store, tr, worker, queues)
+    strays = [pair for pair in entries if is_stray(store.parts(pair.key)[4])]
+    store.move(tr, [(each, ended(store, tr, each, RETURNED)) for each in await store.records(tr, strays[:PAGE])])
+    for key in slots:
+        if is_stray(store.parts(key)[3]):
+            tr.delete(key)
+    return len(strays) > PAGE
 
 
 async def dismiss(store: Store, tr: Transaction, worker: str, queues: Iterable[str], *, died: bool) -> None:
@@ -100,13 +125,15 @@ async def dismiss(store: Store, tr: Transaction, worker: str, queues: Iterable[s
     """
     for key in (store.key("worker", worker), store.key("worker", worker, "alive")):
         tr.add_read_conflict_key(key)
-    records, slots = await held_by(store, tr, worker, queues)
+    for queue in queues:
+        tr.add_read_conflict_range(*store.span(queue, "running", worker))
+    entries, slots = await held_by(store, tr, worker, queues)
     moves = []
-    for record in records[:PAGE]:
+    for record in await store.records(tr, entries[:PAGE]):
         new = ended(store, tr, record, LAPSED if died and not record["ahead"] else RETURNED)
         moves.append((record, new | {"suspect": True} if died else new))
     store.move(tr, moves)
-    if len(records) <= PAGE:
+    if len(entries) <= PAGE:
         for key in (*slots, *(store.key("worker", worker, *sign) for sign in ((), ("alive",), ("check",)))):
             tr.delete(key)
 

@@ -21,14 +21,14 @@ BUGS: Final = (
         "cancelled job runs on",
         0,
         "The worker of a cancelled job is not told.",
-        (Edit(f"{_TASKS}.engine:Engine._check", (("for held in lost:", "for held in ():"),)),),
+        (Edit(f"{_TASKS}.engine:Engine._check", (("self._abort(here[number],", "(here[number],"),)),),
         kinds=_KINDS,
     ),
     Bug(
         "two claims take the last slot",
         0,
         "A claim does not depend on the slots that it has counted.",
-        (Edit(f"{_TASKS}.line:Line._free", (("tr.get_range(", "tr.snapshot.get_range("),)),),
+        (Edit(f"{_TASKS}.line:Line._depend", (("tr.add_read_conflict_range(", "max("),)),),
         kinds=_KINDS,
     ),
     Bug(
