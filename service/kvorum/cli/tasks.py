@@ -133,13 +133,13 @@ async def retry(
     ids: Annotated[list[str] | None, typer.Argument(help="Of jobs that are dead, cancelled or delayed.")] = None,
     dead: Annotated[str | None, typer.Option("--dead", metavar="QUEUE", help="Every dead letter of a queue.")] = None,
 ) -> int:
-    """Line jobs up now; exit code 3 if one is not there, or in another state."""
+    """Line jobs up now; exit code 3 if one is not there, is in another state, or another job has its key."""
     if bool(ids) == (dead is not None):
         usage_error("give the ids of jobs, or --dead QUEUE")
     async with _opened(keys, dead) as app:
         ids = ids or [info.id async for info in _listed(app, dead or "", "dead")]
         missed = [each for each in ids if not await app.job(each).aretry()]
-    return _report(keys, "retried", len(ids), missed, "dead, cancelled or delayed")
+    return _report(keys, "retried", len(ids), missed, "dead, cancelled or delayed, and whose key no other job has")
 
 
 @command("tasks cancel", BY_URL)
@@ -179,3 +179,14 @@ async def purge(keys: ProgramKeys, name: Name, state: State) -> None:
     async with _opened(keys, name) as app:
         count = await app.queue(name).apurge(_checked(state, tuple(each for each in STATES if each != "running")))
     keys.target.print(f"{count} deleted", {"purged": count})
+
+
+@command("tasks delete", BY_URL)
+async def delete(keys: ProgramKeys, name: Name) -> None:
+    """Remove a queue from lists and metrics, with its results. It must have no unfinished jobs and no dead letters."""
+    async with _opened(keys, name) as app:
+        try:
+            await app.queue(name).adelete()
+        except ValueError as problem:
+            usage_error(str(problem))
+    keys.target.print("deleted", {"deleted": True})

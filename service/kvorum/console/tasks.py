@@ -145,12 +145,14 @@ async def _discard(store: Store, tr: Transaction, job_id: str) -> bool:
     return True
 
 
-def _for_each(change: Callable[[Store, Transaction, str], Awaitable[bool]]) -> Step:
-    async def step(question: Question, store: Store, tr: Transaction) -> dict[str, Any]:
+def _for_each(change: Callable[..., Awaitable[bool]]) -> Step:
+    """A transaction for each job: one for all would lose against the workers that keep moving some of them."""
+
+    async def step(question: Question, store: Store, _tr: Transaction) -> dict[str, Any]:
         ids = question.text("ids").split()
         if len(ids) > 2 * JOBS_MAX:
             invalid("These are more jobs than a page has.")
-        return {"count": sum([await change(store, tr, each) for each in ids])}
+        return {"count": sum([await question.client.run(partial(change, store, job_id=each)) for each in ids])}
 
     return step
 

@@ -41,6 +41,9 @@ async def test_jobs_are_listed_shown_and_changed(tmp_path):
         assert not (await app.queue("mail").astats()).paused
         for arguments, code in ((("pause", "typo"), 3), (("show", "x"), 3), (("purge", "mail", "running"), 2)):
             await run(*arguments, code=code)
+        await run("delete", "mail", code=2)
+        await app.queue("mail").apurge()
+        assert await run("delete", "mail") == "deleted\n"
 
 
 def test_names_send_no_codes_to_the_terminal(tmp_path):

@@ -45,7 +45,7 @@ const atOnce = (promise) => promise.then(notify, (error) => notify(error.text));
 /** The buttons for jobs in one state. */
 function jobActions(found, app, jobState, ids, more) {
   return Object.entries(CHANGES).filter(([, [, states]]) => states.includes(jobState)).map(([verb, [name, , warning, done]]) => {
-    const say = (answer) => `${counted(answer.count, "job")} ${done}${answer.count < ids.length ? `; ${ids.length - answer.count} had moved on` : ""}.`;
+    const say = (answer) => `${counted(answer.count, "job")} ${done}${answer.count < ids.length ? `; ${ids.length - answer.count} had moved on${name === "retry-jobs" ? ", or another job has the same key" : ""}` : ""}.`;
     const act = () => change(found, name, { app, ids: ids.join(" ") }, say);
     const what = counted(ids.length, "job");
     const click = () => (warning ? confirm(`${verb} ${what}?`, `${verb} ${what}`, h("p", warning), act) : atOnce(act()));
