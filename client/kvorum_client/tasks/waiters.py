@@ -67,7 +67,11 @@ class _SharedWatch:
             if not self.waiters and self._task is not None:
                 self._task.cancel()
                 self._task = None
-                self._linger = waiter.end.get_loop().call_later(LINGER_S, self._watch._hang_up)  # noqa: SLF001 - of this package
+                self._linger = waiter.end.get_loop().call_later(LINGER_S, self._hang_up)
+
+    def _hang_up(self) -> None:
+        self._linger = None
+        self._watch._hang_up()  # noqa: SLF001 - of this package
 
     def _restart(self) -> None:
         if self._task is not None:
@@ -113,14 +117,18 @@ def _covering(keys: list[bytes]) -> list[WatchRange]:
     return [WatchRange(group[0], group[-1] + b"\x00") for group in groups]
 
 
-_watches: Final = weakref.WeakKeyDictionary["KvorumClient", dict[object, list[_SharedWatch]]]()
+_watches: Final = weakref.WeakValueDictionary[object, _SharedWatch]()
+"""Each is kept alive by its waiters, and then for `LINGER_S`."""
 
 
 async def end_of(client: KvorumClient, store: Store, job_id: str, version: int) -> Record | None:
     """Wait, on the client's loop, for a job that was unfinished at a version. None: it may be gone, so read it."""
     # A forked process has another loop. Two subspaces share no range, because rights may end between them.
-    watches = _watches.setdefault(client, {}).setdefault((asyncio.get_running_loop(), store.space.prefix), [])
-    if len(watches) < WATCHES_MAX and all(each.waiters for each in watches):
-        watches.append(_SharedWatch(client.watch(from_version=version)))
-    watch = next((each for each in watches if not each.waiters), watches[-1])
+    loop = asyncio.get_running_loop()
+    for number in range(WATCHES_MAX):
+        if (watch := _watches.get(place := (client, loop, store.space.prefix, number))) is None:
+            watch = _watches[place] = _SharedWatch(client.watch(from_version=version))
+        if not watch.waiters:
+            break
+    assert watch is not None
     return await watch.wait(store.key("job", job_id), version)

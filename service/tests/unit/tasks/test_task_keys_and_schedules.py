@@ -1,0 +1,159 @@
+"""Keys, schedules and purges beside real workers, in virtual time."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from tests.unit.tasks import test_task_engine
+from tests.unit.tasks.test_task_engine import DAY, Program, simulated
+
+clock = test_task_engine.clock
+
+
+async def deploy(site, name, queue="default", seconds=0, **when):
+    program = Program(site, name, queue=queue)
+    program.app.schedule("job", program.nap, args=[name, seconds], **when)
+    return await program.work(queues=[queue])
+
+
+async def stop(program):
+    program.engine.stop(0)
+    await program.running
+
+
+async def schedule_of(program):
+    return (await program.db.client.run(program.app.store.schedules))[0]
+
+
+@pytest.mark.parametrize("with_tr", [False, True])
+@simulated
+async def test_successor_begins_only_after_its_predecessor_has_finished(site, with_tr):
+    """With free slots, and though each first attempt fails after it has enqueued."""
+    program, seen = Program(site, "a"), []
+
+    @program.app.task(name="poll")
+    async def poll(tr, left):
+        seen.append(left)
+        if left:
+            await poll.using(tr=tr if with_tr else None, key=7).aenqueue(left - 1)
+        await asyncio.sleep(2)
+        seen.append(left)
+        if seen.count(left) == 2:
+            raise OSError
+
+    await program.work(slots=4)
+    await poll.using(key=7).aenqueue(2)
+    await asyncio.sleep(40)
+    assert (seen, (await program.queue.astats())[:5]) == ([2] * 4 + [1] * 4 + [0] * 4, (0, 0, 0, 0, 3))
+    assert "key" not in await program.parts()
+
+
+@simulated
+async def test_keyed_job_stays_in_a_queue_that_has_a_worker(site):
+    """Only a stranded job moves."""
+    program = await Program(site, "a").work()
+    job = await program.nap.using(key=7, delay=60).aenqueue(1)
+    await program.nap.using(key=7, queue="other").aenqueue(2)
+    assert (await job.ainfo()).queue == "default"
+
+
+@simulated
+async def test_schedule_goes_on_after_its_task_has_moved(site):
+    """The job that the old worker gave back runs in the new queue."""
+    old = await deploy(site, "old", "slow", 3, every=5)
+    await site.until(lambda: old.inside)
+    new = await deploy(site, "new", "batch", every=5)
+    await stop(old)
+    await site.until(lambda: len(new.begun) == 3, within_s=30)
+    assert new.begun == ["old", "new", "new"]
+
+
+@pytest.mark.parametrize(
+    ("changed", "runs"),
+    [
+        ({"cron": "0 3 * * *"}, 0),
+        ({"cron": "0 2 * * *", "timezone": "Etc/GMT+1"}, 0),
+        ({"every": 3 * 3600}, 0),
+        ({"cron": "0 2 * * *"}, 1),
+    ],
+)
+@simulated
+async def test_changed_rule_counts_from_its_deploy(site, clock, changed, runs):
+    """Only a rule that was in force makes up for a missed time."""
+    clock.set("2030-01-01T01:00:00+00:00")
+    old = await deploy(site, "old", cron="0 2 * * *")
+    await asyncio.sleep(1)
+    await stop(old)
+    clock.set("2030-01-01T04:00:00+00:00")
+    new = await deploy(site, "new", **changed)
+    await asyncio.sleep(2)
+    assert len(new.begun) == runs
+    clock.ahead += DAY
+    await site.until(lambda: len(new.begun) == runs + 1, within_s=70)
+
+
+@simulated
+async def test_both_rules_run_while_both_have_workers(site, clock):
+    """Neither starts the other's count anew; and the rule that stays is soon the stored one."""
+    clock.set("2030-01-01T00:00:00+00:00")
+    old, new = await deploy(site, "old", every=7), await deploy(site, "new", cron="20 0 0 * * *")
+    await asyncio.sleep(30)
+    await stop(old)
+    assert await new.effects() == {"old": 4, "new": 1}
+    await asyncio.sleep(130)
+    assert (await schedule_of(new)).next_at > clock()
+
+
+@simulated
+async def test_schedule_that_keeps_being_skipped_is_late(site, clock, caplog):
+    """Its next time, which the alert reads, stays at the first skipped one until the job has finished."""
+    clock.set("2030-01-01T00:00:01+00:00")
+    first = clock() + 19
+    program = await deploy(site, "a", seconds=200, every=20)
+    await asyncio.sleep(45)
+    assert (await schedule_of(program)).next_at == pytest.approx(first + 40, abs=0.01)
+    await asyncio.sleep(60)
+    late = await schedule_of(program)
+    assert (late.next_at, caplog.text.count("keeps being skipped")) == (pytest.approx(first + 20, abs=0.01), 1)
+    await program.app.job(late.job).acancel()
+    await asyncio.sleep(20)
+    assert (await schedule_of(program)).next_at > clock()
+
+
+@pytest.mark.parametrize("operator_pauses", [False, True])
+@simulated
+async def test_purge_wins_against_busy_workers(site, operator_pauses):
+    """They begin next to no job meanwhile, and go on afterwards, unless somebody has paused the queue."""
+    program = Program(site, "a")
+    await program.fill(range(1000), seconds=0.05)
+    await program.work(slots=5)
+    await site.until(lambda: len(program.begun) > 10)
+    purging = asyncio.create_task(program.queue.apurge())
+    while not (await program.queue.astats()).paused:
+        assert not purging.done()
+    waiting = (await program.queue.astats()).waiting
+    if operator_pauses:
+        await program.queue.apause()
+    assert not purging.done()
+    assert await purging >= waiting > 800
+    job = await program.nap.aenqueue("after")
+    await asyncio.sleep(15)
+    assert (await job.ainfo()).state == ("waiting" if operator_pauses else "done")
+
+
+@simulated
+async def test_queue_goes_on_if_the_purging_process_dies(site):
+    """Its pause ends with its lease."""
+    operator, program = Program(site, "operator"), Program(site, "a")
+    await program.fill(range(700))
+    purging = asyncio.create_task(operator.queue.apurge())
+    while not (await program.queue.astats()).paused:
+        assert not purging.done()
+    site.cut("operator")
+    await asyncio.sleep(15)
+    stats = await program.queue.astats()
+    assert (stats.paused, stats.waiting > 0) == (False, True)
+    purging.cancel()
+    await asyncio.wait([purging])
