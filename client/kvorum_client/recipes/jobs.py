@@ -12,13 +12,13 @@ import json
 import math
 import secrets
 import time
-import traceback
 from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, cast
 
 from kvorum_client.database import KvorumError
 from kvorum_client.recipes.checks import must_be
+from kvorum_client.recipes.tracebacks import describe
 from kvorum_client.toolkit import decode_value
 
 if TYPE_CHECKING:
@@ -29,7 +29,6 @@ QUEUES: Final = "kvorum.queues"
 FORMAT: Final = 1
 INLINE_BYTES: Final = 1000
 """A larger value has a key of its own, so that looking at the head of the queue stays cheap."""
-ERROR_CHARACTERS: Final = 2000
 MOVES_MAX: Final = 200
 """Delayed jobs that one transaction makes ready."""
 BACKOFF_S_MAX: Final = 3600.0
@@ -275,7 +274,7 @@ class Jobs:
         if tr.written(claim.key)[0]:
             msg = f"this transaction has finished or failed job {claim.record['id']} already"
             raise ValueError(msg)
-        record = _at_rest(claim.record) | {"error": _describe(error)}
+        record = _at_rest(claim.record) | {"error": describe(error)}
         if (pause_s := self.backoff_s(record) if retry else None) is None:
             await self._recount(tr)
         await self._let_go(tr, claim)
@@ -442,15 +441,6 @@ async def _is_taken(tr: Transaction, key: bytes) -> bool:
         return False
     holder = json.loads(stored)
     return isinstance(holder, str) or holder["until"] > wall() or not await _permanent(tr, [key])
-
-
-def _describe(error: object) -> str:
-    """The end of a traceback; a long message is cut first, so that its type and the last frames stay."""
-    if not isinstance(error, BaseException):
-        return str(error)[:ERROR_CHARACTERS]
-    most = ERROR_CHARACTERS // 2
-    parts = [part if len(part) <= most else part[:most] + "...\n" for part in traceback.format_exception(error)]
-    return "".join(parts).strip()[-ERROR_CHARACTERS:]
 
 
 def _at_rest(record: Record) -> Record:

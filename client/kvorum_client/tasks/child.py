@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import atexit
 import contextlib
 import os
 import pickle
@@ -14,18 +13,20 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.database import Database, connect_async
+from kvorum_client.tasks import scopes, stacks
+from kvorum_client.tasks.failures import log_failure
 from kvorum_client.tasks.reports import Reports
 from kvorum_client.tasks.running import arun_job, failure, run_job
-from kvorum_client.toolkit import Bridge, never_own
+from kvorum_client.toolkit import Bridge
 
 if TYPE_CHECKING:
     import socket
-    from collections.abc import Callable, Iterator
+    from collections.abc import Callable
     from contextvars import Context
 
     from kvorum_client.database import AsyncDatabase
     from kvorum_client.tasks.app import Tasks
-    from kvorum_client.tasks.records import Claim, JobInfo, Outcome
+    from kvorum_client.tasks.records import Claim, Outcome
 
 BLOCKING, ASYNC = b"b", b"a"
 """The first byte to a child. Then it gets claims by number, or None to cancel one, and answers with their outcomes."""
@@ -58,16 +59,17 @@ class Messages:
         self._got += chunk
         whole = []
         while len(self._got) >= (end := 4 + int.from_bytes(self._got[:4])):
-            whole.append(pickle.loads(self._got[4:end]))  # noqa: S301 - from a fork of this process
+            whole.append(pickle.loads(self._got[4:end]))  # noqa: S301 - from a process of this worker
             del self._got[:end]
         return whole
 
 
 def serve(app: Tasks, line: socket.socket, note: memoryview) -> None:
-    """Run jobs until the worker closes the line. The ``note`` has the number of the claim that ran last."""
-    never_own()
-    atexit._clear()  # noqa: SLF001 - those of the import are the parent's
-    app.around.insert(0, _traced)
+    """
+    Run jobs until the worker closes the line. The ``note`` has the number of the claim that ran last.
+
+    Every child passes here with its program loaded, and the caller then runs the program's exit handlers.
+    """
     with contextlib.suppress(AttributeError, ValueError):
         sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
     line.setblocking(True)
@@ -79,8 +81,9 @@ def serve(app: Tasks, line: socket.socket, note: memoryview) -> None:
             Bridge(source).call(child.run_async(source.db))
         else:
             assert source is None or isinstance(source, str)
-            asyncio.SelectorEventLoop().run_until_complete(child.run_async(connect_async(source)))
-    atexit._run_exitfuncs()  # noqa: SLF001 - a forked process ends without them
+            runner = asyncio.Runner(loop_factory=asyncio.SelectorEventLoop)
+            runner.run(child.run_connected(source))
+            runner.close()  # not after an exception: the other jobs would be cancelled, and charged with that
     if trace := sys.modules.get("opentelemetry.trace"):
         getattr(trace.get_tracer_provider(), "force_flush", bool)()
 
@@ -91,6 +94,18 @@ class _Child:
         self._reports = Reports(app, lambda number, news: line.sendall(Messages.pack(number, news)), note)
         self._messages, self._pid = Messages(line), os.getpid()
         self._tasks: dict[int, asyncio.Task[Outcome]] = {}
+        self._cancelled: set[int] = set()
+        self._has_events = False
+
+    def _failed(self, claim: Claim, outcome: Outcome, problem: BaseException) -> Outcome:
+        """Only this process has the exception. But if the parent has stopped the job, its reason counts."""
+        if os.getpid() != self._pid:
+            return outcome
+        scopes.mark_span(outcome, problem)
+        if _number.get(None) in self._cancelled:
+            return outcome
+        self._has_events = True
+        return log_failure(claim.record, outcome, problem)
 
     def _answer(self, number: int, outcome: Outcome, *, stopped: bool = False) -> None:
         if os.getpid() != self._pid:  # a fork of the task has returned from it
@@ -101,13 +116,25 @@ class _Child:
     def run_blocking(self) -> None:
         while True:
             for number, claim in self._messages.read():
-                self._reports.begin(claim)
-                self._note[0] = number
-                try:
-                    outcome = run_job(self._app, claim)
-                except (Exception, KeyboardInterrupt) as problem:  # noqa: BLE001 - it costs an attempt
-                    outcome = failure(problem)
-                self._answer(number, outcome)
+                copy_context().run(self._run_blocking, number, claim)
+                if self._has_events:  # the next job may kill this process
+                    self._has_events = False
+                    scopes.flush_sentry()
+
+    def _run_blocking(self, number: int, claim: Claim) -> None:
+        self._reports.begin(claim)
+        self._note[0] = number
+        with scopes.sentry_scope(claim.record), scopes.span(claim.record):
+            try:
+                outcome = run_job(self._app, claim, partial(self._failed, claim))
+            except (Exception, KeyboardInterrupt) as problem:  # noqa: BLE001 - it costs an attempt
+                outcome = self._failed(claim, failure(problem), problem)
+        self._answer(number, outcome)
+
+    async def run_connected(self, url: str | None) -> None:
+        db = connect_async(url)
+        await self.run_async(db)
+        await db.close()
 
     async def run_async(self, db: AsyncDatabase) -> None:
         loop, closed = asyncio.get_running_loop(), asyncio.Event()
@@ -125,6 +152,7 @@ class _Child:
                         self._tasks[number] = loop.create_task(self._run(claim, db), context=context)
                         self._tasks[number].add_done_callback(partial(self._ran, number))
                     elif number in self._tasks:
+                        self._cancelled.add(number)
                         self._tasks[number].cancel()
             except EOFError:
                 closed.set()
@@ -135,13 +163,16 @@ class _Child:
 
     async def _run(self, claim: Claim, db: AsyncDatabase) -> Outcome:
         self._reports.begin(claim)
-        try:
-            return await arun_job(self._app, claim, db)
-        except (Exception, KeyboardInterrupt) as problem:  # noqa: BLE001 - it costs an attempt
-            return failure(problem)
+        with scopes.sentry_scope(claim.record), scopes.span(claim.record):
+            try:
+                return await arun_job(self._app, claim, db, partial(self._failed, claim))
+            except (Exception, KeyboardInterrupt, asyncio.CancelledError) as problem:  # noqa: BLE001 - it costs an attempt
+                stack = stacks.of_exception(problem)
+                return self._failed(claim, failure(problem)._replace(stack=stack), problem)
 
     def _ran(self, number: int, task: asyncio.Task[Outcome]) -> None:
         del self._tasks[number]
+        self._cancelled.discard(number)
         outcome = failure(asyncio.CancelledError()) if task.cancelled() else task.result()
         self._answer(number, outcome, stopped=task.cancelling() > 0)
 
@@ -161,26 +192,3 @@ def _end_with(thread: threading.Thread) -> None:
     """A task can end the loop of the client, as by SystemExit in a subtask; the other jobs would then wait for ever."""
     thread.join()
     os._exit(1)
-
-
-@contextlib.contextmanager
-def _traced(job: JobInfo) -> Iterator[None]:
-    """A span for the attempt, below that of the producer, if the program uses OpenTelemetry."""
-    if "opentelemetry.trace" not in sys.modules:
-        yield
-        return
-    from opentelemetry import context, propagate, trace  # noqa: PLC0415 - an extra
-
-    attributes: dict[str, str | int] = {
-        "messaging.system": "kvorum",
-        "messaging.operation.type": "process",
-        "messaging.destination.name": job.queue,
-        "messaging.message.id": job.id,
-        "kvorum.job.attempt": job.attempts,
-    }
-    token, tracer = context.attach(propagate.extract(job.trace)), trace.get_tracer("kvorum_client")
-    try:
-        with tracer.start_as_current_span(job.task, kind=trace.SpanKind.CONSUMER, attributes=attributes):
-            yield
-    finally:
-        context.detach(token)

@@ -16,7 +16,7 @@ from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client.tasks import forker
+from kvorum_client.tasks import forker, stacks
 from kvorum_client.tasks.child import ASYNC, BLOCKING, PING, Messages
 from kvorum_client.tasks.records import Leftovers, Options, Outcome
 from kvorum_client.tasks.steps import RETURNED
@@ -25,12 +25,12 @@ from kvorum_client.toolkit import monotonic
 
 if TYPE_CHECKING:
     from kvorum_client.tasks.app import Tasks
-    from kvorum_client.tasks.records import Claim
+    from kvorum_client.tasks.records import Claim, Stack
 
 CANCEL_S: Final = 2.0
 """How long an async task may take to end after its cancellation."""
-EXIT_S: Final = 2.0
-"""How long a child without jobs may take to exit."""
+EXIT_S: Final = 5.0
+"""How long a child without jobs may take for its threads and exit handlers."""
 BLOCKED_S: Final = 10
 """How long one async job may block the loop that it shares with others."""
 SUSPECT_S: Final = 10.0
@@ -43,7 +43,9 @@ log: Final = logging.getLogger("kvorum")
 class _Child:
     """The parent's end of one."""
 
-    def __init__(self, number: int, line: socket.socket, kind: bytes, *, is_shared: bool) -> None:
+    def __init__(
+        self, number: int, line: socket.socket, theirs: socket.socket, kind: bytes, *, is_shared: bool
+    ) -> None:
         self.number, self.kind, self.is_shared, self.pid = number, kind, is_shared, 0
         self._loop, self._line, self._messages = asyncio.get_running_loop(), line, Messages(line)
         self._unsent = bytearray()
@@ -65,6 +67,10 @@ class _Child:
         self.spent = False
         """It is to be replaced."""
         self.killed = False
+        self.stack: Stack = ()
+        """Where its task stood at its end."""
+        self.theirs = theirs
+        """The other end, until the fork server has it: on macOS, one that is closed on its way may arrive dead."""
         self.gone = asyncio.Event()
         line.setblocking(False)
         self._loop.add_reader(line, self._read)
@@ -265,7 +271,8 @@ class Children:
             if options.timeout is not None and await self._is_overdue(child, number, options.timeout):
                 outcome = await self._time_out(child, number, options)
             elif (outcome := await asyncio.shield(job)) is None and child.is_ended_by(number):
-                outcome = Outcome("failed", error=f"the task's process {child.how}", alone=child.kind == ASYNC)
+                error = f"the task's process {child.how}"
+                outcome = Outcome("failed", error=error, alone=child.kind == ASYNC, stack=child.stack)
         except asyncio.CancelledError:
             await self._stop(child, number, min(self._margin_s, CANCEL_S) if options.limit else CANCEL_S)
             outcome = ended if (ended := job.result()) and ended.kind in ENDS else RETURNED
@@ -308,10 +315,12 @@ class Children:
         job = child.jobs.get(number)
         await self._stop(child, number, CANCEL_S)
         if job is not None and (outcome := job.result()) is not None:
-            return outcome if outcome.kind in ENDS else timed_out(options)
+            return (
+                outcome if outcome.kind in ENDS or outcome.logged else timed_out(options)._replace(stack=outcome.stack)
+            )
         if child.is_shared and child.given > 1 and child.last > 0 and child.last != number:
             return None  # another job has blocked the loop
-        return timed_out(options)._replace(alone=child.kind == ASYNC)
+        return timed_out(options)._replace(alone=child.kind == ASYNC, stack=child.stack)
 
     def _for_one(self, kind: bytes) -> _Child:
         return self._idle[kind].pop() if self._idle[kind] else self._fork(kind)
@@ -335,9 +344,9 @@ class Children:
 
     def _fork(self, kind: bytes, *, is_shared: bool = False) -> _Child:
         ours, theirs = socket.socketpair()
-        child = _Child(next(self._numbers), ours, kind, is_shared=is_shared)
+        child = _Child(next(self._numbers), ours, theirs, kind, is_shared=is_shared)
         self._all[child.number] = child
-        with theirs, contextlib.suppress(ConnectionError):  # `_hear` learns of that
+        with contextlib.suppress(ConnectionError):  # `_hear` learns of that
             socket.send_fds(self._server, [forker.ORDER.pack(child.number)], [theirs.fileno()])
         if is_shared:
             self._guard(child, child.ping(), 0)
@@ -383,18 +392,18 @@ class Children:
         self._loop.call_later(EXIT_S, self._kill, child)
 
     def _hear(self) -> None:
-        report = b""
-        with contextlib.suppress(ConnectionError):
-            report = self._server.recv(forker.REPORT.size, socket.MSG_WAITALL)
-        if not report:
+        if (report := forker.Report.read(self._server)) is None:
             self._loop.remove_reader(self._server)
             self.broken.set_result(None)
             for child in [*self._all.values()]:
                 if child.pid:
                     forker.kill_group(child.pid)
+                child.theirs.close()
                 self._ended(child, "has ended with the worker's fork server", None)
             return
-        has_ended, number, value, last = forker.REPORT.unpack(report)
+        has_ended, number, value, last, dump = report
+        self._all[number].theirs.close()
+        self._all[number].stack = stacks.of_dump(dump)
         if not has_ended:
             self._all[number].pid = value
         elif value >= 0:

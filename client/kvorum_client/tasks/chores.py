@@ -12,11 +12,13 @@ from kvorum_client import WatchRange
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.taker import CLOCK_S
 from kvorum_client.tasks import steps
+from kvorum_client.tasks.failures import log_failure
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
     from kvorum_client import KvorumClient, Transaction
+    from kvorum_client.tasks.records import Record
     from kvorum_client.tasks.schedules import Schedule
     from kvorum_client.tasks.store import Store
 
@@ -37,9 +39,12 @@ class Chores:
         self._due = dict.fromkeys(self._chores, math.inf)
         """By the wall clock. Each start of `listen` makes all due."""
         self._changed = asyncio.Event()
+        self._lapsed: list[Record] | None = None
+        """The jobs that the latest try of `_reap` has charged."""
 
     async def _reap(self, tr: Transaction) -> float:
-        return 0 if await steps.reap(self._store, tr) else jobs.wall() + CLOCK_S
+        self._lapsed = await steps.reap(self._store, tr)
+        return jobs.wall() + CLOCK_S if self._lapsed is None else 0
 
     async def _promote(self, queue: str, tr: Transaction) -> float:
         return await steps.promote(self._store, tr, queue, jobs.wall())
@@ -62,7 +67,10 @@ class Chores:
                 self._due[name], due = math.inf, jobs.wall() + 1  # one that fails lets the others have their turn
                 try:
                     due = await self._client.run(chore)
+                    for record in self._lapsed or ():
+                        log_failure(record, steps.LAPSED)
                 finally:
+                    self._lapsed = None
                     self._bring_forward(name, due)
         self._changed.clear()
         with contextlib.suppress(TimeoutError):

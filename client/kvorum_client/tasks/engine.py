@@ -26,6 +26,7 @@ from kvorum_client.recipes.queue import must_be_name
 from kvorum_client.recipes.stop import PAUSE_S, outlasted
 from kvorum_client.tasks import steps
 from kvorum_client.tasks.chores import Chores
+from kvorum_client.tasks.failures import log_failure
 from kvorum_client.tasks.line import Line
 from kvorum_client.tasks.records import Claim, Outcome
 from kvorum_client.tasks.running import RESULT_BYTES_MAX, arun_job, failure
@@ -462,15 +463,10 @@ class Engine:
             leftovers.kill()
 
     def _finish(self, held: Held, outcome: Outcome) -> None:
-        held.outcome, record = outcome, held.claim.record
-        self._ended.append(held)  # first, since a handler of the log may raise
+        held.outcome = log_failure(held.claim.record, outcome)
+        self._ended.append(held)
         self._has_ends.set()
         self._wake()
-        if outcome.kind == "failed":
-            pause_s = steps.pause_s(record, outcome)
-            then = "it is now a dead letter" if pause_s is None else f"it is tried again in {pause_s:.1f} s"
-            text = "attempt %d of job %s of %s failed; %s\n%s"
-            log.warning(text, record["attempts"], record["id"], record["task"], then, outcome.error)
 
     # --- ends ---
 
@@ -492,7 +488,7 @@ class Engine:
             largest = max(batch, key=lambda held: len(held.outcome.result) if held.outcome else 0)
             if not (largest.outcome and largest.outcome.result):
                 raise
-            largest.outcome = failure(problem, final=True)
+            largest.outcome = log_failure(largest.claim.record, failure(problem, final=True))
             return
         del self._ended[: len(batch)]
         for held in [*filter(self._is_last, batch)]:

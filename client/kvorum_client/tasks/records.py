@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from contextvars import ContextVar
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypedDict
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias, TypedDict
 
 from kvorum_client.database.codecs import codec_named
 from kvorum_client.toolkit import decode_value
@@ -54,6 +54,9 @@ class Record(TypedDict, total=False):
     suspect: bool
     alone: bool
 
+
+Stack: TypeAlias = tuple[tuple[str, int, str], ...]
+"""The file, line and function of each frame, the outermost first."""
 
 UNFINISHED: Final = ("waiting", "delayed", "running")
 FINISHED: Final = ("done", "dead", "cancelled")
@@ -116,6 +119,10 @@ class Outcome(NamedTuple):
     alone: bool = False
     """The job has crashed or blocked its child, so its further attempts share none."""
     leftovers: Leftovers | None = None
+    logged: bool = False
+    """The process that ran the task has logged the failure."""
+    stack: Stack = ()
+    """Where the task stood, if it was stopped or has crashed."""
 
 
 class JobInfo:

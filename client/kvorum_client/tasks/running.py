@@ -7,13 +7,13 @@ import contextlib
 import inspect
 import itertools
 import math
-import traceback
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvorum_client.database import KvorumError, TooLargeError
 from kvorum_client.recipes import jobs
-from kvorum_client.recipes.jobs import ERROR_CHARACTERS, JobLostError
+from kvorum_client.recipes.jobs import JobLostError
 from kvorum_client.recipes.stop import outlasted, watch_task
+from kvorum_client.recipes.tracebacks import describe
 from kvorum_client.tasks import steps, stopwatch
 from kvorum_client.tasks.records import JobInfo, Outcome, current
 from kvorum_client.tasks.store import Store
@@ -29,6 +29,9 @@ if TYPE_CHECKING:
 
 RESULT_BYTES_MAX: Final = 1024 * 1024
 OUTAGE_PAUSE_S: Final = 0.5
+
+OnFailure: TypeAlias = "Callable[[Outcome, BaseException], Outcome]"
+"""Gets a failed attempt with its exception, while `current_job` still gives the job."""
 
 
 class RetryTask(Exception):  # noqa: N818 - a request, no error
@@ -59,7 +62,7 @@ class _Attempt:
         self.outcome = Outcome("failed", error="a hook of app.around has swallowed the task's exception")
 
     @contextlib.contextmanager
-    def watched(self, passes: Callable[[BaseException], bool]) -> Iterator[None]:
+    def watched(self, passes: Callable[[BaseException], bool], on_failure: OnFailure | None) -> Iterator[None]:
         """Make an outcome of whatever is raised, unless it ``passes``."""
         token = current.set(self._job)
         try:
@@ -70,6 +73,8 @@ class _Attempt:
             if self.outcome.kind != "committed":
                 final = self._is_final or isinstance(problem, self.task.options.final if self.task else ())
                 self.outcome = failure(problem, final=final)
+                if on_failure is not None:
+                    self.outcome = on_failure(self.outcome, problem)
         finally:
             current.reset(token)
 
@@ -153,13 +158,16 @@ class _Attempt:
         return waits
 
 
-def run_job(app: Tasks, claim: Claim) -> Outcome:
+def run_job(app: Tasks, claim: Claim, on_failure: OnFailure | None = None) -> Outcome:
     """Run a blocking task in this thread, an async one on the client's loop. Only KeyboardInterrupt comes out."""
     bridge = Bridge(app.db)
     attempt = _Attempt(app, claim, bridge.db)
     if attempt.task is not None and attempt.task.is_async:
-        return bridge.call(arun_job(app, claim, bridge.db))
-    with attempt.watched(lambda problem: isinstance(problem, KeyboardInterrupt)), contextlib.ExitStack() as hooks:
+        return bridge.call(arun_job(app, claim, bridge.db, on_failure))
+    with (
+        attempt.watched(lambda problem: isinstance(problem, KeyboardInterrupt), on_failure),
+        contextlib.ExitStack() as hooks,
+    ):
         task, args, kwargs = attempt.begin(hooks)
         if task.takes_tr:
             bridge.drive(attempt.commit(bridge.handler(lambda tr: task.function(tr, *args, **kwargs))))
@@ -168,7 +176,7 @@ def run_job(app: Tasks, claim: Claim) -> Outcome:
     return attempt.outcome
 
 
-async def arun_job(app: Tasks, claim: Claim, db: AsyncDatabase) -> Outcome:
+async def arun_job(app: Tasks, claim: Claim, db: AsyncDatabase, on_failure: OnFailure | None = None) -> Outcome:
     """Run an async task; ``db`` is of this loop. Only KeyboardInterrupt and the cancellation of this call come out."""
     attempt, is_cancelled = _Attempt(app, claim, db), watch_task()
 
@@ -176,7 +184,7 @@ async def arun_job(app: Tasks, claim: Claim, db: AsyncDatabase) -> Outcome:
         is_ours = isinstance(problem, asyncio.CancelledError | GeneratorExit) and is_cancelled()
         return is_ours or isinstance(problem, KeyboardInterrupt)
 
-    with attempt.watched(passes), contextlib.ExitStack() as hooks:
+    with attempt.watched(passes, on_failure), contextlib.ExitStack() as hooks:
         task, args, kwargs = attempt.begin(hooks)
         if task.takes_tr:
             await attempt.commit(lambda tr: task.function(tr, *args, **kwargs))
@@ -187,18 +195,11 @@ async def arun_job(app: Tasks, claim: Claim, db: AsyncDatabase) -> Outcome:
 
 
 def failure(problem: BaseException, *, final: bool = False) -> Outcome:
-    """The outcome of an exception, with the end of its traceback from the task's own frame on."""
-    frames, kind, most = problem.__traceback__, type(problem), ERROR_CHARACTERS // 2
+    """The outcome of an exception. Its traceback begins with the task's own frame from now on."""
+    frames, kind = problem.__traceback__, type(problem)
     while frames is not None and frames.tb_frame.f_globals.get("__name__", "").startswith("kvorum_client."):
         frames = frames.tb_next
-    parts = [
-        part if len(part) <= most else part[:most] + "...\n"
-        for part in traceback.format_exception(kind, problem, frames)
-    ]
-    while len(parts) > 1 and sum(map(len, parts)) > ERROR_CHARACTERS:
-        del parts[0]
-    # A file's name may hold a lone surrogate, which no log or terminal could write.
-    error, name = "".join(parts).strip().encode(errors="replace").decode(), f"{kind.__module__}.{kind.__qualname__}"
+    error, name = describe(problem.with_traceback(frames)), f"{kind.__module__}.{kind.__qualname__}"
     if isinstance(problem, RetryTask):
         return Outcome("failed", error=error, error_type=name, after=_pause_of(problem))
     return Outcome("failed", error=error, error_type=name, final=final)

@@ -8,6 +8,7 @@ import zlib
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.recipes import jobs
+from kvorum_client.recipes.tracebacks import ERROR_CHARACTERS, shortened
 from kvorum_client.tasks.records import FINISHED, Options, Outcome, Record
 from kvorum_client.tasks.store import DEAD_S, PAGE, Store, encode
 from kvorum_client.toolkit import KEY_TTL
@@ -53,9 +54,9 @@ def ended(store: Store, tr: Transaction, record: Record, outcome: Outcome) -> Re
         return store.attach(tr, record, "result", outcome.result) | {"state": "done", "finished": now}
     if outcome.kind == "returned":
         return record | {"state": "waiting", "attempts": record["attempts"] - 1}
-    error = outcome.error[-jobs.ERROR_CHARACTERS :]
+    error = shortened(outcome.error, ERROR_CHARACTERS)
     while len(encode(error)) > ERROR_BYTES_MAX:
-        error = error[len(error) // 8 :]
+        error = shortened(error, len(error) * 7 // 8)
     failure: Record = {"error": error, "error_type": outcome.error_type, "failures": record.get("failures", 0) + 1}
     if outcome.alone:
         failure["alone"] = True
@@ -116,12 +117,12 @@ async def put_back(
     return len(strays) > PAGE
 
 
-async def dismiss(store: Store, tr: Transaction, worker: str, queues: Iterable[str], *, died: bool) -> None:
+async def dismiss(store: Store, tr: Transaction, worker: str, queues: Iterable[str], *, died: bool) -> list[Record]:
     """
     Remove a worker, and put its jobs back; if it has more than `PAGE`, only so many of those.
 
     A job that it had claimed ahead may not have begun, and keeps its attempt. But it may have killed the worker, so it
-    is never claimed ahead again.
+    is never claimed ahead again. Returns the jobs that have lost an attempt.
     """
     for key in (store.key("worker", worker), store.key("worker", worker, "alive")):
         tr.add_read_conflict_key(key)
@@ -136,15 +137,15 @@ async def dismiss(store: Store, tr: Transaction, worker: str, queues: Iterable[s
     if len(entries) <= PAGE:
         for key in (*slots, *(store.key("worker", worker, *sign) for sign in ((), ("alive",), ("check",)))):
             tr.delete(key)
+    return [old for old, new in moves if new["attempts"] == old["attempts"]]
 
 
-async def reap(store: Store, tr: Transaction) -> bool:
-    """Dismiss a dead worker; returns whether there was one."""
+async def reap(store: Store, tr: Transaction) -> list[Record] | None:
+    """Dismiss a dead worker; returns None if there is none, and else what `dismiss` does."""
     for worker in await store.workers(tr):
         if not worker.alive:
-            await dismiss(store, tr, worker.id, worker.queues, died=True)
-            return True
-    return False
+            return await dismiss(store, tr, worker.id, worker.queues, died=True)
+    return None
 
 
 async def promote(store: Store, tr: Transaction, queue: str, now: float) -> float:

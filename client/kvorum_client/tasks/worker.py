@@ -1,123 +1,55 @@
-"""A worker as a program: its options, its signals, its log and its probes. `work` runs one."""
+"""A worker as a program: its start, its signals and its probes. `work` runs one."""
 
 from __future__ import annotations
 
 import argparse
 import asyncio
 import contextlib
-import dataclasses
 import importlib
 import logging
 import os
-import pkgutil
 import re
 import signal
 import socket
 import sys
 import traceback
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.database import KvorumError
 from kvorum_client.recipes.queue import must_be_name
-from kvorum_client.tasks import child, forker
-from kvorum_client.tasks.app import Tasks
+from kvorum_client.tasks import forker, logs, spawn
 from kvorum_client.tasks.children import Children
 from kvorum_client.tasks.engine import MARGIN, QUEUES_MAX, Engine
-from kvorum_client.tasks.running import current_job
-from kvorum_client.toolkit import LEASE_TTL, Bridge, check_url
+from kvorum_client.tasks.program import TARGET, Program, load
+from kvorum_client.tasks.settings import Settings, UsageError, add_arguments, flags, queues_of, without_effect
+from kvorum_client.toolkit import Bridge, check_url
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
     from kvorum_client.database import AsyncDatabase
+    from kvorum_client.tasks.app import Tasks
+    from kvorum_client.tasks.program import Loader
+
+__all__ = ["TARGET", "Settings", "UsageError", "add_arguments", "command", "flags", "load", "main", "work"]
 
 ABOUT: Final = "Run the tasks and schedules of a program until SIGTERM."
-TARGET: Final = "MODULE:NAME of a kvorum.Tasks, as in shop.tasks:app."
-LEVELS: Final = ("debug", "info", "warning", "error")
-LOG_FORMAT: Final = "%(asctime)s %(levelname)s %(name)s [%(kvorum_job)s] %(message)s"
 PROBE_S: Final = 5.0
 
 log: Final = logging.getLogger("kvorum")
 
-
-class UsageError(ValueError):
-    """A worker cannot start like this; the text says why."""
-
-
-def _option(default: Any, text: str, *, short: str = "", within: tuple[float, float] | None = None) -> Any:
-    return dataclasses.field(default=default, metadata={"help": text, "short": short.split(), "within": within})
-
-
-@dataclasses.dataclass(frozen=True)
-class Settings:
-    """Each field is an option of the command, and has the type of its default."""
-
-    queue: Sequence[str] = _option((), "Take this queue; may be repeated. Default: all that tasks name.", short="-q")
-    concurrency: int = _option(0, "Blocking jobs at once. 0: one for each CPU, up to 8.", short="-c", within=(0, 200))
-    async_concurrency: int = _option(100, "Async jobs at once.", within=(1, 1000))
-    max_jobs: int = _option(0, "Replace a child process after so many jobs. 0: never.", within=(0, 10**9))
-    grace: float = _option(20.0, "Seconds that running jobs get after SIGTERM.", within=(0, 10**9))
-    lease: float = _option(10.0, "Seconds until the jobs of a dead worker come back.", within=LEASE_TTL[:2])
-    no_schedules: bool = _option(False, "Leave the schedules to other workers.")
-    health: str = _option("", "Answer /livez and /readyz on this PORT or HOST:PORT.")
-    log_level: str = _option("info", f"One of {', '.join(LEVELS)}.")
-
-    def __post_init__(self) -> None:
-        for each in dataclasses.fields(self):
-            value, within = getattr(self, each.name), each.metadata["within"]
-            if within and not within[0] <= value <= within[1]:
-                msg = f"{flags(each)[0]} must be from {within[0]:,} to {within[1]:,}, not {value}"
-                raise UsageError(msg)
-        if self.log_level.lower() not in LEVELS:
-            msg = f"--log-level is one of {', '.join(LEVELS)}, not {self.log_level!r}"
-            raise UsageError(msg)
-
-    @classmethod
-    def of(cls, options: Mapping[str, Any]) -> Self:
-        """From what a parser has found, among which others may be."""
-        return cls(**{f.name: options[f.name] for f in dataclasses.fields(cls) if options.get(f.name) is not None})
-
-
-def flags(option: dataclasses.Field[Any]) -> list[str]:
-    """How a field of `Settings` is written on a command line."""
-    return [f"--{option.name.replace('_', '-')}", *option.metadata["short"]]
-
-
-def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Declare the options, for `Settings.of`."""
-    actions: dict[type, dict[str, Any]] = {tuple: {"action": "append"}, bool: {"action": "store_true"}}
-    for each in dataclasses.fields(Settings):
-        kind, text = type(each.default), each.metadata["help"] + f" Default: {each.default}." * bool(each.default)
-        parser.add_argument(*flags(each), help=text, **actions.get(kind, {"type": kind}))
-
-
-def load(target: str) -> Tasks:
-    """Import ``module:app``, also from the working directory."""
-    name, _, attribute = target.partition(":")
-    if not re.fullmatch(r"\w+(\.\w+)*:\w+(\.\w+)*", target) or name.endswith(".py"):
-        msg = f"{target!r} is not {TARGET} Write the module as for import, without .py"
-        raise UsageError(msg)
-    sys.path.insert(0, os.getcwd())  # noqa: PTH109 - a string
-    try:
-        module = importlib.import_module(name)
-    except ModuleNotFoundError as problem:
-        if not f"{name}.".startswith(f"{problem.name}."):
-            raise
-        msg = f"there is no module {problem.name!r} in {sys.path[0]} or on Python's path"
-        raise UsageError(msg) from None
-    with contextlib.suppress(AttributeError):
-        if isinstance(app := pkgutil.resolve_name(target), Tasks):
-            return app
-    others = [f"{name}:{key}" for key, value in vars(module).items() if issubclass(type(value), Tasks)]
-    msg = f"{name} has no kvorum.Tasks named {attribute!r}" + f"; try {' or '.join(others)}" * bool(others)
-    raise UsageError(msg)
+# The kernel drops a signal to process 1 unless that has a handler, and the program's import may take long.
+if os.getpid() == 1 and signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
+    with contextlib.suppress(ValueError):  # not the main thread
+        signal.signal(signal.SIGTERM, lambda *_: os._exit(0))
 
 
 def command(target: str, options: Mapping[str, Any]) -> int:
     """Be ``kvorum worker``; returns the exit code, or raises what the client does."""
     try:
-        settings = Settings.of(options)
+        settings, program = Settings.of(options), Program.named(target)  # before the import changes this process
+        logs.name_jobs()
         try:
             app = load(target)
         except UsageError:
@@ -125,7 +57,7 @@ def command(target: str, options: Mapping[str, Any]) -> int:
         except Exception:  # noqa: BLE001 - the program's own
             sys.stderr.write(f"{traceback.format_exc()}kvorum: {target} cannot be imported\n")
             return 1
-        work(app, settings)
+        _work(app, settings, program)
     except UsageError as problem:
         sys.stderr.write(f"kvorum: {problem}\n")
         return 2
@@ -145,37 +77,43 @@ def main(arguments: Sequence[str]) -> int:
         return 1
 
 
-def work(app: Tasks, settings: Settings) -> None:
+def work(app: Tasks, settings: Settings, *, load: Loader | None = None) -> None:
     """
     Be a worker until SIGTERM or SIGINT. Call it in the main thread, with no connection open that a fork must not share.
+
+    Args:
+        app: Has the tasks.
+        settings: The options.
+        load: How a child that is no fork gets the app: ``"module:name"``, or a function that sets up the program and
+            returns the app. The function must stand at the top of a module; `functools.partial` may give it arguments.
 
     Raises:
         UsageError: The settings or the app's database do not fit.
         KvorumError: No waiting can mend it, as with missing rights.
     """
+    _work(app, settings, Program.guessed(app) if load is None else Program.named(load))
+
+
+def _work(app: Tasks, settings: Settings, program: Program | None) -> None:
+    if spawn.is_child:
+        msg = 'the import of the program starts a worker: call work below if __name__ == "__main__"'
+        raise UsageError(msg)
     queues = _checked(app, settings)
-    _log_jobs(settings.log_level.upper())
     worker = _Worker(app, settings, queues)
     with contextlib.ExitStack() as undo:
         for number in forker.STOPS:
             undo.callback(signal.signal, number, signal.signal(number, worker.on_signal))
-        pid, server = forker.start(partial(child.serve, app))
-        undo.callback(_wait, pid)
-        undo.enter_context(server)
+        server = undo.enter_context(spawn.fork_server(app, settings, program, worker.is_stopped))
+        for text in without_effect(app, settings, queues):
+            log.warning("%s", text)
         probes = undo.enter_context(_listen(settings.health)) if settings.health else None
         bridge = Bridge(app.db)
         bridge.call(worker.run(bridge.db, server, probes))
 
 
-def _wait(pid: int) -> None:
-    with contextlib.suppress(ChildProcessError):  # SIGCHLD is ignored
-        os.waitpid(pid, 0)
-
-
 def _checked(app: Tasks, settings: Settings) -> list[str]:
     """The queues to take."""
-    named = [task.options.queue for task in app.tasks.values()] + [each.queue for each in app.schedules.values()]
-    queues = [name for each in settings.queue for name in each.split(",")] or named or ["default"]
+    queues = [name for each in settings.queue for name in each.split(",")] or queues_of(app) or ["default"]
     source = app.connection.source
     try:
         if source is None or isinstance(source, str):
@@ -197,9 +135,8 @@ def _checked(app: Tasks, settings: Settings) -> list[str]:
 
 
 def _import_server() -> None:
-    """Every process needs it for a directory. Imported before the fork, it costs its time and memory once."""
     try:
-        importlib.import_module("kvorum.embedded.shared")
+        importlib.import_module(spawn.SERVER)
     except ModuleNotFoundError as problem:
         msg = f"file: needs the whole of kvorum ({problem}): pip install 'kvorum[server]'"
         raise ValueError(msg) from None
@@ -216,26 +153,15 @@ def _listen(address: str) -> socket.socket:
         raise UsageError(msg) from None
 
 
-def _log_jobs(level: str) -> None:
-    """Give every record the id of its job, and log to stderr unless the program has set up logging."""
-    make = logging.getLogRecordFactory()
-
-    def with_job(*arguments: Any, **options: Any) -> logging.LogRecord:
-        record, job = make(*arguments, **options), current_job()
-        record.kvorum_job = job.id if job else "-"
-        return record
-
-    logging.setLogRecordFactory(with_job)
-    logging.basicConfig(level=level, format=LOG_FORMAT)
-    log.setLevel(level)
-
-
 class _Worker:
     def __init__(self, app: Tasks, settings: Settings, queues: list[str]) -> None:
         self._app, self._settings, self._queues = app, settings, queues
         self._grace: float | None = None
         """Set by a signal."""
         self._tell: Callable[[], object] = lambda: None
+
+    def is_stopped(self) -> bool:
+        return self._grace is not None
 
     def on_signal(self, number: int, _frame: object) -> None:
         """A second Ctrl-C ends the grace period. A second SIGTERM doesn't: some supervisors send two."""

@@ -3,19 +3,26 @@
 from __future__ import annotations
 
 import dataclasses
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
 from kvorum.cli.declare import Shared, command, option
 from kvorum.cli.output import client_errors
 from kvorum_client.tasks import worker as workers
+from kvorum_client.tasks.settings import number_or_text
 
-_OPTIONS = tuple(
-    option(each.name, kind, default, *workers.flags(each), help=each.metadata["help"])
-    for each in dataclasses.fields(workers.Settings)
-    for kind, default in [(list[str] | None, None) if each.default == () else (type(each.default), each.default)]
-)
+if TYPE_CHECKING:
+    import inspect
+
+
+def _option(field: dataclasses.Field[Any]) -> inspect.Parameter:
+    kind, default = (list[str] | None, None) if field.default == () else (type(field.default), field.default)
+    how = {"parser": number_or_text, "metavar": "TIME"} if kind is float else {}
+    return option(field.name, kind, default, *workers.flags(field), help=field.metadata["help"], **how)
+
+
+_OPTIONS = tuple(map(_option, dataclasses.fields(workers.Settings)))
 
 
 @command("worker", Shared(lambda _, **given: given, _OPTIONS))

@@ -1,0 +1,41 @@
+"""The error of a job as it is stored: the head and the tail of its traceback."""
+
+from __future__ import annotations
+
+import traceback
+from typing import Final
+
+ERROR_CHARACTERS: Final = 2000
+CUT: Final = "\n[... cut ...]\n"
+
+
+def describe(error: object) -> str:
+    """A long message is cut first, so that the exception's type and its frames stay."""
+    if not isinstance(error, BaseException):
+        return str(error)[:ERROR_CHARACTERS]
+    whole = traceback.TracebackException.from_exception(error, compact=True)
+    text, own = _joined(whole, chain=True), _joined(whole, chain=False)
+    if len(text) > ERROR_CHARACTERS and text != own:
+        # Python prints the causes first, but only the exception's own frames begin with the program's function.
+        own = shortened(own, ERROR_CHARACTERS * 3 // 4)
+        causes = text.removesuffix(_joined(whole, chain=False)).strip()
+        text = f"{shortened(causes, ERROR_CHARACTERS - len(own) - 2)}\n\n{own}"
+    # A file's name may hold a lone surrogate, which no log or terminal could write.
+    return shortened(text, ERROR_CHARACTERS).encode(errors="replace").decode()
+
+
+def _joined(error: traceback.TracebackException, *, chain: bool) -> str:
+    most = ERROR_CHARACTERS // 3
+    return "".join(part if len(part) <= most else part[:most] + "...\n" for part in error.format(chain=chain)).strip()
+
+
+def shortened(text: str, most: int) -> str:
+    """Leave out the middle of a longer text, between frames where it has some."""
+    if len(text) <= most:
+        return text
+    head = text[: most * 2 // 5]
+    whole_frames = head.rpartition("\n  File ")[0]
+    head = whole_frames if "  File " in whole_frames else head
+    tail = text[len(head) + len(CUT) - most :]
+    _, frame, rest = tail.partition("  File ")
+    return head + CUT + (frame + rest or tail)

@@ -1,0 +1,67 @@
+"""How a failed attempt reaches a person: one record in the log, which error trackers make an event of."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import sys
+from types import FrameType, TracebackType
+from typing import TYPE_CHECKING, Final
+
+from kvorum_client.tasks import steps
+from kvorum_client.tasks.inherited import variables_of
+from kvorum_client.tasks.scopes import sentry_scope
+
+if TYPE_CHECKING:
+    from kvorum_client.tasks.records import Outcome, Record, Stack
+
+log: Final = logging.getLogger("kvorum")
+
+
+class ProcessDiedError(Exception):
+    """Only in the log: the process of a task, or its worker, has died."""
+
+
+def log_failure(record: Record, outcome: Outcome, problem: BaseException | None = None) -> Outcome:
+    """
+    Log the failed attempt of a running job, unless that is done: as a WARNING before a retry, and else as an ERROR.
+
+    The process that ran the task gives the ``problem``. For an attempt that raised none, the worker's parent calls
+    this. So every failure passes here once.
+    """
+    if outcome.kind != "failed" or outcome.logged:
+        return outcome
+    pause_s = steps.pause_s(record, outcome)
+    level = logging.ERROR if pause_s is None else logging.WARNING
+    then = "it is now a dead letter" if pause_s is None else f"it is tried again in {pause_s:.1f} s"
+    log.disabled = False  # by a task that has called dictConfig
+    with sentry_scope(record) if problem is None else contextlib.nullcontext():
+        text, problem = "attempt %d of job %s of %s failed; %s", _stand_in(outcome) if problem is None else problem
+        error = type(problem), problem, problem.__traceback__
+        try:
+            log.log(level, text, record["attempts"], record["id"], record["task"], then, exc_info=error)
+        except Exception:  # noqa: BLE001 - a filter or handler of the program must not decide the job's fate
+            sys.excepthook(*sys.exc_info())  # type: ignore[arg-type]
+    return outcome._replace(logged=True)
+
+
+def _stand_in(outcome: Outcome) -> BaseException:
+    """An exception for an attempt that raised none. It seems to be raised where the task stood."""
+    kind: type[Exception] = ProcessDiedError
+    text = outcome.error
+    if outcome.error_type is not None:
+        module, _, name = outcome.error_type.rpartition(".")
+        kind = TimeoutError if name == "TimeoutError" else type(name, (Exception,), {"__module__": module})
+        text = text.rpartition(f"{name}: ")[2]
+    return kind(text).with_traceback(_traceback_of(outcome.stack))
+
+
+def _traceback_of(stack: Stack) -> TracebackType | None:
+    """Only running code has a frame, so each is that of an expression which has got the file, line and name."""
+    frames, template = None, compile("frame()", "", "eval")
+    modules = {str(variables_of(module).get("__file__")): name for name, module in [*sys.modules.items()] if stack}
+    for file, line, name in reversed(stack):
+        code = template.replace(co_filename=file, co_firstlineno=line, co_name=name, co_qualname=name)
+        frame: FrameType = eval(code, {"frame": sys._getframe, "__name__": modules.get(file, "")}, {})  # noqa: S307, SLF001 - see above
+        frames = TracebackType(frames, frame, -1, line)
+    return frames

@@ -1,0 +1,96 @@
+"""What a fork inherits from the program's import, and what makes it begin and end like a process of its own."""
+
+from __future__ import annotations
+
+import atexit
+import contextlib
+import gc
+import io
+import logging
+import os
+import random
+import signal
+import sys
+import threading
+import time
+import weakref
+from pathlib import Path
+from typing import Any, Final
+
+OWN_THREADS: Final = ("kvorum", "rocksdb")
+"""How the names of a database's threads begin. A fork starts these anew."""
+SETTLE_S: Final = 0.2
+"""A thread that was joined takes a moment to vanish."""
+_FILES: Final = (io.TextIOWrapper, io.BufferedWriter, io.BufferedRandom)
+
+
+def lost_threads() -> list[str]:
+    """The names of the threads that a fork would lack, also of those that Python does not know."""
+    if _threads():
+        if (pid := os.fork()) == 0:  # some pools, such as that of NumPy's OpenBLAS, stop for a fork and start again
+            os._exit(0)
+        with contextlib.suppress(ProcessLookupError, ChildProcessError):
+            os.kill(pid, signal.SIGKILL)
+            os.waitpid(pid, 0)
+    deadline = time.monotonic() + SETTLE_S
+    while (names := _threads()) and time.monotonic() < deadline:
+        time.sleep(SETTLE_S / 10)
+    return names
+
+
+def _threads() -> list[str]:
+    names: dict[int | None, str] = {}
+    for entry in Path("/proc/self/task").glob("*"):
+        with contextlib.suppress(OSError):
+            names[int(entry.name)] = (entry / "comm").read_text(errors="replace").strip()
+    names |= {each.native_id: each.name for each in threading.enumerate() if each is not threading.current_thread()}
+    names.pop(threading.get_native_id(), None)
+    return sorted({name for name in names.values() if not name.startswith(OWN_THREADS)})
+
+
+def variables_of(module: object) -> dict[str, object]:
+    """Those of an entry of `sys.modules`. Any other way to ask would load a lazy module."""
+    return object.__getattribute__(module, "__dict__") if issubclass(type(module), type(sys)) else {}
+
+
+def _all(*kinds: type) -> list[Any]:
+    return [each for each in gc.get_objects() if issubclass(type(each), kinds)]
+
+
+def _flush(objects: list[Any]) -> None:
+    for each in objects:
+        with contextlib.suppress(Exception):  # closed, or the program's own
+            if isinstance(each, logging.Handler) or each.writable():
+                each.flush()
+
+
+class Inherited:
+    """Make it just before the fork. It empties the buffers, whose content every child would write again."""
+
+    def __init__(self) -> None:
+        gc.unfreeze()
+        numpy = getattr(sys.modules.get("numpy.random"), "BitGenerator", random.Random)
+        self._generators = _all(random.Random, numpy)
+        self._files = weakref.WeakSet(_all(*_FILES))
+        _flush([*_all(logging.Handler), *self._files])
+        gc.freeze()  # a collection would write to every shared page
+
+    def begin(self) -> None:
+        """In the child: draw other random numbers, and leave the parent's temporary files and processes alone."""
+        for each in self._generators:
+            with contextlib.suppress(Exception):  # a subclass that needs a seed
+                if isinstance(each, random.Random):
+                    each.seed()
+                else:
+                    each.state = type(each)().state
+        if numpy := sys.modules.get("numpy.random"):
+            numpy.seed()  # it may keep a normal deviate in stock
+        for finalizer in [*vars(weakref.finalize)["_registry"]]:
+            finalizer.atexit = False
+        getattr(sys.modules.get("multiprocessing.process"), "_children", set()).clear()
+
+    def end(self) -> None:
+        """In the child: do what Python does at its exit. A fork cannot exit so, since its stack is the parent's."""
+        vars(threading)["_shutdown"]()
+        atexit._run_exitfuncs()  # noqa: SLF001 - there is no other way
+        _flush([*self._files, *_all(*_FILES)])

@@ -1,0 +1,46 @@
+"""A worker's log beside whatever the program has set up: each record has its job, and appears once."""
+
+from __future__ import annotations
+
+import logging
+from typing import Any, Final
+
+from kvorum_client.tasks.records import current
+
+FORMAT: Final = "%(asctime)s %(levelname)s %(name)s [%(kvorum_job)s] %(message)s"
+
+
+def name_jobs() -> None:
+    """Give every record the id of its job. Call it before the import too, which may log in a format that has it."""
+    make = logging.getLogRecordFactory()
+
+    def with_job(*arguments: Any, **options: Any) -> logging.LogRecord:
+        record, job = make(*arguments, **options), current.get()
+        record.kvorum_job = job.id if job else "-"
+        return record
+
+    if getattr(make, "__module__", None) != __name__:
+        logging.setLogRecordFactory(with_job)
+
+
+def set_up(level: str) -> None:
+    """Call it after the import. Unless the root logger has a handler, stderr gets what no other handler takes."""
+    name_jobs()
+    if not logging.root.handlers:
+        logging.basicConfig(level=level, format=FORMAT)
+        handler = logging.root.handlers[0]
+        handler.addFilter(lambda record: not _is_taken(record, handler))
+    for name, logger in [*logging.root.manager.loggerDict.items()]:
+        if name.partition(".")[0] in {"kvorum", "kvorum_client"} and isinstance(logger, logging.Logger):
+            logger.disabled = False  # dictConfig and fileConfig disable all loggers that they find
+    logging.getLogger("kvorum").setLevel(level)
+
+
+def _is_taken(record: logging.LogRecord, ours: logging.Handler) -> bool:
+    logger: logging.Logger | None = logging.getLogger(record.name)
+    while logger is not None:
+        for each in logger.handlers:
+            if each is not ours and not isinstance(each, logging.NullHandler) and record.levelno >= each.level:
+                return True
+        logger = logger.parent
+    return False
