@@ -12,7 +12,7 @@ import traceback
 import weakref
 from datetime import datetime
 from numbers import Integral, Real
-from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Protocol, Self, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Protocol, Self, TypeVar, cast, overload
 
 from kvorum_client.backends.connection import Connection, Source
 from kvorum_client.database import AsyncDatabase, AsyncTransaction, Database, Subspace, Transaction
@@ -120,13 +120,13 @@ class Task(Generic[P, R]):
             raise ValueError(msg)
         return other
 
-    def job_for(self, args: Sequence[Any], kwargs: Mapping[str, Any], codec: Any) -> tuple[dict[str, Any], bytes]:
+    def job_for(self, args: Sequence[Any], kwargs: Mapping[str, Any], codec: Any) -> tuple[Record, bytes]:
         """The fields and the stored arguments of a new job; raises TypeError if the function cannot take these."""
         self.check(args, kwargs)
         using: dict[str, Any] = {"queue": self.options.queue, "priority": self.options.priority, **self._using}
         now = jobs.wall()
         due = max(using.get("at", 0), now + using.get("delay", 0))
-        fields: Record = {name: using[name] for name in ("queue", "priority", "key", "meta") if name in using}
+        fields = cast("Record", {name: using[name] for name in ("queue", "priority", "key", "meta") if name in using})
         fields |= {"task": self.name, "state": "delayed" if due > now else "waiting", "enqueued": now, "due": due}
         fields |= {"lane": self.name if self.options.limit else COMMON, "keep": self.options.keep}
         if "key" in fields and (caller := current.get()) is not None:

@@ -130,9 +130,9 @@ class Store:
     def attach(self, tr: Transaction, record: Record, part: str, stored: bytes) -> Record:
         """A record with its arguments or its result. Large ones get a key of their own."""
         if len(stored) <= jobs.INLINE_BYTES:
-            return record | {part: base64.b64encode(stored).decode()}
+            return cast("Record", record | {part: base64.b64encode(stored).decode()})
         tr.set(self.key(part, record["id"]), stored)
-        return record | {part: True}
+        return cast("Record", record | {part: True})
 
     async def attached(self, tr: Transaction, record: Record, part: str) -> bytes | None:
         """What `attach` was given."""
@@ -394,7 +394,7 @@ def fields(stored: bytes, names: Iterable[str]) -> list[Any]:
 
 def inline(record: Record, part: str) -> bytes | None:
     """The arguments or the result of a job, if its record holds them."""
-    return base64.b64decode(record[part]) if isinstance(record.get(part), str) else None
+    return base64.b64decode(text) if isinstance(text := record.get(part), str) else None
 
 
 encode_json: Final = json.JSONEncoder(separators=(",", ":")).encode
