@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 import sys
 import warnings
 from typing import NoReturn
@@ -12,6 +13,8 @@ from kvorum.core.exit_codes import ExitCode
 
 def main() -> None:
     """Run the command line; ends the process with its exit code."""
+    if os.getpid() == 1:
+        signal.signal(signal.SIGTERM, _terminate)  # before the imports, which take seconds on a busy machine
     if sys.stdout is None:  # the caller has closed it: drop the output
         sys.stdout = open(os.devnull, "w", encoding="utf-8")  # noqa: PTH123, SIM115 - stays open to the end
     sys.stdout.reconfigure(errors="backslashreplace")  # type: ignore[union-attr]
@@ -42,6 +45,17 @@ def main() -> None:
         _end(None)
     except OSError as problem:
         _end(f"{problem.filename or 'the output cannot be written'}: {problem.strerror or problem}")
+
+
+def _terminate(number: int, _frame: object) -> NoReturn:
+    """
+    End as any other process does at a signal, until the command sets a handler of its own.
+
+    The kernel drops a signal for which process 1 of a container has no handler.
+    """
+    signal.signal(number, signal.SIG_DFL)
+    signal.raise_signal(number)  # ends a forked child, which has inherited this handler
+    os._exit(128 + number)
 
 
 def _end(message: str | None) -> NoReturn:
