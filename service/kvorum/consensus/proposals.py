@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import struct
 from collections import deque
+from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from kvorum.consensus import frames
@@ -43,7 +44,7 @@ if TYPE_CHECKING:
     from kvorum.consensus.timekeeper import Timekeeper
     from kvorum.core.cluster import Member
     from kvorum.core.entries import Entry
-    from kvorum.core.ids import NodeId, Term
+    from kvorum.core.ids import Index, NodeId, Term
     from kvorum.core.machine import Event
     from kvorum.core.operations import Applied
     from kvorum.core.ports import PendingWrite
@@ -107,6 +108,9 @@ class _Forwarded:
 
 class Proposals:
     """The one place that knows which writes of this node are undecided; see the module text."""
+
+    _deleting: tuple[Term, Index] = (0, 0)
+    """The last entry that deletes an overdue key for a waiting write."""
 
     def __init__(
         self,
@@ -244,6 +248,8 @@ class Proposals:
             return 0  # what waits goes to the next leader
         if not self._timekeeper.is_current(self._clock()):
             return 0
+        if (self._standing.term, self._standing.applied_index) < self._deleting:
+            return 0
         under_way = machine.last_index - self._standing.applied_index
         if self.grouping.holds_back(len(self._queue), under_way):
             return 0
@@ -261,7 +267,7 @@ class Proposals:
     def _append(self, room: int) -> None:
         queue, outstanding, term, over_quota = self._queue, self._outstanding, self._sent_term, self.over_quota
         payloads: list[bytes] = []
-        total, hides_keys = 0, self._timekeeper.hides_keys
+        total, hides_keys, meets_overdue = 0, self._timekeeper.hides_keys, False
         while queue and len(payloads) < room and total < APPEND_BYTES_MAX:
             item = queue.popleft()
             payload = item.payload
@@ -269,7 +275,10 @@ class Proposals:
                 self._queue_bytes -= len(payload)
                 self._refuse(item, _QUOTA)
                 continue
-            if hides_keys and self._timekeeper.meets_overdue(payload):
+            if hides_keys and (deletions := self._timekeeper.deletions_before(payload)) != []:
+                if meets_overdue := deletions is not None:
+                    queue.appendleft(item)
+                    break
                 self._queue_bytes -= len(payload)
                 self._refuse(item, NOT_YET)
                 continue
@@ -287,6 +296,31 @@ class Proposals:
             self._feed(Proposed(payloads, self._wall_ms()))
             if queue:
                 self._flush_soon()
+        if meets_overdue:
+            self._delete_overdue(room)
+
+    def _delete_overdue(self, room: int) -> None:
+        """
+        Have the overdue keys deleted that the waiting writes would find (docs/design.md#downtime).
+
+        Safety: the writes stay in the queue, and are looked at again once that is applied, for a deletion may conflict.
+        """
+        deletions: dict[bytes, None] = {}
+        total = 0
+        for item in islice(self._queue, room):
+            total += len(item.payload)
+            deletions |= dict.fromkeys(self._timekeeper.deletions_before(item.payload) or ())
+            if len(deletions) >= room or total >= APPEND_BYTES_MAX:
+                break
+        payloads, total = [], 0
+        for body in islice(deletions, room):
+            payloads.append(self._prefix + _SEQUENCE.pack(0) + body)  # no client's write has this number
+            if (total := total + len(body)) >= APPEND_BYTES_MAX:
+                break
+        machine = self._standing.machine
+        if payloads and machine is not None:
+            self._feed(Proposed(payloads, self._wall_ms()))
+            self._deleting = self._sent_term, machine.last_index
 
     def _forward(self, leader: NodeId) -> None:
         """Send own proposals to the leader, as far as the bound on undecided ones allows."""

@@ -16,10 +16,11 @@ from kvorum.consensus.key_clock import KeyClock
 from kvorum.consensus.lease_times import LeaseTimes
 from kvorum.consensus.wall_clocks import AGREE_MS
 from kvorum.core.cluster_version import DOWNTIME
-from kvorum.core.codec import TAG_BYTES, decode_operation
+from kvorum.core.codec import TAG_BYTES, decode_operation, encode_operation
 from kvorum.core.entries import EntryKind
 from kvorum.core.expiry import CLOCK_AGE_MS, CLOCK_STEP_MS, Expiry
 from kvorum.statemachine.expiry import renewed_ms
+from kvorum.statemachine.overdue import deletion
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -236,12 +237,13 @@ class Timekeeper:
 
     @property
     def hides_keys(self) -> bool:
-        """Whether writes must be shown to `meets_overdue` before they are appended."""
+        """Whether writes must be shown to `deletions_before` before they are appended."""
         return self._state.lifetimes.backlog.is_open
 
-    def meets_overdue(self, payload: bytes) -> bool:
-        """Whether a write would find a key that reads miss already."""
-        return self._state.meets_overdue(decode_operation(payload, TAG_BYTES))
+    def deletions_before(self, payload: bytes) -> list[bytes] | None:
+        """Operations that delete the keys which a write would find, although reads miss them; None: it has to wait."""
+        keys, version = self._state.overdue_keys(decode_operation(payload, TAG_BYTES)), self._state.applied_index
+        return None if keys is None else [encode_operation(deletion(family, key, version)) for family, key in keys]
 
     def _used_s(self, lease_id: Index) -> float:
         """How much of its time a lease had before this leadership: none, unless the machine's clock decides."""

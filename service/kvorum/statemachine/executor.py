@@ -341,9 +341,9 @@ class KvStoreExecutor:
         """For a scan, which may outlast the engine that it began with."""
         return self._read_row(key)
 
-    def meets_overdue(self, operation: WriteOperation) -> bool:
-        """Whether a write has to wait for the end of a backlog that is open."""
-        return overdue.would_meet(self.lifetimes.backlog, self._engine, self._families.by_name, operation)
+    def overdue_keys(self, operation: WriteOperation) -> list[tuple[bytes, bytes]] | None:
+        """The keys of an open backlog that must be deleted before a write; None: all of them."""
+        return overdue.keys_met(self.lifetimes.backlog, self._engine, self._families.by_name, operation)
 
     def time_left(self, family: bytes, key: bytes, wall_ms: int) -> tuple[Index | None, int | None]:
         """Of a key that exists: its lease and the whole time of that, or None and its own time in ms, if it has one."""

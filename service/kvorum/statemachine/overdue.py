@@ -1,7 +1,8 @@
 """
 Keys that ran out during downtime and are still to be deleted, as reads and writes meet them (docs/design.md#downtime).
 
-Reads miss them. A write that would look at one is kept out of the log, so entries mean what they always do.
+Reads miss them. A write that would look at one is kept out of the log until the key is deleted, so entries mean what
+they always do.
 """
 
 from __future__ import annotations
@@ -9,7 +10,15 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from kvorum.core.errors import ErrorCode, Refusal, RequestRefusedError
-from kvorum.core.operations import ATOMIC_KINDS, LOOKUP_KINDS, AtomicCommit, MutationKind
+from kvorum.core.operations import (
+    ATOMIC_KINDS,
+    DEFAULT_FAMILY,
+    LOOKUP_KINDS,
+    AtomicCommit,
+    KeyRange,
+    Mutation,
+    MutationKind,
+)
 from kvorum.statemachine.expiry import AT_DEADLINE, binding_of
 from kvorum.statemachine.layout import (
     FLAG_TOMBSTONE,
@@ -38,6 +47,9 @@ FORGOTTEN: Final = Refusal(
     ErrorCode.TRANSACTION_TOO_OLD,
     "a key that was changed since may have run out during the downtime before this read version; take a new one",
 )
+
+CONFLICT_KEYS_MAX: Final = 1000
+"""Keys that are looked up for a transaction that has read before the downtime: some milliseconds."""
 
 _MISSED: Final = TOMBSTONE.ljust(ROW_HEAD_BYTES, b"\0")
 _LOOKING: Final = ATOMIC_KINDS | LOOKUP_KINDS | {MutationKind.ADD_TO_COUNTER}
@@ -113,15 +125,28 @@ def without_overdue(
             yield (key, _MISSED) if hides(backlog, view, newest, key, None if past else row, version) else found
 
 
-def would_meet(backlog: Backlog, view: View, families: Mapping[bytes, FamilyEntry], operation: WriteOperation) -> bool:
-    """Whether the outcome of a write could depend on an overdue key."""
+def keys_met(
+    backlog: Backlog, view: View, families: Mapping[bytes, FamilyEntry], operation: WriteOperation
+) -> list[tuple[bytes, bytes]] | None:
+    """Family and name of the overdue keys on which the outcome of a write depends; None if that takes a search."""
     if not isinstance(operation, AtomicCommit):
-        return False
-    if (operation.conflict_keys or operation.conflict_ranges) and operation.read_version < backlog.since:
-        return True
-    keys = (
-        families[each.family].current + each.key
-        for each in operation.mutations
-        if each.kind & _UNBOUND in _LOOKING and each.family in families
-    )
-    return any(_is_overdue(backlog, view.get, key, view.get(key)) for key in keys)
+        return []
+    keys = [(each.family, each.key) for each in operation.mutations if each.kind & _UNBOUND in _LOOKING]
+    if operation.read_version < backlog.since:
+        if operation.conflict_ranges or len(operation.conflict_keys) > CONFLICT_KEYS_MAX:
+            return None
+        keys += [(DEFAULT_FAMILY, key) for key in operation.conflict_keys]
+    stored = (((family, key), families[family].current + key) for family, key in keys if family in families)
+    return [name for name, key in stored if _is_overdue(backlog, view.get, key, view.get(key))]
+
+
+def deletion(family: bytes, key: bytes, version: Index) -> AtomicCommit:
+    """
+    An ordinary transaction that deletes a key which is overdue at a version.
+
+    Safety: it conflicts with whatever replaces the key after that version, such as a write that is in the log already.
+    """
+    delete = (Mutation(MutationKind.DELETE, family, key),)
+    if family == DEFAULT_FAMILY:
+        return AtomicCommit(version, delete, conflict_keys=(key,))
+    return AtomicCommit(version, delete, conflict_ranges=(KeyRange(family, key, key + b"\0"),))

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import random
+
 import pytest
 
 from kvorum.core.codec import encode_operation
@@ -12,6 +14,7 @@ from kvorum.core.operations import Applied, AtomicCommit, GrantLease, KeyRange, 
 from kvorum.statemachine import expiry, former
 from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.statemachine.ranges import RangeQuery
+from kvorum_sim.memory_engine import MemoryEngine
 from tests.support.alone import EMBEDDED, Node, Waiter, put
 
 ONE = (1).to_bytes(8, "little")
@@ -36,10 +39,19 @@ def drain(node):
     node.run_until(lambda: not node.state.lifetimes.backlog.is_open)
 
 
-def outcome(node, *mutations, version=0, **conflicts):
+def number(count):
+    return count.to_bytes(8, "little")
+
+
+def send(node, *mutations, version=0, **conflicts):
     waiter = Waiter()
     body = encode_operation(AtomicCommit(version, mutations, **conflicts))
     node.subject.proposals.propose(body, waiter, node.loop.now, node.loop.now + 5)
+    return waiter
+
+
+def outcome(node, *mutations, **options):
+    waiter = send(node, *mutations, **options)
     node.run_until(lambda: waiter.outcome is not None)
     return waiter.outcome
 
@@ -87,17 +99,57 @@ def test_embedded_node_deletes_them_all_first():
         bound(Mutation(MutationKind.EXPIRE, b"", LAST), ttl_ms=60_000),
     ],
 )
-def test_write_that_looks_at_an_overdue_key_is_refused_until_it_is_deleted(mutation):
-    """Else it would bring the key back. The same write to another key passes."""
+def test_write_that_looks_at_an_overdue_key_finds_it_deleted(mutation):
+    """Long before the backlog has come to that key, and what the write has made outlasts the backlog."""
     node = after_downtime()
 
-    assert outcome(node, mutation).code == ErrorCode.UNAVAILABLE
-    assert isinstance(outcome(node, mutation._replace(key=b"fresh")), Applied)
-    assert node.state.lifetimes.backlog.is_open
-    drain(node)
     applied = outcome(node, mutation)
     assert (applied.unmet, applied.existed) == (False, 0)
-    assert node.read(LAST) in (None, ONE)
+    assert node.state.lifetimes.keys_expired_total < 100
+    made = node.read(LAST)
+    assert made == (ONE if mutation.value.endswith(ONE) else None)
+    drain(node)
+    assert node.read(LAST) == made
+
+
+def test_write_in_the_log_is_not_deleted_for_the_write_behind_it():
+    """The leader's store still has the overdue key when it looks at the second write."""
+    node = after_downtime()
+    send(node, put(LAST, number(40)))
+
+    assert outcome(node, Mutation(MutationKind.INCREMENT, b"", LAST, ONE)).numbers == (41,)
+
+
+@pytest.mark.parametrize("seed", range(6))
+def test_writes_during_a_backlog_keep_their_order_and_every_replica_agrees(seed):
+    """They meet each other and the backlog's own entries. The replica knows of no backlog, like an earlier release."""
+    chance, node = random.Random(seed), Node(outstanding_max=(8, 1000)[seed % 2])
+    names = [(family, b"k%03d" % each) for family in (b"", b"other") for each in range(300)]
+    node.commit(*(bound(Mutation(MutationKind.SET, *name, number(1000)), ttl_ms=60_000) for name in names))
+    node.down_for(90)
+    node.run_until(lambda: node.state.lifetimes.backlog.is_open)
+    model, answers, version = {}, [], node.state.applied_index
+    for _ in range(80):
+        chosen = chance.sample(names[:40] + names[280:320] + names[-10:], chance.choice((1, 1, 3)))
+        kind = chance.choice((MutationKind.INCREMENT, MutationKind.INCREMENT, MutationKind.SET))
+        model |= {name: 1 + (model.get(name, 0) if kind == MutationKind.INCREMENT else 0) for name in chosen}
+        expected = tuple(model[name] for name in chosen) if kind == MutationKind.INCREMENT else ()
+        answers.append((send(node, *(Mutation(kind, *name, ONE) for name in chosen)), expected))
+        node.run(chance.choice((0, 0, 0.01)))
+    node.run_until(lambda: all(waiter.outcome is not None for waiter, _ in answers))
+
+    assert node.state.lifetimes.backlog.is_open
+    assert [waiter.outcome.numbers for waiter, _ in answers] == [expected for _, expected in answers]
+    drain(node)
+    assert {node.state.read_at(*name, version) for name in names} == {None}
+    replica = KvStoreExecutor(MemoryEngine())
+    for entry in [Entry.create(1, 1, EntryKind.NOOP, 0, b""), *node.entries]:
+        replica.lifetimes.backlog = expiry.NO_BACKLOG
+        replica.apply_group([entry])
+    for state in (node.state, replica):
+        assert {name: value for name in names if (value := state.get(*name))} == {
+            name: number(count) for name, count in model.items()
+        }
 
 
 def test_transaction_replaces_a_key_that_it_has_missed():
@@ -105,8 +157,10 @@ def test_transaction_replaces_a_key_that_it_has_missed():
     node = after_downtime()
     before, now = node.state.lifetimes.backlog.since - 1, node.state.applied_index
 
-    for conflicts in ({"conflict_keys": (LAST,)}, {"conflict_ranges": (KeyRange(b"", b"k", b"l"),)}):
-        assert outcome(node, put(b"other"), version=before, **conflicts).code == ErrorCode.UNAVAILABLE
+    ranges = (KeyRange(b"", b"k", b"l"),)
+    assert outcome(node, put(b"other"), version=before, conflict_ranges=ranges).code == ErrorCode.UNAVAILABLE
+    assert outcome(node, put(b"other"), version=before, conflict_keys=(b"k598",)).code == ErrorCode.CONFLICT
+    assert isinstance(outcome(node, put(b"other"), version=before, conflict_keys=(b"kept",)), Applied)
     assert isinstance(outcome(node, put(LAST, b"new", ttl_ms=600_000), version=now, conflict_keys=(LAST,)), Applied)
     assert node.read(LAST) == b"new"
     drain(node)
