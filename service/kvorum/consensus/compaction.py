@@ -36,6 +36,9 @@ Beyond that they are kept while there is as much room left: without them the fol
 ARCHIVE_ROOM_BYTES: Final = 64 * 1024 * 1024
 """Entries are kept for an archiver while the log may still double, or grow by this: the most between two cuts."""
 
+FLUSH_DELAY_S: Final = 0.5
+"""An ended segment can go once the store has flushed its entries. The last of them are applied within this time."""
+
 
 class LogCutter:
     """Decides what the log still has to hold, each time the state machine became durable."""
@@ -51,6 +54,7 @@ class LogCutter:
         *,
         retain_entries: int,
         retain_bytes: int,
+        erases_early: bool = False,
     ) -> None:
         """
         Wire it up.
@@ -64,6 +68,8 @@ class LogCutter:
             snapshots: What is sent to a follower instead of entries that are gone.
             retain_entries: Entries kept below the durable index for followers that lag.
             retain_bytes: A log longer than this is cut up to the durable index, whoever lags.
+            erases_early: The time for erasure is shorter than the retention. Then a segment with an entry that is past
+                retention cannot wait until its newer entries are past it too.
         """
         self._log = log
         self._feed = feed
@@ -73,6 +79,7 @@ class LogCutter:
         self._snapshots = snapshots
         self._retain_entries = retain_entries
         self._retain_bytes = retain_bytes
+        self._erases_early = erases_early
         self.cut_total = 0
         self.room_bytes = 0.0
         """By how much the node's files may still grow."""
@@ -82,6 +89,7 @@ class LogCutter:
         """Entries above it are kept for an archiver, within the byte bound."""
         self._segment_ended_at = -inf
         self._erased_to: Index = 0
+        self._flush_at = inf
 
     def cut(self) -> Index:
         """Cut by the rules of the settings; returns the base of the log."""
@@ -100,7 +108,7 @@ class LogCutter:
         if standing.machine is None or not standing.is_participating:
             return
         # No write follows the last commit, so a segment need not stay for what does.
-        erases = self._log.statistics()["first_index"] <= self._erased_to
+        erases = self._log.statistics()["first_index"] <= (low_watermark if self._erases_early else self._erased_to)
         bound = standing.applied_index if erases or low_watermark >= last_commit_version else low_watermark
         for member in standing.members.members:
             if member.node_id != standing.node_id:
@@ -109,6 +117,9 @@ class LogCutter:
         if self._snapshots.needed_index is None:
             if now - self._segment_ended_at >= pause_s and self._log.end_segment(min(bound, low_watermark)):
                 self._segment_ended_at = now
+                self._flush_at = now + FLUSH_DELAY_S if self._erases_early else inf
+            if now >= self._flush_at and self._applier.flush_now():
+                self._flush_at = inf
             # Also if the base stays: its segment may have ended since.
             self._log.drop_before(self._cut_to(min(bound, self._applier.durable_index)) + 1)
 

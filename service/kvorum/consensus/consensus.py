@@ -171,6 +171,7 @@ class Consensus:
             self.snapshots,
             retain_entries=settings.retain_entries,
             retain_bytes=settings.retain_bytes,
+            erases_early=settings.retention.erase_after_s < settings.retention.retention_s,
         )
         self.retention = Retention(
             self.standing,

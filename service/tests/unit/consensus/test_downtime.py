@@ -202,6 +202,28 @@ def test_log_forgets_deleted_values_with_the_store():
     assert [segment.number for segment in log._index.segments] == [newest]
 
 
+@pytest.mark.parametrize("written_after_s", [0, 7, 33])
+def test_log_keeps_a_time_for_erasure_that_is_below_the_retention(written_after_s):
+    """Other writes go on, so the value's segment always has entries that are within the retention."""
+    node = Node(retention=RetentionSettings(retention_s=30, erase_after_s=2))
+    log, began = node.subject.cutter._log, node.loop.now
+
+    def write_until(condition):
+        while not condition():
+            node.write(put(b"other"))
+            node.run(0.5)
+
+    write_until(lambda: node.loop.now >= began + written_after_s)
+    version = node.write(put(b"k", b"secret"))
+    node.write(Mutation(MutationKind.DELETE, b"", b"k", b""))
+    write_until(lambda: node.state.low_watermark > version)
+    passed_at = node.loop.now
+    write_until(lambda: log.first_index > version)
+
+    assert node.loop.now - passed_at < 4
+    assert len(log._index.segments) <= 2
+
+
 def test_reclaim_has_the_log_forget_deleted_values_while_writes_go_on():
     """Their segment also holds entries that are within the retention."""
     node = Node(retention=RetentionSettings(retention_s=100))
