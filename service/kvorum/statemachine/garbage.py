@@ -11,11 +11,12 @@ from __future__ import annotations
 import contextlib
 import struct
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from kvorum.core.errors import OutOfSpaceError, WriteStalledError
 from kvorum.statemachine.clears import history_stretch, key_lengths
 from kvorum.statemachine.layout import (
+    CHANGE_FAMILY_OFFSET,
     CURRENT_KEY_OFFSET,
     GARBAGE_KEY,
     HISTORY_SUFFIX_BYTES,
@@ -46,11 +47,17 @@ PROBES_LATER: Final = 2
 MANY_RECORDS: Final = 20_000
 """Records of a slice whose keys are looked up, which is most of the cost; fewer will do once many are counted."""
 
+DELETE_PROBES: Final = 8
+"""Deletes are sampled apart, so that a few large ones count although many small writes surround them."""
+
 _GOLDEN_RATIO: Final = (5**0.5 - 1) / 2
 """Moves the probes from slice to slice, so that no rhythm of a program hides its large values."""
 
 _COUNT: Final = struct.Struct(">QQQ")
 """Bytes, records, and the version up to which clears are counted; the key of the next changes row follows."""
+
+_Changes: TypeAlias = "list[tuple[Index, bytes]]"
+"""Version and key of change records."""
 
 
 class Garbage:
@@ -87,16 +94,21 @@ class Garbage:
             if clear.version > self._cleared_to:
                 yield from self._count_cleared(clear)
         self._cleared_to = low_watermark
-        while changes := self._next_changes(low_watermark):
-            self.records += len(changes)
+        while any(changes := self._next_changes(low_watermark)):
+            sets, deletes = changes
+            self.records += len(sets) + len(deletes)
             self._offset = (self._offset + _GOLDEN_RATIO) % 1
-            probes = min(PROBES if self.records < MANY_RECORDS else PROBES_LATER, len(changes))
-            weight = len(changes) / probes
-            for probe in range(probes):
-                self.bytes += int(weight * self._replaced_bytes(*changes[int((probe + self._offset) * weight)]))
+            self._sample(sets, PROBES if self.records < MANY_RECORDS else PROBES_LATER)
+            self._sample(deletes, DELETE_PROBES)
             self._save()
             yield None
         self._counted_to = low_watermark
+
+    def _sample(self, changes: _Changes, probes_max: int) -> None:
+        probes = min(probes_max, len(changes))
+        for probe in range(probes):
+            weight = len(changes) / probes
+            self.bytes += int(weight * self._replaced_bytes(*changes[int((probe + self._offset) * weight)]))
 
     def _save(self) -> None:
         batch = self._store.batch()
@@ -104,17 +116,19 @@ class Garbage:
         with contextlib.suppress(WriteStalledError, OutOfSpaceError):  # the next process counts a little more
             self._store.write(batch)
 
-    def _next_changes(self, low_watermark: Index) -> list[tuple[Index, bytes]]:
-        """Version and key of the next records, whose own rows are garbage too."""
-        changes: list[tuple[Index, bytes]] = []
+    def _next_changes(self, low_watermark: Index) -> tuple[_Changes, _Changes]:
+        """The next records, whose own rows are garbage too: sets, and deletes."""
+        sets: _Changes = []
+        deletes: _Changes = []
         for key, row in self._store.iterate(self._position, changes_key(low_watermark + 1)):
             self._position = key + b"\0"
             self.bytes += len(key) + len(row)
-            versions, keys, _ = read_changes(row)
-            changes += zip(versions, keys, strict=True)
-            if len(changes) >= SLICE_RECORDS:
+            versions, keys, ends = read_changes(row)
+            for version, written, begin in zip(versions, keys, (0, *ends), strict=False):
+                (sets if row[begin + CHANGE_FAMILY_OFFSET - 1] == KIND_SET[0] else deletes).append((version, written))
+            if len(sets) + len(deletes) >= SLICE_RECORDS:
                 break
-        return changes
+        return sets, deletes
 
     def _replaced_bytes(self, version: Index, key: bytes) -> int:
         """What a change has made garbage of: the value before it, and its own rows if it is a delete."""

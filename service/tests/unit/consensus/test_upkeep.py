@@ -165,6 +165,20 @@ def test_space_of_what_was_deleted_comes_back_at_once(node, how):
     assert node.upkeep.garbage_bytes == 0
 
 
+def test_few_large_deletes_among_many_small_writes_are_counted(node):
+    """A sample of all changes would miss them, or count one of them a hundred times."""
+    node.overwrite(range(3), 400_000)
+    node.upkeep.reclaim()
+    node.settle()
+    small = [node.set(b"new%05d" % number, b"v") for number in range(3000)]
+    for number in range(3):
+        small.insert(1000 * number + 77, node.delete(b"k%05d" % number))
+    node.write(small)
+
+    assert node.settle() == 0
+    assert node.executor.sweeper.garbage.bytes == pytest.approx(3 * 400_000, rel=0.1)
+
+
 def test_estimate_of_garbage_is_what_a_compaction_frees(node):
     """For values that compress, too."""
     node.write([node.set(b"k%05d" % number, node.chance.randbytes(250) + bytes(750)) for number in range(KEYS)])
