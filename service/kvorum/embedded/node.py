@@ -57,6 +57,9 @@ MEMORY_BYTES_MIN: Final = 256 * 1024 * 1024
 STOP_S: Final = 10.0
 """How long a program that ends waits for its node."""
 
+CLOSE_S: Final = 20.0
+"""How long a node may take to stop in order. Then it is halted: the log has everything that was acknowledged."""
+
 ENDING: Final = "the program is ending; register exit handlers after importing kvorum"
 
 
@@ -311,7 +314,11 @@ class EmbeddedNode:
         assert self._node is not None, "it was opened"
         try:
             self._stop_sharing()
-            await self._node.stop()
+            try:
+                await asyncio.wait_for(self._node.stop(), CLOSE_S)
+            except TimeoutError:
+                _log.warning("the embedded database did not stop in time, and is halted; no write is lost")
+                self._node.halt()
         except Exception as error:  # noqa: BLE001 - `close` raises it, once the files are closed
             self._fail(error)
         else:

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import faulthandler
 import json
 import os
 import select
@@ -19,7 +20,7 @@ from pathlib import Path
 from typing import Final
 
 from kvorum.core.errors import KvorumError, StartupError
-from kvorum.embedded.node import NODE, STOP_S, open_embedded, refuse_data_directory
+from kvorum.embedded.node import CLOSE_S, NODE, STOP_S, open_embedded, refuse_data_directory
 from kvorum.embedded.owner_socket import Claim, ClaimedError, has_candidate, no_fork, not_for_children
 from kvorum.storage.data_directory import DirectoryInUseError
 
@@ -123,6 +124,8 @@ def _main(directory: str, *locks: str) -> None:
         before, had_candidate = had_candidate, has_candidate(path)
         if had_candidate and not before:
             break
+    # The program may be gone, and then nobody else ends this process. The timer needs no interpreter lock.
+    faulthandler.dump_traceback_later(CLOSE_S + STOP_S, exit=True, file=2)
     asyncio.run(node.close())
 
 
