@@ -1,7 +1,8 @@
 """
 How many files and connections this process may have open, and how they are shared.
 
-A node that cannot open its next file ends. So clients get at most half of the descriptors, and the HTTP port an eighth.
+A node that cannot open its next file ends. So clients get at most half of the descriptors, the store a quarter
+(`storage.rocksdb`), and the HTTP port an eighth.
 """
 
 from __future__ import annotations

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvorum.core.errors import StartupError
 from kvorum.storage.data_directory import sync_directory
 from kvorum.storage.kernel_lock import kernel_lock
+from kvorum.storage.ownership import hand_over, make_directories, owner_of
 
 if TYPE_CHECKING:
     import asyncio
@@ -114,7 +115,7 @@ class Claim(Held):
         """
         try:
             if not path.exists():
-                path.mkdir(parents=True, exist_ok=True)
+                make_directories(path)
                 sync_directory(path.parent)
             with no_fork:
                 claim = cls(os.open(path, os.O_RDONLY | os.O_DIRECTORY))
@@ -162,9 +163,7 @@ class Listener:
                 self._socket.bind(address)
             # Safety: nobody can connect before `listen`, and whoever does has all rights.
             (path / SOCKET).chmod(0o600)
-            if os.geteuid() == 0:
-                with contextlib.suppress(OSError):
-                    os.chown(path / SOCKET, path.stat().st_uid, -1, follow_symlinks=False)
+            hand_over(path / SOCKET, owner_of(path))
             self._socket.listen(BACKLOG)
         except OSError:
             self._socket.close()

@@ -59,7 +59,7 @@ class SharedNode:
         self._incarnation: int | None = None
         self._begin()
         try:
-            self._find_owner(DYING_S if (self._path / SOCKET).is_socket() else 0.0, timeout_s)
+            self._find_owner(DYING_S if os.path.lexists(self._path / SOCKET) else 0.0, timeout_s)
             identity = DataDirectory.look(self._path)
             self._incarnation = identity and identity.incarnation
             if self._node is None:

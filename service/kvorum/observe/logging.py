@@ -8,6 +8,7 @@ counted, and heartbeats go on: etcd has lost leaders to a slow log. Other module
 from __future__ import annotations
 
 import logging
+import os
 import queue
 import sys
 import threading
@@ -132,6 +133,8 @@ def _open_file(path: Path) -> logging.Handler:
         )
     except OSError as error:
         msg = f"cannot write the log file {path}: {error.strerror}; give another directory with --log-dir"
+        if isinstance(error, PermissionError):
+            msg += f", or give this one to user {os.geteuid()} with chown -R"
         raise StartupError(msg) from error
     file.namer = lambda _: str(path.with_suffix(".1.log"))
     return file

@@ -23,6 +23,7 @@ import re
 import secrets
 import shutil
 import zlib
+from contextlib import ExitStack
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.core.algorithms import DEFAULT
@@ -30,6 +31,7 @@ from kvorum.core.engines import DEFAULT as DEFAULT_ENGINE
 from kvorum.core.errors import REBUILD, KvorumError, LocalError, OutOfSpaceError, StartupError, StorageFailedError
 from kvorum.core.snapshot import Manifest
 from kvorum.storage.kernel_lock import kernel_lock
+from kvorum.storage.ownership import LOCK, Visit, denied, hand_over, make_directories, owner_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -43,7 +45,6 @@ RESTORING: Final = "restoring"
 """Subdirectory in which a snapshot is restored; its files move up when all of them are complete."""
 _IDENTITY: Final = "kvorum.json"
 _IDENTITY_DRAFT: Final = "kvorum.json.new"
-_LOCK: Final = "kvorum.lock"
 _STORE: Final = "store.json"
 _STORE_DRAFT: Final = "store.json.new"
 _LOG: Final = "log"
@@ -54,7 +55,7 @@ _JOINING: Final = "joining"
 _REMOVED: Final = "removed"
 _DOUBTED: Final = "doubted"
 _STORE_NAME: Final = re.compile(r"state(?:\.([1-9][0-9]*))?")
-_HALF_MADE: Final = frozenset({_IDENTITY_DRAFT, _LOCK, "lost+found"})
+_HALF_MADE: Final = frozenset({_IDENTITY_DRAFT, LOCK, "lost+found"})
 """Files that an interrupted creation, or mkfs, may have left in an otherwise empty directory."""
 
 
@@ -113,6 +114,7 @@ class DataDirectory:
         self._marks = marks
         self._algorithm = algorithm
         self._lock = lock
+        self.visit = Visit(path)
 
     @classmethod
     def open(cls, path: Path) -> DataDirectory:
@@ -136,28 +138,31 @@ class DataDirectory:
     @classmethod
     def _open(cls, path: Path) -> DataDirectory:
         if not path.exists():
-            path.mkdir(parents=True)
+            make_directories(path)
             sync_directory(path.parent)
         if not path.is_dir():
             msg = f"data directory {path} is not a directory; set [database] base_path to one"
             raise StartupError(msg)
         if not (path / _IDENTITY).exists():
             _refuse_foreign(path)
+        owner = owner_of(path)
         lock = _locked(path)
-        try:
+        with ExitStack() as undo:
+            undo.callback(_unlock, lock)
+            hand_over(path / LOCK, owner)
             if not (path / _IDENTITY).exists():
                 # Nonzero: an incarnation of 0 means "not known yet" everywhere else.
                 _write_identity(path, secrets.randbelow(2**64 - 1) + 1, None)
             directory = cls(path, lock, *_read_identity(path))
+            undo.callback(directory.visit.end)
             _settle_log(path)
             for name in (_LOG, directory._store):
                 (path / name).mkdir(exist_ok=True)
             # Delete the incomplete store of an interrupted install, or the old one of a finished install.
             directory.remove_other_stores()
             sync_directory(path)
-        except BaseException:
-            _unlock(lock)
-            raise
+            directory.visit.hand_over()
+            undo.pop_all()
         return directory
 
     @staticmethod
@@ -168,6 +173,13 @@ class DataDirectory:
         Raises:
             StartupError: `open` would refuse it, unless because another process uses it.
         """
+        try:
+            return DataDirectory._look(path)
+        except OSError as error:
+            raise StartupError(_explain(path, error)) from error
+
+    @staticmethod
+    def _look(path: Path) -> Identity | None:
         there = path
         while not there.exists() and there != there.parent:
             there = there.parent
@@ -175,7 +187,8 @@ class DataDirectory:
             msg = f"data directory {path} cannot be used: {there} is not a directory; set [database] base_path to one"
             raise StartupError(msg)
         if not os.access(there, os.W_OK | os.X_OK):
-            raise StartupError(_explain(path, PermissionError(errno.EACCES, f"{there} is not writable")))
+            is_read_only = os.statvfs(there).f_flag & os.ST_RDONLY
+            raise OSError(errno.EROFS if is_read_only else errno.EACCES, f"{there} is not writable")
         if DataDirectory.is_at(path):
             incarnation, cluster_id, marks, algorithm = _read_identity(path)
             return Identity(incarnation, _REMOVED in marks, None if cluster_id is None else algorithm)
@@ -394,6 +407,7 @@ class DataDirectory:
 
     def close(self) -> None:
         """Release the lock; the object must not be used afterwards, except to close it again."""
+        self.visit.end()
         _unlock(self._lock)
 
 
@@ -451,11 +465,10 @@ def _failure(path: Path, error: OSError) -> StorageFailedError:
 def _explain(path: Path, error: OSError) -> str:
     if _is_full(error):
         return f"data directory {path}: the disk is full ({error}); free space or enlarge the volume"
-    if error.errno in {errno.EACCES, errno.EPERM, errno.EROFS}:
-        return (
-            f"data directory {path} cannot be written by user {os.getuid()} ({error}); "
-            "change its owner or mount it writable"
-        )
+    if isinstance(error, PermissionError):
+        return f"data directory {denied(path, error)}"
+    if error.errno == errno.EROFS:
+        return f"data directory {path} cannot be written by user {os.getuid()} ({error}); mount it writable"
     return f"data directory {path} cannot be used: {error}"
 
 
@@ -484,7 +497,7 @@ def _unlock(lock: list[int]) -> None:
 
 
 def _locked(path: Path) -> list[int]:
-    descriptor = os.open(path / _LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
+    descriptor = os.open(path / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         second = kernel_lock(descriptor)
@@ -545,6 +558,7 @@ def _replace(target: Path, draft: Path, document: object) -> None:
         file.write(json.dumps(document, indent=2) + "\n")
         file.flush()
         os.fsync(file.fileno())
+    hand_over(draft, owner_of(target.parent))
     draft.rename(target)
     sync_directory(target.parent)
 

@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import os
 import re
+import resource
 import sys
 import threading
 from concurrent.futures import Future
@@ -17,6 +18,7 @@ from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 
 from kvorum.core.errors import REBUILD, KvorumError, LocalError, OutOfSpaceError, StorageFailedError, WriteStalledError
 from kvorum.core.ports import EngineStatistics
+from kvorum.storage.ownership import denied
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -67,6 +69,13 @@ After such an error, RocksDB keeps the data that it could not flush, and refuses
 every five seconds whether there is space for a memtable, and resumes by itself. After EDQUOT it must be opened again.
 """
 
+OPEN_FILES_SHARE: Final = 4
+"""A store keeps one in so many of the process's descriptors. It opens further table files when it reads them."""
+OPEN_FILES_AMPLE: Final = 32_768
+"""With a share of this many, enough for 512 GiB, all files stay open: that saves a look-up at each read."""
+TABLE_CACHE_SHARD_BITS: Final = 0
+"""The bound on open files holds for each shard, rounded up. With one shard it is exact."""
+
 FILE_BYTES: Final = "rocksdb.total-sst-files-size"
 _RAW_SIZES: Final = re.compile(r"raw (?:key|value) size=(\d+)")
 _LEVEL_SIZES: Final = re.compile(r"^ *\d+ +\d+ +(\d+)$", re.MULTILINE)
@@ -110,6 +119,13 @@ COMMAND_TUNING: Final = EngineTuning(write_buffer_size_mb=32, max_write_buffer_n
 """Bounds the memory of a command that fills a store from a snapshot."""
 
 
+def open_files_max() -> int:
+    """RocksDB's ``max_open_files`` under the present limit of the process; -1 is no bound."""
+    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    share = limit // OPEN_FILES_SHARE
+    return -1 if limit == resource.RLIM_INFINITY or share >= OPEN_FILES_AMPLE else share
+
+
 def opened(path: Path, database: Callable[[], Database]) -> Database:
     """
     Open a RocksDB directory, in a thread whose priority RocksDB's own threads inherit.
@@ -139,6 +155,11 @@ def opened(path: Path, database: Callable[[], Database]) -> Database:
         if _is_full(str(error)):
             msg = f"cannot open the RocksDB directory {path}: {error}; free space or enlarge the volume"
             raise OutOfSpaceError(msg) from error
+        if "Permission denied" in str(error):
+            raise StorageFailedError(denied(path, error)) from error
+        if "Too many open files" in str(error):
+            msg = f"cannot open the RocksDB directory {path}: {error}; raise the limit on open files (ulimit -n)"
+            raise StorageFailedError(msg) from error
         msg = (
             f"cannot open the RocksDB directory {path}: {error}; if another process uses it, stop that one; if the "
             f"store is damaged, {REBUILD}"

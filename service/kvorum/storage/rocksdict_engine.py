@@ -36,11 +36,13 @@ from kvorum.storage.rocksdb import (
     MEBIBYTE,
     MEMTABLE_BLOOM_RATIO,
     TABLE_BYTES,
+    TABLE_CACHE_SHARD_BITS,
     EngineTuning,
     IteratorView,
     meaning,
     misuse,
     must_be_healthy,
+    open_files_max,
     opened,
     row_bytes,
     statistics,
@@ -78,6 +80,8 @@ def _options(tuning: EngineTuning) -> Options:
     options.add_compact_on_deletion_collector_factory(DELETIONS_WINDOW, DELETIONS_TRIGGER, 0)
     options.set_max_compaction_bytes(COMPACTION_BYTES_MAX)
     options.set_target_file_size_base(TABLE_BYTES)
+    options.set_max_open_files(open_files_max())
+    options.set_table_cache_num_shard_bits(TABLE_CACHE_SHARD_BITS)
     options.set_level_zero_file_num_compaction_trigger(FLUSHED_FILES_MAX)
     # Write to disk in small steps in the background, so that the log's fdatasync does not wait for a whole flush.
     options.set_bytes_per_sync(MEBIBYTE)

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum.core.entries import EntryKind
 from kvorum.core.errors import REBUILD, StorageFailedError
+from kvorum.storage.ownership import denied
 from kvorum.storage.wal.layout import (
     FILE_HEADER_BYTES,
     FRAME_BYTES,
@@ -112,6 +113,8 @@ def recover(directory: Path, system: SystemCalls = REAL, *, drop_last_group: boo
     try:
         recovery.files = [_look_at(path, number, system) for number, path in list_segments(directory, system)]
         _Reader(recovery, system, drop_last_group=drop_last_group).run()
+    except PermissionError as error:
+        raise StorageFailedError(denied(directory, error)) from error
     except OSError as error:
         msg = f"cannot read the consensus log in {directory}: {error}; {REBUILD}"
         raise StorageFailedError(msg) from error

@@ -9,6 +9,7 @@ queue, the list of placed groups and a few plain fields, each written by one sid
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import errno
 import threading
 from collections import deque
@@ -20,6 +21,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 from kvorum.core.entries import EntryKind, HardState
 from kvorum.core.errors import REBUILD, OutOfSpaceError, StorageFailedError
 from kvorum.observe.histogram import LatencyHistogram
+from kvorum.storage.ownership import denied
 from kvorum.storage.wal.layout import FILE_HEADER_BYTES, SEGMENT_BYTES, base_record, hard_state_record
 from kvorum.storage.wal.recovery import list_segments, recover
 from kvorum.storage.wal.segments import Segment
@@ -166,9 +168,12 @@ class SegmentedLog:
         except OSError as error:
             # A start on a full disk is tried again and again: nothing may stay open.
             writer.close()
-            needs = f"it needs {segment_bytes} bytes of free space ([wal] segment_bytes) in a writable directory"
-            msg = f"cannot begin a log segment in {directory}: {error}; {needs}"
-            raise (OutOfSpaceError if error.errno in _FULL else StorageFailedError)(msg) from error
+            msg = f"cannot begin a log segment in {directory}: {error}"
+            if error.errno in _FULL:
+                msg += f"; it needs {segment_bytes} bytes of free space ([wal] segment_bytes)"
+                raise OutOfSpaceError(msg) from error
+            msg = denied(directory, error) if isinstance(error, PermissionError) else f"{msg}; check the disk"
+            raise StorageFailedError(msg) from error
         return cls(directory, recovery, writer, run_on_loop=run_on_loop, fail=fail, system=system)
 
     # --- the loop's side ---------------------------------------------------------------------------------------------
@@ -513,7 +518,8 @@ def _take_over(directory: Path, recovery: Recovery, writer: SegmentWriter, syste
             system.unlink(file.path)
         elif system.file_size(file.path) > file.kept_end:
             # Also gives back what was preallocated, or a crash loop would fill the disk with empty segments.
-            system.truncate(file.path, file.kept_end)
+            with contextlib.suppress(PermissionError):  # another user's file; what lies behind its end is void anyway
+                system.truncate(file.path, file.kept_end)
     system.sync_directory(directory)
 
 

@@ -380,3 +380,40 @@ def test_rocksdb_engine_closed_during_a_compaction_loses_nothing(name: str, tmp_
     engine = open_engine(name, tmp_path)
     assert len(list(engine.iterate(b"", b"\xff"))) == 40_000 + 999 + 10
     engine.close()
+
+
+MANY_TABLES = """
+import resource, sys
+from pathlib import Path
+from kvorum.storage import rocksdict_engine
+options = rocksdict_engine._options
+
+def without_compactions(tuning):
+    made = options(tuning)
+    made.set_disable_auto_compactions(True)
+    return made
+
+def write(engine, number):
+    batch = engine.batch()
+    batch.put(b"%03d" % number, b"v")
+    engine.write(batch)
+    engine.flush()
+
+rocksdict_engine._options = without_compactions
+resource.setrlimit(resource.RLIMIT_NOFILE, (40, 40))
+engine = rocksdict_engine.Engine.open(Path(sys.argv[1]))
+for number in range(60):
+    write(engine, number)
+engine.close()
+engine = rocksdict_engine.Engine.open(Path(sys.argv[1]))
+print(sum(engine.get(b"%03d" % number) == b"v" for number in range(60)))
+engine.close()
+"""
+
+
+def test_store_with_more_files_than_the_process_may_open_is_written_and_read(tmp_path: Path) -> None:
+    """The hard limit is as low as the soft one, so raising that would not help."""
+    done = subprocess.run([sys.executable, "-c", MANY_TABLES, tmp_path], capture_output=True, text=True, check=False)
+
+    assert done.stdout == "60\n", done.stderr
+    assert len([*tmp_path.glob("*.sst")]) == 60

@@ -1,0 +1,110 @@
+"""
+Keeps a data directory usable for its owner when another user opens it, such as root with ``kvorum get``.
+
+Whoever opens a directory writes to it, if only a new segment of the log. Root gives such files to the owner. Another
+user cannot, and shares them as the owner has shared the lock file, which is what has let that user in.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import stat
+import threading
+from typing import TYPE_CHECKING, Final
+
+if TYPE_CHECKING:
+    from pathlib import Path
+
+LOCK: Final = "kvorum.lock"
+LOOK_S: Final = 0.25
+"""How often new files are handed over while the directory is open, for the process may be killed."""
+
+
+def owner_of(path: Path) -> os.stat_result:
+    """Whose data directory this is. The lock file tells: the top of a volume often belongs to root, whoever uses it."""
+    try:
+        return (path / LOCK).lstat()
+    except FileNotFoundError:
+        return path.stat()
+
+
+def make_directories(path: Path) -> None:
+    """Create a directory and its missing parents. Root gives them to the owner of the directory that it has found."""
+    missing = [each for each in (path, *path.parents) if not each.exists()]
+    for each in reversed(missing):
+        each.mkdir(exist_ok=True)
+        above = each.parent.stat()
+        if os.geteuid() == 0 and not above.st_mode & stat.S_ISVTX:  # /tmp is everybody's
+            hand_over(each, above)
+
+
+def hand_over(name: str | Path, owner: os.stat_result, directory: int | None = None) -> None:
+    """Let the owner use a file that this user has made, as far as the system allows that."""
+    if owner.st_uid == os.geteuid():
+        return
+    with contextlib.suppress(OSError, NotImplementedError):
+        found = os.stat(name, dir_fd=directory, follow_symlinks=False)
+        is_directory = stat.S_ISDIR(found.st_mode)
+        # Safety: a link may lead to a file that has nothing to do with the directory.
+        if found.st_uid != os.geteuid() or stat.S_ISLNK(found.st_mode) or (found.st_nlink > 1 and not is_directory):
+            return
+        if found.st_uid == 0:
+            os.chown(name, owner.st_uid, owner.st_gid, dir_fd=directory, follow_symlinks=False)
+            return
+        with contextlib.suppress(PermissionError):  # this user is not in that group
+            os.chown(name, -1, owner.st_gid, dir_fd=directory, follow_symlinks=False)
+        shared = owner.st_mode & 0o066
+        searchable = (shared & 0o044) >> 2 if is_directory else 0
+        os.chmod(name, stat.S_IMODE(found.st_mode) | shared | searchable, dir_fd=directory)
+
+
+def denied(path: Path, error: object) -> str:
+    """The message for a file or directory that this user may not use."""
+    user = os.geteuid()
+    return (
+        f"{path} cannot be written by user {user} ({error}). If the data is another user's, run this as that user. If "
+        f"another user has left files there, give them back with chown -R {user} on the whole data directory"
+    )
+
+
+class Visit:
+    """Hands over the files of a data directory, from now until `end`; does nothing in a directory of this user."""
+
+    def __init__(self, path: Path) -> None:
+        self._path = path
+        self._owner = owner_of(path)
+        self._process = os.getpid()
+        self._seen: set[tuple[str, str]] = set()
+        self._ended = threading.Event()
+        if self._owner.st_uid == os.geteuid():
+            self._ended.set()
+        else:
+            threading.Thread(target=self._run, name="kvorum-ownership", daemon=True).start()
+
+    def _run(self) -> None:
+        while not self._ended.wait(LOOK_S):
+            self._hand_over(self._seen)
+
+    def hand_over(self) -> None:
+        """Hand all files over now."""
+        if not self._ended.is_set():
+            self._hand_over(set())
+
+    def _hand_over(self, known: set[tuple[str, str]]) -> None:
+        seen = set()
+        with contextlib.suppress(OSError):  # the directory was moved or deleted
+            for folder, folders, files, descriptor in os.fwalk(f"{self._path}/."):
+                for name in (*folders, *files):
+                    # Only the many table files are skipped: other names are used again for new files.
+                    if name.endswith(".sst"):
+                        seen.add((folder, name))
+                    if (folder, name) not in known and name != "lost+found":
+                        hand_over(name, self._owner, descriptor)
+        self._seen = seen
+
+    def end(self) -> None:
+        """Hand over the last files, once they are closed. A forked child leaves that to its parent."""
+        if self._process == os.getpid():
+            self.hand_over()
+            self._ended.set()

@@ -1,0 +1,88 @@
+"""A directory that another user has opened. Only root can become another user, so the owner is made up."""
+
+import errno
+import os
+import stat
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+import kvorum
+from kvorum.core.entries import HardState
+from kvorum.core.errors import StorageFailedError
+from kvorum.embedded import owner_socket
+from kvorum.storage import data_directory, ownership
+from kvorum.storage.wal.segmented_log import SegmentedLog
+from kvorum.storage.wal.system import REAL
+from tests.support.waiting import until
+from tests.unit.storage.log_under_test import entry
+
+OWNER = SimpleNamespace(st_uid=os.geteuid() + 1, st_gid=os.getegid(), st_mode=0o660)
+
+
+@pytest.fixture
+def _visitor(monkeypatch):
+    for module in (ownership, data_directory, owner_socket):
+        monkeypatch.setattr(module, "owner_of", lambda _: OWNER)
+    before = os.umask(0o077)
+    yield
+    os.umask(before)
+
+
+def is_usable(path):
+    found = path.lstat()
+    needed = stat.S_IRWXG if path.is_dir() else stat.S_IRGRP | stat.S_IWGRP
+    return found.st_uid == OWNER.st_uid or found.st_mode & needed == needed
+
+
+def refuse(*_):
+    raise PermissionError(errno.EACCES, "Permission denied")
+
+
+@pytest.mark.usefixtures("_visitor")
+def test_owner_can_use_every_file_that_a_visitor_leaves(tmp_path):
+    """From the moment at which the database is open, for the visitor may be killed."""
+    node = tmp_path / "node_0"
+    with kvorum.connect(f"file:{tmp_path}") as db:
+        assert all(map(is_usable, [*node.glob("kvorum.*"), *node.glob("log/*"), *node.glob("state/MANIFEST*")]))
+        db.set("key", 1)
+        (later := node / "state" / "later").touch()
+        until(lambda: is_usable(later))
+        (node / "state" / "last").touch()
+
+    assert [path for path in node.rglob("*") if not is_usable(path)] == []
+
+
+@pytest.mark.usefixtures("_visitor")
+def test_links_give_nothing_away(tmp_path):
+    """They may lead to any file of the visitor."""
+    (private := tmp_path / "private").touch()
+    directory = data_directory.DataDirectory.open(tmp_path / "node")
+    (directory.path / "soft").symlink_to(private)
+    (directory.path / "folder").symlink_to(tmp_path)
+    (directory.path / "hard").hardlink_to(private)
+    directory.close()
+
+    assert not is_usable(private)
+
+
+def test_log_opens_although_it_may_not_shorten_its_last_segment(open_log):
+    """An earlier release has left that to another user."""
+    entries = [entry(index, 1) for index in (1, 2, 3)]
+    for each in entries:
+        log = open_log(system=replace(REAL, truncate=refuse))
+        log.append(each, hard_state=HardState(1, None))
+        log.stop()
+
+    assert open_log().entries() == entries
+
+
+@pytest.mark.parametrize("call", ["create", "read_file"])
+def test_advice_for_a_forbidden_file_is_to_change_its_owner(tmp_path, call):
+    """Not to free space, and not to give up the directory."""
+    options = {"run_on_loop": print, "fail": print, "segment_bytes": 1 << 20}
+    SegmentedLog.open(tmp_path, **options).close()
+
+    with pytest.raises(StorageFailedError, match=r"chown -R \d+ on the whole data directory$"):
+        SegmentedLog.open(tmp_path, system=replace(REAL, **{call: refuse}), **options)
