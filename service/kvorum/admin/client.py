@@ -56,16 +56,26 @@ class NodeConnection(HTTPConnection):
         peer = self.sock.getpeername()[0]
         self.is_loopback = ip_address(peer.removeprefix("::ffff:") if "." in peer else peer).is_loopback
         if sys.platform == "linux" and (self.is_loopback or peer == self.sock.getsockname()[0]):
-            self._use_socket()
+            self._use_socket(peer)
         if context is not None:
             self.sock = context.wrap_socket(self.sock, server_hostname=self.host)
 
-    def _use_socket(self) -> None:
-        local = socket.socket(socket.AF_UNIX)
-        local.settimeout(self.timeout)
-        if local.connect_ex(local_socket(self.port)) == 0:
+    def _use_socket(self, peer: str) -> None:
+        local = _dial(local_socket(self.port, peer), self.timeout)
+        if local is None and (other := _dial(local_socket(self.port, "127.0.0.1"), self.timeout)) is not None:
+            other.close()  # that node does not listen at the address that has answered
+        elif local := local or _dial(local_socket(self.port), self.timeout):
             self.sock, local = local, self.sock
-        local.close()
+            local.close()
+
+
+def _dial(name: str, timeout_s: float | None) -> socket.socket | None:
+    local = socket.socket(socket.AF_UNIX)
+    local.settimeout(timeout_s)
+    if local.connect_ex(name) == 0:
+        return local
+    local.close()
+    return None
 
 
 class AdminClient:

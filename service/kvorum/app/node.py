@@ -147,10 +147,10 @@ class Node:
         self._logger = logger or structlog.get_logger("kvorum")
         self._embedded = embedded
         self.space = FreeSpace(settings.data_directory, settings.database.reserve_bytes)
+        self.descriptors = descriptors or raise_limit()  # before the store opens, which takes a share of them
         with ExitStack() as undo:
             self._open_files(undo)
             undo.pop_all()
-        self.descriptors = descriptors or raise_limit()
         self._connect_parts()
         self.encryption = Encryption.of(settings, self.server, self.links)
         self.pauses = CollectorPauses()
@@ -172,7 +172,13 @@ class Node:
         settings, loop = self.settings, self._loop
         peers = dict(enumerate(settings.peer_endpoints))
         self.links = (
-            TcpPeerLinks(settings.node_id, settings.peer_port or 0, peers, chance=random.Random())
+            TcpPeerLinks(
+                settings.node_id,
+                settings.peer_port or 0,
+                peers,
+                chance=random.Random(),
+                hosts=settings.deployment.listen,
+            )
             if settings.multi_node
             else None
         )
@@ -223,6 +229,7 @@ class Node:
             installed=self.directory.installed,
         )
         undo.callback(self.log.close)
+        self.directory.visit.hand_over()
         if self.directory.installed is not None:
             self.directory.set_store(self.directory.state_path, None)
         if self.directory.joining:
@@ -296,7 +303,7 @@ class Node:
 
             access, feed = self._administer_access(), LogFeed(self.consensus, self.log, self._backups)
             self.http = ObserveServer(
-                "",
+                self.settings.deployment.listen,
                 self.settings.http_port,
                 metrics=self.metrics,
                 live=lambda: True,  # an answer at all proves that the event loop runs
@@ -630,6 +637,7 @@ def _thrift_settings(
         )
     return ThriftSettings(
         port=settings.client_port,
+        hosts=settings.deployment.listen,
         request_timeout_s=settings.request_timeout_s,
         key_bytes_max=limits.max_key_bytes,
         value_bytes_max=limits.max_value_bytes,

@@ -10,6 +10,7 @@ from kvorum.app.directory import refuse_second_directory, removed
 from kvorum.app.encryption import files_of
 from kvorum.app.node import first_configuration
 from kvorum.cluster.place import check_place
+from kvorum.config.listening import EVERYWHERE, listening_sockets
 from kvorum.core.errors import StartupError
 from kvorum.security.certificates import Credentials
 from kvorum.security.declared import read_declared
@@ -50,6 +51,13 @@ def check_certificates(settings: Settings) -> list[str]:
     if files is None or Credentials(files).certificate.covers(host) or not settings.multi_node:
         return []
     return [f"the certificate in {files.certificate} is not valid for {host}: other nodes can't call this one with TLS"]
+
+
+def check_listen(settings: Settings) -> None:
+    """Raise StartupError if this machine lacks an address on which the node would listen."""
+    if settings.deployment.listen != EVERYWHERE:
+        for listener in listening_sockets(settings.deployment.listen, 0):
+            listener.close()
 
 
 def check_directory(settings: Settings, statvfs: Callable[[Path], os.statvfs_result] = os.statvfs) -> list[str]:

@@ -88,7 +88,7 @@ class _Waiting:
         from kvorum.observe.http import ObserveServer  # noqa: PLC0415  # a node without HTTP must not pay for it
 
         self._http = ObserveServer(
-            "",
+            self._settings.deployment.listen,
             self._settings.http_port,
             metrics=lambda: render([self._metrics]),
             live=lambda: True,

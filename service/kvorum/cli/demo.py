@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import hashlib
+import os
 import shutil
 import signal
 import subprocess
@@ -23,9 +24,11 @@ from kvorum.cli.output import console, fail
 from kvorum.cli.status import leader_of
 from kvorum.cli.target import Target
 from kvorum.cli.verify import Verdict, compare
+from kvorum.config.endpoints import PORT_MAX
+from kvorum.config.listening import listening_sockets
 from kvorum.core import algorithms, engines
 from kvorum.core.exit_codes import ExitCode
-from kvorum.testing import LocalCluster
+from kvorum.testing import HTTP_PORT_DISTANCE, PEER_PORT_DISTANCE, LocalCluster
 from kvorum_client import KvorumClient, KvorumError, NodeStatus, OutcomeUnknownError
 
 if TYPE_CHECKING:
@@ -91,6 +94,16 @@ def demo(
     engine: Annotated[
         str, typer.Option("--engine", help=f"Storage engine: {', '.join(engines.ENGINES)}.")
     ] = engines.DEFAULT,
+    port: Annotated[
+        int | None,
+        typer.Option(
+            "--port",
+            help="Client port of the first node; the others take the next two. HTTP ports are 1000 lower, and peer "
+            "ports 2000 lower. Default: any free ports. All are open to this machine only.",
+            min=PEER_PORT_DISTANCE + 1,
+            max=PORT_MAX - 2,
+        ),
+    ] = None,
 ) -> int:
     """Start three nodes, write while the leader is killed and restarted, and check that nothing was lost."""
     for kind, name, known in (("algorithm", algorithm, algorithms.ALGORITHMS), ("engine", engine, engines.ENGINES)):
@@ -99,11 +112,24 @@ def demo(
     settings = f'engine = "{engine}"\n[consensus]\nalgorithm = "{algorithm}"\n'
     settings += '[console]\nkeys = "anyone"\nlocal_only = true\n'
     title = f"kvorum demo with {algorithm} and {engine}"
-    return asyncio.run(_from_start_to_end(console(), title, settings, writes=writes, writers=writers, keep=keep))
+    ports = None if port is None else _free_ports(port)
+    return asyncio.run(_from_start_to_end(console(), title, settings, ports, writes=writes, writers=writers, keep=keep))
+
+
+def _free_ports(first: int) -> range:
+    """Client ports of the three nodes. None may be taken: the demo would write to the cluster that listens there."""
+    ports = range(first, first + 3)
+    for port in (each - distance for each in ports for distance in (0, HTTP_PORT_DISTANCE, PEER_PORT_DISTANCE)):
+        try:
+            for listener in listening_sockets(["localhost"], port):
+                listener.close()
+        except OSError as error:
+            fail(f"the demo needs port {port}: {os.strerror(error.errno or 0)}; choose another --port, or leave it out")
+    return ports
 
 
 async def _from_start_to_end(
-    terminal: Console, title: str, settings: str, *, writes: int, writers: int, keep: bool
+    terminal: Console, title: str, settings: str, ports: range | None, *, writes: int, writers: int, keep: bool
 ) -> int:
     """
     Start the cluster, run the demo, and remove everything again.
@@ -116,7 +142,7 @@ async def _from_start_to_end(
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
         asyncio.get_running_loop().add_signal_handler(number, task.cancel)
     directory = Path(tempfile.mkdtemp(prefix="kvorum-demo-"))
-    cluster = LocalCluster(directory, settings=settings)
+    cluster = LocalCluster(directory, settings=settings, ports=ports)
     kept = False
     try:
         findings = await Demo(cluster, terminal, writes=writes, writers=writers).run()

@@ -14,6 +14,24 @@ from kvorum.config.load import Flags, load_settings
 from kvorum.core.errors import StartupError
 
 Config = Annotated[Path | None, typer.Option("--config", "-c", help="TOML configuration file.")]
+HttpPort = Annotated[
+    int | None,
+    typer.Option(
+        "--http-port",
+        help="Open this port for metrics, health and the console. Without this option, a node with peers opens the "
+        "client port - 1000, and a single node opens none.",
+        min=1,
+        max=65535,
+    ),
+]
+Listen = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--listen",
+        metavar="HOST",
+        help="Open all ports on this address only, such as localhost. May be repeated. Default: every interface.",
+    ),
+]
 
 
 @command("serve")
@@ -29,10 +47,8 @@ def serve(
     log_dir: Annotated[
         Path | None, typer.Option("--log-dir", help="Directory for log files; default logs; - for none.")
     ] = None,
-    http_port: Annotated[
-        int | None,
-        typer.Option("--http-port", help="Port of metrics and health; default client port - 1000.", min=1, max=65535),
-    ] = None,
+    http_port: HttpPort = None,
+    listen: Listen = None,
     verbose: Annotated[bool, typer.Option("--verbose", "-v", help="Log at debug level.")] = False,
     form_without: Annotated[
         list[int] | None,
@@ -58,6 +74,7 @@ def serve(
         db_path=db_path,
         log_dir=log_dir,
         http_port=http_port,
+        listen=tuple(listen or ()),
         verbose=verbose,
         form_without=tuple(form_without or ()),
     )
@@ -83,8 +100,9 @@ def check_config(
     try:
         settings, warnings = load_settings(config_file=config, environment=os.environ, flags=Flags(node_id=node_id))
         if settings.pod is None:  # whatever checks the file of a pod need not have its volume
-            from kvorum.app.precheck import check_certificates, check_declared, check_directory
+            from kvorum.app.precheck import check_certificates, check_declared, check_directory, check_listen
 
+            check_listen(settings)
             warnings = [*warnings, *check_certificates(settings), *check_declared(settings), *check_directory(settings)]
     except StartupError as problem:
         fail(str(problem))

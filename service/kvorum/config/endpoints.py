@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ipaddress
 import re
 from functools import lru_cache
 
@@ -40,6 +41,21 @@ def split_endpoint(text: str) -> tuple[str, int]:
     return host, int(port)
 
 
+def listen_host(text: str) -> str:
+    """
+    One entry of ``[deployment] listen``, without the brackets of an IPv6 address.
+
+    Raises:
+        ValueError: It has a port, or is no host.
+    """
+    host = text.strip().removeprefix("[").removesuffix("]")
+    if ":" in host or not host.strip("0123456789."):  # the system would take 0 for every interface
+        ipaddress.ip_address(host)
+    elif host != "*" and not _is_host(host):
+        raise HostError(host)
+    return host
+
+
 def _is_host(text: str) -> bool:
     try:
         return _HOST.fullmatch(text.encode("idna")) is not None  # the system encodes a name so before it looks it up
@@ -52,14 +68,16 @@ def join_endpoint(host: str, port: int) -> str:
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
 
-def local_socket(http_port: int) -> str:
+def local_socket(http_port: int, address: str | None = None) -> str:
     """
     Address of the Unix socket on which a node serves the same as on this HTTP port.
 
     It is in Linux's abstract namespace, of which each machine or pod has its own, as it has its own ports. So it needs
     no directory on which node and command agree, and it ends with its process.
+
+    A node that listens on single addresses has a socket for each ``address``: others may have the same port elsewhere.
     """
-    return f"\0kvorum-http-{http_port}"
+    return f"\0kvorum-http-{http_port}" + ("" if address is None else f"-{address}")
 
 
 @lru_cache  # a node asks this several times a second

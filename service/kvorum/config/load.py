@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvorum.config.compat import like_first_release
 from kvorum.config.endpoints import LOOPBACK, PORT_MAX, HostError, join_endpoint, same_endpoint, split_endpoint
 from kvorum.config.environment import find_pod
+from kvorum.config.listening import is_loopback
 from kvorum.config.names import Name
 from kvorum.config.settings import TRUE, Flags, Settings, Tls
 from kvorum.config.sources import Mistyped, Value, Values, bad_value, build_sections, read_environment, read_file
@@ -54,6 +55,8 @@ def load_settings(
     values.update(read_environment(environment, warnings, mistyped))
     if flags.verbose:
         values["logging", "log_level"] = Value("debug", "flag --verbose")
+    if flags.listen:
+        values["deployment", "listen"] = Value(flags.listen, "flag --listen")
     if flags.http_port is not None:
         values["http", "port"] = Value(flags.http_port, "flag --http-port")
         values["http", "enabled"] = Value(value=True, source="flag --http-port")
@@ -65,6 +68,7 @@ def load_settings(
         _refuse_mistyped(mistyped, values, flags.db_path or Path(base_path, "node_0"))
     _warn_of_admin(values, warnings)
     settings = _Resolver(given, values, environment, flags, warnings).resolve()
+    _warn_of_loopback(settings, warnings)
     _check_limits(settings, values)
     _check_tls(settings.tls)
     if settings.restore.at is not None and settings.restore.at_version is not None:
@@ -110,6 +114,14 @@ def _warn_of_admin(values: Values, warnings: list[str]) -> None:
         warnings.append(
             f'{said.source}: [http] admin = true now means "local": other machines get no changes and no snapshots '
             'without the token of an administrator. Write "local", or "anyone" to serve them as 0.1 did'
+        )
+
+
+def _warn_of_loopback(settings: Settings, warnings: list[str]) -> None:
+    if all(map(is_loopback, settings.deployment.listen)) and not is_loopback(settings.own_peer_host):
+        warnings.append(
+            f"this node listens on loopback only, but its peers call it at {settings.own_peer_host}: "
+            "add that address to --listen or [deployment] listen"
         )
 
 

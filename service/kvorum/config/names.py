@@ -66,7 +66,8 @@ def intended(section: str, key: str) -> Name | None:
     if close is not None:
         return Name(section, close)
     # A single word such as `port` or `enabled` is too common to guess from.
-    homes = [name for name, kind in SECTIONS.items() if key.lower() in kind.model_fields] if "_" in key else []
+    is_telling = "_" in key or key.lower() == "listen"
+    homes = [name for name, kind in SECTIONS.items() if key.lower() in kind.model_fields] if is_telling else []
     return Name(homes[0], key.lower()) if homes else None
 
 

@@ -13,7 +13,8 @@ from typing import TYPE_CHECKING, Annotated, ClassVar, Literal, TypeAlias, cast
 
 from pydantic import BaseModel, BeforeValidator, ConfigDict, Field, create_model
 
-from kvorum.config.endpoints import split_endpoint
+from kvorum.config.endpoints import listen_host, split_endpoint
+from kvorum.config.listening import EVERYWHERE
 from kvorum.config.moment import END, is_end, read_time_ms
 from kvorum.config.pod import Pod
 from kvorum.core import limits
@@ -64,6 +65,16 @@ def _engine(value: object) -> object:
     return DEFAULT_ENGINE if _lower(value) == "rocksdb" else _lower(value)
 
 
+def _hosts(value: object) -> object:
+    """Accept one text for a list, and commas in a text."""
+    texts = (value,) if isinstance(value, str) else value
+    if not isinstance(texts, tuple) or not all(isinstance(text, str) for text in texts):
+        return value
+    return tuple(listen_host(host) for text in texts for host in text.split(","))
+
+
+_HOSTS = 'a list of addresses or host names without ports, such as ["localhost", "10.0.0.5"]; "*" is every interface'
+
 Milliseconds = Annotated[int, Field(ge=1, le=_DAY_MS)]
 Seconds = Annotated[int, Field(ge=1, le=366 * 86_400)]
 Port = Annotated[int, Field(ge=1, le=65_535)]
@@ -85,6 +96,8 @@ class Deployment(Section):
     instance_id: Annotated[int, Field(ge=0)] | None = None
     replica_endpoints: tuple[str, ...] | None = None
     advertise_endpoint: str | None = None
+    listen: Annotated[tuple[str, ...], BeforeValidator(_hosts), Field(min_length=1, description=_HOSTS)] = EVERYWHERE
+    """The addresses on which the client, peer and HTTP ports are opened."""
 
 
 class Database(Section):
@@ -365,6 +378,7 @@ class Flags(BaseModel):
     log_dir: Path | None = None
     """``-``: no files."""
     http_port: int | None = None
+    listen: tuple[str, ...] = ()
     verbose: bool = False
     form_without: tuple[int, ...] = ()
 
@@ -402,7 +416,7 @@ class Settings(BaseModel):
     multi_node: bool = False
     """True iff `replica_endpoints` is present; a standalone node opens no peer port."""
     client_port: int = 9090
-    """Port to listen on, on all interfaces of both address families."""
+    """Port to listen on, at the addresses of `Deployment.listen`."""
     advertise_endpoint: str = "localhost:9090"
     """The address that clients and peers are given for this node."""
     client_endpoints: tuple[str, ...] = ("localhost:9090",)

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any
 import structlog
 
 from kvorum.config.endpoints import local_socket
+from kvorum.config.listening import WILDCARDS, listening_sockets
 from kvorum.core.errors import StartupError, StorageFailedError
 from kvorum.observe.admin import AdminRoutes
 from kvorum.observe.callers import Callers
@@ -45,7 +46,6 @@ _IDLE_SECONDS = 30.0
 
 _BACKLOG = 32
 """Connections that may be accepted in one turn of the loop."""
-_NO_IPV6 = (errno.EAFNOSUPPORT, errno.EADDRNOTAVAIL)
 
 
 def _quiet_logger() -> logging.Logger:
@@ -69,7 +69,7 @@ class ObserveServer:
 
     def __init__(
         self,
-        host: str | None,
+        hosts: Sequence[str],
         port: int,
         *,
         metrics: Callable[[], bytes],
@@ -88,7 +88,7 @@ class ObserveServer:
         Store the functions that give the answers.
 
         Args:
-            host: None or empty for all interfaces, IPv4 and IPv6.
+            hosts: The addresses to listen on.
             port: 0 for any free one, see `port` afterwards.
             metrics: Prometheus text.
             live: False answers 503 on ``/livez``.
@@ -104,7 +104,7 @@ class ObserveServer:
             pages: Adds further routes.
         """
         self.port = port
-        self._host = host or None
+        self._hosts = hosts
         self._metrics = metrics
         self.more_metrics: Callable[[], Awaitable[bytes]] | None = None
         """Prometheus text that takes more than one turn of the loop to make."""
@@ -151,6 +151,9 @@ class ObserveServer:
         self._runner = runner
         try:
             await self._listen(self._entrance(self._acceptor(runner)))
+        except StartupError:
+            await self.stop()
+            raise
         except OSError as error:
             await self.stop()
             reason = "is taken by another process" if error.errno == errno.EADDRINUSE else f"cannot be opened: {error}"
@@ -159,16 +162,17 @@ class ObserveServer:
 
     async def _listen(self, accept: Accept) -> None:
         loop = asyncio.get_running_loop()
+        addresses: list[str] = []
+        for listener in listening_sockets(self._hosts, self.port, _BACKLOG):
+            address, self.port, *_ = listener.getsockname()
+            addresses.append(address)
+            self._listeners.append(await loop.create_server(accept, sock=listener, backlog=_BACKLOG))
+        names = [local_socket(self.port, address) for address in addresses if address not in WILDCARDS]
+        if any(address in (*WILDCARDS, "127.0.0.1") for address in addresses):
+            names.append(local_socket(self.port))
         try:
-            listener = await loop.create_server(accept, self._host, self.port, backlog=_BACKLOG)
-        except OSError as error:
-            if self._host is not None or error.errno not in _NO_IPV6:
-                raise
-            listener = await loop.create_server(accept, "0.0.0.0", self.port, backlog=_BACKLOG)
-        self._listeners.append(listener)
-        self.port = listener.sockets[0].getsockname()[1]
-        try:
-            self._listeners.append(await loop.create_unix_server(accept, local_socket(self.port), backlog=_BACKLOG))
+            for name in names:
+                self._listeners.append(await loop.create_unix_server(accept, name, backlog=_BACKLOG))
         except OSError as error:
             if error.errno == errno.EADDRINUSE:
                 raise  # commands would talk to whoever has it

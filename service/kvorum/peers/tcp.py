@@ -1,4 +1,4 @@
-"""Implements `core.ports.PeerLinks` over TCP: one listener, and one dialled connection per peer."""
+"""Implements `core.ports.PeerLinks` over TCP: one port, and one dialled connection per peer."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ import asyncio
 import contextlib
 import errno
 import functools
-import socket
 from typing import TYPE_CHECKING, Any
 
+from kvorum.config.listening import EVERYWHERE, listening_sockets
 from kvorum.core.errors import RemoteError, StartupError
 from kvorum.peers.connection import AcceptedConnection
 from kvorum.peers.limits import (
@@ -25,6 +25,7 @@ from kvorum.peers.streams import StreamReader, serve_items
 
 if TYPE_CHECKING:
     import random
+    import socket
     import ssl
     from collections.abc import AsyncGenerator, Coroutine, Mapping, Sequence
 
@@ -37,21 +38,10 @@ if TYPE_CHECKING:
 _BACKLOG = 128
 
 
-def _listen(port: int) -> socket.socket:
-    """
-    Bind all addresses, IPv6 and IPv4 with one socket where the machine has both.
-
-    Raises:
-        StartupError: The port cannot be opened.
-    """
+def _listen(hosts: Sequence[str], port: int) -> list[socket.socket]:
+    """Open the peer port; raises StartupError if it cannot be opened."""
     try:
-        if socket.has_dualstack_ipv6():
-            try:
-                return socket.create_server(("", port), family=socket.AF_INET6, dualstack_ipv6=True, backlog=_BACKLOG)
-            except OSError as error:
-                if error.errno not in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT):
-                    raise
-        return socket.create_server(("", port), backlog=_BACKLOG)
+        return listening_sockets(hosts, port, _BACKLOG)
     except OSError as error:
         taken = "another process listens there" if error.errno == errno.EADDRINUSE else error.strerror or str(error)
         msg = (
@@ -70,11 +60,19 @@ class TcpPeerLinks:
         listen_port: Port for incoming connections; 0 lets the system choose, see `port`.
         peers: Endpoint ``host:port`` of each node, read and resolved again at every dial.
         chance: Draws the jitter of the pauses between attempts.
+        hosts: The addresses to listen on.
     """
 
     def __init__(
-        self, node_id: NodeId, listen_port: int, peers: Mapping[NodeId, str], *, chance: random.Random
+        self,
+        node_id: NodeId,
+        listen_port: int,
+        peers: Mapping[NodeId, str],
+        *,
+        chance: random.Random,
+        hosts: Sequence[str] = EVERYWHERE,
     ) -> None:
+        self._hosts = hosts
         self._node_id = node_id
         self._listen_port = listen_port
         self._endpoints = peers
@@ -97,7 +95,7 @@ class TcpPeerLinks:
         self._bytes_received: dict[NodeId, int] = {}
         self.encryption: PeerEncryption | None = None
         """Set before `start`; None: all connections are plain."""
-        self._server: asyncio.Server | None = None
+        self._servers: list[asyncio.Server] = []
         self._tick: asyncio.TimerHandle | None = None
         self._started = False
         self._stopping = False
@@ -118,8 +116,8 @@ class TcpPeerLinks:
         self._loop = asyncio.get_running_loop()
         self._handler = handler
         self._log = QuietLog(self._node_id, self._loop.time)
-        self._listener = _listen(self._listen_port)
-        self.port = self._listener.getsockname()[1]
+        self._listeners = _listen(self._hosts, self._listen_port)
+        self.port = self._listeners[0].getsockname()[1]
         self._begin(self._serve(), "peers-listen")
         for peer in self._endpoints:
             self._add(peer)
@@ -201,9 +199,10 @@ class TcpPeerLinks:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-        if self._server is not None:
-            self._server.close()
-        self._listener.close()
+        for server in self._servers:
+            server.close()
+        for listener in self._listeners:
+            listener.close()
         callers = [*self._strangers, *self._callers.values(), *self._served]
         for caller in callers:
             caller.finish("this node stops")
@@ -244,7 +243,8 @@ class TcpPeerLinks:
 
     async def _serve(self) -> None:
         accept = self._new_caller if self.encryption is None else self.encryption.entrance(self._new_caller)
-        self._server = await self._loop.create_server(accept, sock=self._listener)
+        for listener in self._listeners:
+            self._servers.append(await self._loop.create_server(accept, sock=listener))
 
     def _new_caller(self, secured: Secured | None = None) -> AcceptedConnection:
         flaw = None

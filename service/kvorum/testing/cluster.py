@@ -39,7 +39,7 @@ class Certificates:
 
 
 class NodeProcess(Process):
-    """``kvorum serve`` with any arguments, which make it listen on this client port."""
+    """``kvorum serve`` with any arguments, which make it listen on this client port; by default on loopback."""
 
     def __init__(self, port: int, arguments: Sequence[str], output: Path) -> None:
         super().__init__([sys.executable, "-m", "kvorum"], arguments, output)
@@ -51,6 +51,9 @@ class NodeProcess(Process):
 
     def _command(self) -> list[str]:
         return [*self.program, "serve", *self.arguments]
+
+    def _defaults(self) -> dict[str, str]:
+        return {"KVORUM_DEPLOYMENT__LISTEN": "localhost"}  # not the flag, with which earlier releases would not start
 
     def http(self, path: str, timeout_s: float = 30.0) -> tuple[int, str]:
         """Status and body of one page of the HTTP port. Raises OSError if the node does not answer."""
@@ -117,6 +120,7 @@ class LocalCluster:
         size: int = 3,
         settings: str = "",
         certificates: Certificates | None = None,
+        ports: Sequence[int] | None = None,
     ) -> None:
         """
         Choose ports and write the configuration file; nothing is started.
@@ -126,11 +130,12 @@ class LocalCluster:
             size: Number of nodes.
             settings: More TOML, appended to the configuration file, whose last table is ``[database]``.
             certificates: With them, all ports require TLS.
+            ports: The client port of each node, instead of ``size`` free ones.
         """
         self.directory = _made(directory)
         self.config = self.directory / "kvorum.toml"
         self.certificates = certificates
-        self.nodes = [self.make_node(node_id, port) for node_id, port in enumerate(find_free_ports(size))]
+        self.nodes = [self.make_node(node_id, port) for node_id, port in enumerate(ports or find_free_ports(size))]
         text = f"[deployment]\nreplica_endpoints = {_toml(self.endpoints)}\n\n"
         if certificates is not None:
             text += f"[tls]\ncert_file = {_toml(certificates.certificate)}\nkey_file = {_toml(certificates.key)}\n"

@@ -52,12 +52,16 @@ class Process:
         """Start the process and return at once; the arguments count for this time only."""
         assert not self.running, "started twice"
         inherited = {name: value for name, value in os.environ.items() if not name.startswith(self.not_inherited)}
+        environment = inherited | self._defaults() | self.environment
         self.output.parent.mkdir(parents=True, exist_ok=True)
         with self.output.open("ab") as output:
-            self.process = self._spawn([*self._command(), *arguments], inherited | self.environment, output)
+            self.process = self._spawn([*self._command(), *arguments], environment, output)
 
     def _command(self) -> list[str]:
         return [*self.program, *self.arguments]
+
+    def _defaults(self) -> dict[str, str]:
+        return {}
 
     def _spawn(self, command: list[str], environment: dict[str, str], output: IO[bytes]) -> subprocess.Popen[bytes]:
         return subprocess.Popen(  # noqa: S603 - the caller's own command

@@ -10,7 +10,7 @@ from kvorum.security.access import UNPROVEN
 
 if TYPE_CHECKING:
     import asyncio
-    from collections.abc import Collection
+    from collections.abc import Callable, Collection
 
     from kvorum.core.errors import Refusal
     from kvorum.thrift.adapter.edge import Edge
@@ -34,6 +34,8 @@ class Enforcement:
         self._asking = False
         self._confirmed = -math.inf
         """The latest moment at which this node certainly knew all changes."""
+        self.on_open: Callable[[], object] = lambda: None
+        """Called when the cluster is known to be open: after the start, and when its records change."""
         edge.state.on_access_changed = self._take
         self._take()
 
@@ -62,6 +64,7 @@ class Enforcement:
         edge = self._edge
         self._timer = None
         if not edge.access.closed and self._confirmed > -math.inf:
+            self.on_open()
             return
         self._timer = self._loop.call_later(LOOK_S, self._look)
         if not self._asking:

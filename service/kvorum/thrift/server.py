@@ -1,8 +1,7 @@
 """
 The listening edge: sockets, the table of connections, start and stop, and the counters others look at.
 
-Both address families on one port, never SO_REUSEPORT: a second server on the port must fail to start. Connections are
-never closed for being idle, except to make room when the table is full (contract section 9).
+Connections are never closed for being idle, except to make room when the table is full (contract section 9).
 """
 
 from __future__ import annotations
@@ -17,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 import structlog
 
+from kvorum.config.listening import is_loopback, listening_sockets
 from kvorum.core.errors import StartupError
 from kvorum.core.ports import EngineStatistics
 from kvorum.security import handshakes
@@ -44,8 +44,11 @@ than an eighth of the table: all of them may be accepted in one turn, before the
 KEEPALIVE: Final = (("TCP_KEEPIDLE", 60), ("TCP_KEEPINTVL", 15), ("TCP_KEEPCNT", 4))
 """A peer that vanished is noticed after two minutes; seconds and counts."""
 
-PORT_ATTEMPTS: Final = 16
-"""With port 0, how often another free port is tried when its number is taken in the other family."""
+_EXPOSED: Final = (
+    "this cluster has no login and listens beyond loopback: whoever reaches this node can read and change all data. "
+    "Start it with --listen localhost, or close the cluster (kvorum access close)"
+)
+
 
 SEARCH_S: Final = 0.1
 """How soon a full table is searched again for an address for which there was no room; that takes a millisecond."""
@@ -169,11 +172,19 @@ class ThriftServer:
         if self._loop is not loop:
             self.attach(loop)
         backlog = min(ACCEPT_BACKLOG, self.settings.connections_max // 8 or 1)
-        self._sockets = listening_sockets(self.settings.port, backlog)
+        try:
+            self._sockets = listening_sockets(self.settings.hosts, self.settings.port, backlog)
+        except OSError as error:
+            raise StartupError(_why(self.settings.port, error)) from error
+        addresses = [listener.getsockname()[0] for listener in self._sockets]
+        if exposed := [address for address in addresses if not is_loopback(address)]:
+            self.enforcement.on_open = lambda: self._log.warning(_EXPOSED, addresses=exposed, port=self.port)
+        for listener in self._sockets:
+            _set_options(listener)
         for listener in self._sockets:
             server = await loop.create_server(self.connection, sock=listener, backlog=backlog)
             self._listeners.append(server)
-        self._log.info("listening for clients", port=self.port, families=len(self._sockets))
+        self._log.info("listening for clients", port=self.port, addresses=addresses)
 
     async def stop(self, grace_s: float) -> None:
         """Stop accepting, answer what is in flight within the bound, close everything."""
@@ -326,24 +337,6 @@ class ThriftServer:
             self._on_defect(defect)
 
 
-def listening_sockets(port: int, backlog: int = ACCEPT_BACKLOG) -> list[socket.socket]:
-    """
-    Bind one socket per address family, on all interfaces.
-
-    Raises:
-        StartupError: The port is taken or not allowed, or there is no network at all.
-    """
-    for attempt in range(PORT_ATTEMPTS):
-        try:
-            return _bind(port, backlog)
-        except OSError as error:
-            if port == 0 and error.errno == errno.EADDRINUSE and attempt + 1 < PORT_ATTEMPTS:
-                continue
-            raise StartupError(_why(port, error)) from error
-    msg = "unreachable"
-    raise AssertionError(msg)
-
-
 def _why(port: int, error: OSError) -> str:
     way_out = "choose another with --port, THRIFT_PORT or this node's entry in [deployment] replica_endpoints"
     if error.errno == errno.EADDRINUSE:
@@ -353,48 +346,10 @@ def _why(port: int, error: OSError) -> str:
     return f"cannot listen on client port {port}: {error.strerror}; {way_out}"
 
 
-def _bind(port: int, backlog: int) -> list[socket.socket]:
-    made: list[socket.socket] = []
-    try:
-        for family, address in ((socket.AF_INET, "0.0.0.0"), (socket.AF_INET6, "::")):
-            listener = _socket(family)
-            if listener is None:
-                continue
-            made.append(listener)
-            try:
-                listener.bind((address, port))
-            except OSError as error:
-                if family == socket.AF_INET6 and error.errno in (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT):
-                    made.pop().close()
-                    continue
-                raise
-            # Listening at once makes a second server fail even while this one is still starting.
-            listener.listen(backlog)
-            port = int(listener.getsockname()[1])
-    except OSError:
-        for listener in made:
-            listener.close()
-        raise
-    if not made:
-        raise OSError(errno.EAFNOSUPPORT, "neither IPv4 nor IPv6 is available")
-    return made
-
-
-def _socket(family: socket.AddressFamily) -> socket.socket | None:
-    """Make a socket whose options the accepted ones inherit; None if the kernel lacks the family."""
-    try:
-        made = socket.socket(family, socket.SOCK_STREAM)
-    except OSError as error:
-        if error.errno == errno.EAFNOSUPPORT:
-            return None
-        raise
-    made.setblocking(False)
-    made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-    made.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
-    made.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+def _set_options(listener: socket.socket) -> None:
+    """Set the options that accepted sockets inherit."""
+    listener.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+    listener.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     for name, value in KEEPALIVE:
         if hasattr(socket, name):
-            made.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
-    if family == socket.AF_INET6:
-        made.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
-    return made
+            listener.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)

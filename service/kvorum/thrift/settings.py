@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from kvorum.config.listening import EVERYWHERE
 from kvorum.core import limits
 
 
@@ -13,6 +14,7 @@ class ThriftSettings:
 
     port: int = 9090
     """0 takes any free port; `ThriftServer.port` tells which."""
+    hosts: tuple[str, ...] = EVERYWHERE
     request_timeout_s: float = 10.0
     key_bytes_max: int = limits.KEY_BYTES_MAX
     value_bytes_max: int = limits.VALUE_BYTES_MAX

@@ -43,7 +43,7 @@ async def ask(
 ) -> tuple[int, str]:
     """Status and body of one request to a server with this rule."""
     server = ObserveServer(
-        "127.0.0.1", 0, metrics=lambda: b"", live=lambda: True, ready=list, status=dict, admin=Operations(),
+        ["127.0.0.1"], 0, metrics=lambda: b"", live=lambda: True, ready=list, status=dict, admin=Operations(),
         callers=callers,
     )  # fmt: skip
     await server.start()
@@ -118,6 +118,6 @@ async def test_callers_socket_that_somebody_else_holds_stops_the_start() -> None
         port = free.getsockname()[1]
         held.bind(local_socket(port))
         free.close()
-        server = ObserveServer("127.0.0.1", port, metrics=lambda: b"", live=lambda: True, ready=list, status=dict)
+        server = ObserveServer(["127.0.0.1"], port, metrics=lambda: b"", live=lambda: True, ready=list, status=dict)
         with pytest.raises(StartupError, match=f"HTTP port {port} is taken"):
             await server.start()

@@ -65,7 +65,7 @@ class Operations:
 
 def server_of(operations: Operations | None, callers: Callers | None = None, **limits: int) -> ObserveServer:
     return ObserveServer(
-        "127.0.0.1",
+        ["127.0.0.1"],
         0,
         metrics=lambda: b"",
         live=lambda: True,

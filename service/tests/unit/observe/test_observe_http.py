@@ -31,9 +31,9 @@ class Node:
     async def state_hash(self, index: int | None) -> tuple[int, str] | None:
         return (7, "abc") if index in (None, 7) else None
 
-    def server(self, port: int = 0, host: str | None = "127.0.0.1") -> ObserveServer:
+    def server(self, port: int = 0, host: str = "127.0.0.1") -> ObserveServer:
         return ObserveServer(
-            host,
+            [host],
             port,
             metrics=lambda: render([lambda: [gauge("kvorum_raft_term", "Term.", 7)]]),
             live=lambda: self.live,
@@ -143,10 +143,10 @@ async def test_observe_taken_port_is_a_clear_error(node: Node) -> None:
 
 
 async def test_observe_all_interfaces_means_both_families(node: Node) -> None:
-    """Without a host, localhost works in both address families."""
+    """On every interface, localhost works in both address families."""
     with socket.create_server(("", 0)) as probe:
         port = probe.getsockname()[1]
-    server = node.server(port, host=None)
+    server = node.server(port, host="*")
     await server.start()
 
     families = ["127.0.0.1", *(["[::1]"] if socket.has_dualstack_ipv6() else [])]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import dataclasses
 import errno
 import random
 import socket
@@ -21,10 +22,10 @@ from thriftpy2.thrift import TApplicationException
 from thriftpy2.transport import TCyBufferedTransportFactory
 
 import kvorum_idl as idl
+from kvorum.config.listening import EVERYWHERE, listening_sockets
 from kvorum.core.errors import ErrorCode, StartupError
 from kvorum.thrift.metrics import edge_metrics
 from kvorum.thrift.protocol.scanner import Malformed
-from kvorum.thrift.server import listening_sockets
 from tests.support.waiting import PATIENCE_S, until
 
 if TYPE_CHECKING:
@@ -214,12 +215,17 @@ def test_server_listens_in_both_families_with_the_right_socket_options(running, 
         until(lambda: node.server.connection_count == 0)
 
 
-def test_server_port_taken_is_a_clear_error(running) -> None:
+def test_server_port_taken_is_a_clear_error(running, make_edge) -> None:
     """A second server on the port fails to start and says how to choose another."""
     node = running()
 
+    async def start_another() -> None:
+        server = make_edge().server
+        server.settings = dataclasses.replace(server.settings, port=node.port)
+        await server.start()
+
     with pytest.raises(StartupError, match=f"port {node.port} .*--port"):
-        listening_sockets(node.port)
+        asyncio.run(start_another())
 
 
 def test_server_port_is_free_at_once_after_stop(running) -> None:
@@ -228,7 +234,7 @@ def test_server_port_is_free_at_once_after_stop(running) -> None:
     with node.connect():
         until(lambda: node.server.connection_count == 1)
         node.__exit__()
-        for made in listening_sockets(node.port):
+        for made in listening_sockets(EVERYWHERE, node.port):
             made.close()
 
 

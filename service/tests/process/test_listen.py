@@ -1,0 +1,76 @@
+"""On which addresses real nodes listen, as the kernel reports it."""
+
+import contextlib
+import ipaddress
+import socket
+import struct
+from pathlib import Path
+
+from kvorum.admin.client import NodeConnection
+from kvorum.testing import LocalCluster, find_free_ports, wait_for
+from tests.support.harness import KVORUM, kvorum
+
+EXPOSED = "listens beyond loopback"
+
+
+def listening(node):
+    """Address and port of each TCP socket on which a process listens."""
+    own = set()
+    for link in Path(f"/proc/{node.pid}/fd").iterdir():
+        with contextlib.suppress(FileNotFoundError):
+            own.add(str(link.readlink()))
+    found = set()
+    for table in Path("/proc/net").glob("tcp*"):
+        for row in map(str.split, table.read_text().splitlines()[1:]):
+            if row[3] == "0A" and f"socket:[{row[9]}]" in own:
+                address, port = row[1].split(":")
+                words = (struct.pack("=I", int(address[at : at + 8], 16)) for at in range(0, len(address), 8))
+                found.add((str(ipaddress.ip_address(b"".join(words))), int(port, 16)))
+    return found
+
+
+def run(node, *flags):
+    node.program = KVORUM
+    node.start(*flags)
+    wait_for(node.ready, "ready node", [node])
+    wait_for(lambda: "listening for clients" in node.text, "client port", [node])
+    return {(address, port) for address, port in listening(node) if address not in ("::", "::1")}
+
+
+def test_all_three_ports_are_on_the_addresses_that_were_named(tmp_path):
+    """The launcher names loopback. An open node that listens on every interface says so."""
+    with LocalCluster(tmp_path, size=1) as cluster:
+        (node,) = cluster.nodes
+        ports = node.port, node.port - 1000, node.port - 2000
+        assert run(node) == {("127.0.0.1", port) for port in ports}
+        assert all(ipaddress.ip_address(address).is_loopback for address, _ in listening(node))
+        node.stop()
+        assert EXPOSED not in node.text
+
+        assert run(node, "--listen", "*") == {("0.0.0.0", port) for port in ports}
+        wait_for(lambda: EXPOSED in node.text, "warning", [node])
+
+
+def test_command_is_not_led_to_a_node_that_has_its_port_on_another_address(tmp_path):
+    """On this machine a command changes over to a node's Unix socket, which is named after the port."""
+    with LocalCluster(tmp_path, size=1) as cluster:
+        (node,) = cluster.nodes
+        run(node)
+        with socket.create_server(("127.0.0.2", node.port - 1000)) as tunnel:
+            connection = NodeConnection(f"127.0.0.2:{tunnel.getsockname()[1]}", 30, None)
+            connection.connect()
+            assert connection.sock.family == socket.AF_INET
+            connection.close()
+        with contextlib.closing(NodeConnection(node.http_endpoint, 30, None)) as connection:
+            connection.connect()
+            assert connection.sock.family == socket.AF_UNIX
+
+
+def test_demo_refuses_ports_that_are_taken():
+    """It would write its keys to the cluster that listens there."""
+    (port,) = find_free_ports(1)
+    with socket.create_server(("127.0.0.1", port)):
+        done = kvorum("demo", "--port", str(port))
+
+    assert done.returncode == 1
+    assert f"the demo needs port {port}" in done.stderr
