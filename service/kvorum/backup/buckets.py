@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import copy
 import re
+import threading
 import time
 from contextlib import contextmanager, suppress
 from datetime import timedelta
 from functools import partial
+from itertools import chain
+from math import inf
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import obstore
@@ -15,7 +18,7 @@ from obstore.exceptions import BaseError, PermissionDeniedError, PreconditionErr
 from obstore.store import from_url
 
 from kvorum.backup.folders import PlaceError, name_is_taken
-from kvorum.backup.store_settings import store_settings
+from kvorum.backup.store_settings import named_files, store_settings
 from kvorum.backup.upload import Upload
 
 if TYPE_CHECKING:
@@ -37,6 +40,11 @@ SILENCE_S: Final = 60.0
 PART_S: Final = 3600.0
 """The time for a part, since obstore does not tell how far one has got. TCP notices a dead link much sooner."""
 SLOW_BYTES_PER_S: Final = 10 << 10
+LOOK_S: Final = 1.0
+"""How often the variables are read again."""
+_CHECKSUMS: Final = {"aws_checksum_algorithm": "sha256"}
+_SWITCHES: Final = 2
+"""One write may turn checksums on, and off again."""
 
 
 class _Patience:
@@ -54,9 +62,61 @@ class _Patience:
         return True
 
 
+class _Link:
+    """The connection that all folders of a bucket share. It follows the variables, and the files that they name."""
+
+    def __init__(self, url: str, environment: Mapping[str, str], *, cloud_credentials: bool) -> None:
+        self._url, self._environment, self._cloud_credentials = url, environment, cloud_credentials
+        self._lock = threading.Lock()
+        self._seen: object = None
+        self._looked_at = -inf
+        self._checksums = False
+        self._renew()
+
+    def _renew(self) -> None:
+        with self._lock:
+            if time.monotonic() - self._looked_at < LOOK_S:
+                return
+            variables = dict(self._environment.items())
+            if (seen := (variables, named_files(variables), self._checksums)) != self._seen:
+                config, options = store_settings(self._url, variables, cloud_credentials=self._cloud_credentials)
+                self._may_add_checksums = self._url.startswith("s3:") and _CHECKSUMS.keys().isdisjoint(config)
+                self._settings = (_CHECKSUMS | config if self._checksums else config), options
+                # The timeout covers a whole download, so it is silence that ends a request.
+                self._store = self._open({"max_retries": 0}, timeout="7d", read_timeout=timedelta(seconds=SILENCE_S))
+            self._seen, self._looked_at = seen, time.monotonic()
+
+    def _open(self, retries: Any, **timeouts: object) -> Any:
+        config: Any = self._settings[0]
+        options: Any = self._settings[1] | timeouts
+        return from_url(self._url, config=config, client_options=options, retry_config=retries)
+
+    def store(self) -> Any:
+        """For a request; it repeats none."""
+        self._renew()
+        return self._store
+
+    def store_with(self, retries: Any, timeout_s: float) -> Any:
+        """For a request that sends much. It has no limit on silence, which would also run while data is sent."""
+        self._renew()
+        return self._open(retries, timeout=timedelta(seconds=timeout_s))
+
+    def switches_checksums(self, problem: BaseException) -> bool:
+        """
+        Turn checksums on or off after a refusal that may be about them; False if it is not.
+
+        A bucket with Object Lock refuses data without them, in words that differ from vendor to vendor. Other stores
+        refuse data with them, so a guess that was wrong is taken back.
+        """
+        if not self._may_add_checksums or _status(problem) not in ({"400", "501"} if self._checksums else {"400"}):
+            return False
+        self._checksums, self._looked_at = not self._checksums, -inf
+        return True
+
+
 class Bucket:
     """
-    A `Folder` in an object store. Endpoint, region and keys come from the environment.
+    A `Folder` in an object store. Endpoint, region and keys come from the environment, and may change.
 
     obstore has one budget of retries for a whole download, so requests are repeated here. Only those of an upload are
     left to it, since it gives no access to single parts.
@@ -66,19 +126,13 @@ class Bucket:
         self, scheme: str, bucket: str, prefix: str, environment: Mapping[str, str], *, cloud_credentials: bool
     ) -> None:
         self._url, self._prefix = f"{scheme}://{bucket}/", prefix
-        self._reached, self._top = False, self
+        self._reached = False
         with self._failing("", "opened"):
-            self._config, self._options = store_settings(self._url, environment, cloud_credentials=cloud_credentials)
-            self._store = self._connect()
+            self._link = _Link(self._url, environment, cloud_credentials=cloud_credentials)
 
-    def _connect(self) -> Any:
-        # The timeout covers a whole download, so it is silence that ends a request.
-        return self._open({"max_retries": 0}, timeout="7d", read_timeout=timedelta(seconds=SILENCE_S))
-
-    def _open(self, retries: Any, **timeouts: object) -> Any:
-        config: Any = self._config
-        options: Any = self._options | timeouts
-        return from_url(self._url, config=config, client_options=options, retry_config=retries)
+    @property
+    def _store(self) -> Any:
+        return self._link.store()
 
     def show(self, name: str) -> str:
         """See `Folder`."""
@@ -140,31 +194,35 @@ class Bucket:
         path = self._prefix + name
         if clash := self._clash(path):
             raise PlaceError(clash)
-        upload, patience = Upload(checked(), (_PARTS_AT_ONCE + 1) * PART_BYTES), _Patience()
+        upload, patience, switched = Upload(checked(), (_PARTS_AT_ONCE + 1) * PART_BYTES), _Patience(), 0
         with self._failing(name, "written"):
             while problem := upload.run(partial(self._put, path)):
                 if upload.ended and not replace and not _is_passing(problem) and self.size(name) == upload.size:
                     return  # the last answer was lost, and the repeated request found the upload gone
-                if not upload.can_repeat or not (self._adds_checksums(problem) or self._waited(problem, patience)):
+                switches = switched < _SWITCHES and self._link.switches_checksums(problem)
+                switched += switches
+                if not upload.can_repeat or not (switches or self._waited(problem, patience)):
                     raise problem
+        # Older backups are deleted on the strength of this one, so one answer is not enough.
+        if not replace and all(self.size(name) != upload.size for _ in range(2)):
+            message = f"{self.show(name)} cannot be written: the store has taken it, but does not have it"
+            raise PlaceError(message)
 
     def _put(self, path: str, pieces: Iterator[bytes]) -> None:
+        # A small object must not wait for a lost answer as long as a whole part may take.
+        head, size = [], 0
+        while size < PART_BYTES and (piece := next(pieces, b"")):
+            head.append(piece)
+            size += len(piece)
+        part_s = PART_S if size >= PART_BYTES else _sending_s(size)
         pause = timedelta(seconds=PAUSE_S_MAX)
         retries = {
             "max_retries": round(PATIENCE_S / PAUSE_S_MAX) + 4,  # the first pauses are shorter
-            "retry_timeout": timedelta(seconds=PART_S + PATIENCE_S),
+            "retry_timeout": timedelta(seconds=part_s + PATIENCE_S),
             "backoff": {"init_backoff": pause / 6, "max_backoff": pause, "base": 8},
         }
-        # No read_timeout: it also runs while a part is being sent.
-        store = self._open(retries, timeout=timedelta(seconds=PART_S))
-        obstore.put(store, path, pieces, chunk_size=PART_BYTES, max_concurrency=_PARTS_AT_ONCE)
-
-    def _adds_checksums(self, problem: BaseException) -> bool:
-        """A bucket with Object Lock refuses parts without them, in words that differ from vendor to vendor."""
-        if _status(problem) != "400" or not self._url.startswith("s3:") or "aws_checksum_algorithm" in self._config:
-            return False
-        self._config["aws_checksum_algorithm"] = "sha256"
-        return True
+        store, stream = self._link.store_with(retries, part_s), (piece for piece in chain(head, pieces))
+        obstore.put(store, path, stream, chunk_size=PART_BYTES, max_concurrency=_PARTS_AT_ONCE)
 
     def _clash(self, path: str) -> str | None:
         """Stores with real directories fail, or drop the object, if one name is both an object and a prefix."""
@@ -196,26 +254,32 @@ class Bucket:
 
     def put(self, name: str, data: bytes) -> None:
         """See `Folder`. Sending counts as silence, so after a timeout it gets the time that a slow link needs."""
-        store = self._top._store  # noqa: SLF001 - of this class
+        is_slow, switched = False, 0
 
         def send() -> None:
-            nonlocal store
+            nonlocal is_slow
+            store = self._link.store_with({"max_retries": 0}, _sending_s(len(data))) if is_slow else self._store
             try:
                 obstore.put(store, self._prefix + name, data, use_multipart=False)
             except BaseError as problem:
-                if "kind: Timeout" in str(problem):
-                    seconds = SILENCE_S + len(data) / SLOW_BYTES_PER_S
-                    store = self._open({"max_retries": 0}, timeout=timedelta(seconds=seconds))
+                is_slow |= "kind: Timeout" in str(problem)
                 raise
 
         with self._failing(name, "written"):
-            try:
-                self._ask(send)
-            except BaseError as problem:
-                if not self._adds_checksums(problem):
-                    raise
-                self._top._store = self._connect()  # noqa: SLF001 - for all folders below it
-                self.put(name, data)
+            while True:
+                try:
+                    return self._ask(send)
+                except (BaseError, OSError) as problem:
+                    if not _is_passing(problem) and self._holds(name, data):
+                        return None  # an answer was lost, and the store refuses to overwrite
+                    if switched >= _SWITCHES or not self._link.switches_checksums(problem):
+                        raise
+                    switched += 1
+
+    def _holds(self, name: str, data: bytes) -> bool:
+        with suppress(PlaceError):
+            return self.size(name) == len(data) and b"".join(self.read(name)) == data
+        return False
 
     def prune(self) -> None:
         """See `Folder`. A prefix is gone with its last object."""
@@ -247,6 +311,11 @@ class Bucket:
                 raise
             message = f"{self.show(name)} cannot be {done}: {_one_line(str(problem))}"
             raise PlaceError(message) from None
+
+
+def _sending_s(size: int) -> float:
+    """The time for a request with so many bytes, on a slow link."""
+    return SILENCE_S + size / SLOW_BYTES_PER_S
 
 
 def _status(problem: BaseException) -> str:

@@ -56,6 +56,12 @@ _STATIC_KEYS: Final[dict[str, list[tuple[str, ...]]]] = {
 _PREFIXES: Final = {"s3": "AWS_", "gs": "GOOGLE_", "az": "AZURE_"}
 _IGNORED: Final = re.compile(r"[A-Z]+_(BUCKET|BUCKET_NAME|CONTAINER_NAME|ALLOW_\w+|\w*TIMEOUT)")
 """The URL names the bucket, no variable turns the checks of TLS off, and the timeouts are kvorum's."""
+_FILES: Final = {
+    "AWS_CA_BUNDLE",
+    "SSL_CERT_FILE",
+    "GOOGLE_APPLICATION_CREDENTIALS",
+    *_VARIABLES["gs"]["service_account"].split(),
+}
 _METADATA_SERVICES: Final = "169.254.0.0/16,metadata.google.internal"
 
 
@@ -103,6 +109,15 @@ def store_settings(
         if "endpoint" not in config:  # Object Lock needs it; other vendors may not know it
             config.setdefault("aws_checksum_algorithm", "sha256")
     return config, _client_options(scheme, endpoint, given)
+
+
+def named_files(environment: Mapping[str, str]) -> dict[str, bytes]:
+    """The content of the files with keys and CAs, by which a caller sees that the settings have changed."""
+    found = {}
+    for name in _FILES & environment.keys():
+        with suppress(OSError):  # `store_settings` or obstore says so, if the file is needed
+            found[name] = Path(environment[name].strip()).read_bytes()
+    return found
 
 
 def _are_known(url: str, config: Any) -> bool:
