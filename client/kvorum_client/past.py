@@ -91,19 +91,18 @@ class Past:
             self.unknown += sum(row.ttl_s == UNKNOWN for row in rows)
             yield rows
 
-    async def keys_with_ttl(self) -> set[bytes]:
-        """Those that may have a time to live. It reads all keys, but no value."""
+    async def lifetimes(self) -> AsyncIterator[tuple[bytes, float | None]]:
+        """All keys in order, each with its `Row.ttl_s`. It reads no value."""
         fields: dict[str, object] = {**self._range, "read_version": self._version}
-        found = set()
         try:
             async for page in key_pages(self._call, fields, None, one_moment=True):
                 for first in range(0, len(page.keys), PAGE_KEYS):
                     ttls = await self._ttls_then(page.keys[first : first + PAGE_KEYS])
-                    found |= {key for key, ttl_s in ttls.items() if ttl_s not in {None, math.inf}}
+                    for pair in ttls.items():
+                        yield pair
         except InvalidRequestError as problem:
             if not means_unknown_family(problem, self._family):
                 raise
-        return found
 
     async def _look_up(self, keys: list[bytes], **when: object) -> Any:
         fields = {"keys": keys, "column_family": self._family, "keys_only": True, "with_ttl": True}

@@ -172,8 +172,14 @@ class Export:
         try:
             with earlier.open("rb") as file:
                 reader = Reader(file)
-                # History does not tell of a time to live that was given, extended or removed.
-                keys = {db.space.prefix + row.key for row in reader if row.ttl_s not in {None, math.inf}}
+                # History does not tell of a time to live that was given, extended or removed, nor of a lease left.
+                keys, lasting, absent = set[bytes](), set[int](), set[bytes]()
+                for row in reader:
+                    key = db.space.prefix + row.key
+                    if row.ttl_s == math.inf:
+                        lasting.add(hash(key))  # of 64 bits, to spare memory
+                    else:
+                        (absent if row.ttl_s is None else keys).add(key)
         except LineError as problem:
             fail(f"{earlier}: {problem}")
         since = reader.version
@@ -186,7 +192,10 @@ class Export:
                 if event.type == "clear":
                     fail(f"a range of keys was cleared since {earlier}; {instead}")
                 keys.add(event.key)
-            keys.update(await Past(db.client, *span_of(db.space), self._family, version).keys_with_ttl())
+            async for key, ttl_s in Past(db.client, *span_of(db.space), self._family, version).lifetimes():
+                # A key of a lease is written as deleted, so that the next export of changes knows that it is lacking.
+                if ttl_s != math.inf or (key in absent if reader.has_changes else hash(key) not in lasting):
+                    keys.add(key)
 
         try:
             runner.run(follow(since))

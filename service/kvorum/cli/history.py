@@ -44,7 +44,13 @@ def history(
         str | None, typer.Argument(help="A string, or a tuple as in Python; absent: all keys of the subspace.")
     ] = None,
     subspace: Annotated[str, typer.Option("--subspace", help="Such as shop/eu; absent: the top level.")] = "",
-    prefix: Annotated[str | None, typer.Option("--prefix", help="Instead of KEY: all that begin like this.")] = None,
+    prefix: Annotated[
+        str | None,
+        typer.Option(
+            "--prefix",
+            help="Instead of KEY: all that begin like this, as user: or ('user', 1). In a tuple, whole parts count.",
+        ),
+    ] = None,
     since: Annotated[
         str | None, typer.Option("--since", metavar="TIME", help=f"{TIMES}; default: an hour before the end.")
     ] = None,
@@ -95,12 +101,13 @@ def _ranges(space: Subspace, key: str | None, prefix: str | None) -> list[tuple[
     if not (text := key or prefix):
         return [span_of(space)]
     try:
-        begins = [space.pack(read_key(text)), *([] if space.prefix else [os.fsencode(text)])]
+        begins = [space.pack(read := read_key(text)), *([] if space.prefix else [os.fsencode(text)])]
     except (TypeError, ValueError) as problem:
         usage_error(str(problem))
     if key:
         return [(each, each + b"\x00") for each in begins]
-    return [(begins[0], begins[0] + b"\xff"), *((each, each + b"\xff" * KEY_BYTES_MAX) for each in begins[1:])]
+    first = begins[0][:-1] if isinstance(read, str) else begins[0]  # without its last byte, a packed string goes on
+    return [(first, first + b"\xff"), *((each, each + b"\xff" * KEY_BYTES_MAX) for each in begins[1:])]
 
 
 class _Printer:

@@ -250,6 +250,28 @@ def test_export_says_which_lifetimes_a_restarted_node_cannot_tell(tmp_path):
         assert db.ttl("deleted") == math.inf
 
 
+def test_changes_have_a_key_that_left_its_lease(tmp_path):
+    """That is no write. The earlier export may itself hold only changes."""
+    old, new = f"file:{tmp_path}/old", f"file:{tmp_path}/new"
+
+    def copy(name, *more):
+        said = done("export", tmp_path / name, "--url", old, *more).stderr
+        done("import", tmp_path / name, "--url", new)
+        return said
+
+    with kvorum.connect(old) as source, kvorum.connect(new) as target, source.lease(100) as lease:
+        source.set("unchanged", 0)
+        source.set("first", 1, lease=lease)
+        source.set("second", 2, lease=lease)
+        copy("all")
+        source.persist("first")
+        copy("more", "--changes-since", tmp_path / "all")
+        assert dict(target.items()) == {"unchanged": 0, "first": 1}
+        source.persist("second")
+        assert "exported 1 keys" in copy("rest", "--changes-since", tmp_path / "more")
+        assert dict(target.items()) == dict(source.items())
+
+
 def test_subspace_moves_as_the_page_on_scaling_says(tmp_path):
     """Only what has changed is copied during the pause, and the copy equals the original."""
     page = (Path(__file__).parents[3] / "docs/operations/scale.md").read_text()

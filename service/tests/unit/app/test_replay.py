@@ -314,7 +314,8 @@ def test_history_lists_what_commits_did(old):
     assert "and 1,991 more" in text
     assert done(*asked, "--since", show_time(T0 + 5000), "--until", show_time(T0 + 5000)).count("\n") == 2
     assert done("history", "raw", "--backup", old.prefix).endswith("set\tb'raw'\tx\n")
-    assert done("history", "--prefix", "shop2", "--backup", old.prefix).count("version 10") == 4
+    for prefix, commits in ("shop2", 2), ("('shop2',)", 2), ("sho", 5), ("('sho',)", 1), ("shop3", 1):
+        assert done("history", "--prefix", prefix, "--backup", old.prefix).count("before:") == commits, prefix
     assert "has nothing of that time" in run(*asked, "--until", show_time(T0 - 1)).stderr
 
 
