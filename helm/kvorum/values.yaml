@@ -144,7 +144,7 @@ backup:
   timeZone: ""
   # -- Prefix in an object store, as in s3://bucket/kvorum/; empty: the volume below.
   to: ""
-  # -- Secret with the store's variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_ENDPOINT_URL and so on. Its keys are also files in /etc/kvorum-restore/credentials, for a private CA.
+  # -- Secret with the store's variables: AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_ENDPOINT_URL and so on. Its keys are also files in /etc/kvorum-restore/credentials, for a private CA. The archiver follows changes without a restart.
   credentialsSecret: ""
   # -- Use the credentials that the cloud gives the pod (workload identity), for backups and for a restore.
   cloudCredentials: false
@@ -178,9 +178,9 @@ backup:
   prove:
     # -- When to restore the newest backup and the archive in a job, as in "43 4 * * *"; empty: never. It reads with restore.credentialsSecret and restore.identitySecret.
     schedule: ""
-    # -- Size of its scratch space; empty: storage.size.
+    # -- Size of its scratch space; empty: storage.size. Without a storage class, the job runs only on a node with so much ephemeral storage.
     scratchSize: ""
-    # -- Storage class of a volume that is made for each run; empty: the node's disk (emptyDir).
+    # -- Storage class of a volume that is made for each run, and deleted with the job's pod an hour after it; empty: the node's disk (emptyDir).
     storageClassName: ""
     # -- CPU and memory of that job.
     resources:

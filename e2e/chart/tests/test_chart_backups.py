@@ -2,14 +2,21 @@
 
 from __future__ import annotations
 
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 import typer
 
+from cluster.earlier import unpack
+from cluster.release import ROOT
 from cluster.rendering import needs_helm, notes, objects, one_worker, refusal, render
+from kvorum.archiver.health import Health
+from kvorum.archiver.process import STOP_S
 from kvorum.cli.commands import app
 from kvorum.config.load import Flags, load_settings
+from kvorum.config.moment import read_duration
 
 pytestmark = [needs_helm, one_worker]
 
@@ -209,7 +216,8 @@ def test_archiver_needs_no_schedule():
     assert 'rights = ["backup"]' in found["ConfigMap", "kvorum-access"]["data"]["access.toml"]
     for key in ("serviceAccountName", "securityContext", "volumes"):
         assert pod["spec"][key] == job[key]
-    for key in ("env", "envFrom", "securityContext", "volumeMounts"):
+    assert pod["spec"]["containers"][0]["env"][:2] == job["containers"][0]["env"]
+    for key in ("envFrom", "securityContext", "volumeMounts"):
         assert pod["spec"]["containers"][0][key] == job["containers"][0][key]
     assert deployment["selector"] == policy["podSelector"] == {"matchLabels": pod["metadata"]["labels"]}
     assert {"to": [{"podSelector": servers["podSelector"]}], "ports": servers["ingress"][2]["ports"]} in policy[
@@ -217,6 +225,57 @@ def test_archiver_needs_no_schedule():
     ]
     assert servers["ingress"][2]["from"][0]["podSelector"]["matchLabels"].items() <= pod["metadata"]["labels"].items()
     assert "kvorum-backup-limit" in [group["name"] for group in found["PrometheusRule", "kvorum"]["spec"]["groups"]]
+
+
+def test_archiver_takes_its_new_settings_from_variables(monkeypatch):
+    """An image of 0.4.0 would refuse them as flags. Kubernetes waits for the lingering and the last piece."""
+    pod = objects(*BUCKET, ARCHIVE, PROVE)["Deployment", "kvorum-archive"]["spec"]["template"]
+    (container,) = pod["spec"]["containers"]
+    for variable in container["env"]:
+        monkeypatch.setenv(variable["name"], variable["value"])
+    given, surface = options(pod), (ROOT / "service/tests/fixtures/0.4.0/surface.txt").read_text()
+
+    for flag in container["args"][2:]:
+        assert f"flag kvorum archive {flag.partition('=')[0]} " in surface
+    assert mounted(pod)[str(given["credentials_directory"])]["secret"]["secretName"] == "keys"
+    assert read_duration(given["linger"], "").total_seconds() + STOP_S < pod["spec"]["terminationGracePeriodSeconds"]
+    assert given["health_file"]
+
+
+def test_probes_of_the_archiver_ask_its_file_and_pass_with_an_older_image(tmp_path):
+    """The archiver has begun, and has stored nothing."""
+    (container,) = objects(*BUCKET, ARCHIVE, PROVE)["Deployment", "kvorum-archive"]["spec"]["template"]["spec"][
+        "containers"
+    ]
+
+    def probe(kind, source=ROOT):
+        variables = {"KVORUM_HEALTH_FILE": str(tmp_path / "health"), "PYTHONPATH": f"{source}/service:{source}/client"}
+        command = [sys.executable, "-S", *container[f"{kind}Probe"]["exec"]["command"][1:]]
+        ended = subprocess.run(command, env=variables, capture_output=True, text=True, check=False)
+        return ended.returncode, ended.stderr.strip()
+
+    old = unpack("0.4.0", tmp_path, "service/kvorum", "client/kvorum_client")
+    assert probe("liveness")[0] == 1
+    assert probe("liveness", old) == probe("readiness", old) == (0, "")
+    Health(tmp_path / "health")
+    assert probe("liveness") == (0, "")
+    assert probe("readiness") == (1, "the archiver has stored nothing yet")
+
+
+def test_archiver_without_nodes_does_not_hold_helm_up():
+    """It could never become ready."""
+    pod = objects(ARCHIVE, "diagnosticMode=true")["Deployment", "kvorum-archive"]["spec"]["template"]
+
+    assert "readinessProbe" not in pod["spec"]["containers"][0]
+
+
+def test_durations_may_be_spelled_out():
+    """As on the command line."""
+    spelled = ("backup.keepFor=1 week", "backup.archive.every=10 seconds", "backup.archive.backupEvery=1D")
+    given = options(objects(ARCHIVE, *spelled)["Deployment", "kvorum-archive"]["spec"]["template"])
+
+    found = [read_duration(given[name], name).total_seconds() for name in ("keep_for", "every", "backup_every")]
+    assert found == [604_800, 10, 86_400]
 
 
 @pytest.mark.parametrize(
@@ -252,6 +311,7 @@ def test_prove_job_reads_as_a_restore_would():
     assert pod["spec"]["containers"][0]["envFrom"] == [{"secretRef": {"name": "reader"}}]
     assert volumes[str(Path(*given["identity"]).parent)]["secret"]["secretName"] == "age"
     assert volumes[str(given["scratch"])]["emptyDir"] == {"sizeLimit": "50Gi"}
+    assert pod["spec"]["containers"][0]["resources"]["requests"]["ephemeral-storage"] == "50Gi"
     assert not [rule for rule in found["NetworkPolicy", "kvorum-prove"]["spec"]["egress"] if "to" in rule]
 
 
@@ -268,6 +328,19 @@ def test_prove_job_on_volumes():
         {"requests": {"storage": "1Ti"}},
         None,
     )
+    assert found["CronJob", "kvorum-prove"]["spec"]["jobTemplate"]["spec"]["ttlSecondsAfterFinished"] == 3600
+    assert "ephemeral-storage" not in pod["spec"]["containers"][0]["resources"]["requests"]
+
+
+def test_prove_job_keeps_its_own_ephemeral_storage_and_is_watched():
+    """A request above the user's limit would be refused. The alerts get the name of the CronJob."""
+    more = ("backup.prove.resources.limits.ephemeral-storage=1Gi", "metrics.prometheusRule.enabled=true")
+    found = objects(*BUCKET, PROVE, *more)
+    rules = [rule for group in found["PrometheusRule", "kvorum"]["spec"]["groups"] for rule in group["rules"]]
+    (record,) = (rule for rule in rules if rule.get("record") == "kvorum:proof_delay_max:seconds")
+
+    assert "ephemeral-storage" not in job_pod(found, "kvorum-prove")["spec"]["containers"][0]["resources"]["requests"]
+    assert ("CronJob", record["labels"]["cronjob"]) in found
 
 
 @pytest.mark.parametrize(
@@ -292,7 +365,7 @@ def test_moment_of_a_restore_survives_helm(values, file, moment, tmp_path):
 def test_notes_warn_of_a_moment_that_stays_set():
     """The next loss of all volumes would go back to it."""
     assert "WARNING: remove restore.atVersion" in notes(*RESTORE, f"restore.atVersion={VERSION}")
-    assert "WARNING" not in notes(*RESTORE, ARCHIVE, "restore.at=end")
+    assert "WARNING" not in notes(*RESTORE, ARCHIVE, "restore.at=END")
 
 
 @pytest.mark.parametrize(

@@ -50,6 +50,8 @@ def reusing(version: str, folder: Path) -> Path:
 def test_chart_with_reused_values_renders_as_with_its_own(version, tmp_path):
     """Also where only a part of a new section is given, and where false or null stand against a default."""
     values = (JOBS, "http.admin=local", "closed=false", "backup.keep=0", "podSecurityContext.runAsUser=null")
+    values += ("backup.archive.enabled=true", "backup.prove.schedule=@daily", "backup.to=s3://safe/kvorum/")
+    values += ("backup.credentialsSecret=keys",)
 
     assert render(*values, chart=reusing(version, tmp_path)) == render(*values)
 
@@ -96,7 +98,9 @@ class Running:
         chart = shutil.copytree(CHART, folder / "kvorum")
         found = f"index (fromJson `{json.dumps(self.objects)}`)"
         for file in (chart / "templates").glob("*.*"):
-            file.write_text(re.sub(r'lookup "\S+" "(StatefulSet|Pod)" \S+', lambda _: found, file.read_text()))
+            file.write_text(
+                re.sub(r'lookup "\S+" "(StatefulSet|Pod|PersistentVolumeClaim)" \S+', lambda _: found, file.read_text())
+            )
         return chart
 
     def refusal_of_helm(self, folder: Path, *values: str) -> str | None:
@@ -125,6 +129,19 @@ def test_notes_warn_only_if_the_cluster_version_will_rise(version, warned, tmp_p
     printed = notes(chart=running.chart(tmp_path))
 
     assert ("there is no way back" in printed) is warned
+
+
+@pytest.mark.parametrize("claim", ["data-kvorum-1", "data-other-0"])
+def test_notes_warn_of_a_moment_that_old_volumes_make_void(claim, tmp_path):
+    """An uninstall keeps them, and the next install would succeed and restore nothing."""
+    running = Running()
+    running.objects[claim] = {"metadata": {"name": claim}}
+    values = ("restore.from=s3://safe/kvorum/", "restore.credentialsSecret=keys", "restore.at=2030-01-31T14:05:00Z")
+
+    printed = notes(*values, chart=running.chart(tmp_path))
+
+    assert ("restore.at is IGNORED" in printed) is ("kvorum" in claim)
+    assert "-c check-config" in printed
 
 
 @pytest.mark.parametrize(

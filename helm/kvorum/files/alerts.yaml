@@ -469,6 +469,37 @@ groups:
           description: Some recent moments of {{ $labels.namespace }}/{{ $labels.job }} cannot be restored.
           runbook_url: docs/operations/runbooks.md#kvorumarchivegap
 
+      # These two need kube-state-metrics, and a record of the chart that names the CronJob of backup.prove.schedule.
+      # The times of the CronJob count, not its Jobs: those are deleted, or stay failed after a later good proof.
+      - alert: KvorumProofFailed
+        expr: >-
+          group by (namespace, job, cronjob) (kvorum:proof_delay_max:seconds)
+          and on (namespace, cronjob) (kube_cronjob_status_last_schedule_time
+          unless on (namespace, cronjob) kube_cronjob_status_active > 0
+          unless on (namespace, cronjob) (max by (namespace, cronjob) (kube_cronjob_status_last_successful_time)
+          >= max by (namespace, cronjob) (kube_cronjob_status_last_schedule_time)))
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: a test restore of kvorum has failed
+          description: The last run of {{ $labels.namespace }}/{{ $labels.cronjob }} failed, so the backups may not be restorable.
+          runbook_url: docs/operations/runbooks.md#kvorumprooffailed
+
+      # A CronJob that is suspended, deleted or not scraped has no next time, and counts as overdue.
+      - alert: KvorumProofOverdue
+        expr: >-
+          group by (namespace, job, cronjob) (kvorum:proof_delay_max:seconds) unless on (namespace, cronjob)
+          (time() - max by (namespace, cronjob) (kube_cronjob_next_schedule_time)
+          < max by (namespace, cronjob) (kvorum:proof_delay_max:seconds))
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: kvorum's backups are not being proven
+          description: The CronJob {{ $labels.namespace }}/{{ $labels.cronjob }} does not run when it is due, or Prometheus cannot see it.
+          runbook_url: docs/operations/runbooks.md#kvorumproofoverdue
+
       # A node that has applied nothing belongs to no cluster yet, and serves nobody.
       - alert: KvorumOpenToEverybody
         expr: >-

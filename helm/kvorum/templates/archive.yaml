@@ -1,4 +1,32 @@
 {{- include "kvorum.defaults" . }}
+
+{{- /* Variables instead of flags, because an image of 0.4.0 passes over them. */}}
+{{- define "kvorum.archive.env" -}}
+- {name: KVORUM_HEALTH_FILE, value: /dev/shm/kvorum-health}
+# When a release is deleted, the nodes take writes for some seconds after their own SIGTERM.
+- {name: KVORUM_LINGER, value: 10s}
+{{- if and .Values.backup.to .Values.backup.credentialsSecret }}
+- {name: KVORUM_CREDENTIALS_DIRECTORY, value: /etc/kvorum-restore/credentials}
+{{- end }}
+{{- end -}}
+
+{{- /* An image of 0.4.0 has no kvorum.archiver, and passes both probes. */}}
+{{- define "kvorum.archive.probes" -}}
+{{- $code := "import importlib.util, runpy; importlib.util.find_spec('kvorum.archiver') and runpy.run_module('kvorum.archiver.health', run_name='__main__')" -}}
+livenessProbe:
+  exec: {command: {{ list "python" "-c" $code "alive" | toJson }}}
+  initialDelaySeconds: 60
+  periodSeconds: 60
+  timeoutSeconds: 20
+{{- /* Without nodes it cannot become ready, and helm --wait would fail. */}}
+{{- if and (not .Values.diagnosticMode) (int (include "kvorum.replicas" .)) }}
+readinessProbe:
+  exec: {command: {{ list "python" "-c" $code "ready" | toJson }}}
+  periodSeconds: 10
+  timeoutSeconds: 10
+{{- end }}
+{{- end -}}
+
 {{- $backup := .Values.backup }}
 {{- if $backup.archive.enabled }}
 {{- $component := dict "app.kubernetes.io/component" "archive" }}
@@ -9,7 +37,7 @@
 {{- with $backup.archive.backupEvery }}
 {{- $options = append $options (printf "--backup-every=%s" .) }}
 {{- end }}
-# It has no port and no probes: it reports to the nodes, whose metrics and alerts say how far the archive is behind.
+# It has no port: it reports to the nodes, whose metrics and alerts say how far the archive is behind.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -17,7 +45,7 @@ metadata:
 spec:
   replicas: 1
   {{- if $backup.to }}
-  # Two at once do no harm, so the old one works until the new one has lasted for a while.
+  # Two at once do no harm, so the old one works until the new one is ready: it has stored a piece.
   minReadySeconds: 5
   strategy: {type: RollingUpdate, rollingUpdate: {maxSurge: 1, maxUnavailable: 0}}
   {{- else }}
@@ -29,6 +57,8 @@ spec:
     metadata:
       {{- include "kvorum.jobPodMetadata" (list . "archive") | nindent 6 }}
     spec:
+      # It lingers for 10 s, and has 20 s for its last piece.
+      terminationGracePeriodSeconds: 40
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ . }}
       {{- end }}

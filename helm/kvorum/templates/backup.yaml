@@ -84,6 +84,7 @@ persistentVolumeClaim:
 {{- $backup := $values.backup -}}
 {{- $encrypted := ne $values.tls.mode "none" -}}
 {{- $known := and $encrypted $values.scaling.useApi -}}
+{{- $archiver := eq (index . 1) "archive" -}}
 {{- /* Pod by pod, because the next one is asked if one is cut off. The Service's name also covers pods added later. */ -}}
 {{- $service := printf "%s.%s.svc.%s:9090" (include "kvorum.headless" $root) $root.Release.Namespace $values.clusterDomain -}}
 {{- $endpoints := list -}}
@@ -103,7 +104,7 @@ containers:
       - --keep={{ . }}
       {{- end }}
       {{- with $backup.keepFor | default (and $backup.archive.enabled $backup.keep "7d") }}
-      - --keep-for={{ . }}
+      - {{ printf "--keep-for=%s" . | quote }}
       {{- end }}
       {{- range $backup.encryptTo }}
       - --encrypt-to={{ . }}
@@ -114,12 +115,20 @@ containers:
       {{- if eq $backup.takeOver (printf "%s/%s" $root.Release.Namespace $root.Release.Name) }}
       - --take-over
       {{- end }}
-    {{- if $encrypted }}
+    {{- if or $encrypted $archiver }}
     env:
+      {{- if $encrypted }}
       - {name: KVORUM_TLS__CA_FILE, value: /var/run/secrets/kvorum/ca.crt}
+      {{- end }}
       {{- if $known }}
       - {name: KVORUM_TOKEN_FILE, value: /var/run/secrets/kvorum/token}
       {{- end }}
+      {{- if $archiver }}
+      {{- include "kvorum.archive.env" $root | nindent 6 }}
+      {{- end }}
+    {{- end }}
+    {{- if $archiver }}
+    {{- include "kvorum.archive.probes" $root | nindent 4 }}
     {{- end }}
     {{- with and $backup.to $backup.credentialsSecret }}
     envFrom:
@@ -150,7 +159,8 @@ volumes:
   - {{- include "kvorum.backup.volume" $root | nindent 4 }}
   {{- else if $backup.credentialsSecret }}
   - name: credentials
-    secret: {secretName: {{ $backup.credentialsSecret | quote }}, defaultMode: 0440}
+    # Readable without an fsGroup too. The only container has the same keys in its environment.
+    secret: {secretName: {{ $backup.credentialsSecret | quote }}, defaultMode: 0444}
   {{- end }}
 {{- end -}}
 

@@ -90,6 +90,14 @@ spec:
         - record: kvorum:archive_wanted
           expr: group by (namespace, job) (kvorum_build_info{namespace="{{ $.Release.Namespace }}", pod=~"{{ include "kvorum.fullname" $ }}-[0-9]+"})
     {{- end }}
+    {{- if $.Values.backup.prove.schedule }}
+    # Names the CronJob of this cluster's proofs. A proof is overdue a day after it should have ended.
+    - name: kvorum-proof
+      rules:
+        - record: kvorum:proof_delay_max:seconds
+          expr: {{ add 86400 (int $.Values.backup.timeoutSeconds) }} * group by (namespace, job) (kvorum_build_info{namespace="{{ $.Release.Namespace }}", pod=~"{{ include "kvorum.fullname" $ }}-[0-9]+"})
+          labels: {cronjob: {{ include "kvorum.jobName" (list $ "prove") | quote }}}
+    {{- end }}
     {{- with .extra }}
     - name: kvorum-extra
       rules:

@@ -6,6 +6,11 @@
 {{- $credentials := and $backup.to (.Values.restore.credentialsSecret | default $backup.credentialsSecret) }}
 {{- $identity := .Values.restore.identitySecret }}
 {{- $size := $prove.scratchSize | default .Values.storage.size }}
+{{- $resources := deepCopy ($prove.resources | default dict) }}
+{{- /* The scheduler does not look at the sizeLimit of an emptyDir. A limit counts as a request too. */}}
+{{- if not (or $prove.storageClassName (hasKey ($resources.requests | default dict) "ephemeral-storage") (hasKey ($resources.limits | default dict) "ephemeral-storage")) }}
+{{- $_ := set $resources "requests" (set ($resources.requests | default dict) "ephemeral-storage" $size) }}
+{{- end }}
 {{- if not (include "kvorum.backup.enabled" .) }}
 {{- fail "backup.prove.schedule needs backups to prove: set backup.schedule or backup.archive.enabled" }}
 {{- end }}
@@ -30,6 +35,10 @@ spec:
         {{- toYaml (merge (dict) $component (include "kvorum.instanceLabels" . | fromYaml)) | nindent 8 }}
     spec:
       backoffLimit: 1
+      {{- if $prove.storageClassName }}
+      # The scratch claim is deleted only with its pod. The alerts need no finished Job.
+      ttlSecondsAfterFinished: 3600
+      {{- end }}
       activeDeadlineSeconds: {{ int $backup.timeoutSeconds }}
       template:
         metadata:
@@ -62,7 +71,7 @@ spec:
                 - secretRef: {name: {{ . | quote }}}
               {{- end }}
               resources:
-                {{- toYaml $prove.resources | nindent 16 }}
+                {{- toYaml $resources | nindent 16 }}
               volumeMounts:
                 - {name: scratch, mountPath: /scratch}
                 {{- if not $backup.to }}

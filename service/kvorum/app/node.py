@@ -343,8 +343,10 @@ class Node:
     def _offer_backup(self) -> None:
         if self.settings.restore.source is not None:
             from kvorum.restore.at_startup import Restoring  # noqa: PLC0415 - other nodes must not pay for it
+            from kvorum.restore.ignored_moment import warn_if_ignored  # noqa: PLC0415
 
             events = self.scaler.events if self.scaler is not None else None
+            warn_if_ignored(self.settings.restore, self.consensus.standing, self.stores, events)
             self.cluster.birth.listed.backup = self._restoring = Restoring(
                 self.settings, first_configuration(self.settings), self.stores, self.consensus, events
             )

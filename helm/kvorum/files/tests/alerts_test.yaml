@@ -1003,6 +1003,90 @@ tests:
         alertname: KvorumArchiveGap
         exp_alerts: []
 
+  # KvorumProofFailed: The first run failed, or a later one, until a good one follows. Not: good, running, never due, another's CronJob.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum:proof_delay_max:seconds{namespace="db", job="first", cronjob="first-prove"}', values: 600x90}
+      - {series: 'kube_cronjob_status_active{namespace="db", job="kube-state-metrics", cronjob="first-prove"}', values: 0x90}
+      - {series: 'kube_cronjob_status_last_schedule_time{namespace="db", job="kube-state-metrics", cronjob="first-prove"}', values: 60x90}
+      - {series: 'kvorum:proof_delay_max:seconds{namespace="db", job="later", cronjob="later-prove"}', values: 600x90}
+      - {series: 'kube_cronjob_status_active{namespace="db", job="kube-state-metrics", cronjob="later-prove"}', values: 0x90}
+      - {series: 'kube_cronjob_status_last_schedule_time{namespace="db", job="kube-state-metrics", cronjob="later-prove"}', values: 60x90}
+      - {series: 'kube_cronjob_status_last_successful_time{namespace="db", job="kube-state-metrics", cronjob="later-prove"}', values: 30x14 900x75}
+      - {series: 'kvorum:proof_delay_max:seconds{namespace="db", job="good", cronjob="good-prove"}', values: 600x90}
+      - {series: 'kube_cronjob_status_active{namespace="db", job="kube-state-metrics", cronjob="good-prove"}', values: 0x90}
+      - {series: 'kube_cronjob_status_last_schedule_time{namespace="db", job="kube-state-metrics", cronjob="good-prove"}', values: 60x90}
+      - {series: 'kube_cronjob_status_last_successful_time{namespace="db", job="kube-state-metrics", cronjob="good-prove"}', values: 90x90}
+      - {series: 'kvorum:proof_delay_max:seconds{namespace="db", job="running", cronjob="running-prove"}', values: 600x90}
+      - {series: 'kube_cronjob_status_active{namespace="db", job="kube-state-metrics", cronjob="running-prove"}', values: 1x90}
+      - {series: 'kube_cronjob_status_last_schedule_time{namespace="db", job="kube-state-metrics", cronjob="running-prove"}', values: 60x90}
+      - {series: 'kube_cronjob_status_last_successful_time{namespace="db", job="kube-state-metrics", cronjob="running-prove"}', values: 30x90}
+      - {series: 'kvorum:proof_delay_max:seconds{namespace="db", job="new", cronjob="new-prove"}', values: 600x90}
+      - {series: 'kube_cronjob_status_active{namespace="db", job="kube-state-metrics", cronjob="new-prove"}', values: 0x90}
+      - {series: 'kube_cronjob_status_active{namespace="db", job="kube-state-metrics", cronjob="foreign-prove"}', values: 0x90}
+      - {series: 'kube_cronjob_status_last_schedule_time{namespace="db", job="kube-state-metrics", cronjob="foreign-prove"}', values: 60x90}
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: KvorumProofFailed
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: KvorumProofFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: first, cronjob: first-prove}
+            exp_annotations:
+              summary: a test restore of kvorum has failed
+              description: The last run of db/first-prove failed, so the backups may not be restorable.
+              runbook_url: docs/operations/runbooks.md#kvorumprooffailed
+          - exp_labels: {severity: warning, namespace: db, job: later, cronjob: later-prove}
+            exp_annotations:
+              summary: a test restore of kvorum has failed
+              description: The last run of db/later-prove failed, so the backups may not be restorable.
+              runbook_url: docs/operations/runbooks.md#kvorumprooffailed
+      - eval_time: 20m
+        alertname: KvorumProofFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: first, cronjob: first-prove}
+            exp_annotations:
+              summary: a test restore of kvorum has failed
+              description: The last run of db/first-prove failed, so the backups may not be restorable.
+              runbook_url: docs/operations/runbooks.md#kvorumprooffailed
+
+  # KvorumProofOverdue: Its time has long passed, or it has none. Not: a time that is ahead, or moves on.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum:proof_delay_max:seconds{namespace="db", job="stuck", cronjob="stuck-prove"}', values: 600x90}
+      - {series: 'kube_cronjob_next_schedule_time{namespace="db", job="kube-state-metrics", cronjob="stuck-prove"}', values: 0x90}
+      - {series: 'kvorum:proof_delay_max:seconds{namespace="db", job="suspended", cronjob="suspended-prove"}', values: 600x90}
+      - {series: 'kvorum:proof_delay_max:seconds{namespace="db", job="monthly", cronjob="monthly-prove"}', values: 600x90}
+      - {series: 'kube_cronjob_next_schedule_time{namespace="db", job="kube-state-metrics", cronjob="monthly-prove"}', values: 2600000x90}
+      - {series: 'kvorum:proof_delay_max:seconds{namespace="db", job="late", cronjob="late-prove"}', values: 600x90}
+      - {series: 'kube_cronjob_next_schedule_time{namespace="db", job="kube-state-metrics", cronjob="late-prove"}', values: 0x30 90000x60}
+    alert_rule_test:
+      - eval_time: 55m
+        alertname: KvorumProofOverdue
+        exp_alerts: []
+      - eval_time: 65m
+        alertname: KvorumProofOverdue
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: suspended, cronjob: suspended-prove}
+            exp_annotations:
+              summary: kvorum's backups are not being proven
+              description: The CronJob db/suspended-prove does not run when it is due, or Prometheus cannot see it.
+              runbook_url: docs/operations/runbooks.md#kvorumproofoverdue
+      - eval_time: 75m
+        alertname: KvorumProofOverdue
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: stuck, cronjob: stuck-prove}
+            exp_annotations:
+              summary: kvorum's backups are not being proven
+              description: The CronJob db/stuck-prove does not run when it is due, or Prometheus cannot see it.
+              runbook_url: docs/operations/runbooks.md#kvorumproofoverdue
+          - exp_labels: {severity: warning, namespace: db, job: suspended, cronjob: suspended-prove}
+            exp_annotations:
+              summary: kvorum's backups are not being proven
+              description: The CronJob db/suspended-prove does not run when it is due, or Prometheus cannot see it.
+              runbook_url: docs/operations/runbooks.md#kvorumproofoverdue
+
   # KvorumQueueWithoutWorkers: Jobs wait while the node that reports them changes; the last worker died in a job. Not: idle, paused, served.
   - interval: 1m
     input_series:
