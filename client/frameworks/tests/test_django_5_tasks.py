@@ -4,10 +4,12 @@ import os
 import subprocess
 import sys
 
+from django.core import mail
 from django.db import transaction
 from django.test import override_settings
 
 from kvorum_client.tasks.django import site_tasks
+from kvorum_client.tasks.django.checks import check_settings
 
 SITE = """
 from django.db import connection
@@ -39,3 +41,32 @@ def test_the_command_runs_what_was_enqueued_on_commit(tmp_path):
             finally:
                 worker.terminate()
     assert worker.returncode == 0
+
+
+def test_defaults_apply_and_a_dead_letter_is_mailed_to_the_admins(kvorum_tasks, monkeypatch):
+    """A task's own options come first. A retry sends no mail."""
+    monkeypatch.setattr(mail, "outbox", [], raising=False)
+    with override_settings(
+        TASKS={"default": {"OPTIONS": {"DEFAULTS": {"attempts": 2, "keep": 60}}}},
+        ADMINS=[("Ops", "ops@example.com")],
+        EMAIL_BACKEND="django.core.mail.backends.locmem.EmailBackend",
+    ):
+        task = site_tasks().task(name="divide", keep=5)(lambda by: 1 / by)
+        task.enqueue(0)
+        assert [job.state for job in kvorum_tasks.run(site_tasks())] == ["delayed", "dead"]
+    (sent,) = mail.outbox
+    assert (task.options.keep, "ZeroDivisionError" in sent.body) == (5, True)
+
+
+def test_the_check_names_settings_without_effect():
+    """But not those of another back end."""
+    options = {"url": "memory:", "DEFAULTS": {"retries": 1, "attempts": 1}, "ON_COMMIT": "False"}
+    entries = {"default": {"QUEUE": [], "QUEUES": "mail", "OPTIONS": options}, "other": {"BACKEND": "a.B", "X": 1}}
+    with override_settings(TASKS=entries):
+        assert [each.msg.removeprefix("TASKS['default']").split()[0] for each in check_settings()] == [
+            "['QUEUE']",
+            "['OPTIONS']['url']",
+            "['OPTIONS']['DEFAULTS']['retries']",
+            "['QUEUES']",
+            "['OPTIONS']['ON_COMMIT']",
+        ]

@@ -13,7 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.database import Database, connect_async
-from kvorum_client.tasks import scopes, stacks
+from kvorum_client.tasks import failures, scopes, stacks
 from kvorum_client.tasks.failures import log_failure
 from kvorum_client.tasks.reports import Reports
 from kvorum_client.tasks.running import arun_job, failure, run_job
@@ -73,6 +73,7 @@ def serve(app: Tasks, line: socket.socket, note: memoryview) -> None:
     with contextlib.suppress(AttributeError, ValueError):
         sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
     line.setblocking(True)
+    failures.served = app
     child, source = _Child(app, line, note), app.connection.source
     with contextlib.suppress(EOFError, ConnectionError):
         if line.recv(1) != ASYNC:

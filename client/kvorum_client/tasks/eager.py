@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
-import logging
 import math
 from typing import TYPE_CHECKING, Final
 
 from kvorum_client.database import AsyncDatabase
 from kvorum_client.recipes import jobs
 from kvorum_client.tasks import steps
+from kvorum_client.tasks.failures import log_failure
 from kvorum_client.tasks.records import Claim, JobInfo, Outcome, Record, urgency
 from kvorum_client.tasks.running import arun_job, run_job
 from kvorum_client.tasks.store import PAGE
@@ -18,9 +19,17 @@ if TYPE_CHECKING:
     from kvorum_client import Transaction
     from kvorum_client.tasks.app import Tasks
 
-log: Final = logging.getLogger("kvorum")
-
 ATTEMPTS_MAX: Final = 1000
+
+
+class _Raised:
+    """The exception of an attempt. It is logged later, outside of any loop, so that a test sees all that follows."""
+
+    problem: BaseException | None = None
+
+    def keep(self, outcome: Outcome, problem: BaseException) -> Outcome:
+        self.problem = problem
+        return outcome
 
 
 class EagerWorker:
@@ -40,19 +49,27 @@ class EagerWorker:
         """
         seen: list[JobInfo] = []
         while (claim := app.connection.run(self._claim(app, most - len(seen), delayed=delayed))) is not None:
-            seen += app.connection.run(_end(app, claim, run_job(app, claim)))
+            task, raised = app.find(claim.record["task"]), _Raised()
+            if task is not None and task.is_async and hasattr(task, "to_sync"):  # a framework's own way
+                outcome = task.to_sync(arun_job)(app, claim, app.connection.db, raised.keep)
+            else:
+                outcome = run_job(app, claim, raised.keep)
+            log_failure(claim.record, outcome, raised.problem, app)
+            seen += app.connection.run(_end(app, claim, outcome))
         return seen
 
     async def arun(self, app: Tasks, *, delayed: bool = True, most: int = ATTEMPTS_MAX) -> list[JobInfo]:
         """See `run`. Async tasks run on the caller's loop; those that take ``tr``, on the loop of the database."""
         seen: list[JobInfo] = []
         while (claim := await app.connection.arun(self._claim(app, most - len(seen), delayed=delayed))) is not None:
-            task = app.find(claim.record["task"])
+            task, raised = app.find(claim.record["task"]), _Raised()
             if task is not None and not task.is_async and not isinstance(app.connection.source, AsyncDatabase):
-                outcome = run_job(app, claim)
+                outcome = run_job(app, claim, raised.keep)
             else:
-                running = arun_job(app, claim, app.connection.db)
+                running = arun_job(app, claim, app.connection.db, raised.keep)
                 outcome = await (app.connection.arun(running) if task and task.takes_tr else running)
+            if outcome.kind == "failed":
+                await asyncio.to_thread(log_failure, claim.record, outcome, raised.problem, app)
             seen += await app.connection.arun(_end(app, claim, outcome))
         return seen
 
@@ -94,6 +111,4 @@ async def _end(app: Tasks, claim: Claim, outcome: Outcome) -> list[JobInfo]:
         await steps.end(app.store, tr, [(claim.record, outcome)])
         return await app.store.info(tr, claim.record["id"])
 
-    if outcome.kind == "failed":
-        log.warning("attempt %d of %s failed\n%s", claim.record["attempts"], claim.record["task"], outcome.error)
     return [info] if (info := await app.connection.db.client.run(end)) else []

@@ -6,7 +6,7 @@ import contextlib
 import logging
 import sys
 from types import FrameType, TracebackType
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum_client.tasks import steps
 from kvorum_client.tasks.inherited import variables_of
@@ -17,29 +17,45 @@ if TYPE_CHECKING:
 
 log: Final = logging.getLogger("kvorum")
 
+served: object = None
+"""The app, in a worker's processes. That of a framework has ``report_dead_letter``, which logs a last `Failure`."""
+
 
 class ProcessDiedError(Exception):
     """Only in the log: the process of a task, or its worker, has died."""
 
 
-def log_failure(record: Record, outcome: Outcome, problem: BaseException | None = None) -> Outcome:
+class Failure(NamedTuple):
+    """A failed attempt of a running job."""
+
+    record: Record
+    outcome: Outcome
+    problem: BaseException
+
+    def log(self, logger: logging.Logger = log) -> None:
+        """Write its record."""
+        record, problem, pause_s = self.record, self.problem, steps.pause_s(self.record, self.outcome)
+        level = logging.ERROR if pause_s is None else logging.WARNING
+        then = "it is now a dead letter" if pause_s is None else f"it is tried again in {pause_s:.1f} s"
+        text, error = "attempt %d of job %s of %s failed; %s", (type(problem), problem, problem.__traceback__)
+        logger.disabled = False  # by a task that has called dictConfig
+        logger.log(level, text, record["attempts"], record["id"], record["task"], then, exc_info=error)
+
+
+def log_failure(record: Record, outcome: Outcome, problem: BaseException | None = None, app: object = None) -> Outcome:
     """
     Log the failed attempt of a running job, unless that is done: as a WARNING before a retry, and else as an ERROR.
 
     The process that ran the task gives the ``problem``. For an attempt that raised none, the worker's parent calls
-    this. So every failure passes here once.
+    this. So every failure passes here once. Only a caller outside of a worker gives the ``app``.
     """
     if outcome.kind != "failed" or outcome.logged:
         return outcome
-    pause_s = steps.pause_s(record, outcome)
-    level = logging.ERROR if pause_s is None else logging.WARNING
-    then = "it is now a dead letter" if pause_s is None else f"it is tried again in {pause_s:.1f} s"
-    log.disabled = False  # by a task that has called dictConfig
     with sentry_scope(record) if problem is None else contextlib.nullcontext():
-        text, problem = "attempt %d of job %s of %s failed; %s", _stand_in(outcome) if problem is None else problem
-        error = type(problem), problem, problem.__traceback__
+        failure = Failure(record, outcome, _stand_in(outcome) if problem is None else problem)
+        report = getattr(served if app is None else app, "report_dead_letter", None)
         try:
-            log.log(level, text, record["attempts"], record["id"], record["task"], then, exc_info=error)
+            (report if report and steps.pause_s(record, outcome) is None else Failure.log)(failure)
         except Exception:  # noqa: BLE001 - a filter or handler of the program must not decide the job's fate
             sys.excepthook(*sys.exc_info())  # type: ignore[arg-type]
     return outcome._replace(logged=True)
@@ -59,9 +75,11 @@ def _stand_in(outcome: Outcome) -> BaseException:
 def _traceback_of(stack: Stack) -> TracebackType | None:
     """Only running code has a frame, so each is that of an expression which has got the file, line and name."""
     frames, template = None, compile("frame()", "", "eval")
+    # Every instruction is on the first line and has no columns, so that a report underlines nothing.
+    template = template.replace(co_linetable=b"\xe8\x00" * (len(template.co_code) // 2))
     modules = {str(variables_of(module).get("__file__")): name for name, module in [*sys.modules.items()] if stack}
     for file, line, name in reversed(stack):
         code = template.replace(co_filename=file, co_firstlineno=line, co_name=name, co_qualname=name)
         frame: FrameType = eval(code, {"frame": sys._getframe, "__name__": modules.get(file, "")}, {})  # noqa: S307, SLF001 - see above
-        frames = TracebackType(frames, frame, -1, line)
+        frames = TracebackType(frames, frame, 0, line)
     return frames

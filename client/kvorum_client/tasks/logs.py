@@ -40,7 +40,13 @@ def _is_taken(record: logging.LogRecord, ours: logging.Handler) -> bool:
     logger: logging.Logger | None = logging.getLogger(record.name)
     while logger is not None:
         for each in logger.handlers:
-            if each is not ours and not isinstance(each, logging.NullHandler) and record.levelno >= each.level:
+            if each is not ours and _is_log(each) and record.levelno >= each.level and each.filter(record):
                 return True
         logger = logger.parent
     return False
+
+
+def _is_log(handler: logging.Handler) -> bool:
+    """One that takes only errors and writes no stream is an alert, such as Django's ``mail_admins``."""
+    is_alert = handler.level >= logging.ERROR and not isinstance(handler, logging.StreamHandler)
+    return not is_alert and not isinstance(handler, logging.NullHandler)

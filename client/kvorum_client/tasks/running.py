@@ -22,7 +22,7 @@ from kvorum_client.toolkit import Bridge, encode_value, seconds_of, sleep
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterator
 
-    from kvorum_client.database import AsyncDatabase, AsyncTransaction
+    from kvorum_client.database import AsyncDatabase, AsyncTransaction, Codec
     from kvorum_client.tasks.app import Task, Tasks
     from kvorum_client.tasks.records import Claim
     from kvorum_client.toolkit import Seconds
@@ -47,6 +47,15 @@ class RetryTask(Exception):  # noqa: N818 - a request, no error
 def current_job() -> JobInfo | None:
     """The job whose task is running here; None outside of one."""
     return current.get()
+
+
+def stored_result(codec: Codec, result: object) -> bytes:
+    """Raises if a task's result cannot be stored."""
+    stored = encode_value(codec, "result", [result])
+    if len(stored) > RESULT_BYTES_MAX:
+        msg = f"a task's result may have {RESULT_BYTES_MAX} bytes, not {len(stored)}"
+        raise TooLargeError(msg)
+    return stored
 
 
 class _Attempt:
@@ -103,10 +112,7 @@ class _Attempt:
             result.close()
             msg = "the task has returned a call that nobody awaited: make it async def, and await that"
             raise TypeError(msg)
-        stored = encode_value(self._db.codec, "result", [result])
-        if len(stored) > RESULT_BYTES_MAX:
-            msg = f"a task's result may have {RESULT_BYTES_MAX} bytes, not {len(stored)}"
-            raise TooLargeError(msg)
+        stored = stored_result(self._db.codec, result)
         self._is_final = False
         return Outcome("done", stored)
 

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.database import KvorumError
 from kvorum_client.recipes.queue import must_be_name
-from kvorum_client.tasks import forker, logs, spawn
+from kvorum_client.tasks import failures, forker, logs, spawn
 from kvorum_client.tasks.children import Children
 from kvorum_client.tasks.engine import MARGIN, QUEUES_MAX, Engine
 from kvorum_client.tasks.program import TARGET, Program, load
@@ -99,6 +99,7 @@ def _work(app: Tasks, settings: Settings, program: Program | None) -> None:
         msg = 'the import of the program starts a worker: call work below if __name__ == "__main__"'
         raise UsageError(msg)
     queues = _checked(app, settings)
+    failures.served = app
     worker = _Worker(app, settings, queues)
     with contextlib.ExitStack() as undo:
         for number in forker.STOPS:

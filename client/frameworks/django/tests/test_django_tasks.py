@@ -1,5 +1,6 @@
 """What kvorum adds to Django's contract, tested as a site would test its tasks."""
 
+import logging
 import re
 import sys
 import unittest
@@ -274,3 +275,36 @@ def test_the_examples_of_the_page_run(tmp_path, monkeypatch):
         unittest.defaultTestLoader.loadTestsFromTestCase(tests["OrderTests"]).run(result)
     assert (result.testsRun, result.errors, result.failures, [*app.schedules]) == (1, [], [], ["nightly"])
     assert settings["INSTALLED_APPS"] == [BACKEND.rpartition(".")[0]]
+
+
+@pytest.mark.parametrize(("by", "kind"), [(0, ZeroDivisionError), (1e-320, ValueError)])
+def test_a_test_sees_the_signal_and_the_error_that_a_worker_gives(kvorum_tasks, heard, caplog, by, kind):
+    """Also for a result that cannot be stored, here infinity."""
+    tasks.divide.enqueue(by)
+    assert [job.state for job in kvorum_tasks.run(app)] == ["dead"]
+    assert heard[1:] == [("started", "RUNNING"), ("finished", "FAILED")]
+    loud = [(each.name, each.levelname, each.exc_info[0]) for each in caplog.records if each.levelno > logging.INFO]
+    assert loud == [("django.tasks", "ERROR", kind)]
+
+
+def test_a_failure_is_logged_where_the_site_has_silenced_django(kvorum_tasks, caplog, monkeypatch):
+    """As disable_existing_loggers does."""
+    monkeypatch.setattr(logging.getLogger("django.tasks"), "disabled", True)
+    tasks.divide.enqueue(0)
+    kvorum_tasks.run(app)
+    assert [(each.name, each.levelname) for each in caplog.records] == [("kvorum", "ERROR")]
+
+
+def test_the_command_warns_of_what_has_no_effect(monkeypatch, capsys):
+    """A queue that nothing names, and DEFAULTS for a task that is none of Django's."""
+    for name in ("tasks", "without_defaults"):
+        monkeypatch.setattr(app, name, {})
+    monkeypatch.setattr(app, "named_queues", {"mail"})
+    with configured(URL="memory:", DEFAULTS={"attempts": 1, "keep": 60}):
+        assert app.task(name="own", keep=5)(lambda: None).options.attempts == 5
+        with pytest.raises(CommandError):
+            call_command("kvorum_worker", "--queue=mail,Mail")
+    assert capsys.readouterr().err.splitlines() == [
+        "kvorum: neither QUEUES nor a task names the queue 'Mail'; they name default, mail",
+        "kvorum: DEFAULTS is for the tasks of django.tasks, so own lacks its attempts",
+    ]

@@ -1,6 +1,9 @@
-"""The entry of ``INSTALLED_APPS`` that brings the command ``kvorum_worker``."""
+"""The entry of ``INSTALLED_APPS`` that brings the command ``kvorum_worker``, and a system check."""
 
 from django.apps import AppConfig
+from django.core import checks
+
+from kvorum_client.tasks.django.checks import check_settings
 
 
 class KvorumConfig(AppConfig):
@@ -8,3 +11,7 @@ class KvorumConfig(AppConfig):
 
     name = "kvorum_client.tasks.django"
     label = "kvorum"
+
+    def ready(self) -> None:
+        """Register the check."""
+        checks.register(check_settings)

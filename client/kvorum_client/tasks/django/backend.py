@@ -2,34 +2,39 @@
 
 from __future__ import annotations
 
+import contextlib
 import dataclasses
 import time
 from datetime import UTC, datetime
-from functools import partial
+from inspect import iscoroutinefunction
 from typing import TYPE_CHECKING, Any, Final
 
+from asgiref.sync import async_to_sync, sync_to_async
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
-from django.tasks import Task, TaskContext, TaskResult, TaskResultStatus
+from django.tasks import Task, TaskContext, TaskResult, TaskResultStatus, signals
 from django.tasks.backends.base import BaseTaskBackend
 from django.tasks.base import TaskError
 from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
 from django.tasks.signals import task_enqueued, task_finished, task_started
 from django.utils.json import normalize_json
 
+from kvorum_client.database import TooLargeError
 from kvorum_client.tasks.app import options_of, signature_of
 from kvorum_client.tasks.django.paths import find_task
-from kvorum_client.tasks.django.site import SiteTask, site_tasks
+from kvorum_client.tasks.django.site import OPTIONS, RULES, SiteTask, site_tasks
 from kvorum_client.tasks.handles import JobFailedError, JobNotFoundError
-from kvorum_client.tasks.running import current_job, failure
+from kvorum_client.tasks.records import JobInfo
+from kvorum_client.tasks.running import current_job, stored_result
+from kvorum_client.tasks.store import inline
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from kvorum_client.tasks.records import JobInfo, Options
+    from kvorum_client.tasks.failures import Failure
+    from kvorum_client.tasks.records import Options
     from kvorum_client.toolkit import Seconds
 
-RULES: Final = ("attempts", "backoff", "final", "timeout", "limit", "keep")
 STATUS: Final = {
     "waiting": TaskResultStatus.READY,
     "delayed": TaskResultStatus.READY,
@@ -63,7 +68,7 @@ class KvorumBackend(BaseTaskBackend):
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
         super().__init__(alias, params)
         self._defaults = self.options.get("DEFAULTS", {})
-        if unknown := (self.options.keys() - {"URL", "ON_COMMIT", "DEFAULTS"}) | (self._defaults.keys() - {*RULES}):
+        if unknown := (self.options.keys() - {*OPTIONS}) | (self._defaults.keys() - {*RULES}):
             msg = f"TASKS[{alias!r}] has {', '.join(sorted(unknown))}, but its OPTIONS are URL, ON_COMMIT and DEFAULTS"
             msg += f", and DEFAULTS may have {', '.join(RULES)}"
             raise ImproperlyConfigured(msg)
@@ -85,13 +90,11 @@ class KvorumBackend(BaseTaskBackend):
             self._rules(task)
         except (TypeError, ValueError) as problem:
             raise InvalidTask(str(problem)) from None
+        self.app.named_queues.add(task.queue_name)
 
     def _resolve(self, path: str) -> SiteTask[..., Any] | None:
         if path not in self._known and (task := find_task(path)) is not None:
-            rules = self._rules(task)
-            found: SiteTask[..., Any] = SiteTask(self.app, partial(self._run, task, rules), path, rules)
-            found.signature = signature_of(task.func, skip=task.takes_context)
-            self._known[path] = found
+            self._known[path] = _Runner(self, task, self._rules(task))
         return self._known.get(path)
 
     def task_for(self, task: Any) -> SiteTask[..., Any]:
@@ -147,26 +150,63 @@ class KvorumBackend(BaseTaskBackend):
         )
         return _with(result, _return_value=job.result)
 
-    def _run(self, task: Any, rules: Options, /, *args: Any, **kwargs: Any) -> Any:
-        """One attempt, in a worker. A receiver of its signals that raises is logged, and fails no job."""
+
+class _Runner(SiteTask[..., Any]):
+    """Runs a task of Django, and sends its signals. A receiver that raises is logged, and fails no job."""
+
+    to_sync = staticmethod(async_to_sync)
+    """For `EagerWorker.run`: with it, the ORM of an async task works inside the SQL transaction of a test."""
+
+    def __init__(self, backend: KvorumBackend, task: Any, rules: Options) -> None:
+        self._backend, self._task = backend, task
+        super().__init__(
+            backend.app, self._arun if iscoroutinefunction(task.func) else self._run, task.module_path, rules
+        )
+        self.signature = signature_of(task.func, skip=task.takes_context)
+
+    def _run(self, /, *args: Any, **kwargs: Any) -> Any:
+        result = self._start()
+        return self._succeed(result, self._task.call(*self._context(result), *args, **kwargs))
+
+    async def _arun(self, /, *args: Any, **kwargs: Any) -> Any:
+        result = await sync_to_async(self._start)()
+        value = await self._task.acall(*self._context(result), *args, **kwargs)
+        return await sync_to_async(self._succeed)(result, value)
+
+    def _context(self, result: Any) -> list[Any]:
+        return [TaskContext(task_result=result)] * self._task.takes_context
+
+    def _start(self) -> Any:
         job = current_job()
         assert job is not None
-        result = self._result(task, job)
-        task_started.send_robust(type(self), task_result=result)
-        try:
-            context = [TaskContext(task_result=result)] * task.takes_context
-            value = normalize_json(task.call(*context, *args, **kwargs))
-        except BaseException as problem:
-            outcome = failure(problem, final=isinstance(problem, rules.final))
-            if not isinstance(problem, KeyboardInterrupt) and (outcome.final or job.attempts >= rules.attempts):
-                errors = [_error(outcome.error_type, outcome.error)]
-                self._finish(result, status=TaskResultStatus.FAILED, errors=errors)
-            raise
-        self._finish(result, status=TaskResultStatus.SUCCESSFUL, _return_value=value)
+        result = self._backend._result(self._task, job)  # noqa: SLF001 - of this module
+        task_started.send_robust(type(self._backend), task_result=result)
+        return result
+
+    def _succeed(self, result: Any, value: Any) -> Any:
+        value = normalize_json(value)
+        with contextlib.suppress(TypeError, ValueError, TooLargeError):
+            stored_result(self.app.store.codec, value)
+            # A value that cannot be stored fails the job once it is returned, and `send_failed` tells of that.
+            self._finish(result, status=TaskResultStatus.SUCCESSFUL, _return_value=value)
         return value
 
-    def _finish(self, result: Any, **fields: Any) -> None:
-        task_finished.send_robust(type(self), task_result=_with(result, finished_at=_time(time.time()), **fields))
+    def send_failed(self, failure: Failure) -> bool:
+        """See `SiteTask.send_failed`. Django's own receiver logs the exception that is being handled."""
+        record, problem, frames = failure.record, failure.problem, failure.problem.__traceback__
+        arguments = inline(record, "arguments") or self.app.job(record["id"]).info().stored_arguments
+        result = self._backend._result(self._task, JobInfo(record, self.app.store.codec, arguments))  # noqa: SLF001 - as above
+        errors = [_error(failure.outcome.error_type, failure.outcome.error)]
+        try:
+            raise problem
+        except BaseException:  # noqa: BLE001 - as above
+            problem.__traceback__ = frames
+            answers = self._finish(result, status=TaskResultStatus.FAILED, errors=errors)
+        return any(receiver.__module__ == signals.__name__ for receiver, _ in answers)
+
+    def _finish(self, result: Any, **fields: Any) -> Any:
+        result = _with(result, finished_at=_time(time.time()), **fields)
+        return task_finished.send_robust(type(self._backend), task_result=result)
 
 
 def _with(frozen: Any, **fields: Any) -> Any:

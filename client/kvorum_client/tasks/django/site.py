@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextvars
+import logging
+from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any, Final, ParamSpec, TypeVar
 
+import django
 from asgiref.sync import sync_to_async
 from django.conf import settings
 from django.core.exceptions import ImproperlyConfigured
@@ -14,12 +19,13 @@ from kvorum_client.database import TooLargeError
 from kvorum_client.recipes.jobs import new_id
 from kvorum_client.tasks.app import Task, Tasks
 from kvorum_client.tasks.django import sql
-from kvorum_client.tasks.records import JobInfo
+from kvorum_client.tasks.records import JobInfo, current
 from kvorum_client.toolkit import check_url
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Mapping, Sequence
 
+    from kvorum_client.tasks.failures import Failure
     from kvorum_client.tasks.handles import JobHandle
     from kvorum_client.tasks.records import Options
 
@@ -28,6 +34,14 @@ R = TypeVar("R")
 
 ARGUMENTS_BYTES_MAX: Final = 4 * 1024 * 1024
 """The nodes would refuse more, but only after the SQL commit."""
+OPTIONS: Final = ("URL", "ON_COMMIT", "DEFAULTS")
+RULES: Final = ("attempts", "backoff", "final", "timeout", "limit", "keep")
+"""What ``DEFAULTS`` may have."""
+
+log: Final = logging.getLogger("kvorum")
+
+_reports: Final = ThreadPoolExecutor(1, "kvorum reports")
+"""Receivers and ``mail_admins`` block, and may use the ORM, so they must not run on an event loop."""
 
 
 class SiteTask(Task[P, R]):
@@ -73,6 +87,10 @@ class SiteTask(Task[P, R]):
             return super().aenqueue(*args, **kwargs)
         return sync_to_async(self.enqueue)(*args, **kwargs)
 
+    def send_failed(self, failure: Failure) -> bool:  # noqa: ARG002 - a task of django.tasks has a signal
+        """Tell Django that a job has failed for good; returns whether Django has logged that."""
+        return False
+
 
 class SiteTasks(Tasks):
     """What `site_tasks` gives."""
@@ -82,6 +100,10 @@ class SiteTasks(Tasks):
     def __init__(self, alias: str) -> None:
         super().__init__()
         self.alias = alias
+        self.named_queues: set[str] = set()
+        """Those that tasks of ``django.tasks`` have named in this process."""
+        self.without_defaults: dict[str, list[str]] = {}
+        """The options in ``DEFAULTS`` that its own tasks lack, as they do since Django 6."""
         self.configure()
 
     def configure(self) -> None:
@@ -95,6 +117,40 @@ class SiteTasks(Tasks):
                 msg = f"the URL of TASKS[{self.alias!r}]: {problem}"
                 raise ImproperlyConfigured(msg) from None
         self.connection = Connection(url)
+
+    def _task(self, function: Any = None, /, *, name: str | None = None, **options: Any) -> Any:
+        """Before Django 6 a site has only these tasks, so ``DEFAULTS`` means them."""
+        given = self.options.get("DEFAULTS", {})
+        defaults = {key: given[key] for key in RULES if key in given and key not in options}
+        if django.VERSION < (6,):
+            return super()._task(function, name=name, **defaults, **options)
+        task = super()._task(function, name=name, **options)
+        if function is not None and defaults:
+            self.without_defaults[task.name] = [*defaults]
+        return task
+
+    def report_dead_letter(self, failure: Failure) -> None:
+        """Log it below the logger ``django``, whose errors go to the site's admins."""
+        try:
+            asyncio.get_running_loop()
+        except RuntimeError:
+            self._report(failure)
+        else:
+            _reports.submit(contextvars.copy_context().run, self._report, failure)
+
+    def _report(self, failure: Failure) -> None:
+        logger = logging.getLogger("django.tasks")
+        is_heard, is_logged = logger.isEnabledFor(logging.ERROR), False
+        token = current.set(JobInfo(failure.record, self.store.codec, None))
+        try:
+            task = self.find(failure.record["task"])
+            is_logged = isinstance(task, SiteTask) and sql.renewing(task.send_failed)(failure)
+        except Exception:
+            log.warning("task_finished could not be sent", exc_info=True)
+        finally:
+            if not (is_logged and is_heard):
+                failure.log(logger if is_heard else log)
+            current.reset(token)
 
     def schedule(self, name: str, task: Any, **options: Any) -> None:
         """See `Tasks.schedule`; it also takes a task of ``django.tasks``."""

@@ -447,7 +447,7 @@ def test_fixture_logs_why_an_attempt_failed(kvorum_tasks, app, caplog):
     """Pytest shows that with a test that fails."""
     app.task(name="broken", attempts=1)(lambda: 1 / 0).enqueue()
     kvorum_tasks.run(app)
-    assert "attempt 1 of broken failed" in caplog.text
+    assert "of broken failed; it is now a dead letter" in caplog.text
     assert "ZeroDivisionError" in caplog.text
 
 
