@@ -121,6 +121,7 @@ def test_writers_pass_their_own_judge_across_a_killed_leader(tmp_path: Path) -> 
     stop, log = tmp_path / "stop", tmp_path / "log"
     with LocalCluster(tmp_path / "cluster") as cluster, log.open("w") as output_file:
         cluster.start()
+        cluster.leader()
         endpoints = ",".join(cluster.endpoints)
         command = workload("run", "--endpoints", endpoints, "--stop-file", str(stop), "--seconds-max", "45")
         environment = os.environ | {"PYTHONPATH": str(ROOT / "client")}

@@ -43,6 +43,7 @@ def closed(tmp_path_factory):
 
     with LocalCluster(folder, settings=f'[access]\nfile = "{folder}/access.toml"') as nodes:
         nodes.start()
+        nodes.leader()
         with kvorum.connect(f"{nodes.url}?timeout=60") as stranger:
             wait_for(refuses, "a closed cluster", nodes.nodes)
         yield nodes

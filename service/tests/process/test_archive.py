@@ -53,6 +53,7 @@ def start(cluster, program=KVORUM):
     for node in cluster.nodes:
         node.program = hasty(program)
     cluster.start()
+    cluster.leader()
     for node in cluster.nodes:
         wait_for(node.ready, "ready node", [node])
 
@@ -320,7 +321,6 @@ def test_archiver_waits_for_the_upgrade_of_an_old_node(tmp_path) -> None:
         rounds.settle()
         node.stop()
         start(cluster, THIRD.program)
-        cluster.leader()  # it shows its last backup before it leads, and saves only then
         wait_for(node.ready, "old node", [node])
         [backup] = rounds.history().backups
         wait_for(lambda: (node.status()["last_backup"] or {}).get("index") == backup.index, "last backup", [node])

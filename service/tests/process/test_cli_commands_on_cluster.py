@@ -34,6 +34,7 @@ def cluster(tmp_path_factory):
     """Three nodes with a leader, for all tests of this file."""
     with LocalCluster(tmp_path_factory.mktemp("cluster")) as made:
         made.start()
+        made.leader()
         wait_for(lambda: all(node.ready() for node in made.nodes), "cluster", made.nodes, START_S)
         yield made
 

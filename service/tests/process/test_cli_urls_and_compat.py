@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 
 import pytest
@@ -23,6 +24,7 @@ def node(tmp_path_factory):
     cluster = Cluster(folder, 1, Authority(folder / "tls").settings("127.0.0.1"))
     try:
         cluster.start()
+        asyncio.run(cluster.settled())
         assert run("check", "-e", cluster.nodes[0].endpoint, "--timeout", 120).exit_code == 0
         yield cluster.nodes[0]
     finally:

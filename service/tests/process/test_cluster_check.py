@@ -42,9 +42,10 @@ def waits_for(reason: str, *arguments: str) -> None:
 
 @pytest.fixture
 def cluster(tmp_path):
-    """Three nodes of which one knows a leader."""
+    """Three nodes that pass the check."""
     with LocalCluster(tmp_path) as made:
         made.start()
+        made.leader()
         wait_for(lambda: kvorum("check", "-e", made.endpoints[0]).returncode == 0, "cluster", made.nodes, START_S)
         yield made
 

@@ -19,6 +19,7 @@ def test_commands_leave_the_other_cluster_alone(tmp_path):
         far.nodes[0].arguments = [*far.nodes[0].arguments, "--port", str(far.nodes[0].port)]
         near.start()
         far.start()
+        near.leader()
         with connect(f"{near.url}?timeout=120") as here, connect(f"{far.url}?timeout=120") as there:
             here.set("who", "near")
             there.set("who", "far")

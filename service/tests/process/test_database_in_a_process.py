@@ -27,6 +27,7 @@ def server(tmp_path_factory):
     """The URL of one node for all tests, each of which has keys of its own."""
     with LocalCluster(tmp_path_factory.mktemp("node"), size=1) as cluster:
         cluster.start()
+        cluster.leader()
         url = f"{cluster.url}?timeout=60"
         kvorum.connect(url).clear()
         yield url

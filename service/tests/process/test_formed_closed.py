@@ -18,6 +18,7 @@ async def test_new_cluster_lets_nobody_in(make_cluster) -> None:
     cluster = make_cluster(3, "[cluster]\nform_closed = true")
     cluster.start()
     await asyncio.gather(*map(refused_at_last, cluster.nodes))
+    await cluster.settled()
     first, _, last = cluster.nodes
     last.kill()
     shutil.rmtree(cluster.data_directory(2))

@@ -47,6 +47,7 @@ def closed(tmp_path_factory):
     node = cluster.nodes[0]
     try:
         cluster.start()
+        asyncio.run(cluster.settled())
         assert run("check", "-e", node.endpoint, "--timeout", 120).exit_code == 1  # it leads, and refuses the write
         token = run("user", "add", "ops", "-e", node.endpoint).stdout.strip()
         assert run("grant", "ops", "admin", "-e", node.endpoint).stdout == "OK\n"
@@ -93,8 +94,7 @@ def test_command_behind_a_tunnel_needs_a_token(closed, encrypted):
 async def test_node_that_may_have_missed_the_closing_serves_no_address(make_cluster, tmp_path):
     """While the cluster is open, addresses count: on a follower that no client has asked, and on one left alone."""
     cluster = make_cluster(3, "[consensus]\nelection_timeout_ms = 500\n[cluster]\nleader_discovery_timeout_ms = 2000")
-    cluster.start()
-    leader = await cluster.leader()
+    leader = await cluster.serve()
     left, other = await cluster.followers()
 
     async def status(method, path):

@@ -53,8 +53,8 @@ def cluster(tmp_path: Path) -> Iterator[LocalCluster]:
     """Three nodes with a leader and some rows."""
     with LocalCluster(tmp_path / "cluster") as made:
         made.start()
+        made.leader()
         endpoints = ",".join(made.endpoints)
-        until(lambda: kvorum("leader", "show", "-e", endpoints).returncode == 0, "no leader")
         for number in range(10):
             assert kvorum("set", "-e", endpoints, f"kept/{number}", f"value {number}").returncode == 0
         yield made

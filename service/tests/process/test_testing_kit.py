@@ -2,12 +2,27 @@
 
 from __future__ import annotations
 
+import shutil
 import signal
 
 import pytest
 
 import kvorum
+from kvorum.core.cluster_version import NEWEST
 from kvorum.testing import Certificates, LocalCluster
+
+SLOW_LEADER = """
+import runpy
+from kvorum.cluster.membership import Membership
+
+tick, since = Membership.tick, {}
+def late(self, now):
+    if self._standing.may_serve and now - since.setdefault("leads", now) > 0.5:
+        tick(self, now)
+Membership.tick = late
+runpy.run_module("kvorum", run_name="__main__")
+"""
+"""A node that leads for half a second before it raises the cluster version or promotes a learner."""
 
 
 @pytest.mark.fresh_interpreter
@@ -43,3 +58,21 @@ def test_wait_for_a_leader_ends_with_what_the_nodes_said(tmp_path):
         cluster.nodes[1].start()
         with pytest.raises(TimeoutError, match=r"(?s)no leader within 0.2 s.*node_1.out"):
             cluster.leader(0.2)
+
+
+def test_leader_is_given_once_the_cluster_has_settled(tmp_path):
+    """After its birth, and after a node has lost its disk."""
+    with LocalCluster(tmp_path) as cluster:
+        for node in cluster.nodes:
+            node.program = [*node.program[:-2], "-c", SLOW_LEADER]
+        cluster.start()
+        leader = cluster.leader()
+        assert [node.status()["cluster_version"] for node in cluster.nodes] == [NEWEST] * 3
+
+        lost = cluster.nodes[leader.node_id - 1]
+        lost.kill()
+        lost.wait()
+        shutil.rmtree(lost.data_directory)
+        cluster.start()
+        cluster.leader()
+        assert [node.status()["membership"] for node in cluster.nodes] == ["voter"] * 3

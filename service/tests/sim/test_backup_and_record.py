@@ -8,7 +8,7 @@ import pytest
 
 from kvorum.core.life import make_cluster_id
 from kvorum_sim.world import World
-from tests.support.worlds import grown, serving
+from tests.support.worlds import settled
 
 
 class ReadBackup:
@@ -36,9 +36,7 @@ def test_bare_majority_restores_no_cluster_over_a_recorded_one(third_is_empty) -
     world = World(0, pods=True)
 
     async def story() -> None:
-        world.start_all()
-        await serving(world)
-        await grown(world)
+        await settled(world)
         for node_id in world.node_ids:
             world.crash(node_id)
         for node_id in (0, 1):

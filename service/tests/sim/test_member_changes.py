@@ -13,7 +13,7 @@ from kvorum.consensus.frames import MACHINE, Position
 from kvorum.raft.messages import AppendRequest
 from kvorum_sim.process import Bounds
 from kvorum_sim.world import World
-from tests.support.worlds import LONG_S, held, made, serving, votes, written
+from tests.support.worlds import LONG_S, held, made, serving, settled, votes, written
 
 if TYPE_CHECKING:
     from kvorum.core.ids import NodeId
@@ -26,8 +26,7 @@ def test_member_that_missed_all_changes_follows_nodes_it_never_heard_of(seed: in
     world = World(seed)
 
     async def story() -> None:
-        world.start_all()
-        await serving(world)
+        await settled(world)
         wanted = await written(world, 0, 5, b"a")
         for node_id in world.node_ids:
             await votes(world, node_id)
@@ -60,10 +59,7 @@ def test_member_behind_the_log_takes_the_snapshot_of_a_leader_it_never_heard_of(
     world = World(seed, bounds=Bounds(retain_entries=5, flush_entries=10))
 
     async def story() -> None:
-        world.start_all()
-        await serving(world)
-        for node_id in world.node_ids:
-            await votes(world, node_id)
+        await settled(world)
         world.crash(2)
         for _ in range(2):
             node_id = world.add_node()
@@ -89,10 +85,7 @@ def test_two_wiped_disks_found_no_cluster_beside_the_node_that_remembers(seed: i
     world = World(seed)
 
     async def story() -> None:
-        world.start_all()
-        await serving(world)
-        for node_id in world.node_ids:
-            await votes(world, node_id)
+        await settled(world)
         await written(world, 0, 5, b"a")
         for node_id in world.node_ids:
             world.crash(node_id)
@@ -115,8 +108,7 @@ def test_newcomer_crashes_while_it_joins_and_the_leader_too(seed: int) -> None:
     world = World(seed)
 
     async def story() -> None:
-        world.start_all()
-        await serving(world)
+        await settled(world)
         wanted = await written(world, 0, 20, b"a")
         newcomer = world.add_node()
         outcome = await made(world, 1, Action.ADD, newcomer)
@@ -141,10 +133,7 @@ def test_changes_that_would_stop_the_cluster_are_refused_unless_forced() -> None
     world = World(1)
 
     async def story() -> None:
-        world.start_all()
-        await serving(world)
-        for node_id in world.node_ids:
-            await votes(world, node_id)
+        await settled(world)
         leader = world.leader()
         assert leader is not None
         down, up = (node_id for node_id in world.node_ids if node_id != leader.node_id)
@@ -172,10 +161,7 @@ def test_changes_that_would_stop_the_cluster_are_refused_unless_forced() -> None
 
 async def three_voters(world: World) -> tuple[NodeId, NodeId, NodeId]:
     """Start three nodes; the leader first, then the other two."""
-    world.start_all()
-    await serving(world)
-    for node_id in world.node_ids:
-        await votes(world, node_id)
+    await settled(world)
     leader = world.leader()
     assert leader is not None
     one, other = (node_id for node_id in world.node_ids if node_id != leader.node_id)
@@ -256,8 +242,7 @@ def test_leadership_moves_once_whoever_is_asked(seed: int) -> None:
     world = World(seed)
 
     async def story() -> None:
-        world.start_all()
-        await world.until(world.converged, within_s=LONG_S, what="all nodes to agree")
+        await settled(world)
         for asked in world.node_ids:
             leader, elections = world.leader(), world.elections
             assert leader is not None
@@ -280,8 +265,7 @@ def test_node_that_lost_its_disk_is_taken_in_by_a_leader_outside_its_list(seed: 
     world = World(seed)
 
     async def story() -> None:
-        world.start_all()
-        await serving(world)
+        await settled(world)
         added = world.add_node()
         assert (await made(world, 0, Action.ADD, added)).ok
         await votes(world, added)
@@ -302,8 +286,7 @@ def test_empty_directory_that_was_short_of_space_when_it_got_its_seat_joins_late
     world = World(seed)
 
     async def story() -> None:
-        world.start_all()
-        await serving(world)
+        await settled(world)
         wanted = await written(world, 0, 5, b"a")
         await world.until(world.converged, within_s=LONG_S, what="all nodes to agree")
         world.crash(2)

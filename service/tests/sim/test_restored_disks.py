@@ -9,7 +9,7 @@ import pytest
 from kvorum.cluster.changes import Action
 from kvorum_sim.probes import Probe
 from kvorum_sim.world import World
-from tests.support.worlds import held, made, serving, votes, written
+from tests.support.worlds import held, made, serving, settled, votes, written
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -18,9 +18,7 @@ def test_node_on_an_older_copy_of_its_disk_catches_up_and_votes_again(seed: int)
     world = World(seed)
 
     async def story() -> None:
-        world.start_all()
-        await serving(world)
-        await world.until(world.converged, within_s=20, what="all nodes to agree")
+        await settled(world)
         leader = world.leader()
         assert leader is not None
         follower = next(node_id for node_id in world.node_ids if node_id != leader.node_id)
@@ -50,9 +48,7 @@ def test_node_on_an_older_copy_of_its_disk_elects_nobody_who_lacks_what_it_had_a
     world = World(seed)
 
     async def story() -> None:
-        world.start_all()
-        await serving(world)
-        await world.until(world.converged, within_s=20, what="all nodes to agree")
+        await settled(world)
         leader = world.leader()
         assert leader is not None
         restored, apart = (node_id for node_id in world.node_ids if node_id != leader.node_id)

@@ -11,6 +11,7 @@ from kvorum.consensus.snapshots import STREAMS_MAX
 from kvorum.core.errors import RemoteError
 from kvorum.statemachine.transfer import StreamCheck
 from kvorum_sim.world import World
+from tests.support.worlds import settled
 
 REQUEST = json.dumps({"stream": "snapshot"}).encode()
 
@@ -20,8 +21,7 @@ def test_receiver_that_asks_again_takes_over_from_its_dead_connection() -> None:
     world = World(1)
 
     async def story() -> None:
-        world.start_all()
-        await world.until(world.converged, within_s=20, what="a cluster")
+        await settled(world)
         leader = world.leader()
         snapshots = leader.consensus.snapshots
         followers = [node_id for node_id in world.node_ids if node_id != leader.node_id]

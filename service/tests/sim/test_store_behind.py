@@ -8,6 +8,7 @@ from kvorum.core.errors import WriteStalledError
 from kvorum.core.ports import EngineFiles
 from kvorum_sim.linearizability import Outcome
 from kvorum_sim.world import World
+from tests.support.worlds import settled
 
 LARGE = encode_set(b"", b"large", bytes(MEBIBYTE // 2))
 SMALL = encode_set(b"", b"small", b"v")
@@ -15,8 +16,7 @@ SMALL = encode_set(b"", b"small", b"v")
 
 async def formed(world):
     """Returns the leader."""
-    world.start_all()
-    await world.until(world.converged, within_s=20, what="a cluster")
+    await settled(world)
     return world.leader()
 
 

@@ -144,34 +144,34 @@ class Cluster(LocalCluster):
         """Nodes whose process exists."""
         return [node for node in self.nodes if node.running]
 
-    async def serve(self, *, settled: bool = True) -> Node:
+    async def serve(self) -> Node:
         """Start every node that does not run, and wait as `ready` does; the leader."""
         self.start()
-        return await self.ready(settled=settled)
+        return await self.ready()
 
-    async def ready(self, *, settled: bool = True) -> Node:
+    async def ready(self) -> Node:
         """
         Wait until each running node serves a write, and the cluster has settled; the leader.
 
-        With ``settled=False`` the test may meet the rise of the cluster version, or the promotion of a learner.
+        A test that wants to meet the rise of the cluster version, or a promotion, calls only `start`.
         """
         for node in self.running:
             await eventually(lambda node=node: _writes(node), f"{node} takes a write")  # type: ignore[misc]
-        if settled:
-            await self.settled()
+        await self.settled()
         return await self.leader()
 
     async def settled(self) -> None:
         """Wait until the cluster version has risen as far as it can, and all running members vote."""
 
-        def so() -> bool:
+        async def so() -> bool:
+            # A node without peers may have no HTTP port. It raises its version before it opens the client port.
+            serves_alone = len(self.nodes) == 1 and await self.nodes[0].accepts()
             try:
-                return is_settled([node.page() for node in self.running])
+                return is_settled([await asyncio.to_thread(node.page) for node in self.running])
             except ConnectionRefusedError:
-                # A node without peers may have no HTTP port. It raises its version before it opens the client port.
-                return len(self.nodes) == 1
+                return serves_alone
 
-        await eventually(lambda: asyncio.to_thread(so), "a settled cluster")
+        await eventually(so, "a settled cluster")
 
     async def leader(self) -> Node:
         """Wait until exactly one running node leads and every other one follows it."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from kvorum.cluster.changes import Change, Outcome
+from kvorum_sim.restarts import is_upgraded
 from kvorum_sim.world import World, seat
 
 if TYPE_CHECKING:
@@ -16,6 +17,12 @@ LONG_S = 40.0
 async def serving(world: World) -> None:
     """Wait for a leader that serves."""
     await world.until(lambda: world.leader() is not None, within_s=LONG_S, what="a leader")
+
+
+async def settled(world: World) -> None:
+    """Start all nodes, and wait until all vote and have applied the rise of the cluster version."""
+    world.start_all()
+    await world.until(lambda: world.converged() and is_upgraded(world), within_s=LONG_S, what="a settled cluster")
 
 
 async def made(world: World, asked: NodeId, action: str, node_id: NodeId, *, force: bool = False) -> Outcome:

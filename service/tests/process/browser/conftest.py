@@ -64,6 +64,7 @@ def nodes(browser, tmp_path_factory):
     settings = f'[access]\nfile = "{folder}/access.toml"\n[quota]\nsoft_limit_bytes = {2**33}\n'
     with LocalCluster(folder, settings=settings) as nodes:
         nodes.start()
+        nodes.leader()
         wait_for(lambda: all(node.ready() and is_closed(node) for node in nodes.nodes), "closed cluster", nodes.nodes)
         yield nodes
 
