@@ -19,7 +19,8 @@ from bench.machine import ROOT
 from bench.runner import Harness, Parser
 from bench.sampling import command_cost
 from bench.verdicts import at_least, at_most
-from kvorum.backup.archive import Window, histories
+from kvorum.backup.archive import histories
+from kvorum.backup.catalogue import Window
 from kvorum.backup.places import locate
 from kvorum.testing import Process
 

@@ -21,6 +21,7 @@ def report_backup(client: AdminClient, saved: Saved, age_s: float, *, doubtful: 
     name, manifest = saved.name, saved.summary.manifest
     report = {"name": name if name.isprintable() else ascii(name), "bytes": saved.size, "age_ms": int(age_s * 1000)}
     report |= {"cluster_id": manifest.cluster_id.hex(), "index": manifest.index, "doubtful": doubtful, "timeout_s": 10}
+    report["keys"] = list(saved.keys)
     try:
         client.post("/admin/backup", report)
     except AdminError as problem:

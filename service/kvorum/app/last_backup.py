@@ -8,6 +8,7 @@ account can have. So it needs no cluster version of its own, and every node know
 from __future__ import annotations
 
 import json
+import re
 import time
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final
@@ -43,6 +44,9 @@ _INDEX_MAX: Final = 1 << 53
 _TIME_MS_MAX: Final = 1 << 47
 _NUMBERS: Final = {"bytes": _INDEX_MAX, "index": _INDEX_MAX, "age_ms": AGE_MS_MAX}
 _WINDOW: Final = {"first": _INDEX_MAX, "last": _INDEX_MAX, "since_ms": _TIME_MS_MAX, "until_ms": _TIME_MS_MAX}
+_KEYS_MAX: Final = 1000
+_FINGERPRINT: Final = re.compile(r"[0-9a-f]{16}")
+_FOR_ARCHIVERS: Final = ("keys", "keys_after")
 _PARTS: Final = ("archive", "failure")
 """What the record holds beside the last good backup; earlier releases pass over them."""
 
@@ -75,6 +79,16 @@ def _text(report: Mapping[str, Any], key: str) -> str:
     return text
 
 
+def _keys(report: Mapping[str, Any]) -> dict[str, list[str]]:
+    """The fingerprints of a writer's recipients; nothing from a release that reports none."""
+    if (keys := report.get("keys")) is None:
+        return {}
+    if not isinstance(keys, list) or len(keys) > _KEYS_MAX or not all(_FINGERPRINT.fullmatch(str(key)) for key in keys):
+        msg = f"keys must be a list of at most {_KEYS_MAX} fingerprints"
+        raise ValueError(msg)
+    return {"keys": [*map(str, keys)]}
+
+
 def _stamped(report: Mapping[str, Any], cluster_id: bytes | None, age_ms: int = 0) -> dict[str, Any]:
     """A report gives an age and no time, because the clock of a job may be wrong."""
     if report.get("cluster_id") != (cluster_id or b"").hex():
@@ -98,7 +112,7 @@ def record_of(report: Mapping[str, Any], cluster_id: bytes | None, before: bytes
         return json.dumps(record | {"failure": stamp | {"text": _text(report, "failure")}}).encode()
     name, numbers = _text(report, "name"), _numbers(report, _NUMBERS)
     age_ms = numbers.pop("age_ms")
-    kept = _stamped(report, cluster_id, age_ms) | {"name": name, **numbers, "duration_ms": age_ms}
+    kept = _stamped(report, cluster_id, age_ms) | {"name": name, **numbers, "duration_ms": age_ms} | _keys(report)
     kept |= {"doubtful": True} if report.get("doubtful") is True else {}
     return json.dumps(kept | ({"archive": record["archive"]} if "archive" in record else {})).encode()
 
@@ -114,6 +128,9 @@ def record_of_archive(report: Mapping[str, Any], cluster_id: bytes | None, befor
     kept["began_ms"] = earlier.get("began_ms", kept["time_ms"])
     kept["gap_ms"] = kept["time_ms"] if report.get("gap") is True else earlier.get("gap_ms")
     kept["failure"] = _text(report, "failure") if report.get("failure") else None
+    kept |= {key: _text(report, key) for key in ("waits", "doubtful") if report.get(key)}
+    kept |= {"waits_ms": earlier.get("waits_ms", kept["time_ms"])} if "waits" in kept else {}
+    kept |= _keys(report) | _numbers(report, {"keys_after": _INDEX_MAX}) if "keys_after" in report else {}
     return json.dumps(record | {"archive": kept}).encode()
 
 
@@ -131,9 +148,10 @@ class BackupRecord:
     def __init__(self, executor: KvStoreExecutor, standing: Standing, log: SegmentedLog) -> None:
         self._executor, self._standing, self._log = executor, standing, log
 
-    def _own(self, part: str | None = None) -> dict[str, Any] | None:
+    def _own(self, part: str | None = None, hidden: Iterable[str] = _FOR_ARCHIVERS) -> dict[str, Any] | None:
         record = json.loads(self._executor.access.records.get(LAST_BACKUP, b"{}"))
         found: dict[str, Any] = record.get(part, {}) if part else {k: v for k, v in record.items() if k not in _PARTS}
+        found = {key: value for key, value in found.items() if key not in hidden}
         return found if found.pop("cluster_id", None) == (self._standing.cluster_id or b"").hex() else None
 
     def _archive(self) -> dict[str, Any] | None:
@@ -141,6 +159,7 @@ class BackupRecord:
             return None
         window = found["window"]
         lacking_ms = self._first_write_ms(window["last"], window["until_ms"]) if window else found["began_ms"]
+        lacking_ms = min(filter(None, (lacking_ms, found.pop("waits_ms", None))), default=None)
         return found | {"behind_ms": 0 if lacking_ms is None else max(1, _now_ms() - lacking_ms)}
 
     def _first_write_ms(self, after: Index, unknown_ms: int) -> int | None:
@@ -160,11 +179,14 @@ class BackupRecord:
     def archived_index(self) -> Index | None:
         """Up to where the log may be cut, as far as the archive is concerned; None if nobody archives."""
         found = self._own("archive")
-        return found["stored"] if found and abs(_now_ms() - found["time_ms"]) < HOLD_S * 1000 else None
+        # The last archived entry stays too: by its CRC an archiver tells whether this is the log that it has copied.
+        return max(0, found["stored"] - 1) if found and abs(_now_ms() - found["time_ms"]) < HOLD_S * 1000 else None
 
-    def backup_index(self) -> Index:
-        """Of the last backup; 0 if there was none."""
-        return int((self._own() or {}).get("index", 0))
+    def for_archiver(self) -> dict[str, object]:
+        """What this very log says of the last backup and the last archiver (docs/formats/archive.md section 4)."""
+        last, archive = self._own(hidden=()) or {}, self._own("archive", ()) or {}
+        archiver = {key: archive[key] for key in ("stored", *_FOR_ARCHIVERS) if key in archive}
+        return {"last_backup": last.get("index", 0), "last_backup_keys": last.get("keys"), "archiver": archiver}
 
     def status(self) -> dict[str, object]:
         """For the status page."""
@@ -190,5 +212,5 @@ class BackupRecord:
         yield gauge(
             "kvorum_archive_failing", "1 if the archiver last reported a failure.", int(bool(archive.get("failure")))
         )
-        text = "1 if the last save found that a restore from its prefix could not choose a backup."
-        yield gauge("kvorum_backup_prefix_doubtful", text, int(bool(last.get("doubtful"))))
+        text = "1 if the last save or the archiver found that a restore from the prefix could not choose a backup."
+        yield gauge("kvorum_backup_prefix_doubtful", text, int(bool(last.get("doubtful") or archive.get("doubtful"))))

@@ -46,7 +46,7 @@ class LogFeed:
                 await asyncio.sleep(0)
         except StorageFailedError as problem:
             return Refusal(ErrorCode.UNAVAILABLE, str(problem))
-        return head | {"crc": crc, "last_backup": self._record.backup_index()}, b"".join(blocks)
+        return head | {"crc": crc} | self._record.for_archiver(), b"".join(blocks)
 
     def _has(self, index: Index, applied: Index) -> bool:
         return self._log.first_index <= index <= applied

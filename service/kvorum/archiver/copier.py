@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from dataclasses import asdict, dataclass, replace
+from dataclasses import asdict, dataclass, field, replace
 from math import inf
 from time import monotonic
 from typing import TYPE_CHECKING, Final
@@ -13,9 +13,9 @@ import structlog
 from kvorum.admin.backup_reports import one_line
 from kvorum.admin.client import AdminError
 from kvorum.app.last_backup import LOOK_BYTES, is_write
-from kvorum.backup.archive import History, Window
-from kvorum.backup.archive_pieces import ArchiveError
+from kvorum.backup.archive import Listing
 from kvorum.backup.archive_writer import ArchiveWriter
+from kvorum.backup.catalogue import ArchiveError
 from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.folders import Directory
 
@@ -24,19 +24,18 @@ if TYPE_CHECKING:
 
     from kvorum.archiver.nodes import Answer, Nodes
     from kvorum.backup.archive_writer import Sealed
+    from kvorum.backup.catalogue import Timeline, Window
     from kvorum.backup.folders import Folder
 
 PIECE_BYTES: Final = 4 << 20
 """A piece ends with the answer that passes this size."""
 IDLE_S: Final = 600.0
-"""How often a piece is written while nobody writes, so that the archive says until when that was so."""
+IDLE_S_MIN: Final = 3.0
+IDLE_SHARE: Final = 0.25
+"""While nobody writes, pieces say until when that was so. Their pause is this share of the quiet time, within those."""
 REPEAT_S: Final = 60.0
 """How often a failure that lasts is logged and reported."""
-_LAST_SHELVES: Final = 8
-"""Listed to find the archive's end: of two archivers, the one with the older shelf may have got further."""
-
-_Start = tuple[int, int, int]
-"""Index, time and CRC of the entry after which a run begins; 0 for what only the cluster can tell."""
+UNCHECKED: Final = "the archiver has not checked the prefix yet"
 
 log = structlog.get_logger("kvorum.archive")
 
@@ -48,24 +47,46 @@ class Run:
     cluster_id: str
     stored: tuple[int, int]
     """Index and time up to which it is in the archive."""
+    keys_after: int
+    """Its pieces above this index are known to be of this log, and for these recipients."""
+    is_refused: bool = False
+    """The archive is of another log than the cluster's, so nothing is added or deleted."""
+    is_stalled: bool = False
+    """The copier's last round has failed."""
+    cluster_ms: int = 0
+    """The cluster's time at its last answer."""
     last_backup: int = 0
     """Index of the newest backup that anybody is known to have saved."""
+    reported: dict[int, list[str] | None] = field(default_factory=dict)
+    """By index, the backups that this log has a report of, with their recipients if the report names them."""
     window: Window | None = None
     """The one that the run continues, as the keeper has last listed it."""
+    waits: str | None = UNCHECKED
+    """Why a restore with today's keys may not reach the run's end."""
+    doubt: str | None = None
+    """Why a restore from the prefix would not take this cluster."""
+
+    def heard(self, answer: Answer) -> None:
+        """Note what a node says of the cluster."""
+        self.reported[answer.last_backup] = answer.last_backup_keys
+        self.last_backup, self.cluster_ms = max(self.last_backup, answer.last_backup), answer.time_ms
 
 
 class Copier:
     """Holds at most one piece: while that cannot be stored, the entries wait in the nodes' logs."""
 
-    def __init__(self, nodes: Nodes, prefix: Folder, recipients: Sequence[object]) -> None:
+    def __init__(self, nodes: Nodes, prefix: Folder, recipients: Sequence[object], keys: Sequence[str] = ()) -> None:
+        """``keys`` are the fingerprints of the recipients."""
+        self._keys = list(keys)
         self._nodes, self._prefix, self._recipients = nodes, prefix, recipients
         self.run: Run | None = None
         self.failure: str | None = None
         """Of the last round."""
         self._writer: ArchiveWriter | None = None
         self._unstored: Sealed | None = None
-        self._urgent = self._gap = False
-        self._stored_at = self._failed_at = -inf
+        self._urgent = self._gap = self._is_old_node = False
+        self._stored_at = self._written_at = self._failed_at = -inf
+        self._problem: object = None
         self._reported: dict[str, object] = {}
 
     def round(self, *, flush: bool = False) -> None:
@@ -73,14 +94,18 @@ class Copier:
         try:
             self._copy(flush=flush)
         except (AdminError, SnapshotFileError) as problem:
-            if self.failure is None or monotonic() - self._failed_at >= REPEAT_S:
+            kind = type(problem), str(problem).split()[:3]  # the rest may differ in each round
+            if self.failure is None or kind != self._problem or monotonic() - self._failed_at >= REPEAT_S:
+                self._problem = kind
                 log.warning("cannot archive; trying on", problem=str(problem))
                 self._failed_at, self._reported, self.failure = monotonic(), {}, one_line(problem)
         else:
             if self.failure is not None:
                 log.info("archiving again")
             self.failure = None
-        self._report()
+        if self.run is not None:
+            self.run.is_stalled = self.failure is not None
+        self.report()
 
     def begin_again(self) -> None:
         """Forget what the store has said, as a restart would. A held piece stays unless store and nodes answer."""
@@ -94,22 +119,26 @@ class Copier:
         while True:
             writer, run = self._writer, self.run
             answer = self._nodes.entries(None if writer is None else writer.last)
+            self._is_old_node = answer.archiver is None
             if writer is None or run is None or not _continues(writer, answer):
                 self._store(writer.seal() if writer is not None and writer.waiting_bytes else None)
+                self._writer = None
                 self._begin(answer.cluster_id)
                 goal = None
                 continue
             goal = goal or answer
             writer.add(answer.entries)
-            run.last_backup = max(run.last_backup, answer.last_backup)
-            self._urgent = self._urgent or any(map(is_write, answer.entries))
+            run.heard(answer)
+            if any(map(is_write, answer.entries)):
+                self._urgent, self._written_at = True, monotonic()
             if writer.last >= goal.applied:
                 break
             if writer.waiting_bytes >= PIECE_BYTES:
                 self._store(writer.seal())
-                self._report()
+                self.report()
         due = run.stored[0] < run.last_backup <= writer.last or writer.waiting_bytes >= LOOK_BYTES // 2
-        if flush or due or self._urgent or monotonic() - self._stored_at >= IDLE_S:
+        pause_s = min(IDLE_S, max(IDLE_S_MIN, IDLE_SHARE * (self._stored_at - self._written_at)))
+        if flush or due or self._urgent or monotonic() - self._stored_at >= pause_s:
             self._store(writer.seal(goal.time_ms))
 
     def _store(self, sealed: Sealed | None = None) -> None:
@@ -124,42 +153,66 @@ class Copier:
         """Go on at the archive's end; else after the newest backup; else from now on."""
         if isinstance(self._prefix, Directory):
             self._prefix.create()
-        history = History(self._prefix, cluster_id)
-        pieces = (piece for shelf in history.shelves[-_LAST_SHELVES:] for piece in history.on_shelf(shelf))
-        end = max(pieces, key=lambda piece: (piece.last, piece.until_ms), default=None)
-        starts = [(end.last, end.until_ms, end.crc)] if end else []
-        later = (each for each in history.backups[-1:] if end is None or each.index > end.last)
-        starts += [(each.index, 0, 0) for each in later]
-        answer, (after, since_ms, crc) = self._first_served(starts)
+        listing = Listing(self._prefix)
+        timeline = listing.history(cluster_id).outline
+        end = timeline.end
+        if why := set_back(self._nodes, timeline):
+            stored = (end.last, end.until_ms) if end else (timeline.last, 0)
+            self.run, self._writer = Run(cluster_id, stored, stored[0], is_refused=True, waits=None), None
+            with suppress(SnapshotFileError):  # the next round tries again
+                listing.note_set_back(cluster_id, timeline.last)
+            raise ArchiveError(why)
+        answer, after = self._start(timeline)
         if answer.cluster_id != cluster_id:
             message = "the nodes belong to different clusters; see kvorum status"
             raise AdminError(message)
+        run = Run(cluster_id, (after, end.until_ms if end and after == end.last else answer.time_ms), after)
+        before = answer.archiver or {}
+        if end and after == end.last == before.get("stored") and suits(self._keys, before.get("keys")):
+            run.keys_after = before["keys_after"]
         if end is not None and after > end.last:
             self._gap = True
             log.warning("gap: the nodes have cut entries that were not archived", first=end.last + 1, last=after)
-        log.info("archiving", cluster_id=cluster_id, after=after, to=history.folder.show(""))
-        self._writer = ArchiveWriter(cluster_id, after, since_ms, self._recipients, crc or answer.crc)
-        self.run, self._stored_at = Run(cluster_id, (after, since_ms)), -inf
-        self._report()  # from now on the nodes keep what is not stored
+        log.info("archiving", cluster_id=cluster_id, after=after, to=listing.history(cluster_id).folder.show(""))
+        run.heard(answer)
+        self._writer = ArchiveWriter(cluster_id, after, run.stored[1], self._recipients, answer.crc)
+        self.run, self._stored_at, self._written_at = run, -inf, monotonic()
+        self.report()  # from now on the nodes keep what is not stored
 
-    def _first_served(self, starts: list[_Start]) -> tuple[Answer, _Start]:
-        for start in starts:
-            answer = self._nodes.entries(start[0])
-            if answer.entries or answer.applied <= start[0]:
-                return answer, (start[0], start[1] or answer.time_ms, start[2])
+    def _start(self, timeline: Timeline) -> tuple[Answer, int]:
+        """The index after which a run begins, and the answer for it. It joins the end only if a node confirms that."""
+        end = timeline.end
+        if end is not None:
+            answer = self._nodes.entries(end.last)
+            if _is_served(answer, end.last) and (answer.confirms(end.last, end.crc) or not end.crc):
+                return answer, end.last
+        # The entry at the backup's index is archived too: by it, a restore verifies that the two belong together.
+        if timeline.backups and (after := timeline.backups[-1].index - 1) > (end.last if end else 0):
+            answer = self._nodes.entries(after)
+            if answer.entries:
+                return answer, after
         answer = self._nodes.entries(None)
-        return answer, (answer.applied, answer.time_ms, 0)
+        if end is not None and answer.applied <= end.last:  # a report is an entry, so the next try begins after a gap
+            self._nodes.report({"cluster_id": answer.cluster_id, "stored": answer.applied, "waits": UNCHECKED})
+            message = f"the nodes have cut version {end.last}, and cannot confirm that their log continues the archive"
+            raise AdminError(message)
+        return answer, answer.applied
 
-    def _report(self) -> None:
-        """Only news is reported, for a report is a log entry."""
+    def report(self) -> None:
+        """Tell the cluster the news, if there is any: a report is a log entry."""
         if (run := self.run) is None:
             return
         (last, until_ms), window = run.stored, run.window
+        if window is not None and window.first <= last:
+            window = replace(window, last=last, until_ms=until_ms)
         report = {
             "cluster_id": run.cluster_id,
-            "stored": last,
-            "window": window and asdict(replace(window, last=last, until_ms=until_ms)),
+            "stored": last - self._is_old_node,  # those would cut the entry by which they confirm the archive's end
+            "window": window and asdict(window),
             "failure": self.failure,
+            "waits": run.waits,
+            "doubtful": run.doubt and one_line(run.doubt),
+            **({} if run.is_refused else {"keys": self._keys, "keys_after": run.keys_after}),
         }
         if report != self._reported:
             try:
@@ -170,14 +223,33 @@ class Copier:
                 self._reported, self._gap = report, False
 
 
+def suits(own: Sequence[str], keys: Sequence[str] | None) -> bool:
+    """Whether a file for these recipients is one that an archiver with its own would have written as well."""
+    return keys is not None and set(own) <= set(keys) and bool(own) == bool(keys)
+
+
+def set_back(nodes: Nodes, timeline: Timeline) -> str | None:
+    """Why the cluster's log is not the one that the prefix has, which was listed before; None if it may be."""
+    if not timeline.last:
+        return None
+    last, crc = (timeline.end.last, timeline.end.crc) if timeline.end else (timeline.last, 0)
+    answer = nodes.entries(last)
+    if answer.cluster_id != timeline.cluster_id:
+        return None
+    if answer.applied >= timeline.last and answer.confirms(last, crc) is not False:
+        return None
+    return (
+        f"the cluster's log is not the one that was archived up to version {timeline.last}: were all its volumes "
+        "set back to a copy? Archive to another prefix, and save there too"
+    )
+
+
+def _is_served(answer: Answer, after: int) -> bool:
+    return bool(answer.entries) or answer.applied == after
+
+
 def _continues(writer: ArchiveWriter, answer: Answer) -> bool:
-    """False if the next entry has left the nodes' logs, or they serve another cluster now."""
-    if answer.cluster_id != writer.cluster_id:
+    """False if the nodes serve another cluster or another log, or have cut the entries that would show it."""
+    if answer.cluster_id != writer.cluster_id or not _is_served(answer, writer.last):
         return False
-    if answer.applied < writer.last or (answer.crc and writer.crc and answer.crc != writer.crc):
-        message = (
-            f"the cluster's log is not the one that was archived up to version {writer.last}: were all its volumes "
-            "set back to a copy? Archive to another prefix, and save there too"
-        )
-        raise ArchiveError(message)
-    return bool(answer.entries) or answer.applied == writer.last
+    return bool(answer.confirms(writer.last, writer.crc)) or not writer.crc

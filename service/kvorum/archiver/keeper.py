@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
-from datetime import UTC, datetime
-from time import monotonic
+from math import inf
+from time import monotonic, time
 from typing import IO, TYPE_CHECKING, Final, cast
 
 import structlog
 
 from kvorum.admin.backup_reports import READ_TIMEOUT_S, REPORT_TIMEOUT_S, report_backup, report_failure
 from kvorum.admin.client import AdminError
-from kvorum.backup.archive import History
+from kvorum.archiver.copier import suits
+from kvorum.backup.archive import Listing
+from kvorum.backup.catalogue import Moment
 from kvorum.backup.chunks import SnapshotFileError, read_chunks
-from kvorum.backup.names import backups_in, doubt
+from kvorum.backup.names import ARCHIVER, RENEW_S
 
 if TYPE_CHECKING:
     from datetime import timedelta
@@ -20,6 +22,7 @@ if TYPE_CHECKING:
 
     from kvorum.archiver.copier import Run
     from kvorum.archiver.nodes import Nodes
+    from kvorum.backup.catalogue import Catalogue
     from kvorum.backup.destination import Destination
     from kvorum.backup.names import Listed
     from kvorum.backup.retention import Retention
@@ -29,37 +32,48 @@ REPLAY_ENTRIES: Final = 5_000_000
 BACKUP_BYTES_PER_ENTRY: Final = 100
 """A large backup is followed by more entries, or a busy cluster would be saved without a pause."""
 PAUSE_S_MAX: Final = 600.0
-"""After a failure the pause doubles, from a second up to this."""
+"""After a failure the pause doubles, from a second up to this. So does that between backups for one flaw."""
+LOOK_S: Final = 60.0
+"""How often the backups are listed, to notice those of others, and those that are gone."""
 
 log = structlog.get_logger("kvorum.archive")
 
 
 class Keeper:
-    """Lists the prefix when a run begins and after each backup, also one of ``kvorum snapshot save``."""
+    """Asks the catalogue whether a restore would reach the copier's end, and takes a backup if that mends it."""
 
     def __init__(self, nodes: Nodes, to: Destination, retention: Retention, every: timedelta, stop: Event) -> None:
         assert to.folder is not None
         self._nodes, self._to, self._prefix = nodes, to, to.folder
-        self._retention, self._every, self._stop = retention, every, stop
+        self._retention, self._every_ms, self._stop = retention, every.total_seconds() * 1000, stop
         self._listed: tuple[Run, int] | None = None
         """The run and its last backup, as of the last listing."""
+        self._backups: list[Listed] = []
         self._newest: Listed | None = None
-        """The newest backup that the run continues or will reach."""
-        self._pause_s = self._retry_at = 0.0
+        """The backup from which a restore of this cluster begins."""
+        self._own: tuple[Run, str] | None = None
+        """The last backup that this process has saved, and in which run."""
+        self._rival: tuple[Run, str] | None = None
+        """The cluster that has saved after the run's."""
+        self._answered: tuple[Run, str] | None = None
+        """The last rival after which it has saved. Once is enough: the names then show that both go on."""
+        self._pause_s = self._mend_pause_s = 0.0
+        self._retry_at = self._mended_at = self._looked_at = self._judged_at = -inf
 
     def round(self, run: Run) -> None:
         """Do what is due, which mostly takes no request."""
-        if monotonic() < self._retry_at or run.stored[0] < run.last_backup:
+        if monotonic() < self._retry_at or run.is_refused or (run.stored[0] < run.last_backup and not run.is_stalled):
             return
         is_news = False  # the copier reports a store that is down, and also that it is back
         try:
-            if self._listed != (run, run.last_backup) or self._reason(run):
-                self._survey(run)
+            if self._listed != (run, run.last_backup) or self._reason(run) or self._has_changed(run):
+                listing, catalogue = self._survey(run)
                 is_news = True
-                if reason := self._reason(run):
-                    self._save(run, reason)
-                    return
-                self._tidy(run)
+                try:
+                    self._tidy(run, listing, catalogue)  # first: a full store takes no backup until then
+                finally:
+                    if reason := self._reason(run):
+                        self._save(run, reason)
             self._pause_s = 0.0
         except (AdminError, SnapshotFileError) as problem:
             self._listed, self._pause_s = None, min(2 * self._pause_s or 1.0, PAUSE_S_MAX)
@@ -68,33 +82,103 @@ class Keeper:
             if is_news and not self._stop.is_set():
                 report_failure(self._nodes.client(REPORT_TIMEOUT_S), problem)
 
+    def verdict(self, run: Run) -> str | None:
+        """Why a restore from the prefix, with today's keys, may not give all that the run has stored."""
+        try:
+            self._check(run, Listing(self._prefix))
+        except SnapshotFileError as problem:
+            return str(problem)
+        return run.waits or (run.doubt and f"{self._prefix.show('')} {run.doubt}")
+
     def _reason(self, run: Run) -> str | None:
         """Why a backup is due."""
+        if run.waits and monotonic() - self._mended_at >= self._mend_pause_s:
+            return run.waits
+        if self._rival not in {None, self._answered}:
+            return "another cluster has saved last"
         if (newest := self._newest) is None:
-            return "the archive has none to build on"
-        if abs(datetime.now(UTC) - newest.time) >= self._every:  # its saver's clock may have been ahead
+            return None
+        if abs(time() * 1000 - newest.time_ms) >= self._every_ms:  # its saver's clock may have been ahead
             return "the last one is old"
         if run.stored[0] - newest.index > max(REPLAY_ENTRIES, newest.size // BACKUP_BYTES_PER_ENTRY):
             return "replay would take long"
         return None
 
-    def _survey(self, run: Run) -> None:
-        self._listed, (stored, _) = (run, run.last_backup), run.stored
-        history = History(self._prefix, run.cluster_id)
-        self._retention.promise(history)
-        run.window = next((each for each in history.windows if each.first <= stored <= each.last), None)
-        first = stored if run.window is None else run.window.first
-        self._newest = next((each for each in reversed(history.backups) if each.index >= first), None)
-        if self._newest is not None and self._newest.index > stored:
-            run.last_backup = max(run.last_backup, self._newest.index)
+    def _has_changed(self, run: Run) -> bool:
+        """Whether the prefix is no longer as it was judged. Pieces are listed only now and then."""
+        age_s = self._retention.age.total_seconds() if self._retention.age else inf
+        if monotonic() - self._looked_at < min(LOOK_S, age_s / 4):
+            return False
+        listing, before, self._looked_at = Listing(self._prefix), (run.waits, run.doubt), monotonic()
+        if run.doubt or monotonic() - self._judged_at >= RENEW_S:
+            self._check(run, listing)
+        if listing.backups != self._backups or before != (run.waits, run.doubt):
+            return True
+        self._retention.declare(listing, run.cluster_id, ARCHIVER, int(time() * 1000))
+        return False
 
-    def _tidy(self, run: Run) -> None:
-        backups = backups_in(self._prefix)
-        if self._newest is None or self._newest not in backups:
+    def _check(self, run: Run, listing: Listing) -> None:
+        """Judge by the outline; by all pieces if that shows a flaw. An outline cannot tell where the window begins."""
+        stored = run.stored[0]
+        if self._flaw(run, stored, catalogue := listing.catalogue()):
+            catalogue = listing.catalogue(run.cluster_id)
+        self._judge(run, stored, catalogue)
+
+    def _survey(self, run: Run) -> tuple[Listing, Catalogue]:
+        listed, stored = (run, run.last_backup), run.stored[0]  # before the listing, while the copier goes on
+        listing = Listing(self._prefix)
+        catalogue = listing.catalogue(run.cluster_id)
+        timeline, last_saver = catalogue.timeline(run.cluster_id), catalogue.last_saver
+        self._listed, self._backups, self._looked_at = listed, listing.backups, monotonic()
+        self._newest = timeline.backups[-1] if timeline.backups else None
+        self._rival = (run, last_saver.cluster_id) if last_saver and last_saver is not timeline else None
+        self._judge(run, stored, catalogue)
+        if self._newest is not None and not run.waits:
+            run.window = timeline.window_of(Moment(version=self._newest.index))
+            run.last_backup = max(run.last_backup, self._newest.index)
+            for index in [each for each in list(run.reported) if each < timeline.backups[0].index]:
+                del run.reported[index]
+        return listing, catalogue
+
+    def _judge(self, run: Run, stored: int, catalogue: Catalogue) -> None:
+        waits, self._judged_at = self._flaw(run, stored, catalogue), monotonic()
+        if (doubt := None if waits else catalogue.doubt(run.cluster_id)) and doubt != run.doubt:
+            log.warning(f"{self._prefix.show('')} {doubt}")  # noqa: G004 - a sentence
+        run.window = None if waits else run.window
+        run.doubt, run.waits = doubt, waits
+
+    def _flaw(self, run: Run, stored: int, catalogue: Catalogue) -> str | None:
+        """What a new backup would mend."""
+        timeline = catalogue.timeline(run.cluster_id)
+        if not timeline.backups or not timeline.leads(newest := timeline.backups[-1], max(stored, newest.index)):
+            return "the archive has no backup to build on"
+        if catalogue.set_back(run.cluster_id):
+            return "the cluster was set back since the newest backup"
+        if not self._is_trusted(run, newest, timeline.backups):
+            return "the newest backup, or the pieces after it, may be for other keys or of another log"
+        return None
+
+    def _is_trusted(self, run: Run, backup: Listed, backups: list[Listed]) -> bool:
+        """An archiver cannot open a backup. It trusts its own, and those that the cluster's log has a report of."""
+        if backup.index <= run.keys_after:
+            return False
+        if self._own == (run, self._prefix.show(backup.name)):
+            return True
+        if backup.index not in run.reported or sum(each.index == backup.index for each in backups) > 1:
+            return False
+        return suits(self._to.keys, run.reported[backup.index] if backup.encrypted else [])
+
+    def _tidy(self, run: Run, listing: Listing, catalogue: Catalogue) -> None:
+        backups, now_ms = catalogue.timeline(run.cluster_id).backups, int(time() * 1000)
+        if not backups or catalogue.set_back(run.cluster_id):
             return
-        if deleted := list(self._retention.apply(self._prefix, backups, self._newest, run.stored[1])):
+        kept = next((each for each in reversed(backups) if self._is_trusted(run, each, backups)), backups[-1])
+        if deleted := list(self._retention.apply(listing, kept, ARCHIVER, now_ms, run.cluster_ms)):
             log.info("retention", deleted=", ".join(deleted))
-            self._survey(run)
+            listing, _ = self._survey(run)
+        if others := self._retention.others(listing, ARCHIVER, now_ms):
+            log.info("retention also honours", policies=", ".join(others))
+        self._retention.declare(listing, run.cluster_id, ARCHIVER, now_ms)
 
     def _save(self, run: Run, reason: str) -> None:
         log.info("taking a backup", reason=reason)
@@ -102,13 +186,17 @@ class Keeper:
         with client.open("GET", "/snapshot") as response:
             saved = self._to.write(read_chunks(cast("IO[bytes]", response)), self._unless_stopped)
         log.info("saved", name=saved.name, bytes=saved.size)
-        if why := doubt(backups_in(self._prefix)):
-            log.warning(f"{self._prefix.show('')} {why}")  # noqa: G004 - a sentence
-        if remark := report_backup(client, saved, monotonic() - began, doubtful=why is not None):
+        self._listed, manifest = None, saved.summary.manifest
+        if reason == run.waits:  # two archivers with different keys would otherwise save in turns without a pause
+            again = monotonic() - self._mended_at < 2 * PAUSE_S_MAX and self._own is not None and self._own[0] is run
+            self._mend_pause_s = min(2 * self._mend_pause_s or 1.0, PAUSE_S_MAX) if again else 0.0
+            self._mended_at = monotonic()
+        if manifest.cluster_id.hex() == run.cluster_id:
+            self._own, self._answered = (run, saved.name), self._rival or self._answered
+            run.last_backup = max(run.last_backup, manifest.index)
+        doubt = Listing(self._prefix).catalogue().doubt(manifest.cluster_id.hex())
+        if remark := report_backup(client, saved, monotonic() - began, doubtful=doubt is not None):
             log.warning(remark)
-        self._listed = None
-        if saved.summary.manifest.cluster_id.hex() == run.cluster_id:
-            run.last_backup = max(run.last_backup, saved.summary.manifest.index)
 
     def _unless_stopped(self, _bytes: int, _rows: int) -> None:
         if self._stop.is_set():

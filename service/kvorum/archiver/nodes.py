@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from dataclasses import dataclass, fields
 from http.client import HTTPException
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.admin.client import AdminError
 from kvorum.core.entries import parse_records
@@ -30,6 +30,15 @@ class Answer:
     time_ms: int
     crc: int
     last_backup: int
+    last_backup_keys: list[str] | None = None
+    archiver: dict[str, Any] | None = None
+    """None from a node of release 0.4.0."""
+
+    def confirms(self, last: int, crc: int) -> bool | None:
+        """Whether the entry that was asked for, at this index, has this CRC; None if the node cannot tell."""
+        if self.applied < last:
+            return False
+        return self.crc == crc if self.crc and crc else None
 
 
 class Nodes:
@@ -45,7 +54,7 @@ class Nodes:
 
     def entries(self, after: int | None) -> Answer:
         """
-        The next entries. Only if no node that answers has them, there are none although `Answer.applied` is greater.
+        The next entries. They, or the CRC of the entry before them, are missing only if no node that answers has them.
 
         Raises:
             AdminError: No node answers.
@@ -57,10 +66,10 @@ class Nodes:
             except AdminError as problem:
                 problems.append(problem)
                 continue
-            if answer.entries or after is None or answer.applied <= after:
+            if after is None or answer.crc or answer.applied < after:
                 self._https = https[number:] + https[:number]
                 return answer
-            lacking = answer
+            lacking = answer if lacking is None or answer.entries else lacking
         if lacking is None:  # a node's refusal says more than another's silence
             raise min(problems, key=lambda problem: str(problem).startswith("no node answers"))
         return lacking
@@ -71,8 +80,9 @@ class Nodes:
         ) as response:
             try:
                 head = json.loads(response.headers.get("Kvorum-Log", ""))
-                return Answer(parse_records(response.read()), *(head[field.name] for field in fields(Answer)[1:]))
-            except (OSError, HTTPException, ValueError, KeyError) as problem:
+                known = {field.name: head[field.name] for field in fields(Answer)[1:] if field.name in head}
+                return Answer(parse_records(response.read()), **known)
+            except (OSError, HTTPException, ValueError, TypeError) as problem:
                 message = f"the answer of {http} cannot be read: {problem!r}"
                 raise AdminError(message) from problem
 

@@ -20,22 +20,29 @@ STOP_S: Final = 20.0
 
 
 def run_until_stopped(copier: Copier, keeper: Keeper, supervisor: Supervisor, stop: threading.Event) -> str | None:
-    """Returns why the last commits may not be archived. Both work in threads: a request to a store takes no signal."""
+    """Returns why the last commits may not be restorable. Both work in threads: a store's call takes no signal."""
 
-    def follow() -> None:
+    def follow() -> str | None:
         supervisor.follow(copier, stop)
         end = monotonic() + STOP_S / 2  # enough for an election
         copier.round(flush=True)
         while copier.failure is not None and copier.run is not None and monotonic() < end:
             sleep(TURN_S)
             copier.round(flush=True)
+        if copier.failure is not None or copier.run is None:
+            return copier.failure
+        wait(keeping, STOP_S / 4)
+        flaw = keeper.verdict(copier.run)
+        copier.report()
+        return flaw
 
     def keep() -> None:
         while not stop.wait(TURN_S):
-            if copier.run is not None and copier.failure is None:
+            if copier.run is not None:
                 keeper.round(copier.run)
 
-    works = [_in_thread(follow), _in_thread(keep)]
+    keeping = [_in_thread(keep)]
+    works = [_in_thread(follow), *keeping]
     while supervisor.goes_on(copier) and not wait(works, TURN_S, FIRST_COMPLETED).done:
         pass
     stop.set()
@@ -46,18 +53,15 @@ def run_until_stopped(copier: Copier, keeper: Keeper, supervisor: Supervisor, st
     for work in filter(Future.done, works):
         work.result()
     supervisor.log_end(copier)
-    if not works[0].done() or copier.failure is not None:
-        return copier.failure or "the last piece took too long"
-    return None
+    return works[0].result() if works[0].done() else copier.failure or "the last piece took too long"
 
 
-def _in_thread(work: Callable[[], None]) -> Future[None]:
-    done: Future[None] = Future()
+def _in_thread(work: Callable[[], str | None]) -> Future[str | None]:
+    done: Future[str | None] = Future()
 
     def run() -> None:
         try:
-            work()
-            done.set_result(None)
+            done.set_result(work())
         except BaseException as problem:  # noqa: BLE001 - raised in the main thread
             done.set_exception(problem)
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import io
 import threading
 from queue import SimpleQueue
@@ -44,6 +45,11 @@ def parse_recipients(texts: Iterable[str]) -> list[object]:
                 message = f"{text[:20]}... is a post-quantum key or that of a plugin; kvorum takes X25519 and SSH keys"
             raise SnapshotFileError(message) from problem
     return recipients
+
+
+def fingerprints(texts: Iterable[str]) -> list[str]:
+    """Short names of public keys. An encrypted file does not say for whom it is, so its writer reports these."""
+    return sorted({hashlib.sha256(" ".join(text.split()[:2]).encode()).hexdigest()[:16] for text in texts})
 
 
 def read_identities(paths: Iterable[Path]) -> list[object]:

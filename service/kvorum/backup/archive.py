@@ -1,153 +1,208 @@
-"""Lists the log archive beside the backups of a prefix, and reads it (docs/formats/archive.md)."""
+"""Lists a prefix for the catalogue, and reads the log archive in it (docs/formats/archive.md)."""
 
 from __future__ import annotations
 
 import heapq
 import re
-from dataclasses import dataclass, replace
-from datetime import UTC, datetime
+from bisect import bisect_right
+from contextlib import contextmanager, suppress
 from functools import cached_property
 from itertools import takewhile
 from typing import TYPE_CHECKING, Final
 from zlib import crc32
 
-from kvorum.backup.archive_pieces import ArchiveError, Piece, open_piece
-from kvorum.backup.names import backups_in
+from kvorum.backup.age import WrongKeyError
+from kvorum.backup.archive_pieces import Piece, open_piece
+from kvorum.backup.catalogue import ArchiveError, Catalogue, Moment, Timeline, condensed
+from kvorum.backup.chunks import SnapshotFileError
+from kvorum.backup.names import Notes, backups_in, backups_named, restored_note, set_back_note
 from kvorum.backup.threads import ahead
+from kvorum.config.moment import show_time
 
 if TYPE_CHECKING:
     from collections.abc import Generator, Iterator, Sequence
 
+    from kvorum.backup.catalogue import Window
     from kvorum.backup.folders import Folder
     from kvorum.backup.names import Listed
     from kvorum.core.entries import Entry
 
 ROOT: Final = "kvorum-archive"
-_SECOND_MS: Final = 1000
+_OUTLINE_SHELVES: Final = 8
+"""Listed before the newest backup's shelf: of two archivers, the one with the older shelf may have got further."""
 
 
-def moment(time_ms: int) -> str:
-    """A time as commands print and take it."""
-    return datetime.fromtimestamp(time_ms / 1000, UTC).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+class Listing:
+    """The names in a prefix. The archive of a cluster is listed when it is first needed."""
 
+    def __init__(self, folder: Folder) -> None:
+        sizes = folder.sizes()
+        self.folder, self.backups, self.notes = folder, backups_named(sizes), Notes.named(sizes)
+        self._histories: dict[str, History] = {}
 
-@dataclass(frozen=True, slots=True)
-class Window:
-    """A backup, and the entries after it without a gap: each of these versions and times can be restored."""
+    def history(self, cluster_id: str) -> History:
+        """An empty one for a cluster that has left nothing."""
+        if cluster_id not in self._histories:
+            self._histories[cluster_id] = History(self.folder, cluster_id, self.backups)
+        return self._histories[cluster_id]
 
-    first: int
-    last: int
-    since_ms: int
-    until_ms: int
+    @property
+    def histories(self) -> list[History]:
+        """Those of all clusters with a backup; the one that saved last comes last."""
+        return [*map(self.history, reversed(dict.fromkeys(each.cluster_id for each in reversed(self.backups))))]
 
-    def __str__(self) -> str:
-        return f"from {moment(self.since_ms)} (version {self.first}) to {moment(self.until_ms)} (version {self.last})"
+    def catalogue(self, whole: str | None = None) -> Catalogue:
+        """Of the outlines of all clusters, and the whole timeline of one."""
+        archived = [name for name in self.folder.below(ROOT).folders() if re.fullmatch(r"[0-9a-f]{32}", name)]
+        clusters = map(self.history, dict.fromkeys([*(each.cluster_id for each in self.backups), *archived]))
+        return Catalogue([each.timeline if each.cluster_id == whole else each.outline for each in clusters], self.notes)
+
+    def note_set_back(self, cluster_id: str, last: int) -> None:
+        """Leave word that the cluster has given up a log, of which the prefix has versions up to this one."""
+        if self.notes.set_back.get(cluster_id, 0) < last:
+            self.notes.set_back[cluster_id] = last
+            self.folder.put(set_back_note(cluster_id, last), b"")
+
+    def note_restored(self, first: int) -> None:
+        """Leave word of a new cluster's first version, for the case that it never saves."""
+        self.folder.put(restored_note(first), b"")
+        with suppress(SnapshotFileError):
+            for earlier in filter(first.__gt__, self.notes.restored):
+                self.folder.delete(restored_note(earlier))
 
 
 class History:
     """
-    The backups and the archive of one cluster, as they were when it was first asked for them.
+    Reads the archive of one cluster. Its `timeline` is as it was when it was first asked for.
 
     Pieces lie in shelves, which are listed a few at a time: an archive of months does not have to fit into memory.
     """
 
     def __init__(self, prefix: Folder, cluster_id: str, backups: Sequence[Listed] | None = None) -> None:
         """``backups`` are those of the prefix, if they were listed already."""
-        self.cluster_id = cluster_id
+        self.cluster_id, self._prefix = cluster_id, prefix
         self.folder = prefix.below(ROOT).below(cluster_id)
-        own = (each for each in (backups_in(prefix) if backups is None else backups) if each.cluster_id == cluster_id)
-        self.backups = sorted(own, key=lambda each: (each.index, each.time))
-        """By index."""
-        self._spans: dict[int, Window] = {}
-        """What lies in each shelf that was listed, gaps or not."""
+        self.backups = Timeline(cluster_id, backups_in(prefix) if backups is None else backups).backups
+        self._stretches: dict[int, list[Piece]] = {}
+        """Of each shelf that was listed."""
 
     @cached_property
     def shelves(self) -> list[int]:
         """Ascending; empty if the cluster has no archive. No piece begins before the number of its shelf."""
         return sorted(int(name) for name in self.folder.folders() if re.fullmatch(r"[1-9][0-9]{0,18}", name))
 
+    @cached_property
+    def timeline(self) -> Timeline:
+        """Of all shelves."""
+        return self._timeline(self.shelves)
+
+    @cached_property
+    def outline(self) -> Timeline:
+        """Of the first shelf and those around the newest backup or later: a few requests, however long the archive."""
+        newest = bisect_right(self.shelves, self.backups[-1].index) if self.backups else len(self.shelves)
+        return self._timeline([*self.shelves[:1], *self.shelves[max(1, newest - _OUTLINE_SHELVES) :]])
+
+    @property
+    def windows(self) -> list[Window]:
+        """See `Timeline`."""
+        return self.timeline.windows
+
+    def restorable(self) -> str:
+        """See `Timeline`."""
+        return self.timeline.restorable()
+
+    def backup_for(self, version: int) -> Listed:
+        """See `Timeline`."""
+        return self.timeline.backup_for(version)
+
+    def _timeline(self, shelves: Sequence[int]) -> Timeline:
+        for _, listed in ahead(self.on_shelf, [each for each in shelves if each not in self._stretches]):
+            listed.result()
+        return Timeline(self.cluster_id, self.backups, (each for shelf in shelves for each in self._stretches[shelf]))
+
     def on_shelf(self, shelf: int) -> list[Piece]:
         """List one shelf."""
         sizes = self.folder.below(str(shelf)).sizes()
         found = sorted(filter(None, (Piece.named(name, size, shelf) for name, size in sizes.items())))
-        if found:
-            since_ms, until_ms = min(each.since_ms for each in found), max(each.until_ms for each in found)
-            self._spans[shelf] = Window(shelf, max(each.last for each in found), since_ms, until_ms)
+        self._stretches[shelf] = condensed(found, self.backups)
         return found
 
     def pieces(self, reaching: int = 0) -> Iterator[Piece]:
         """Those that end at this index or later, by their first index. They may overlap."""
         waiting: list[Piece] = []
-        shelves = [each for each in self.shelves if each not in self._spans or self._spans[each].last >= reaching]
+        known = self._stretches
+        shelves = [n for n in self.shelves if n not in known or any(each.last >= reaching for each in known[n])]
         for shelf, listed in ahead(self.on_shelf, shelves):
             while waiting and waiting[0].first < shelf:
                 yield heapq.heappop(waiting)
             waiting = sorted(waiting + [each for each in listed.result() if each.last >= reaching])
         yield from waiting
 
-    @cached_property
-    def windows(self) -> list[Window]:
-        """Oldest first; between two of them is a gap. A backup without an archive is a window of one version."""
-        found: list[Window] = []
-        coming = self.backups[::-1]
-        for piece in self.pieces():
-            found[-1:] = [_extended(window, piece) for window in found[-1:]]
-            while coming and coming[-1].index <= piece.last:
-                backup = coming.pop()
-                if not found or found[-1].last < backup.index:
-                    found.append(_extended(_opened_by(backup, piece), piece))
-        for backup in reversed(coming):
-            if not found or found[-1].last < backup.index:
-                found.append(_opened_by(backup, None))
-        return found
-
-    def restorable(self) -> str:
-        """The windows in words, for an error."""
-        if not self.windows:
-            return f"there is no backup of cluster {self.cluster_id}, so nothing can be restored"
-        return "a restore is possible " + ", and ".join(map(str, self.windows[-5:]))
-
-    def backup_for(self, version: int) -> Listed:
-        """The newest backup from which replay reaches this version; raises ArchiveError if there is none."""
-        if not any(window.first <= version <= window.last for window in self.windows):
-            message = f"version {version} is not in the archive; {self.restorable()}"
-            raise ArchiveError(message)
-        return [each for each in self.backups if each.index <= version][-1]
+    @contextmanager
+    def blaming_retention(self, backup: Listed | None) -> Iterator[None]:
+        """Reword an error if the backup that the reader builds on has left the prefix meanwhile."""
+        try:
+            yield
+        except SnapshotFileError as problem:
+            message = None
+            with suppress(SnapshotFileError):
+                if backup is not None and backup not in (now := History(self._prefix, self.cluster_id)).backups:
+                    message = (
+                        f"retention, or somebody, has deleted {self._prefix.show(backup.name)} and its part of the "
+                        f"archive during this command. Now {now.restorable()}. To read the oldest moments, stop the "
+                        "archiver and the saves first"
+                    )
+            if message is None:
+                raise
+            raise ArchiveError(message) from problem
 
     def version_at(self, time_ms: int, identities: Sequence[object] = ()) -> int:
         """
         The last entry whose time is not after this one; where the clock was set back, that of the later pass.
 
         Raises:
-            SnapshotFileError: No window has that time, or the piece with it cannot be read.
+            SnapshotFileError: No window has that time, or no piece with it can be read.
         """
-        window = next((each for each in reversed(self.windows) if each.since_ms <= time_ms <= each.until_ms), None)
-        if window is None:
-            message = f"{moment(time_ms)} is not in the archive; {self.restorable()}"
+        if (window := self.timeline.window_of(Moment(time_ms))) is None:
+            message = f"{show_time(time_ms)} is not in the archive; {self.restorable()}"
             raise ArchiveError(message)
-        shelves = [shelf for shelf, span in self._spans.items() if span.since_ms <= time_ms <= span.until_ms]
-        around = [
-            piece
-            for shelf in shelves
-            for piece in self.on_shelf(shelf)
-            if piece.since_ms <= time_ms <= piece.until_ms and piece.first - 1 <= window.last
-        ]
-        if not around:
-            return window.first
-        piece = max(around, key=lambda each: each.last)
-        _, entries = self._open(piece, self._fetch(piece), identities)
-        earlier = (entry.index for entry in entries if entry.time_ms <= time_ms)
-        return min(max(window.first, piece.first - 1, *earlier), window.last)
 
-    def batches(self, after: int, up_to: int, identities: Sequence[object] = ()) -> Generator[list[Entry], None, None]:
+        def covers(piece: Piece) -> bool:
+            return piece.since_ms <= time_ms <= piece.until_ms and piece.first - 1 <= window.last
+
+        if not (stretches := [*filter(covers, self.timeline.stretches)]):
+            return self.timeline.version_before(time_ms, window)
+        reach = max(window.first, *(each.first - 1 for each in stretches))
+        with self.blaming_retention(self.backup_for(reach)):
+            shelves = {each.shelf for each in stretches}
+            around = [piece for shelf in shelves for piece in self.on_shelf(shelf) if covers(piece)]
+            around.sort(key=lambda each: -each.last)
+            problems: list[SnapshotFileError] = []
+            for piece in (each for each in around if each.last >= around[0].first - 1):
+                try:
+                    _, entries = self._open(piece, self._fetch(piece), identities)
+                except (ArchiveError, WrongKeyError) as problem:
+                    problems.append(problem)
+                    continue
+                if problems and piece.until_ms == time_ms:  # the piece that failed may go on at this very time
+                    continue
+                earlier = (entry.index for entry in entries if entry.time_ms <= time_ms)
+                return min(max(window.first, piece.first - 1, *earlier), window.last)
+            raise problems[0] if problems else ArchiveError(f"the piece with {show_time(time_ms)} is gone")
+
+    def batches(
+        self, after: int, up_to: int, identities: Sequence[object] = (), crc: int = 0
+    ) -> Generator[list[Entry], None, None]:
         """
         Each entry above ``after``, up to and including ``up_to``, once and in order; a piece at a time, verified.
 
+        ``crc`` is that of the entry at ``after``, if the first piece is to be checked against it.
+
         Raises:
-            SnapshotFileError: The place failed or the key is wrong. `ArchiveError` for a gap, and for a piece that is
-                damaged or foreign unless another one has its entries.
+            SnapshotFileError: The place failed, or there is a gap. Also for a piece that is damaged, foreign or under
+                another key, unless another piece has its entries.
         """
-        crc, flaw = 0, None
+        flaw: SnapshotFileError | None = None
         needed = takewhile(lambda each: each.first <= up_to, self.pieces(after + 1) if after < up_to else ())
         for piece, stored in ahead(self._fetch, (each for each in needed if each.first <= each.last), _size):
             if piece.first > after + 1:
@@ -156,21 +211,24 @@ class History:
                 continue
             try:
                 crc_before, entries = self._open(piece, stored.result(), identities)
-            except ArchiveError as problem:
-                flaw = str(problem)
+            except (ArchiveError, WrongKeyError) as problem:
+                flaw = problem
                 continue
             skipped = after + 1 - piece.first
             crc_before = crc32(entries[skipped - 1].record) if skipped else crc_before
-            if crc and crc_before and crc != crc_before:
-                flaw = f"{self._shelf(piece).show(piece.name)} continues another log than the piece before it"
+            if crc and crc != crc_before:
+                does = "continues another log than" if crc_before else "cannot be shown to continue"
+                flaw = ArchiveError(f"{self._shelf(piece).show(piece.name)} {does} the piece before it")
                 continue
             yield entries[skipped : up_to + 1 - piece.first]
             after, crc, flaw = piece.last, piece.crc, None
             if after >= up_to:
                 return
+        if isinstance(flaw, WrongKeyError):
+            raise flaw
         if after < up_to:
-            flaw = flaw or f"{self.folder.show('')} has a gap: version {after + 1} is missing"
-            message = f"{flaw}. Replay reaches version {after}. Unless a piece is damaged, {self.restorable()}"
+            why = flaw or f"{self.folder.show('')} has a gap: version {after + 1} is missing"
+            message = f"{why}. Replay reaches version {after}. Unless a piece is damaged, {self.restorable()}"
             raise ArchiveError(message)
 
     def entries(self, after: int, up_to: int, identities: Sequence[object] = ()) -> Iterator[Entry]:
@@ -192,25 +250,6 @@ def _size(piece: Piece) -> int:
     return piece.size
 
 
-def _extended(window: Window, piece: Piece) -> Window:
-    if not piece.first - 1 <= window.last <= piece.last:
-        return window
-    until_ms = max(piece.until_ms, window.until_ms if piece.last == window.last else 0)
-    return replace(window, last=piece.last, until_ms=until_ms)
-
-
-def _opened_by(backup: Listed, piece: Piece | None) -> Window:
-    """A backup's name has whole seconds on the saver's clock; a piece that reaches it may know better."""
-    time_ms = int(backup.time.timestamp()) * _SECOND_MS
-    if piece is not None and piece.first - 1 == backup.index:
-        time_ms = piece.since_ms
-    elif piece is not None and piece.first <= backup.index:
-        time_ms = min(max(time_ms + _SECOND_MS, piece.since_ms), piece.until_ms)
-    return Window(backup.index, backup.index, time_ms, time_ms)
-
-
-def histories(prefix: Folder, backups: Sequence[Listed] | None = None) -> list[History]:
-    """Those of all clusters with a backup under the prefix; the one that saved last comes last."""
-    backups = backups_in(prefix) if backups is None else backups
-    clusters = dict.fromkeys(each.cluster_id for each in reversed(backups))
-    return [History(prefix, cluster_id, backups) for cluster_id in reversed(clusters)]
+def histories(prefix: Folder) -> list[History]:
+    """See `Listing.histories`."""
+    return Listing(prefix).histories

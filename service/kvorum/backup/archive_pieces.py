@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 from zlib import crc32
 
 from kvorum.backup.age import WrongKeyError
+from kvorum.backup.catalogue import ArchiveError
 from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.envelope import opened
 from kvorum.core.entries import RecordDamagedError, parse_records
@@ -19,15 +20,13 @@ if TYPE_CHECKING:
 
     from kvorum.core.entries import Entry
 
+__all__ = ["FORMAT", "ArchiveError", "Piece", "encode_piece", "open_piece"]
+
 FORMAT: Final = 1
 _MAGIC: Final = b"kvorumA"
 _HEADER: Final = struct.Struct(">7sB16sQQQQII")
 _DIGEST_BYTES: Final = 32
 _NAME: Final = re.compile(r"(\d{1,19})-(\d{1,19})-(\d{1,14})-(\d{1,14})-([0-9a-f]{8})\.log\.zst(\.age)?", re.ASCII)
-
-
-class ArchiveError(SnapshotFileError):
-    """The archive lacks an entry, or a piece of it is damaged or foreign."""
 
 
 class Piece(NamedTuple):

@@ -11,7 +11,7 @@ from datetime import UTC, datetime
 from itertools import chain, islice
 from typing import TYPE_CHECKING
 
-from kvorum.backup.age import parse_recipients
+from kvorum.backup.age import fingerprints, parse_recipients
 from kvorum.backup.chunks import FileCheck, SnapshotFileError, verified_chunks
 from kvorum.backup.envelope import sealed
 from kvorum.backup.folders import Directory, PlaceError
@@ -21,7 +21,7 @@ from kvorum.backup.places import PIPE, is_url, locate
 from kvorum.backup.streams import require
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable, Iterator, Mapping
+    from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
     from kvorum.backup.chunks import SnapshotSummary
     from kvorum.backup.folders import Folder
@@ -36,6 +36,8 @@ class Saved:
     size: int
     """Bytes as stored."""
     summary: SnapshotSummary
+    keys: Sequence[str] = ()
+    """Fingerprints of its recipients."""
 
 
 class Destination:
@@ -45,7 +47,7 @@ class Destination:
         self,
         place: str,
         *,
-        encrypt_to: Iterable[str] = (),
+        encrypt_to: Sequence[str] = (),
         replace: bool = False,
         cloud_credentials: bool = False,
         take_over: bool = False,
@@ -62,7 +64,7 @@ class Destination:
             take_over: Let a cluster that was restored at other addresses save into the prefix of the original.
             environment: The variables of the object store; they may change.
         """
-        self.recipients = parse_recipients(encrypt_to)
+        self.recipients, self.keys = parse_recipients(encrypt_to), fingerprints(encrypt_to)
         self.folder: Folder | None = None
         """None: standard output."""
         self.name = place
@@ -78,10 +80,10 @@ class Destination:
         if not self._plain:
             require("zstandard", "compression")
 
-    def for_recipients(self, encrypt_to: Iterable[str]) -> Destination:
+    def for_recipients(self, encrypt_to: Sequence[str]) -> Destination:
         """The same prefix, with other public keys."""
         other = copy.copy(self)
-        other.recipients = parse_recipients(encrypt_to)
+        other.recipients, other.keys = parse_recipients(encrypt_to), fingerprints(encrypt_to)
         return other
 
     def write(self, chunks: Iterable[bytes], advanced: Callable[[int, int], None] = lambda _, __: None) -> Saved:
@@ -123,7 +125,7 @@ class Destination:
         else:
             with closing(sealed(stream, self.recipients)) as pieces:
                 shown = self._store(name, counted(pieces))
-        return Saved(shown, size, check.summary())
+        return Saved(shown, size, check.summary(), self.keys)
 
     def _prepare(self, prefix: Folder, check: FileCheck) -> None:
         if isinstance(prefix, Directory):

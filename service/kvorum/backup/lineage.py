@@ -16,6 +16,12 @@ if TYPE_CHECKING:
     from kvorum.core.snapshot import Manifest
 
 
+def has_moved(source: Manifest, nodes: Configuration) -> bool:
+    """Whether none of these nodes has the address of a member in the backup."""
+    old = source.members.members
+    return not any(same_endpoint(one.client_endpoint, new.client_endpoint) for one in old for new in nodes.members)
+
+
 @dataclass(frozen=True, slots=True)
 class Restored:
     """The row *restored* of a store."""
@@ -37,8 +43,7 @@ class Restored:
         cls, cluster_id: bytes, nodes: Configuration, backup: str, source: Manifest, earlier: bytes | None
     ) -> Restored:
         """For a new cluster; ``earlier`` is the row in the backup."""
-        old, before = source.members.members, cls.decode(earlier, source.cluster_id)
-        moved = not any(same_endpoint(one.client_endpoint, new.client_endpoint) for one in old for new in nodes.members)
+        before, moved = cls.decode(earlier, source.cluster_id), has_moved(source, nodes)
         ever_moved = moved or (before is not None and before.ever_moved)
         return cls(cluster_id.hex(), backup, source.cluster_id.hex(), source.index, moved, ever_moved)
 
@@ -56,7 +61,7 @@ class Restored:
 
     def would_displace(self, backups: Sequence[Listed], origin: str) -> bool:
         """Whether a first save beside these backups would make a copy pass for the successor of their cluster."""
-        relatives = {each.cluster_id for each in backups if each.origin == origin}
+        relatives = {each.cluster_id for each in backups if each.is_kin(origin)}
         if not self.ever_moved or not relatives or self.cluster_id in relatives:
             return False
         return self.moved or self.from_cluster_id not in relatives

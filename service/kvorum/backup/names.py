@@ -1,13 +1,15 @@
-"""The names that backups get under a prefix; nothing with another name is ever chosen or deleted."""
+"""The names that backups and notes get under a prefix; nothing with another name is ever chosen or deleted."""
 
 from __future__ import annotations
 
 import re
 from dataclasses import dataclass
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NamedTuple
 
 if TYPE_CHECKING:
+    from collections.abc import Collection, Mapping, Sequence
+
     from kvorum.backup.folders import Folder
     from kvorum.core.snapshot import Manifest
 
@@ -15,7 +17,17 @@ _TIME: Final = "%Y%m%dT%H%M%SZ"
 _NAME: Final = re.compile(
     r"kvorum-(\d{8}T\d{6}Z)-([0-9a-f]{32})-(\d+)(?:-from-([0-9a-f]{32}))?\.snapshot\.zst(\.age)?", re.ASCII
 )
-_NAMED_MAX: Final = 4
+_POLICY: Final = re.compile(r"\.kvorum-(save|archiver)-keeps-(0|[1-9]\d{0,18})-for-(0|[1-9]\d{0,18})s-at-([1-9]\d*)")
+_SET_BACK: Final = re.compile(r"\.kvorum-set-back-([0-9a-f]{32})-(\d{1,19})")
+_RESTORED: Final = re.compile(r"\.kvorum-restored-([1-9]\d{0,18})")
+_KIN_DIGITS: Final = 16
+"""Of a cluster's id: `kvorum member relocate` changes only the rest."""
+
+SAVE: Final = "save"
+ARCHIVER: Final = "archiver"
+LAPSE_S: Final = 86_400
+"""An archiver that has not renewed its policy for so long, or for that policy's age, counts as replaced."""
+RENEW_S: Final = 3600
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -31,6 +43,75 @@ class Listed:
     origin: str = ""
     """Id of the first cluster in its chain of restores; its own if it was not restored."""
 
+    @property
+    def time_ms(self) -> int:
+        """When its save began, in whole seconds on the saver's clock."""
+        return int(self.time.timestamp()) * 1000
+
+    def is_kin(self, origin: str) -> bool:
+        """Whether its data come from the same first cluster."""
+        return self.origin[:_KIN_DIGITS] == origin[:_KIN_DIGITS]
+
+
+class Policy(NamedTuple):
+    """What a save or an archiver has declared that it keeps; 0 for a rule that it does not have."""
+
+    by: str
+    count: int
+    age_s: int
+    declared_s: int
+
+    @property
+    def name(self) -> str:
+        """Of its note."""
+        return f".kvorum-{self.by}-keeps-{self.count}-for-{self.age_s}s-at-{self.declared_s}"
+
+    def among(self, declared: Sequence[Policy]) -> list[Policy]:
+        """The policies in force once this one is declared. A save replaces those of saves, an archiver lapsed ones."""
+        same = [each for each in declared if each[:3] == self[:3] and not each.is_due(self.declared_s)]
+        others = [
+            each
+            for each in declared
+            if each.by != self.by
+            or (
+                each.by == ARCHIVER
+                and each[:3] != self[:3]
+                and self.declared_s - each.declared_s < min(LAPSE_S, each.age_s or LAPSE_S)
+            )
+        ]
+        return [max(same, default=self), *others]
+
+    def is_due(self, now_s: int) -> bool:
+        """Whether its archiver has to renew it."""
+        return self.by == ARCHIVER and abs(now_s - self.declared_s) >= min(RENEW_S, self.age_s / 4 or RENEW_S)
+
+
+class Notes(NamedTuple):
+    """What the empty objects beside the backups say."""
+
+    policies: list[Policy]
+    set_back: dict[str, int]
+    """By cluster, the last version of a log that it has given up."""
+    restored: list[int]
+    """First versions of the clusters that were restored from here."""
+
+    @classmethod
+    def named(cls, names: Collection[str]) -> Notes:
+        """From the names in a prefix."""
+        policies = [Policy(each[1], *map(int, each.groups()[1:])) for each in map(_POLICY.fullmatch, names) if each]
+        set_back = sorted((each[1], int(each[2])) for each in map(_SET_BACK.fullmatch, names) if each)
+        return cls(policies, dict(set_back), [int(each[1]) for each in map(_RESTORED.fullmatch, names) if each])
+
+
+def set_back_note(cluster_id: str, last: int) -> str:
+    """The name for `Notes.set_back`."""
+    return f".kvorum-set-back-{cluster_id}-{last}"
+
+
+def restored_note(first: int) -> str:
+    """The name for `Notes.restored`."""
+    return f".kvorum-restored-{first}"
+
 
 def name_of(manifest: Manifest, origin: bytes | None, time: datetime, *, encrypted: bool) -> str:
     """The name of a backup that begins at this time."""
@@ -41,8 +122,13 @@ def name_of(manifest: Manifest, origin: bytes | None, time: datetime, *, encrypt
 
 def backups_in(folder: Folder) -> list[Listed]:
     """Oldest first. A save gives a backup its name only once it is complete and verified."""
+    return backups_named(folder.sizes())
+
+
+def backups_named(sizes: Mapping[str, int]) -> list[Listed]:
+    """`backups_in` a prefix that was listed."""
     found = []
-    for name, size in folder.sizes().items():
+    for name, size in sizes.items():
         if match := _NAME.fullmatch(name):
             try:
                 time = datetime.strptime(match[1], _TIME).replace(tzinfo=UTC)
@@ -50,25 +136,3 @@ def backups_in(folder: Folder) -> list[Listed]:
                 continue
             found.append(Listed(time, int(match[3]), match[2], name, size, bool(match[5]), match[4] or match[2]))
     return sorted(found)
-
-
-def newest(backups: list[Listed], cluster_id: str) -> Listed:
-    """Within a cluster the index decides: a stale save or a wrong clock gives older data a later time."""
-    return max((each for each in backups if each.cluster_id == cluster_id), key=lambda each: (each.index, each.time))
-
-
-def doubt(backups: list[Listed]) -> str | None:
-    """Why the cluster that saved last may be the wrong one to restore; None if it succeeds all others."""
-    if not backups:
-        return None
-    last = backups[-1]
-    since = next(each.time for each in backups if each.cluster_id == last.cluster_id)
-    others = [each for each in reversed(backups) if each.cluster_id != last.cluster_id]
-    rivals = dict.fromkeys(each.cluster_id for each in others if each.origin != last.origin or each.time > since)
-    if not rivals:
-        return None
-    names = ", ".join(newest(backups, each).name for each in [last.cluster_id, *rivals][:_NAMED_MAX])
-    return (
-        f"holds backups of clusters that are unrelated or saved side by side; their newest are {names}. A restore "
-        "must name one, until those of the wrong clusters are moved away"
-    )

@@ -1,4 +1,4 @@
-"""Decides which backups under a prefix may go, and which pieces of the archive with them."""
+"""Declares a policy of retention in a prefix, and deletes what the catalogue says that no policy keeps."""
 
 from __future__ import annotations
 
@@ -7,88 +7,84 @@ from dataclasses import dataclass
 from itertools import takewhile
 from typing import TYPE_CHECKING, Final
 
-from kvorum.backup.archive import History
+from kvorum.backup.names import ARCHIVER, Policy
 from kvorum.backup.threads import ahead
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Iterator, Sequence
+    from collections.abc import Iterator
     from datetime import timedelta
 
-    from kvorum.backup.folders import Folder
+    from kvorum.backup.archive import History, Listing
     from kvorum.backup.names import Listed
 
 _PROMISE: Final = re.compile(r"keep-for-([0-9]{1,13})s")
-_FUTURE_MS: Final = 86_400_000
-"""A piece that is so far ahead of all clocks was written by a wrong one, and holds nothing back."""
+"""An archiver's age in the folder of its cluster: all that release 0.4.0 writes and respects."""
 
 
 @dataclass(frozen=True, slots=True)
 class Retention:
-    """A backup stays if one of the rules keeps it."""
+    """The options of one save or archiver. A backup stays if one of the rules keeps it."""
 
     count: int | None = None
     age: timedelta | None = None
 
-    def expired(self, backups: Iterable[Listed], saved: Listed) -> list[Listed]:
-        """
-        What may go, now that a good backup was saved; oldest first.
+    def __bool__(self) -> bool:
+        return self.count is not None or self.age is not None
 
-        Only earlier backups of the same cluster may: a cluster that was formed empty by mistake, or shares the prefix,
-        must not push out the backups of another. Earlier is by index, which a wrong clock cannot change.
-        """
-        if self.count is None and self.age is None:
-            return []
-        own = [each for each in backups if each.cluster_id == saved.cluster_id]
-        earlier = sorted((each for each in own if _order(each) < _order(saved)), key=_order, reverse=True)
-        beyond = earlier[(self.count or 1) - 1 :]
-        return [each for each in reversed(beyond) if self.age is None or saved.time - each.time > self.age]
+    def _policy(self, by: str, now_ms: int) -> Policy:
+        return Policy(by, self.count or 0, int(self.age.total_seconds()) if self.age else 0, now_ms // 1000)
 
-    def promise(self, history: History) -> None:
-        """Leave the archiver's age in its archive, where saves with other rules see it."""
-        name = self.age and f"keep-for-{self.age.total_seconds():.0f}s"
-        there = list(filter(_PROMISE.fullmatch, history.folder.sizes()))
-        if name and name not in there:
-            history.folder.put(name, b"")
-        for other in there:
-            if other != name:
-                history.folder.delete(other)
+    def declare(self, listing: Listing, cluster_id: str, by: str, now_ms: int) -> None:
+        """Leave the policy in the prefix, and remove those that it replaces. Without a policy, nothing changes."""
+        if not self:
+            return
+        own, there, history = self._policy(by, now_ms), listing.notes.policies, listing.history(cluster_id)
+        wanted = own.among(there)
+        if by == ARCHIVER:
+            promises = _promises(history)
+            # Those of 0.4.0 have no date. They get one, so that they lapse like the others.
+            dated = {each.age_s for each in (*there, own) if each.by == ARCHIVER}
+            wanted += [Policy(ARCHIVER, 0, age_s, own.declared_s) for age_s in promises - dated]
+            ages = {each.age_s for each in wanted if each.by == ARCHIVER} - {0}
+            for age_s in ages - promises:
+                history.folder.put(f"keep-for-{age_s}s", b"")
+            for age_s in promises - ages:
+                history.folder.delete(f"keep-for-{age_s}s")
+        for policy in set(wanted) - set(there):
+            listing.folder.put(policy.name, b"")
+        for policy in set(there) - set(wanted):
+            listing.folder.delete(policy.name)
+        listing.notes = listing.notes._replace(policies=wanted)
 
-    def apply(self, prefix: Folder, backups: Sequence[Listed], saved: Listed, cluster_ms: int) -> Iterator[str]:
-        """
-        Delete what `expired` says, and the pieces before the oldest backup that stays; yields what was deleted.
+    def others(self, listing: Listing, by: str, now_ms: int) -> list[str]:
+        """The declarations of other policies that keep more than this one, by their full names."""
+        own = self._policy(by, now_ms)
+        more = (each for each in own.among(listing.notes.policies) if each.count > own.count or each.age_s > own.age_s)
+        return [listing.folder.show(each.name) for each in more] if self else []
 
-        With an archive, an age keeps moments and not backups: the oldest of them needs the backup before it.
-        ``cluster_ms`` is the time by the cluster's clock, or 0.
-        """
-        history, expired = History(prefix, saved.cluster_id, backups), self.expired(backups, saved)
-        if self != Retention() and history.shelves:
-            ages = [float(found[1]) for found in map(_PROMISE.fullmatch, history.folder.sizes()) if found]
-            if age_s := max([*ages, self.age.total_seconds() if self.age else 0]):
-                needless = _needless(history, age_s, saved, cluster_ms)
-                expired = [each for each in Retention(self.count or 1).expired(backups, saved) if each in needless]
-        for old in expired:
-            prefix.delete(old.name)
-            yield prefix.show(old.name)
-        oldest, count = min(each.index for each in history.backups if each not in expired), 0
+    def apply(self, listing: Listing, saved: Listed, by: str, now_ms: int, cluster_ms: int) -> Iterator[str]:
+        """Delete what `Timeline.expired` says; yields what was deleted. It needs no write, so a full store will do."""
+        history, there, policies = listing.history(saved.cluster_id), listing.notes.policies, []
+        if self:
+            policies = self._policy(by, now_ms).among(there)
+            undated = _promises(history) - {each.age_s for each in there if each.by == ARCHIVER}
+            policies += [Policy(ARCHIVER, 0, age_s, 0) for age_s in undated]
+        expired, oldest = history.timeline.expired(policies, saved, now_ms, cluster_ms)
+        for old in expired:  # before their pieces: a reader who misses a piece then sees why
+            listing.folder.delete(old.name)
+            yield listing.folder.show(old.name)
+        count = 0
         for shelf in takewhile(lambda number: number <= oldest, history.shelves):
-            folder, pieces = history.folder.below(str(shelf)), history.on_shelf(shelf)
-            for _, deleted in ahead(folder.delete, (each.name for each in pieces if each.last < oldest)):
+            folder = history.folder.below(str(shelf))
+            names = [each.name for each in history.on_shelf(shelf) if each.last < oldest]
+            for _, deleted in ahead(folder.delete, names):
                 deleted.result()
-                count += 1
+            count += len(names)
             if shelf != history.shelves[-1]:
                 folder.prune()
         if count:
             yield f"{count:,} pieces before version {oldest} in {history.folder.show('')}"
 
 
-def _needless(history: History, age_s: float, saved: Listed, cluster_ms: int) -> list[Listed]:
-    """The backups before the last one that is older than the age, both by its saver's clock and by the cluster's."""
-    saved_ms = saved.time.timestamp() * 1000
-    since_ms, until_ms = min(saved_ms, cluster_ms or saved_ms) - age_s * 1000, max(saved_ms, cluster_ms) + _FUTURE_MS
-    kept = next((each.last for each in history.pieces() if since_ms < each.until_ms < until_ms), saved.index)
-    old = [each for each in history.backups if each.index <= kept and each.time.timestamp() * 1000 < since_ms]
-    return history.backups[: history.backups.index(old[-1])] if old else []
-
-
-def _order(backup: Listed) -> tuple[int, float]:
-    return backup.index, backup.time.timestamp()
+def _promises(history: History) -> set[int]:
+    return {int(found[1]) for found in map(_PROMISE.fullmatch, history.folder.sizes()) if found}

@@ -4,19 +4,21 @@ from __future__ import annotations
 
 import os
 import sys
-from contextlib import closing
+from contextlib import closing, nullcontext, suppress
 from functools import partial
 from typing import TYPE_CHECKING, cast
 
 from kvorum.backup.age import WrongKeyError, read_identities
-from kvorum.backup.archive import Window, histories
+from kvorum.backup.archive import Listing
+from kvorum.backup.catalogue import Moment, Window, restorable
 from kvorum.backup.chunks import FileCheck, NoSnapshotError, SnapshotFileError, read_chunks, verified_chunks
 from kvorum.backup.envelope import opened
 from kvorum.backup.folders import Directory, PlaceError
-from kvorum.backup.names import backups_in, doubt, newest
+from kvorum.backup.lineage import has_moved
+from kvorum.backup.names import backups_named
 from kvorum.backup.places import PIPE, locate
 from kvorum.backup.streams import as_file, as_pieces
-from kvorum.backup.tail import Moment, Tail, find_tail, restorable
+from kvorum.backup.tail import Tail, find_tail
 
 if TYPE_CHECKING:
     import io
@@ -24,7 +26,8 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from kvorum.backup.chunks import SnapshotSummary
-    from kvorum.backup.folders import Folder
+    from kvorum.backup.names import Listed
+    from kvorum.core.cluster import Configuration
 
 
 class NoBackupError(SnapshotFileError):
@@ -47,7 +50,10 @@ class Backup:
         *,
         is_local: bool = False,
         tail: Tail | None = None,
+        listing: Listing | None = None,
     ) -> None:
+        self.listing = listing
+        """Of its prefix; None if it has none, or that cannot be listed."""
         self.tail = tail
         """What is to be replayed after it."""
         self.is_local = is_local
@@ -70,6 +76,12 @@ class Backup:
         Raises:
             SnapshotFileError: It cannot be read or decrypted, or is cut or damaged.
         """
+        listed = self.listing.backups if self.listing else ()
+        own = next((each for each in listed if self.name.endswith(each.name)), None)
+        with self.listing.history(own.cluster_id).blaming_retention(own) if self.listing and own else nullcontext():
+            yield from self._chunks(advanced)
+
+    def _chunks(self, advanced: Callable[[int], None]) -> Generator[bytes, None, None]:
         check = FileCheck()
         try:
             with closing(opened(self._counted(advanced), self._identities)) as plain:
@@ -93,6 +105,20 @@ class Backup:
             pass
         assert self.summary is not None
         return self.summary
+
+    def highest_version(self) -> int:
+        """That the clusters of its prefix have had. A new cluster begins above it, so that fencing tokens rise."""
+        return self.listing.catalogue().highest_version if self.listing else 0
+
+    def note_restored(self, first: int, nodes: Configuration) -> str | None:
+        """Tell its prefix the new cluster's first version, unless that is a copy. Returns a remark on a failure."""
+        assert self.summary is not None
+        if self.listing is not None and not has_moved(self.summary.manifest, nodes):
+            try:
+                self.listing.note_restored(first)
+            except SnapshotFileError as problem:
+                return f"save the new cluster soon, or a later restore may give lower fencing tokens: {problem}"
+        return None
 
     def _counted(self, advanced: Callable[[int], None]) -> Iterator[bytes]:
         size = 0
@@ -135,17 +161,25 @@ def find_backup(
             raise _has_no_archive(source)
         return Backup("standard input", None, lambda: as_pieces(cast("io.BufferedReader", sys.stdin.buffer)), keys)
     folder, name = locate(source, cloud_credentials=cloud_credentials, environment=environment)
-    tail = None
+    tail = listing = None
     if not name or moment is not None:
-        name, tail = _choose(folder, name, moment, keys, replay=replay)
-    if (size := folder.size(name)) is None:
+        listing = Listing(folder)
+        backup, tail = _choose(listing, name, moment, keys, replay=replay)
+        name = backup.name
+    elif backups_named({name: 0}):
+        with suppress(SnapshotFileError):  # a backup that is named needs no right to list
+            listing = Listing(folder)
+    size = next((each.size for each in listing.backups if each.name == name), None) if listing else None
+    if size is None and (size := folder.size(name)) is None:
         message = (
             f"{folder.show(name)} is no file; give a file that kvorum snapshot save wrote, or a directory or prefix "
             "with / at its end"
         )
         raise NoBackupError(message)
     is_local = isinstance(folder, Directory)
-    return Backup(folder.show(name), size, lambda: folder.read(name), keys, is_local=is_local, tail=tail)
+    return Backup(
+        folder.show(name), size, lambda: folder.read(name), keys, is_local=is_local, tail=tail, listing=listing
+    )
 
 
 def find_spans(
@@ -161,7 +195,8 @@ def find_spans(
     """
     keys = read_identities(identities)
     folder, _ = locate((prefix or ".").removesuffix("/") + "/", cloud_credentials=cloud)
-    clusters = histories(folder)
+    listing = Listing(folder)
+    clusters = listing.histories
     windows = [(each, window) for each in clusters if each.shelves for window in each.windows]
     if not windows:
         message = f"there is no archive in {folder.show('')}; kvorum archive writes one"
@@ -170,7 +205,7 @@ def find_spans(
     since_ms = until_ms - span_ms if since_ms is None else since_ms
     windows = [each for each in windows if max(each[1].since_ms, since_ms) <= min(each[1].until_ms, until_ms)]
     if not windows:
-        message = f"the archive has nothing of that time; {restorable(clusters)}"
+        message = f"the archive has nothing of that time; {restorable([each.timeline for each in clusters])}"
         raise NoBackupError(message)
     for history, whole in sorted(windows, key=lambda each: each[1].since_ms):
         first = history.version_at(since_ms - 1, keys) if since_ms > whole.since_ms else whole.first
@@ -178,13 +213,14 @@ def find_spans(
         window = Window(first, max(first, last), max(since_ms, whole.since_ms), min(until_ms, whole.until_ms))
         saved = history.backup_for(first)
         tail = Tail(history, saved, window.last, None, keys)
-        yield Backup(folder.show(saved.name), saved.size, partial(folder.read, saved.name), keys, tail=tail), window
+        read = partial(folder.read, saved.name)
+        yield Backup(folder.show(saved.name), saved.size, read, keys, tail=tail, listing=listing), window
 
 
 def _choose(
-    folder: Folder, name: str, moment: Moment | None, keys: Sequence[object], *, replay: bool
-) -> tuple[str, Tail | None]:
-    found = backups_in(folder)
+    listing: Listing, name: str, moment: Moment | None, keys: Sequence[object], *, replay: bool
+) -> tuple[Listed, Tail | None]:
+    folder, found = listing.folder, listing.backups
     backup = next((each for each in found if each.name == name), None)
     if name and backup is None:
         raise _has_no_archive(folder.show(name))
@@ -192,14 +228,16 @@ def _choose(
         message = f"there is no backup in {folder.show('')}"
         raise (EmptyPrefixError if moment in {None, Moment()} else NoBackupError)(message)
     if backup is None and moment in {None, Moment()}:
-        if why := doubt(found):
+        catalogue = listing.catalogue()
+        if why := catalogue.doubt():
             message = f"{folder.show('')} {why}"
             raise SnapshotFileError(message)
-        backup = newest(found, found[-1].cluster_id)
-    tail = find_tail(folder, found, backup, moment or Moment(), keys) if replay or moment is not None else None
+        assert catalogue.last_saver is not None
+        backup = catalogue.last_saver.backups[-1]
+    tail = find_tail(listing, backup, moment or Moment(), keys) if replay or moment is not None else None
     backup = tail.backup if tail else backup
     assert backup is not None
-    return backup.name, tail
+    return backup, tail
 
 
 def _has_no_archive(name: str) -> NoBackupError:

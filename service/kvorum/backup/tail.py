@@ -2,40 +2,25 @@
 
 from __future__ import annotations
 
-from contextlib import suppress
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, NamedTuple
+from itertools import takewhile
+from typing import TYPE_CHECKING, Final
+from zlib import crc32
 
 from kvorum.backup.age import WrongKeyError
-from kvorum.backup.archive import histories
-from kvorum.backup.archive_pieces import ArchiveError
-from kvorum.config.moment import show_time
+from kvorum.backup.catalogue import ArchiveError, Moment, having
 from kvorum.core.entries import entry_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
 
-    from kvorum.backup.archive import History, Window
-    from kvorum.backup.folders import Folder
+    from kvorum.backup.archive import History, Listing
     from kvorum.backup.names import Listed
     from kvorum.core.entries import Entry
     from kvorum.core.snapshot import Manifest
 
-
-class Moment(NamedTuple):
-    """A time or a version; with neither, the end of the archive."""
-
-    time_ms: int | None = None
-    version: int | None = None
-
-    def __str__(self) -> str:
-        return f"version {self.version}" if self.time_ms is None else show_time(self.time_ms)
-
-    def is_in(self, window: Window) -> bool:
-        """Whether that window can restore it."""
-        if self.time_ms is not None:
-            return window.since_ms <= self.time_ms <= window.until_ms
-        return self.version is not None and window.first <= self.version <= window.last
+_AHEAD_MS: Final = 60_000
+"""A manifest whose time is so far after its save has the time of a wrong clock, which the log may have corrected."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,8 +33,6 @@ class Tail:
     time_ms: int | None
     """The moment, at which that version was the newest; None if only the version was asked for."""
     identities: Sequence[object]
-    above: int = 0
-    """The highest version of a related cluster under the prefix, which may have been restored from here before."""
     advanced: Callable[[int], None] = lambda _: None
     """Called with each number of bytes of entries."""
 
@@ -61,35 +44,51 @@ class Tail:
                 f"{saved.cluster_id.hex()}; move it away"
             )
             raise ArchiveError(message)
-        if self.version > saved.index and self._term_at(saved.index) not in {None, saved.term}:
+        with self.history.blaming_retention(self.backup):
+            for batch in self.history.batches(saved.index, self.version, self.identities, self._joint(saved)):
+                self.advanced(entry_bytes(batch))
+                yield batch
+
+    def _joint(self, saved: Manifest) -> int:
+        """Verify that the archive continues this backup. Returns the CRC of its last entry, or 0 if no piece has it."""
+        index, history = saved.index, self.history
+        time_ms = saved.time_ms if saved.time_ms < self.backup.time_ms + _AHEAD_MS else 0
+        near = [*takewhile(lambda each: each.first <= index + 1, history.pieces(index))]
+        if any(each.first <= index for each in near):
+            try:
+                [entry] = history.entries(index - 1, index, self.identities)
+            except (ArchiveError, WrongKeyError):
+                if self.version == index:  # nothing is replayed
+                    return 0
+                raise
+            if entry.term == saved.term and time_ms in {0, entry.time_ms}:
+                return crc32(entry.record)
+        elif self.version == index:
+            return 0
+        elif not any(each.shelf == index + 1 for each in near):
             message = (
-                f"{self.backup.name} holds entries that the cluster replaced, as a save of a directory may, so the "
-                "archive does not continue it; move it away"
+                f"the piece with version {index} is missing, so nothing shows that the archive continues "
+                f"{self.backup.name}; name that backup to restore it as it is"
             )
             raise ArchiveError(message)
-        for batch in self.history.batches(saved.index, self.version, self.identities):
-            self.advanced(entry_bytes(batch))
-            yield batch
+        else:  # an archiver began right after it, so there is only the order of terms and times
+            [entry] = history.entries(index, index + 1, self.identities)
+            if entry.term >= saved.term and entry.time_ms >= time_ms:
+                return 0
+        message = (
+            f"{self.backup.name} holds entries that the archive's log does not have: the volumes were set back to a "
+            "copy, or it was saved from the directory of a deposed leader. Name that backup to restore it as it is, or "
+            "an earlier one with --at to replay the archive"
+        )
+        raise ArchiveError(message)
 
-    def _term_at(self, index: int) -> int | None:
-        """None if the archive cannot tell; replay does not need that entry."""
-        with suppress(ArchiveError, WrongKeyError):
-            [entry] = self.history.entries(index - 1, index, self.identities)
-            return entry.term
-        return None
 
-
-def find_tail(
-    folder: Folder, backups: Sequence[Listed], named: Listed | None, moment: Moment, identities: Sequence[object]
-) -> Tail | None:
+def find_tail(listing: Listing, named: Listed | None, moment: Moment, identities: Sequence[object]) -> Tail | None:
     """
     What leads to a moment; None if that is the end, and the cluster has no archive.
 
-    A time means the cluster that ran then, whatever was restored later.
-
     Args:
-        folder: The prefix.
-        backups: All that it has.
+        listing: Of the prefix.
         named: The backup to begin with; the end needs one. Absent: the newest one that leads to the moment.
         moment: Where to stop.
         identities: Secret keys.
@@ -97,45 +96,31 @@ def find_tail(
     Raises:
         SnapshotFileError: The archive does not have that moment, or several clusters do.
     """
-    clusters = [each for each in histories(folder, backups) if named is None or each.cluster_id == named.cluster_id]
+    clusters = listing.histories if named is None else [listing.history(named.cluster_id)]
     time_ms, version = moment
     if moment == Moment():
         assert named is not None
         [history] = clusters
         if not history.shelves:
             return None
-        window = next(each for each in history.windows if each.first <= named.index <= each.last)
-        if window != history.windows[-1] or any(history.pieces(window.last + 1)):
+        window = history.timeline.window_of(Moment(version=named.index))
+        assert window is not None
+        if window.last < history.timeline.last:
             message = (
                 f"{history.folder.show('')} has a gap after version {window.last}, so its end cannot be restored from "
                 f"{named.name}. Give a time or a version: {history.restorable()}"
             )
-            raise ArchiveError(message)
+            with history.blaming_retention(named):
+                raise ArchiveError(message)
         time_ms, version = window.until_ms, window.last
     else:
-        history = _having(moment, clusters, folder)
+        with clusters[-1].blaming_retention(named):
+            timeline = having(moment, [each.timeline for each in clusters], listing.folder.show(""))
+        history = listing.history(timeline.cluster_id)
         version = history.version_at(time_ms, identities) if time_ms is not None else version
     assert version is not None
     backup = named or history.backup_for(version)
-    if not any(each.first <= backup.index <= version <= each.last for each in history.windows):
+    if not history.timeline.leads(backup, version):
         message = f"the archive does not lead from {backup.name} to {moment}; from the prefix, {history.restorable()}"
         raise ArchiveError(message)
-    above = max(each.index for each in backups if each.origin == backup.origin)
-    return Tail(history, backup, version, time_ms, identities, above)
-
-
-def restorable(clusters: Sequence[History]) -> str:
-    """The windows of the newest clusters, for an error."""
-    return "; ".join(f"of cluster {each.cluster_id}, {each.restorable()}" for each in clusters[-4:])
-
-
-def _having(moment: Moment, clusters: Sequence[History], folder: Folder) -> History:
-    found = [each for each in clusters if any(map(moment.is_in, each.windows))]
-    if len(found) == 1:
-        return found[0]
-    if found:
-        names = " or ".join(folder.show(each.backups[0].name) for each in found)
-        message = f"several clusters have archived {moment}; name a backup of the right one, such as {names}"
-    else:
-        message = f"{moment} is not in the archive of {folder.show('')}; {restorable(clusters)}"
-    raise ArchiveError(message)
+    return Tail(history, backup, version, time_ms, identities)

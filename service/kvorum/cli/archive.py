@@ -36,6 +36,8 @@ if TYPE_CHECKING:
     from kvorum.backup.folders import Folder
 
 BACKUP_EVERY: Final = timedelta(days=1)
+EVERY_S_MAX: Final = HOLD_S / 3
+"""Reports renew the nodes' hold on their logs, and an alert misses them after half an hour."""
 BACKUPS_PER_AGE: Final = 4
 """Retention deletes from backup to backup, so a short age needs them more often."""
 
@@ -114,28 +116,26 @@ def archive(
         usage_error(str(problem))
     if to.folder is None or to.name:
         usage_error("an archive needs a directory or prefix, with / at its end")
-    supervisor = Supervisor(every_s, linger_s, health, secret)
+    supervisor = Supervisor(min(every_s, EVERY_S_MAX), linger_s, health, secret)
     gc.set_threshold(100_000)  # above the entries of one answer, which would each be traced
     _log_to_stderr(as_json=target.json)
     if retention == Retention():
         structlog.get_logger().info("without --keep-for or --keep, this process deletes no backup")
-    if every_s >= HOLD_S:
-        structlog.get_logger().warning(
-            "--every is an hour or more; the nodes may cut their logs before they are archived"
-        )
+    if every_s > EVERY_S_MAX:
+        structlog.get_logger().warning("--every counts as 20m: nodes keep their logs only for an archiver that reports")
     if not to.recipients:
         threading.Thread(target=_warn_of_plain_text, args=[to.folder], daemon=True).start()
     nodes = Nodes(http_endpoints(target.endpoints, target.http_endpoints), target.admin)
     while True:  # once for each set of recipients
         stop, folder = threading.Event(), to.folder
         assert folder is not None
-        copier, keeper = Copier(nodes, folder, to.recipients), Keeper(nodes, to, retention, oldest, stop)
+        copier, keeper = Copier(nodes, folder, to.recipients, to.keys), Keeper(nodes, to, retention, oldest, stop)
         failure = run_until_stopped(copier, keeper, supervisor, stop)
         if supervisor.is_stopping:
             break
         to = to.for_recipients(secret.recipients)
     if failure:
-        fail(f"stopped, and the last commits may not be archived: {failure}")
+        fail(f"stopped, and the last commits may not be archived or restorable: {failure}")
 
 
 def _warn_of_plain_text(prefix: Folder) -> None:

@@ -6,7 +6,7 @@ from datetime import timedelta
 from time import time
 from typing import TYPE_CHECKING, Any
 
-from kvorum.backup.archive import moment
+from kvorum.config.moment import show_time
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -23,7 +23,8 @@ def backup_lines(pages: Mapping[str, Mapping[str, Any]]) -> list[str]:
         lines += [f"it took {last['duration_ms'] / 1000:,.1f} s"] if "duration_ms" in last else []
         if last.get("doubtful"):
             lines.append(
-                "other clusters have saved there too, so a restore must name a backup: see kvorum snapshot list"
+                "other clusters have saved there too, or this one was set back, so a restore must name a backup: "
+                "see kvorum snapshot list"
             )
     elif lines:
         lines.append("last backup: none since the restore")
@@ -37,14 +38,17 @@ def backup_lines(pages: Mapping[str, Mapping[str, Any]]) -> list[str]:
 def _archive_lines(archive: Mapping[str, Any]) -> list[str]:
     if window := archive["window"]:
         behind = f"{archive['behind_ms'] / 1000:,.0f} s behind" if archive["behind_ms"] else "which has every commit"
-        lines = [f"restorable: from {moment(window['since_ms'])} to {moment(window['until_ms'])}, {behind}"]
+        behind = "but only by naming a backup" if archive.get("doubtful") and not archive["behind_ms"] else behind
+        lines = [f"restorable: from {show_time(window['since_ms'])} to {show_time(window['until_ms'])}, {behind}"]
+        lines += [f"the archive waits: {archive['waits']}"] if archive.get("waits") else []
     else:
         lines = ["restorable: nothing yet; the archive waits for its first backup"]
+    lines += [f"the prefix {archive['doubtful']}"] if archive.get("doubtful") else []
     lines.append(
         f"archiver: reported {_when(archive)}" + (f", and fails: {archive['failure']}" if archive["failure"] else "")
     )
     if archive["gap_ms"]:
-        lines.append(f"last gap in the archive: before {moment(archive['gap_ms'])}; see kvorum snapshot list")
+        lines.append(f"last gap in the archive: before {show_time(archive['gap_ms'])}; see kvorum snapshot list")
     return lines
 
 

@@ -10,21 +10,18 @@ from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
 from kvorum.admin.client import AdminError
-from kvorum.backup.archive import histories
 from kvorum.cli.http_ports import end
 from kvorum.cli.output import OutputFormat, console, fail, note, print_json
 from kvorum.core.errors import KvorumError
 from kvorum.core.exit_codes import ExitCode
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator, Sequence
+    from collections.abc import Iterator
 
     from rich.console import Console
 
-    from kvorum.backup.archive import History
+    from kvorum.backup.archive import History, Listing
     from kvorum.backup.chunks import SnapshotSummary
-    from kvorum.backup.folders import Folder
-    from kvorum.backup.names import Listed
 
 
 @contextmanager
@@ -48,18 +45,21 @@ def one_line_if_it_fails(interrupted: str = "interrupted") -> Iterator[None]:
 def note_gap(archive: History, version: int) -> None:
     """Say so if a window ends at this version although the cluster went on."""
     ends = [each.last for each in archive.windows]
-    if version in ends and (version != ends[-1] or any(archive.pieces(version + 1))):
+    if version in ends and version < archive.timeline.last:
         until = "and no backup follows it" if version == ends[-1] else "up to the next backup"
         note(f"{archive.folder.show('')} has a gap after version {version}, {until}")
 
 
-def print_list(folder: Folder, backups: Sequence[Listed], output: OutputFormat) -> None:
+def print_list(listing: Listing, output: OutputFormat) -> None:
     """Print one line for each backup, and one for each window of an archive."""
-    archives = [each for each in histories(folder, backups) if each.shelves]
+    folder, backups = listing.folder, listing.backups
+    archives = [each for each in listing.histories if each.shelves]
     windows = [(each.cluster_id, window) for each in archives for window in each.windows]
     for archive in archives:
         for window in archive.windows:
             note_gap(archive, window.last)
+    if why := listing.catalogue().doubt():
+        note(f"{folder.show('')} {why}")
     if output is OutputFormat.JSON:
         rows = [
             {

@@ -4,20 +4,25 @@ from __future__ import annotations
 
 import re
 import sys
-from contextlib import closing, redirect_stdout
+from contextlib import closing, redirect_stdout, suppress
 from pathlib import Path
-from time import monotonic
+from time import monotonic, time
 from typing import IO, TYPE_CHECKING, Annotated, Final, cast
 
 import typer
 
 from kvorum.admin.backup_reports import READ_TIMEOUT_S, REPORT_TIMEOUT_S, report_backup, report_failure
+from kvorum.admin.client import AdminError
+from kvorum.archiver.copier import set_back
+from kvorum.archiver.nodes import Nodes
+from kvorum.backup.archive import Listing
 from kvorum.backup.chunks import SnapshotFileError, read_chunks
 from kvorum.backup.destination import Destination
 from kvorum.backup.folders import Directory, name_is_taken
-from kvorum.backup.names import backups_in, doubt
+from kvorum.backup.names import SAVE
 from kvorum.backup.retention import Retention
 from kvorum.cli.declare import command
+from kvorum.cli.http_ports import http_endpoints
 from kvorum.cli.output import OutputFormat, fail, note, usage_error
 from kvorum.cli.progress import progress
 from kvorum.cli.snapshot_output import one_line_if_it_fails, print_summary
@@ -27,6 +32,7 @@ from kvorum.config.moment import read_duration
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+    from kvorum.backup.catalogue import Timeline
     from kvorum.backup.destination import Saved
     from kvorum.backup.names import Listed
 
@@ -160,6 +166,7 @@ class SaveCommand:
     def from_cluster(self, target: Target, *, stale: bool) -> None:
         """Save the data of the cluster; with ``stale``, whatever the first node that answers has."""
         client, began = target.admin(READ_TIMEOUT_S), monotonic()
+        nodes = Nodes(http_endpoints(target.endpoints, target.http_endpoints), target.admin)
         path = "/snapshot?stale=true" if stale else "/snapshot"
         with one_line_if_it_fails(_INTERRUPTED), client.open("GET", path) as response:
             try:
@@ -167,8 +174,10 @@ class SaveCommand:
             except SnapshotFileError as problem:
                 if not stale and not self._to.name:  # a mistyped file name is no news for the cluster
                     report_failure(target.admin(REPORT_TIMEOUT_S), problem)
+                    self._make_room(nodes)
                 raise
-        manifest, backups = saved.summary.manifest, self._listed()
+        manifest = saved.summary.manifest
+        listing, doubt = self._listed(saved, None if stale else nodes)
         if stale:
             text = (
                 f"index {manifest.index:,} is what {client.answered_by} alone had applied; acknowledged writes "
@@ -178,10 +187,9 @@ class SaveCommand:
         else:
             text = f"kvorum snapshot status {saved.name if self._to.folder else '-'} reads it again"
             with one_line_if_it_fails("interrupted; the backup is good"):
-                doubtful = isinstance(backups, list) and doubt(backups) is not None
-                if remark := report_backup(client, saved, monotonic() - began, doubtful=doubtful):
+                if remark := report_backup(client, saved, monotonic() - began, doubtful=doubt is not None):
                     note(remark)
-        self._finish(saved, text, backups)
+        self._finish(saved, text, listing, doubt, is_live=True)
 
     def from_directory(self, directory: Path, up_to: int | None) -> None:
         """Save a data directory on which no node runs, up to an entry of its log or to the end."""
@@ -196,39 +204,71 @@ class SaveCommand:
         )
         if up_to is None:
             text += ". Nothing is missing if this was the only node, as with a file: database"
-        self._finish(saved, text, self._listed())
+        self._finish(saved, text, *self._listed(saved, None), is_live=False)
 
     def _write(self, chunks: Iterable[bytes]) -> Saved:
         with progress("saving") as advanced:
             return self._to.write(chunks, advanced)
 
-    def _listed(self) -> list[Listed] | SnapshotFileError:
-        """The backups under the prefix, or why they are not known; none if the save went elsewhere."""
+    def _make_room(self, nodes: Nodes) -> None:
+        """Apply retention although the save has failed: a full store takes no backup until then."""
+        with suppress(AdminError, SnapshotFileError):
+            if self._retention and self._to.folder is not None:
+                listing, answer = Listing(self._to.folder), nodes.entries(None)
+                history = listing.history(answer.cluster_id)
+                if history.backups and not listing.catalogue().set_back(answer.cluster_id):
+                    self._tidy(listing, history.backups[-1], answer.time_ms, declare=False)
+
+    def _listed(self, saved: Saved, nodes: Nodes | None) -> tuple[Listing | SnapshotFileError | None, str | None]:
+        """The prefix or why it is not known, if the save went to one; and why a restore would not take this cluster."""
+        if self._to.folder is None or self._to.name:
+            return None, None
+        cluster_id = saved.summary.manifest.cluster_id.hex()
         with one_line_if_it_fails("interrupted; the backup is good"):
             try:
-                return [] if self._to.folder is None or self._to.name else backups_in(self._to.folder)
+                listing = Listing(self._to.folder)
+                timeline = listing.history(cluster_id).outline
+                with suppress(AdminError, SnapshotFileError):  # nodes before 0.4.0 cannot tell
+                    if nodes and timeline.backups and _is_passed(timeline, saved) and set_back(nodes, timeline):
+                        listing.note_set_back(cluster_id, timeline.last)
+                return listing, listing.catalogue().doubt(cluster_id)
             except SnapshotFileError as problem:
-                return problem
+                return problem, None
 
-    def _finish(self, saved: Saved, text: str, backups: list[Listed] | SnapshotFileError) -> None:
+    def _tidy(self, listing: Listing, saved: Listed, cluster_ms: int, *, declare: bool) -> None:
+        now_ms = int(time() * 1000)
+        for deleted in self._retention.apply(listing, saved, SAVE, now_ms, cluster_ms):
+            note(f"deleted {deleted}")
+        if others := self._retention.others(listing, SAVE, now_ms):
+            note(f"retention also honours {', '.join(others)}")
+        if declare:
+            self._retention.declare(listing, saved.cluster_id, SAVE, now_ms)
+
+    def _finish(
+        self, saved: Saved, text: str, listing: Listing | SnapshotFileError | None, doubt: str | None, *, is_live: bool
+    ) -> None:
         folder = self._to.folder
         with redirect_stdout(sys.stdout if folder else sys.stderr):
             print_summary(saved.name, saved.size, saved.summary, self._output, text)
-        if folder is None:
+        if folder is not None and doubt:
+            note(f"{folder.show('')} {doubt}")
+        if folder is None or listing is None or not self._retention:
             return
         with one_line_if_it_fails("interrupted; the backup is good"):
             try:
-                if isinstance(backups, SnapshotFileError):
-                    raise backups
-                if why := doubt(backups):
-                    note(f"{folder.show('')} {why}")
-                for own in (each for each in backups if folder.show(each.name) == saved.name):
-                    deletions = self._retention.apply(folder, backups, own, saved.summary.manifest.time_ms)
-                    for deleted in deletions if self._retention != Retention() else ():
-                        note(f"deleted {deleted}")
+                if isinstance(listing, SnapshotFileError):
+                    raise listing
+                for own in (each for each in listing.backups if folder.show(each.name) == saved.name):
+                    may_be_archived = is_live or bool(listing.history(own.cluster_id).shelves)
+                    self._tidy(listing, own, saved.summary.manifest.time_ms, declare=may_be_archived)
             except SnapshotFileError as problem:
-                if self._retention != Retention():
-                    fail(f"the backup is good, but old ones remain: {problem}")
+                fail(f"the backup is good, but old ones remain: {problem}")
+
+
+def _is_passed(timeline: Timeline, saved: Saved) -> bool:
+    """Whether the prefix has anything else at the backup's version or above. If not, a restore takes the backup."""
+    index = saved.summary.manifest.index
+    return bool(timeline.end and timeline.end.last >= index) or timeline.last > index
 
 
 def split_recipients(encrypt_to: list[str]) -> list[str]:

@@ -16,12 +16,11 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from kvorum.backup.archive import History
+from kvorum.backup.archive import Listing
+from kvorum.backup.catalogue import Moment
 from kvorum.backup.chunks import SnapshotFileError
-from kvorum.backup.names import backups_in
 from kvorum.backup.places import PIPE, locate
 from kvorum.backup.source import NoBackupError, find_backup
-from kvorum.backup.tail import Moment
 from kvorum.cli.declare import command
 from kvorum.cli.nodes import ask
 from kvorum.cli.output import fail, note, print_json, usage_error
@@ -114,16 +113,16 @@ def found(
             )
         except NoBackupError as problem:
             usage_error(str(problem))
-        if replay and backup.tail is None and source != PIPE and _is_beside_archive(source, cloud=cloud):
+        if replay and backup.tail is None and _is_beside_archive(backup):
             note(f"this takes the backup as it is; to replay the archive beside it too, add --at {END}")
     return backup
 
 
-def _is_beside_archive(source: str, *, cloud: bool) -> bool:
+def _is_beside_archive(backup: Backup) -> bool:
     with suppress(SnapshotFileError):  # a backup that is named needs no right to list
-        folder, name = locate(source, cloud_credentials=cloud)
-        backups = backups_in(folder) if name.startswith("kvorum-") else []
-        return any(History(folder, each.cluster_id, backups).shelves for each in backups if each.name == name)
+        if listing := backup.listing:
+            own = (each for each in listing.backups if backup.name.endswith(each.name))
+            return any(listing.history(each.cluster_id).shelves for each in own)
     return False
 
 
@@ -136,7 +135,7 @@ def list_snapshots(
     """Show the backups that were saved to PREFIX/, oldest first, without reading them."""
     with one_line_if_it_fails():
         folder, _ = locate((prefix or ".").removesuffix("/") + "/", cloud_credentials=cloud_credentials)
-        print_list(folder, backups_in(folder), target.output)
+        print_list(Listing(folder), target.output)
 
 
 @command("snapshot status", target_from(OUTPUT))
@@ -275,7 +274,7 @@ def _fill(backup: Backup, settings: Settings, *, keep_expired: bool) -> Manifest
 
     try:
         with reading("restoring", backup) as (chunks, tail):
-            return fill(
+            manifest = fill(
                 chunks,
                 settings.data_directory,
                 first_configuration(settings),
@@ -286,12 +285,16 @@ def _fill(backup: Backup, settings: Settings, *, keep_expired: bool) -> Manifest
                 closed=settings.cluster.form_closed,
                 name=backup.name,
                 tail=tail,
+                above=backup.highest_version(),
             )
     except StartupError:
         raise  # it says what to do, and the draft may be that of another restore
     except BaseException:
         shutil.rmtree(settings.data_directory / RESTORING, ignore_errors=True)
         raise
+    if remark := backup.note_restored(manifest.index, first_configuration(settings)):
+        note(remark)
+    return manifest
 
 
 def _settings(config: Path | None, flags: Flags) -> Settings:

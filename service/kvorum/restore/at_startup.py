@@ -14,12 +14,13 @@ from typing import TYPE_CHECKING, Final, TypeVar
 
 import structlog
 
+from kvorum.backup.catalogue import Moment
 from kvorum.backup.source import EmptyPrefixError, find_backup
-from kvorum.backup.tail import Moment
 from kvorum.backup.threads import in_thread
 from kvorum.config.moment import END, read_time_ms
 from kvorum.consensus.tasks import create_task
 from kvorum.core.errors import KvorumError, WriteStalledError
+from kvorum.core.life import first_index_of
 from kvorum.restore.new_cluster import begin_life, whole
 from kvorum.restore.replay import Replay
 from kvorum.statemachine.transfer import Import
@@ -177,11 +178,14 @@ class Restoring:
             source = await self._replay(Replay(engine, source), backup.tail)
         incarnation = self._consensus.standing.incarnation
         keep, closed = settings.restore.keep_expired, settings.cluster.form_closed
+        above = await _in_thread(backup.highest_version)
         life = await _unstalled(
-            lambda: begin_life(engine, source, backup.tail, incarnation, keep_expired=keep, closed=closed)
+            lambda: begin_life(engine, source, backup.tail, above, incarnation, keep_expired=keep, closed=closed)
         )
         await _unstalled(lambda: life.record(engine, self._nodes, backup.name))
         await self._stores.seal()
+        if remark := await _in_thread(lambda: backup.note_restored(first_index_of(life.cluster_id), self._nodes)):
+            log.warning(remark)
         return life
 
     async def _replay(self, replay: Replay, tail: Tail) -> Manifest:

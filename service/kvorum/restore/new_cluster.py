@@ -70,6 +70,7 @@ def restore(
     closed: bool = False,
     name: str = "",
     tail: Tail | None = None,
+    above: Index = 0,
 ) -> Manifest:
     """
     Fill the data directory of a new cluster's first node from a snapshot.
@@ -86,6 +87,7 @@ def restore(
         closed: Close the new cluster even if the old one was open.
         name: Of the backup, for the status page.
         tail: The entries of the archive that are applied to the snapshot.
+        above: A version that the new cluster's must exceed, beside those of the snapshot.
 
     Returns:
         Describes the state with which the new cluster begins.
@@ -107,7 +109,7 @@ def restore(
         directory.use_engine(engine)
         try:
             manifest = _fill(
-                directory, chunks, tail, name, configuration, node_id, keep_expired=keep_expired, closed=closed
+                directory, chunks, tail, above, name, configuration, node_id, keep_expired=keep_expired, closed=closed
             )
         finally:
             directory.close()
@@ -135,6 +137,7 @@ def _fill(
     directory: DataDirectory,
     chunks: Iterable[bytes],
     tail: Tail | None,
+    above: Index,
     name: str,
     configuration: Configuration,
     node_id: NodeId,
@@ -148,7 +151,7 @@ def _fill(
         check = Import(engine).take_all(chunks)
         source = whole(check) if tail is None else Replay(engine, whole(check)).take_all(tail)
         engine.flush()  # so that it does not ask to wait
-        life = begin_life(engine, source, tail, directory.incarnation, keep_expired=keep_expired, closed=closed)
+        life = begin_life(engine, source, tail, above, directory.incarnation, keep_expired=keep_expired, closed=closed)
         life.record(engine, configuration, name)
         engine.flush()
     finally:
@@ -200,6 +203,7 @@ def begin_life(
     engine: StorageEngine,
     source: Manifest,
     tail: Tail | None,
+    above: Index,
     incarnation: Incarnation,
     *,
     keep_expired: bool,
@@ -212,7 +216,7 @@ def begin_life(
         RemoteError: As `restore`.
         WriteStalledError: The engine asks to wait; call again later.
     """
-    index = _first_index(source, tail.above if tail else 0)
+    index = _first_index(source, above)
     _renew(engine, index, engine.get(ORIGIN_KEY) or source.cluster_id)
     _date_clock(engine, None if keep_expired else source.time_ms)
     if closed:

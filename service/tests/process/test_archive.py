@@ -105,7 +105,7 @@ class Rounds:
                 self.copier.round()
                 window = (self.health() or {}).get("window")
                 listed = self.keeper._listed == (run, run.last_backup)
-                return listed and not self.copier.failure and window and window["last"] == run.stored[0]
+                return listed and not (self.copier.failure or run.waits) and window and window["last"] == run.stored[0]
             return False
 
         wait_for(settled, "settled archive", self.cluster.nodes)
@@ -190,6 +190,7 @@ def test_archive_has_every_commit_although_leader_and_archivers_are_killed_and_t
 def test_idle_cluster_costs_no_piece_and_no_entry_until_it_is_time(tmp_path, monkeypatch) -> None:
     """The archiver's own reports must not keep it busy. A new user is no commit, and still cannot wait."""
     with serving(tmp_path, size=1) as (cluster, db):
+        monkeypatch.setattr(copying, "IDLE_S_MIN", copying.IDLE_S)
         rounds, [node] = Rounds(cluster, tmp_path / "backups"), cluster.nodes
         db.set("key", b"value")
         rounds.settle()
@@ -363,12 +364,13 @@ def test_archiver_needs_the_right_to_back_up_and_a_failed_save_is_shown(tmp_path
 def test_archiver_warns_of_a_forgotten_key_and_takes_two_signals_at_once_for_one(tmp_path) -> None:
     """``timeout`` signals a command and its group. The last write is stored all the same."""
     (place := tmp_path / "place").mkdir()
-    (place / f"kvorum-20200101T000000Z-{'a' * 32}-1.snapshot.zst.age").touch()
+    (foreign := place / f"kvorum-20200101T000000Z-{'a' * 32}-1.snapshot.zst.age").touch()
     with (
         serving(tmp_path / "nodes", size=1) as (cluster, db),
         archiver(tmp_path / "out", f"{place}/", "--url", cluster.url, "--every", "1h") as one,
     ):
         wait_for(lambda: "bytes=" in one.text and "--encrypt-to is missing" in one.text, "backup and warning", [one])
+        foreign.unlink()  # beside it, a restore would be in doubt
         db.set("key", b"the last write")
         for number in (signal.SIGSTOP, signal.SIGINT, signal.SIGTERM, signal.SIGCONT):
             one.signal(number)

@@ -9,9 +9,11 @@ import pyrage
 import pytest
 import zstandard
 
-from kvorum.backup.archive import Window, histories, moment
+from kvorum.backup.archive import histories
 from kvorum.backup.archive_writer import ArchiveWriter
+from kvorum.backup.catalogue import Window
 from kvorum.backup.folders import Directory
+from kvorum.config.moment import show_time
 from kvorum.core.entries import parse_records
 from tests.releases.old_data import command
 from tests.releases.released import FIXTURES
@@ -26,7 +28,7 @@ def test_each_moment_has_the_keys_that_were_read_then(then, tmp_path) -> None:
     (tmp_path / "key").write_text(EXPECTED["identity"])
     source = "--backup", f"{FOLDER}/backups/", "--identity", str(tmp_path / "key")
 
-    command("export", str(tmp_path / "keys"), *source, "--at", moment(then["time_ms"]))
+    command("export", str(tmp_path / "keys"), *source, "--at", show_time(then["time_ms"]))
 
     lines = map(json.loads, (tmp_path / "keys").read_text().splitlines())
     assert {line["key"]: str(line.get("value", line.get("text"))) for line in lines if "key" in line} == then["keys"]

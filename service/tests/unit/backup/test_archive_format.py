@@ -5,8 +5,8 @@ import threading
 import pytest
 
 from kvorum.backup import archive_writer, threads
-from kvorum.backup.archive import Window
 from kvorum.backup.archive_pieces import ArchiveError
+from kvorum.backup.catalogue import Window
 from kvorum.backup.folders import Directory
 from tests.unit.backup.archives import CLUSTER, T0, archive, backup, entry, history
 

@@ -6,16 +6,25 @@ from datetime import timedelta
 import pytest
 
 from kvorum.backup import archive_writer
+from kvorum.backup.archive import Listing
 from kvorum.backup.folders import Directory
-from kvorum.backup.names import backups_in, newest
+from kvorum.backup.names import ARCHIVER, LAPSE_S, SAVE
 from kvorum.backup.retention import Retention
 from tests.unit.backup.archives import CLUSTER, T0, archive, backup, entry, history
 
 
-def apply(path, rule):
-    backups = backups_in(Directory(path))
-    saved = newest(backups, CLUSTER)
-    return list(rule.apply(Directory(path), backups, saved, T0 + 1000 * saved.index))
+def apply(path, rule, by=SAVE, later_s=0):
+    listing = Listing(Directory(path))
+    saved = listing.history(CLUSTER).backups[-1]
+    return list(rule.apply(listing, saved, by, saved.time_ms + 1000 * later_s, T0 + 1000 * saved.index))
+
+
+def declare(path, rule, by=ARCHIVER, later_s=0):
+    rule.declare(Listing(Directory(path)), CLUSTER, by, T0 + 1000 * later_s)
+
+
+def indexes(path):
+    return [each.index for each in history(path).backups]
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -28,10 +37,10 @@ def test_every_moment_of_the_age_stays_restorable_and_little_else(tmp_path, monk
         backup(tmp_path, index)
     archive(tmp_path, 10, *sorted(chance.sample(range(11, 105), 20)), 105)
     archivers = Retention(age=timedelta(seconds=age))
-    archivers.promise(history(tmp_path))
+    declare(tmp_path, archivers)
 
     apply(tmp_path, chance.choice([Retention(1), Retention(3), Retention(age=timedelta(seconds=1))]))
-    apply(tmp_path, archivers)
+    apply(tmp_path, archivers, ARCHIVER)
 
     found = history(tmp_path)
     for version in range(100 - age, 106):
@@ -62,18 +71,42 @@ def test_wrong_clock_of_a_saver_neither_deletes_a_kept_moment_nor_stops_retentio
     assert ([each.index for each in history(tmp_path).backups], [*history(tmp_path).pieces()]) == ([200, 300], [])
 
 
-def test_count_rules_once_the_archiver_has_no_age_and_spares_other_clusters(tmp_path):
-    """A start without --keep-for takes the promise back."""
+@pytest.mark.parametrize(("one", "other"), [(SAVE, ARCHIVER), (ARCHIVER, SAVE), (ARCHIVER, ARCHIVER)])
+@pytest.mark.parametrize("generous", [Retention(3), Retention(age=timedelta(seconds=3600))])
+@pytest.mark.parametrize("strict", [Retention(), Retention(1), Retention(age=timedelta(seconds=1))])
+def test_a_declared_policy_is_safe_from_another(tmp_path, one, other, generous, strict):
+    """Whoever has declared it, and also from an archiver without a policy."""
     for index in (10, 20, 30):
         backup(tmp_path, index)
     archive(tmp_path, 10, 15, 25, 35)
+    declare(tmp_path, generous, one, 30)
+    declare(tmp_path, strict, other, 30)
+    assert (apply(tmp_path, strict, other), apply(tmp_path, Retention(1), other)) == ([], [])
+
+
+def test_a_changed_policy_takes_effect_and_spares_other_clusters(tmp_path):
+    """A save's at once. An archiver's once the former has lapsed, also that of 0.4.0, which has no date."""
+    for index in (10, 20, 30, 32):
+        backup(tmp_path, index)
+    archive(tmp_path, 10, 15, 25, 35)
     others = archive(tmp_path, 1, 2, cluster="cd" * 16)
-    Retention(age=timedelta(days=1)).promise(history(tmp_path))
-    assert apply(tmp_path, Retention(1)) == []
+    declare(tmp_path, Retention(4), SAVE)
+    apply(tmp_path, Retention(3))
+    assert indexes(tmp_path) == [20, 30, 32]
+    declare(tmp_path, Retention(1), SAVE)
 
-    Retention().promise(history(tmp_path))
-    apply(tmp_path, Retention(1))
+    (promise := tmp_path / "kvorum-archive" / CLUSTER / "keep-for-604800s").touch()
+    assert apply(tmp_path, Retention(1), ARCHIVER) == []
+    declare(tmp_path, Retention(2))
+    assert apply(tmp_path, Retention(2), ARCHIVER) == []
+    declare(tmp_path, Retention(2), later_s=LAPSE_S)
+    apply(tmp_path, Retention(2), ARCHIVER, LAPSE_S)
 
+    assert (indexes(tmp_path), promise.exists(), others[0].exists()) == ([30, 32], False, True)
     assert [(piece.first, piece.last) for piece in history(tmp_path).pieces()] == [(26, 35)]
-    assert [(window.first, window.last) for window in history(tmp_path).windows] == [(30, 35)]
-    assert others[0].exists()
+
+
+def test_an_archivers_age_is_also_left_where_saves_of_0_4_0_look(tmp_path):
+    """They know no other note."""
+    declare(tmp_path, Retention(5, timedelta(days=7)))
+    assert [each.name for each in (tmp_path / "kvorum-archive" / CLUSTER).iterdir()] == ["keep-for-604800s"]

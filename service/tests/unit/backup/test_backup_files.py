@@ -14,11 +14,11 @@ import pytest
 
 import kvorum
 from kvorum.app.last_backup import record_of
+from kvorum.backup.catalogue import Timeline
 from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.destination import Destination
 from kvorum.backup.folders import Directory
-from kvorum.backup.names import Listed
-from kvorum.backup.retention import Retention
+from kvorum.backup.names import SAVE, Listed, Policy
 from kvorum.backup.source import EmptyPrefixError, find_backup
 from kvorum.config.moment import read_duration
 from kvorum.restore import proof
@@ -160,9 +160,10 @@ def test_name_that_is_taken_during_a_save_is_not_overwritten(tmp_path) -> None:
 def test_retention_keeps_what_either_rule_keeps(count, age, gone) -> None:
     """Of daily backups 1 to 5, number 4 was just saved; it and the later one stay whatever the rules."""
     days = [Listed(datetime(2030, 1, day, tzinfo=UTC), day, "a", str(day), 1, encrypted=False) for day in range(1, 6)]
-    assert [
-        each.index for each in Retention(count, age and read_duration(age, "--keep-for")).expired(days, days[3])
-    ] == gone
+    age_s = int(read_duration(age, "--keep-for").total_seconds()) if age else 0
+    policies = [Policy(SAVE, count or 0, age_s, 1)] if count or age else []
+    expired, _ = Timeline("a", days).expired(policies, days[3], days[3].time_ms, 0)
+    assert [each.index for each in expired] == gone
 
 
 def test_retention_deletes_only_backups_of_its_cluster(directory, chunks, tmp_path) -> None:
