@@ -46,6 +46,7 @@ BUGS: Final[tuple[Bug, ...]] = (
     *programs.BUGS,
     *queues.BUGS,
     *tasks.BUGS,
+    *tasks.MODEL_BUGS,
     *paxos.BUGS,
 )
 assert len({bug.name for bug in BUGS}) == len(BUGS), "names are unique"

@@ -1,4 +1,4 @@
-"""Bugs in tasks, which the histories of `kvorum_sim.programs.tasks` notice."""
+"""Bugs in tasks, which the histories of `kvorum_sim.programs.tasks` notice, or the model test with real workers."""
 
 from __future__ import annotations
 
@@ -37,5 +37,26 @@ BUGS: Final = (
         "A worker that is cut off lets a job run whose slot has become another's.",
         (Edit(f"{_TASKS}.engine:Engine._guard", (("if held.options.limit:", "if False:"),)),),
         kinds=_KINDS,
+    ),
+)
+
+_MODEL: Final = ("process/test_task_model.py::test_tasks_do_what_their_model_says",)
+
+MODEL_BUGS: Final = (
+    Bug(
+        "crash charged to bystanders",
+        0,
+        "Every job of a child that has crashed loses an attempt.",
+        (Edit(f"{_TASKS}.children:_Child.is_ended_by", (("self.given == 1", "self.given >= 1"),)),),
+        tests=_MODEL,
+        reason="simulated workers have no processes",
+    ),
+    Bug(
+        "own key ends a chain",
+        0,
+        "A task that enqueues its successor under its own key gets its own job back.",
+        (Edit(f"{_TASKS}.store:Store.put", ((' and holder["id"] != caller', ""),)),),
+        tests=_MODEL,
+        reason="simulated jobs have no keys",
     ),
 )
