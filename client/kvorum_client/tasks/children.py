@@ -14,7 +14,7 @@ import signal
 import socket
 from collections import deque
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvorum_client.tasks import forker, stacks
 from kvorum_client.tasks.child import ASYNC, BLOCKING, PING, Messages
@@ -31,11 +31,16 @@ CANCEL_S: Final = 2.0
 """How long an async task may take to end after its cancellation."""
 EXIT_S: Final = 5.0
 """How long a child without jobs may take for its threads and exit handlers."""
+START_S: Final = 600.0
+"""How long a task with a timeout may wait for the start of its child."""
 BLOCKED_S: Final = 10
 """How long one async job may block the loop that it shares with others."""
 SUSPECT_S: Final = 10.0
 """How long an async job waits for its turn to run alone, before it shares a child with half of the other suspects."""
 ENDS: Final = ("done", "committed")
+
+_Answer: TypeAlias = "asyncio.Future[Outcome | None]"
+"""None if the child ends before the job does."""
 
 log: Final = logging.getLogger("kvorum")
 
@@ -49,8 +54,8 @@ class _Child:
         self.number, self.kind, self.is_shared, self.pid = number, kind, is_shared, 0
         self._loop, self._line, self._messages = asyncio.get_running_loop(), line, Messages(line)
         self._unsent = bytearray()
-        self.jobs: dict[int, asyncio.Future[Outcome | None]] = {}
-        """By the number of their claim. None is the result if the child ends first."""
+        self.jobs: dict[int, _Answer] = {}
+        """By the number of their claim."""
         self.stopwatches: dict[int, Stopwatch] = {}
         self.leftovers: dict[int, asyncio.Future[None]] = {}
         self._pong: asyncio.Future[None] | None = None
@@ -158,7 +163,7 @@ class _Child:
                 wait.reschedule(0)
 
 
-async def _answers(child: _Child, job: asyncio.Future[Outcome | None], seconds: float) -> bool:
+async def _answers(child: _Child, job: _Answer, seconds: float) -> bool:
     """Whether the loop of an async child turns within this time, or the job ends."""
     either: list[asyncio.Future[Any]] = [job, child.ping()]
     return bool((await asyncio.wait(either, timeout=seconds, return_when=asyncio.FIRST_COMPLETED))[0])
@@ -265,11 +270,11 @@ class Children:
         number = claim.record["claim"]
         child.given += 1
         child.spent |= child.given == self._max_jobs
-        job = child.jobs[number] = asyncio.Future[Outcome | None]()
+        job = child.jobs[number] = self._loop.create_future()
         child.send(Messages.pack(number, claim))
         try:
             if options.timeout is not None and await self._is_overdue(child, number, options.timeout):
-                outcome = await self._time_out(child, number, options)
+                outcome = await self._time_out(child, number, job, options)
             elif (outcome := await asyncio.shield(job)) is None and child.is_ended_by(number):
                 error = f"the task's process {child.how}"
                 outcome = Outcome("failed", error=error, alone=child.kind == ASYNC, stack=child.stack)
@@ -287,7 +292,7 @@ class Children:
 
     async def _is_overdue(self, child: _Child, number: int, seconds: float) -> bool:
         """Wait until the job has ended, or its time is up."""
-        job, stopwatch = child.jobs[number], Stopwatch(seconds)
+        job, stopwatch, sent_at = child.jobs[number], Stopwatch(seconds), monotonic()
         child.stopwatches[number] = stopwatch
         try:
             while not job.done():
@@ -296,8 +301,11 @@ class Children:
                     await asyncio.wait([job], timeout=deadline - monotonic())
                 elif deadline is None:
                     await asyncio.wait([job], timeout=min(seconds, SLOW_S))
-                    is_held_up = child.kind == ASYNC and stopwatch.has_started and stopwatch.deadline is None
-                    if is_held_up and not await _answers(child, job, max(seconds, CANCEL_S)):
+                    if not stopwatch.has_started and monotonic() > sent_at + START_S:
+                        return True
+                    # A task that blocks its loop during a read would keep its stopwatch from going on.
+                    is_alone = child.kind == ASYNC and len(child.jobs) == 1 and stopwatch.has_started
+                    if is_alone and stopwatch.deadline is None and not await _answers(child, job, seconds + CANCEL_S):
                         return True
                 elif not child.is_shared or len(child.jobs) == 1 == child.given:
                     return True
@@ -311,10 +319,9 @@ class Children:
         finally:
             del child.stopwatches[number]
 
-    async def _time_out(self, child: _Child, number: int, options: Options) -> Outcome | None:
-        job = child.jobs.get(number)
+    async def _time_out(self, child: _Child, number: int, job: _Answer, options: Options) -> Outcome | None:
         await self._stop(child, number, CANCEL_S)
-        if job is not None and (outcome := job.result()) is not None:
+        if (outcome := job.result()) is not None:
             return (
                 outcome if outcome.kind in ENDS or outcome.logged else timed_out(options)._replace(stack=outcome.stack)
             )

@@ -463,10 +463,11 @@ class Engine:
             leftovers.kill()
 
     def _finish(self, held: Held, outcome: Outcome) -> None:
-        held.outcome = log_failure(held.claim.record, outcome)
+        held.outcome = outcome
         self._ended.append(held)
         self._has_ends.set()
         self._wake()
+        log_failure(held.claim.record, outcome)  # last, so that no exception leaves the job running
 
     # --- ends ---
 

@@ -89,7 +89,7 @@ class Heads:
         self.version = await tr.get_read_version()
         self._lanes |= fresh
         lanes = [lane for each in self._lanes.values() if each for lane in each.values() if lane.jobs or lane.last]
-        self._reads = len(self._queues) + sum(len(lane.jobs) >= limit or bool(lane.last) for lane in lanes)
+        self._reads = len(self._queues) + int(sum(1 if each.last else min(len(each.jobs) / limit, 1) for each in lanes))
         return lanes
 
     async def _read(self, tr: Transaction, queue: str, limit: int) -> dict[str, Lane] | None:

@@ -54,10 +54,12 @@ class Line:
         """The watch has just brought the heads up to date."""
         self._is_clearing = False
         """The last claim has moved jobs aside, and more may follow."""
+        self._seen: set[Slots] = set()
+        """Kinds of which the last claim has found jobs. The free slots of the other don't lengthen the next read."""
         self._dry: set[Slots] = set()
         """Kinds with nothing in sight to claim."""
         self.is_moving = False
-        """Quick jobs are left. The next claim comes soon, and a watch would only hear of that."""
+        """Jobs are left of a kind whose slots turn over. So the next claim comes soon, and no watch is needed."""
 
     @property
     def has_work(self) -> bool:
@@ -66,13 +68,14 @@ class Line:
 
     async def choose(self, tr: Transaction) -> list[tuple[Record, Rules]]:
         """The jobs to claim. Those that would block the common lane are moved to their task's own."""
-        limit = min((sum(slots.wanted for slots in self._kinds) + 1) * int(self._spread), WINDOW_MAX)
-        limit = WINDOW_MAX if self._is_clearing else limit
+        count = sum(slots.wanted for slots in self._kinds if slots in self._seen or not self._seen)
+        limit = WINDOW_MAX if self._is_clearing else min((count + 1) * int(self._spread), WINDOW_MAX)
         is_current, self._is_current, self._dry = self._is_current, False, set()
         lanes = await self._heads.update(tr, limit, is_current=is_current)
         self._looked_at = monotonic()
         found, has_more = await self._first(tr, lanes, limit)
         ready, aside = await self._sort(tr, found)
+        self._seen = {*ready}
         chosen: list[tuple[Record, Rules]] = []
         left: set[Slots] = set()
         for slots, candidates in ready.items():
@@ -86,10 +89,10 @@ class Line:
             aside += [
                 r for slots in full for r, _ in ready.get(slots, ()) if r["lane"] == COMMON and r["id"] not in ids
             ]
-            left = ({*self._kinds} - hungry) or hungry
+            left = ({*self._kinds} - hungry) | {*ready}
         self._is_clearing = bool(aside) and (None in has_more or len(aside) > PAGE)
         self._dry = set() if self._is_clearing else {*self._kinds} - left
-        self.is_moving = not all(slots.is_slow for slots in left)
+        self.is_moving = not all(slots.is_stalled for slots in left)
         self._depend(tr, chosen, aside[:PAGE])
         return chosen
 

@@ -48,9 +48,14 @@ class Slots:
         return max(0, min(min(self.free, max(len(self.running), self._step)) + self.ahead, PAGE))
 
     @property
+    def is_stalled(self) -> bool:
+        """Whether no job has begun or ended for `AHEAD_S`."""
+        return monotonic() >= self._used_at + AHEAD_S
+
+    @property
     def is_slow(self) -> bool:
         """Whether a backlog of these jobs would hold up the other kind."""
-        return self._mean_s * BRISK_PER_S > self._size or monotonic() >= self._used_at + AHEAD_S
+        return self._mean_s * BRISK_PER_S > self._size or self.is_stalled
 
     def take(self) -> Held | None:
         """The next spare job, if a slot is free for it."""

@@ -67,8 +67,10 @@ class Model:
     def enqueue(self, task, *arguments, key=None):
         name = next(self.names)
         key = name if task == "chain" else key
-        handle = self.app.tasks[task].using(key=key, delay=self.chance.choice((0, 0, 0.1)) * (task == "flaky")).enqueue(
-            name, *arguments
+        handle = (
+            self.app.tasks[task]
+            .using(key=key, delay=self.chance.choice((0, 0, 0.1)) * (task == "flaky"))
+            .enqueue(name, *arguments)
         )
         if holder := self.holder(task, key):
             assert handle.id == holder.handle.id, "a key was not honoured"
@@ -168,7 +170,9 @@ def test_tasks_do_what_their_model_says(tmp_path, seed):
 
 
 @pytest.mark.parametrize(
-    ("bug", "finding"), [*zip(MODEL_BUGS, ("bystander was charged", "effects are missing"), strict=True)], ids=["crash", "key"]
+    ("bug", "finding"),
+    [*zip(MODEL_BUGS, ("bystander was charged", "effects are missing"), strict=True)],
+    ids=["crash", "key"],
 )
 def test_model_notices_a_bug_of_tasks(tmp_path, bug, finding):
     """In one round, and for the right reason."""
