@@ -7,8 +7,9 @@ import re
 import shlex
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 from urllib.parse import urlsplit
 
 import pytest
@@ -16,7 +17,7 @@ from pyrage import x25519
 
 from cluster.commands import not_yet, run, say, wait_until
 from cluster.programs import ACCOUNT, SECRETS, program, secret, user
-from cluster.release import NAME, READY_S, ROOT, Release
+from cluster.release import NAME, READY_S, ROOT, Release, pod_is_ready
 from tests.support.object_store import BUCKET
 
 if TYPE_CHECKING:
@@ -29,7 +30,9 @@ if TYPE_CHECKING:
 pytestmark = [pytest.mark.cluster, pytest.mark.timeout(1500)]
 
 PREFIX: Final = f"s3://{BUCKET}/kvorum/"
-LOSS_MAX_S: Final = 15.0
+LOSS_MAX_S: Final = 2.0
+"""The archiver outlasts the nodes, and copies closely meanwhile."""
+ARCHIVERS: Final = ("--selector", "app.kubernetes.io/component=archive")
 CLERKS: Final = (ROOT / "e2e" / "clerks.py").read_text(encoding="utf-8")
 READ: Final = "import json, kvorum; print(json.dumps(list(kvorum.connect().items())))"
 
@@ -107,7 +110,7 @@ class Archived:
         key = x25519.Identity.generate()
         (folder / "identity").write_text(str(key))
         self._release = release
-        self._secret = secret("bucket", {**store.variables, "identity": str(key)})
+        self._keys = {**store.variables, "identity": str(key)}
         self._variables = {**store.variables, "KVORUM_IDENTITY": str(folder / "identity")}
         self._values = {
             "closed": True,
@@ -123,9 +126,51 @@ class Archived:
 
     def install(self, more: dict[str, object] | None = None, *, replicas: int = 3) -> None:
         """The Secret, and one call of Helm."""
-        self._release.kubectl.apply(self._secret)
+        self.set_keys()
         self._release.install(self._values | (more or {}), replicas=replicas)
+        self.rolled_out()
+
+    def set_keys(self) -> None:
+        """Write the Secret. A pod that is changed gets its files at once, and not with the kubelet's next round."""
+        kubectl = self._release.kubectl
+        kubectl.apply(secret("bucket", self._keys))
+        for name in self.archivers():
+            kubectl("annotate", "pod", name, f"e2e/secret={time.time()}", "--overwrite")
+
+    def rolled_out(self) -> None:
+        """Wait until the newest archiver is ready."""
         self._release.kubectl("rollout", "status", f"deployment/{NAME}-archive", "--timeout=240s", timeout_s=250)
+
+    def archivers(self) -> dict[str, Any]:
+        """The pods that are not on their way out, by name."""
+        pods = self._release.kubectl.get("pods", *ARCHIVERS)["items"]
+        return {pod["metadata"]["name"]: pod for pod in pods if "deletionTimestamp" not in pod["metadata"]}
+
+    def warnings(self, reason: str) -> list[dict[str, Any]]:
+        """The Events of this reason."""
+        selector = f"--field-selector=type=Warning,reason={reason}"
+        events: list[dict[str, Any]] = self._release.kubectl.get("events", selector)["items"]
+        return events
+
+    def replace_archiver_by_way_of_a_wrong_key(self) -> None:
+        """The new pod says why it is not ready, and the old one stays. The corrected Secret needs no restart."""
+        (old,) = self.archivers()
+        self._release.kubectl.apply(secret("bucket", self._keys | {"AWS_SECRET_ACCESS_KEY": "wrong"}))
+        self._release.kubectl("rollout", "restart", f"deployment/{NAME}-archive")
+        wait_until(
+            lambda: [each for each in self.warnings("Unhealthy") if "cannot be listed" in each["message"] and each["involvedObject"]["name"] != old] or not_yet("no such Event"),
+            "the probe of the new archiver names the refusal",
+            READY_S,
+        )
+        pods = self.archivers()
+        (new,) = pods.keys() - {old}
+        assert old in pods
+        assert not pod_is_ready(pods[new])
+
+        self.set_keys()
+        self.rolled_out()
+        ((name, pod),) = self.archivers().items()
+        assert (name, pod["status"]["containerStatuses"][0]["restartCount"]) == (new, 0)
 
     def kvorum(self, *arguments: str) -> str:
         """A command on this machine."""
@@ -163,11 +208,16 @@ def test_deleted_namespace_comes_back_but_for_its_last_seconds(
     clerks, desk = Clerks(shop, release, "shop"), Desk(shop, release, "shop")
     clerks.go_on(500)
     release.delete_pod(release.leader())
-    release.kubectl("delete", "pod", "--selector", "app.kubernetes.io/component=archive", timeout_s=120)
+    archived.replace_archiver_by_way_of_a_wrong_key()
     release.ready(3)
     clerks.go_on(1500)
 
-    release.lose_namespace()
+    (archiver,) = archived.archivers()
+    with ThreadPoolExecutor() as pool:
+        log = pool.submit(release.kubectl, "logs", "--follow", archiver, timeout_s=300)
+        clerks.go_on()
+        release.lose_namespace()
+    assert "last_version" in log.result()
     before = clerks.written()
     archived.install({"restore.from": PREFIX})
     clerks.go_on()
@@ -213,7 +263,7 @@ def test_cleared_subspace_comes_back_while_the_others_go_on(
 
 @pytest.mark.parametrize("value", ["restore.at", "restore.atVersion"])
 def test_release_is_restored_to_a_moment(release: Release, archived: Archived, shop: Kubectl, value: str) -> None:
-    """It has every order before that moment, and none after it."""
+    """It has every order before that moment, and none after it. While the old volume is there, a warning says so."""
     archived.install(replicas=1)
     archived.is_restorable()
     first, desk = Clerks(shop, release, "shop"), Desk(shop, release, "shop")
@@ -224,10 +274,17 @@ def test_release_is_restored_to_a_moment(release: Release, archived: Archived, s
     second.go_on()
     archived.catches_up()
     second.stop()
+    if value == "restore.at":
+        release.uninstall()
+        archived.install({"restore.from": PREFIX, value: moment}, replicas=1)
+        wait_until(lambda: archived.warnings("RestoreIgnored") or not_yet("none"), "the Event RestoreIgnored", READY_S)
+        assert "is ignored" in release.kubectl("logs", f"{NAME}-0", "-c", "kvorum")
+        assert "restore.at is IGNORED" in run(["helm", "--namespace", release.namespace, "get", "notes", NAME])
 
     release.lose_namespace()
     archived.install({"restore.from": PREFIX, value: moment}, replicas=1)
     assert desk.orders() == written.keys()
+    assert archived.warnings("RestoreIgnored") == []
 
 
 def test_archive_on_the_backup_volume_is_restored(release: Release) -> None:

@@ -25,6 +25,8 @@ HTTPS_ONLY: Final = 403
 NO_CLUSTER: Final = frozenset({"UNAVAILABLE", "TIMEOUT", "NOT_LEADER", "OVERLOADED"})
 """Codes of refusals that have nothing to do with the request itself."""
 _NOTHING_DONE: Final = frozenset({"UNAVAILABLE", "PERMISSION_DENIED", "UNAUTHENTICATED"})
+_addresses: Final[dict[tuple[str, int], str]] = {}
+"""Where each name last led. A release that is deleted loses its names while its nodes still take writes."""
 
 
 class AdminError(Exception):
@@ -52,8 +54,15 @@ class NodeConnection(HTTPConnection):
         That proves to the node where the command runs, and nothing is sent that another listener could pass on.
         """
         context = None if self.files is None else self.files.context()
-        super().connect()
-        peer = self.sock.getpeername()[0]
+        place = self.host, self.port
+        try:
+            super().connect()
+        except socket.gaierror:
+            # Safety: only a certificate shows that the address is still this node's.
+            if context is None or (address := _addresses.pop(place, None)) is None:
+                raise
+            self.sock = socket.create_connection((address, self.port), self.timeout)
+        peer = _addresses[place] = self.sock.getpeername()[0]
         self.is_loopback = ip_address(peer.removeprefix("::ffff:") if "." in peer else peer).is_loopback
         if sys.platform == "linux" and (self.is_loopback or peer == self.sock.getsockname()[0]):
             self._use_socket(peer)
