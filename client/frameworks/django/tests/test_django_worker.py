@@ -128,5 +128,6 @@ def test_each_end_of_a_job_is_told_once_and_as_it_is_stored(cluster, tmp_path, d
         assert debug or " ERROR django.tasks " in last_words[0]
     assert printed.count("Subject: [Django] ERROR") == (0 if debug else len(FAILING))
     assert logged.count("ZeroDivisionError: in the task") == 3
+    assert "During handling" not in logged, logged
     assert (logged.count("state=SUCCESSFUL"), logged.count("kvorum.W001")) == (3, 1)
     assert "takes only default, mail; name others with --queue" in logged

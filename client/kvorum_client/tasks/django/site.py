@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import contextvars
 import logging
 from concurrent.futures import ThreadPoolExecutor
@@ -131,12 +132,11 @@ class SiteTasks(Tasks):
 
     def report_dead_letter(self, failure: Failure) -> None:
         """Log it below the logger ``django``, whose errors go to the site's admins."""
-        try:
+        with contextlib.suppress(RuntimeError):  # no loop runs here, or the process is ending
             asyncio.get_running_loop()
-        except RuntimeError:
-            self._report(failure)
-        else:
             _reports.submit(contextvars.copy_context().run, self._report, failure)
+            return
+        self._report(failure)
 
     def _report(self, failure: Failure) -> None:
         logger = logging.getLogger("django.tasks")
