@@ -158,7 +158,14 @@ class Archived:
         self._release.kubectl.apply(secret("bucket", self._keys | {"AWS_SECRET_ACCESS_KEY": "wrong"}))
         self._release.kubectl("rollout", "restart", f"deployment/{NAME}-archive")
         wait_until(
-            lambda: [each for each in self.warnings("Unhealthy") if "cannot be listed" in each["message"] and each["involvedObject"]["name"] != old] or not_yet("no such Event"),
+            lambda: (
+                [
+                    each
+                    for each in self.warnings("Unhealthy")
+                    if "cannot be listed" in each["message"] and each["involvedObject"]["name"] != old
+                ]
+                or not_yet("no such Event")
+            ),
             "the probe of the new archiver names the refusal",
             READY_S,
         )
