@@ -1,10 +1,12 @@
 {{- include "kvorum.defaults" . }}
 
+{{- /* When a release is deleted, the nodes go on serving while they drain, and then hand the leadership on. */}}
+{{- define "kvorum.archive.lingerSeconds" -}}{{ add 7 (int (dig "discovery" "drain_seconds" 3 .Values.config)) }}{{- end -}}
+
 {{- /* Variables instead of flags, because an image of 0.4.0 passes over them. */}}
 {{- define "kvorum.archive.env" -}}
 - {name: KVORUM_HEALTH_FILE, value: /dev/shm/kvorum-health}
-# When a release is deleted, the nodes take writes for some seconds after their own SIGTERM.
-- {name: KVORUM_LINGER, value: 10s}
+- {name: KVORUM_LINGER, value: {{ include "kvorum.archive.lingerSeconds" . }}s}
 {{- if and .Values.backup.to .Values.backup.credentialsSecret }}
 - {name: KVORUM_CREDENTIALS_DIRECTORY, value: /etc/kvorum-restore/credentials}
 {{- end }}
@@ -57,8 +59,8 @@ spec:
     metadata:
       {{- include "kvorum.jobPodMetadata" (list . "archive") | nindent 6 }}
     spec:
-      # It lingers for 10 s, and has 20 s for its last piece.
-      terminationGracePeriodSeconds: 40
+      # It lingers, and then has 20 s for its last piece.
+      terminationGracePeriodSeconds: {{ add 30 (include "kvorum.archive.lingerSeconds" . | atoi) }}
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ . }}
       {{- end }}

@@ -24,7 +24,7 @@ def run_until_stopped(copier: Copier, keeper: Keeper, supervisor: Supervisor, st
 
     def follow() -> str | None:
         supervisor.follow(copier, stop)
-        end = monotonic() + STOP_S / 2  # enough for an election
+        end = monotonic() + STOP_S / 2 - supervisor.failed_s  # enough for an election
         copier.round(flush=True)
         while copier.failure is not None and copier.run is not None and monotonic() < end:
             sleep(TURN_S)

@@ -38,6 +38,9 @@ class Supervisor:
         self._signals: list[float] = []  # an exception from the handler could break the locks of a wait
         self.is_stopping = False
         """Whether `goes_on` has seen a signal. The process then ends with this copier."""
+        self.failed_s = 0.0
+        """For how long the rounds have failed while the archiver lingered: mostly, since the nodes have ended."""
+        self._good_at = 0.0
         for number in (signal.SIGTERM, signal.SIGINT):
             signal.signal(number, lambda *_: self._signals.append(monotonic()))
 
@@ -66,6 +69,9 @@ class Supervisor:
         self._health.publish(copier)
         if not self._signals:
             return not self._secret.take_new_recipients()
+        if copier.failure is None or not self.is_stopping:
+            self._good_at = monotonic()
+        self.failed_s = monotonic() - self._good_at
         if not self.is_stopping:
             self.is_stopping = True
             log.info("stopping", linger_s=self._linger_s)
