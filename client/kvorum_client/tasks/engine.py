@@ -137,6 +137,7 @@ class Engine:
         self._kinds = dict.fromkeys(kinds or [self._blocking])
         """The slots for which the program is known to have tasks."""
         self._line = Line(db.client, self._store, self.queues, self._rules, self._kinds)
+        app._has_worker = True  # noqa: SLF001 - of this package
         ours = [each for each in app.schedules.values() if schedules and each.queue in self.queues]
         self._chores = Chores(db.client, self._store, self.queues, ours)
         self._lease: KeptLease | None = None

@@ -80,7 +80,7 @@ class _Attempt:
             if passes(problem):
                 raise
             if self.outcome.kind != "committed":
-                final = self._is_final or isinstance(problem, self.task.options.final if self.task else ())
+                final = self._is_final or _find(problem, self.task.options.final if self.task else ()) is not None
                 self.outcome = failure(problem, final=final)
                 if on_failure is not None:
                     self.outcome = on_failure(self.outcome, problem)
@@ -206,9 +206,17 @@ def failure(problem: BaseException, *, final: bool = False) -> Outcome:
     while frames is not None and frames.tb_frame.f_globals.get("__name__", "").startswith("kvorum_client."):
         frames = frames.tb_next
     error, name = describe(problem.with_traceback(frames)), f"{kind.__module__}.{kind.__qualname__}"
-    if isinstance(problem, RetryTask):
-        return Outcome("failed", error=error, error_type=name, after=_pause_of(problem))
+    if isinstance(retry := _find(problem, RetryTask), RetryTask) and (retry is problem or not final):
+        return Outcome("failed", error=error, error_type=name, after=_pause_of(retry))
     return Outcome("failed", error=error, error_type=name, final=final)
+
+
+def _find(problem: BaseException, kinds: type | tuple[type, ...]) -> BaseException | None:
+    """The first exception of these classes, also inside the groups that a TaskGroup raises."""
+    if isinstance(problem, kinds):
+        return problem
+    inner = problem.exceptions if isinstance(problem, BaseExceptionGroup) else ()
+    return next((found for each in inner if (found := _find(each, kinds)) is not None), None)
 
 
 def _pause_of(retry: RetryTask) -> float | None:

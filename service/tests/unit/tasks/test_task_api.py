@@ -15,6 +15,7 @@ from opentelemetry.sdk.trace import TracerProvider
 
 import kvorum
 from kvorum_client.tasks import store
+from kvorum_client.tasks.engine import Engine, LoopExecutor
 from kvorum_client.toolkit import on_loop
 
 
@@ -89,6 +90,9 @@ def test_retries_back_off_with_jitter_until_the_job_is_dead(kvorum_tasks, app):
     ("raised", "states"),
     [
         (UnicodeError(), ["dead"]),
+        (ExceptionGroup("", [kvorum.RetryTask(), ExceptionGroup("", [UnicodeError()])]), ["dead"]),
+        (ExceptionGroup("", [kvorum.RetryTask(after=5000)]), ["delayed", "dead"]),
+        (ExceptionGroup("", [OSError()]), ["waiting", "dead"]),
         (kvorum.RetryTask(after=5000), ["delayed", "dead"]),
         (SystemExit(1), ["waiting", "dead"]),
         (asyncio.CancelledError(), ["waiting", "dead"]),
@@ -298,6 +302,13 @@ def test_schedule_that_comes_too_late_says_so(kvorum_tasks, app, echo, caplog):
     app.task(lambda: exec("app.schedule('task', echo, every=5)", module)).enqueue()
     kvorum_tasks.run(app)
     assert [each.args for each in caplog.records if "too late" in each.msg] == [("view",), ("task",)]
+
+
+async def test_schedule_after_the_start_of_a_worker_says_so(app, echo, caplog):
+    """Also at an import, as when the worker loads a task that it has met."""
+    Engine(app, app.connection.db, LoopExecutor(app, app.connection.db, 1))
+    exec("app.schedule('late', echo, every=5)", {"__name__": "shop", "app": app, "echo": echo})
+    assert "'late' comes too late" in caplog.text
 
 
 def test_queue_is_deleted_once_it_is_empty(kvorum_tasks, app, echo):
