@@ -1185,6 +1185,26 @@ tests:
               description: The schedule bad in db/kv/shop is 7m 0s late.
               runbook_url: docs/operations/runbooks.md#kvorumschedulelate
 
+  # KvorumScheduleLate: At the second skip the next time falls back to the first; it goes on when the job has finished.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_schedule_next_run_timestamp_seconds{namespace="db", job="kv", pod="k-0", subspace="shop", kind="tasks", queue="default", schedule="stuck"}', values: 600x9 1200x9 600x9 2400x9}
+    alert_rule_test:
+      - eval_time: 19m
+        alertname: KvorumScheduleLate
+        exp_alerts: []
+      - eval_time: 25m
+        alertname: KvorumScheduleLate
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: kv, subspace: shop, kind: tasks, queue: default, schedule: stuck}
+            exp_annotations:
+              summary: a schedule puts no jobs
+              description: The schedule stuck in db/kv/shop is 15m 0s late.
+              runbook_url: docs/operations/runbooks.md#kvorumschedulelate
+      - eval_time: 31m
+        alertname: KvorumScheduleLate
+        exp_alerts: []
+
   # KvorumQueueMetricsOmitted: More queues than the limit; none is unreadable.
   - interval: 1m
     input_series:
