@@ -225,6 +225,43 @@ def test_crash_among_async_jobs_is_charged_to_its_cause(site):
     assert [job.result(WAIT_S) for job in others] == ["a", "b"]
 
 
+def test_async_job_that_blocks_the_loop_is_moved_to_a_child_of_its_own(site):
+    """No job has a timeout, and none loses an attempt."""
+    site.start(command=kvorum_with("kvorum_client.tasks.children", BLOCKED_S=2))
+    other, _ = site.enqueue("agated", "other"), site.told("other")
+    blocking, _ = site.enqueue("ablocking", "blocking"), site.told("blocking")
+    site.open("other")
+
+    assert other.result(WAIT_S) == "other"
+    site.open("blocking")
+    assert blocking.result(WAIT_S) is None
+
+
+def test_time_in_which_another_job_blocks_the_loop_is_no_timeout(site):
+    """The block lasts longer than the timeout."""
+    site.start(command=kvorum_with("kvorum_client.tasks.children", CANCEL_S=600, BLOCKED_S=600))
+    site.enqueue("astalling"), site.told("stalling")
+
+    assert site.call("aneighbour") is None
+
+
+def test_limit_counts_the_subprocess_of_a_cancelled_job(site):
+    """Another job keeps the child alive, and is not disturbed."""
+    site.start("--lease", "600", command=PATIENT)
+    other, _ = site.enqueue("agated", "other"), site.told("other")
+    first, _ = site.enqueue("alimited", "first"), site.told("first")
+    second = site.enqueue("alimited", "second")
+    assert first.cancel()
+    for _ in range(3):
+        site.call("pid")
+
+    assert second.info().state == "waiting"
+    site.open("first", "second")
+    assert second.result(WAIT_S) is None
+    site.open("other")
+    assert (other.result(WAIT_S), len(site.told("other"))) == ("other", 1)
+
+
 def test_child_that_dies_before_it_begins_a_job_costs_nothing(site):
     """The job was on its way to a child that stood still."""
     site.start("-c", "1")

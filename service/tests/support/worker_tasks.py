@@ -115,6 +115,38 @@ async def acrash():
 
 
 @app.task(attempts=1)
+async def ablocking(name):
+    gated(name)
+
+
+@app.task(attempts=1, timeout=4)
+async def aneighbour():
+    """Another job blocks its loop while its whole timeout passes."""
+    stall.set()
+    await stalled.wait()
+    await asyncio.sleep(0.01)
+
+
+stall, stalled = asyncio.Event(), asyncio.Event()
+
+
+@app.task(attempts=1)
+async def astalling():
+    tell("stalling")
+    await stall.wait()
+    time.sleep(4.5)
+    stalled.set()
+
+
+@app.task(attempts=1, limit=1)
+async def alimited(name):
+    """It leaves a program that ends when the test says so."""
+    process = await asyncio.create_subprocess_exec("sh", "-c", f"until [ -e {name}.open ]; do sleep 0.05; done")
+    tell(name, process.pid)
+    await process.wait()
+
+
+@app.task(attempts=1)
 def forking():
     if (child := os.fork()) == 0:
         return "from the fork"
