@@ -3,7 +3,8 @@
 
 A run fills a queue, starts a worker, and times it from its first task to its last. Then it takes the memory of all the
 worker's processes, and the time from enqueue to result of single tasks. Every result is stored, and read. Redis syncs
-every write, and has no replicas. Needs `redis-server` on PATH and the packages `celery`, `rq` and `hiredis`.
+every write, and has no replicas. kvorum also runs with children that import the program themselves.
+Needs `redis-server` on PATH and the packages `celery`, `rq` and `hiredis`.
 """
 
 import importlib
@@ -25,6 +26,7 @@ from kvorum.testing import Process
 
 WAIT_S: Final = 120.0
 GAP_S: Final = 0.01
+SPAWN: Final = "kvorum with spawn"
 
 
 class Figures(NamedTuple):
@@ -56,9 +58,9 @@ def median_ms(call: Callable[[], object], count: int) -> float:
     return 1000 * statistics.median(waits)
 
 
-def measure(app: ModuleType, url: str, concurrency: int, jobs: int, calls: int, output: Path) -> Figures:
-    """One run."""
-    worker, ids = Process([sys.executable], app.command(concurrency), output), app.enqueue(jobs)
+def measure(app: ModuleType, url: str, concurrency: int, jobs: int, calls: int, output: Path, *more: str) -> Figures:
+    """One run; ``more`` are options of the worker."""
+    worker, ids = Process([sys.executable], [*app.command(concurrency), *more], output), app.enqueue(jobs)
     worker.environment["BENCH_URL"] = url
     worker.start()
     try:
@@ -90,12 +92,13 @@ def run(harness: Harness) -> None:
     apps = {system: load(system, url) for system, url in urls.items()}
     for concurrency in options.concurrency:
         work = (concurrency, options.jobs, options.calls, output)
-        runs = alternate({system: partial(measure, *app, *work) for system, app in apps.items()}, options.rounds)
+        ways = {system: partial(measure, *app, *work) for system, app in apps.items()}
+        runs = alternate(ways | {SPAWN: partial(ways["kvorum"], "--start-method=spawn")}, options.rounds)
         for at, (figure, judge, target) in enumerate(TARGETS):
-            for peer in ("Celery", "RQ"):
-                title = f"{figure} at a concurrency of {concurrency}, kvorum / {peer}"
-                ratio = harness.ratio(title, *([each[at] for each in runs[system]] for system in ("kvorum", peer)))
-                if peer == "Celery":
+            for ours, peer in (("kvorum", "Celery"), ("kvorum", "RQ"), (SPAWN, "Celery")):
+                title = f"{figure} at a concurrency of {concurrency}, {ours} / {peer}"
+                ratio = harness.ratio(title, *([each[at] for each in runs[system]] for system in (ours, peer)))
+                if (ours, peer) == ("kvorum", "Celery"):
                     harness.verdicts.append(judge(title, ratio, target))
         write = partial(apps["kvorum"][0].app.db.set, "plain", True)
         print(f"a plain write to kvorum took {median_ms(write, options.calls):.2f} ms")

@@ -13,7 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.database import Database, connect_async
-from kvorum_client.tasks import failures, scopes, stacks
+from kvorum_client.tasks import failures, scopes, stacks, steps
 from kvorum_client.tasks.failures import log_failure
 from kvorum_client.tasks.reports import Reports
 from kvorum_client.tasks.running import arun_job, failure, run_job
@@ -104,8 +104,8 @@ class _Child:
             return outcome
         scopes.mark_span(outcome, problem)
         if _number.get(None) in self._cancelled:
-            return outcome
-        self._has_events = True
+            return outcome._replace(stack=stacks.of_exception(problem))
+        self._has_events = steps.pause_s(claim.record, outcome) is None
         return log_failure(claim.record, outcome, problem)
 
     def _answer(self, number: int, outcome: Outcome, *, stopped: bool = False) -> None:
@@ -168,8 +168,7 @@ class _Child:
             try:
                 return await arun_job(self._app, claim, db, partial(self._failed, claim))
             except (Exception, KeyboardInterrupt, asyncio.CancelledError) as problem:  # noqa: BLE001 - it costs an attempt
-                stack = stacks.of_exception(problem)
-                return self._failed(claim, failure(problem)._replace(stack=stack), problem)
+                return self._failed(claim, failure(problem), problem)
 
     def _ran(self, number: int, task: asyncio.Task[Outcome]) -> None:
         del self._tasks[number]

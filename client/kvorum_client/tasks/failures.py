@@ -1,4 +1,4 @@
-"""How a failed attempt reaches a person: one record in the log, which error trackers make an event of."""
+"""How a failed attempt reaches a person: one record in the log, and for a dead letter one event in Sentry."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum_client.tasks import steps
 from kvorum_client.tasks.inherited import variables_of
-from kvorum_client.tasks.scopes import sentry_scope
+from kvorum_client.tasks.scopes import sentry_scope, tell_sentry
 
 if TYPE_CHECKING:
     from kvorum_client.tasks.records import Outcome, Record, Stack
@@ -55,7 +55,9 @@ def log_failure(record: Record, outcome: Outcome, problem: BaseException | None 
         failure = Failure(record, outcome, _stand_in(outcome) if problem is None else problem)
         report = getattr(served if app is None else app, "report_dead_letter", None)
         try:
-            (report if report and steps.pause_s(record, outcome) is None else Failure.log)(failure)
+            if is_last := steps.pause_s(record, outcome) is None:
+                tell_sentry(failure.problem)
+            (report if report and is_last else Failure.log)(failure)
         except Exception:  # noqa: BLE001 - a filter or handler of the program must not decide the job's fate
             sys.excepthook(*sys.exc_info())  # type: ignore[arg-type]
     return outcome._replace(logged=True)

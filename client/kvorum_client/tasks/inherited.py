@@ -64,6 +64,12 @@ def _flush(objects: list[Any]) -> None:
                 each.flush()
 
 
+def flush_files() -> None:
+    """An exit handler. Python's exit leaves a file's buffer unwritten if a daemon thread can reach the file."""
+    gc.unfreeze()
+    _flush(_all(*_FILES))
+
+
 class Inherited:
     """Make it just before the fork. It empties the buffers, whose content every child would write again."""
 
@@ -91,6 +97,7 @@ class Inherited:
 
     def end(self) -> None:
         """In the child: do what Python does at its exit. A fork cannot exit so, since its stack is the parent's."""
+        atexit.unregister(flush_files)  # its search would copy all shared pages
         vars(threading)["_shutdown"]()
         atexit._run_exitfuncs()  # noqa: SLF001 - there is no other way
         _flush([*self._files, *_all(*_FILES)])

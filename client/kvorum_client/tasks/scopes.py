@@ -29,6 +29,12 @@ def sentry_scope(record: Record) -> Iterator[None]:
         yield
 
 
+def tell_sentry(problem: BaseException) -> None:
+    """Since version 3 it makes no event of a log record. Where it does, it drops the second of one exception."""
+    if (sentry := sys.modules.get("sentry_sdk")) and hasattr(sentry, "capture_exception"):
+        sentry.capture_exception(problem)
+
+
 def flush_sentry() -> None:
     """Wait until its events are sent, at most for its ``shutdown_timeout``."""
     getattr(sys.modules.get("sentry_sdk"), "flush", bool)()

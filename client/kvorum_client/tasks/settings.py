@@ -119,7 +119,7 @@ def without_effect(app: Tasks, settings: Settings, queues: list[str]) -> Iterato
         return
     named = dict.fromkeys(queues_of(app))
     for queue in queues:
-        if queue not in named:
+        if queue not in named and type(app) is Tasks:  # the command of a framework knows further queues
             text = "no task names the queue {0!r}, so only using(queue={0!r}) fills it; the tasks name {1}"
             yield text.format(queue, ", ".join(map(repr, named)))
     kinds = {task.is_async for task in app.tasks.values()}

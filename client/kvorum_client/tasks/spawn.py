@@ -7,6 +7,7 @@ program on trial, before the worker takes a job, and then waits for one.
 
 from __future__ import annotations
 
+import atexit
 import contextlib
 import gc
 import importlib
@@ -23,7 +24,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.tasks import child, forker, logs
 from kvorum_client.tasks.child import Messages
-from kvorum_client.tasks.inherited import Inherited, lost_threads
+from kvorum_client.tasks.inherited import Inherited, flush_files, lost_threads
 from kvorum_client.tasks.settings import UsageError
 from kvorum_client.toolkit import never_own
 
@@ -161,6 +162,7 @@ def main(descriptor: int) -> None:
     is_child, line = True, birth.line
     never_own()
     logs.name_jobs()
+    atexit.register(flush_files)  # first, so that it runs last
     try:
         app = program.load()
     except BaseException:

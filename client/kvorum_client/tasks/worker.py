@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import argparse
 import asyncio
+import atexit
 import contextlib
 import importlib
 import logging
@@ -21,6 +22,7 @@ from kvorum_client.recipes.queue import must_be_name
 from kvorum_client.tasks import failures, forker, logs, spawn
 from kvorum_client.tasks.children import Children
 from kvorum_client.tasks.engine import MARGIN, QUEUES_MAX, Engine
+from kvorum_client.tasks.inherited import flush_files
 from kvorum_client.tasks.program import TARGET, Program, load
 from kvorum_client.tasks.settings import Settings, UsageError, add_arguments, flags, queues_of, without_effect
 from kvorum_client.toolkit import Bridge, check_url
@@ -50,6 +52,7 @@ def command(target: str, options: Mapping[str, Any]) -> int:
     try:
         settings, program = Settings.of(options), Program.named(target)  # before the import changes this process
         logs.name_jobs()
+        atexit.register(flush_files)
         try:
             app = load(target)
         except UsageError:
