@@ -81,7 +81,7 @@ def _listen(address: str, port: int, backlog: int) -> socket.socket | None:
     """None if this machine lacks the address, or its whole family."""
     family, *_, place = socket.getaddrinfo(address, port, type=socket.SOCK_STREAM, flags=socket.AI_NUMERICHOST)[0]
     try:
-        listener = socket.create_server(place, family=family, backlog=backlog)  # type: ignore[arg-type]
+        listener = socket.create_server(place, family=family, backlog=backlog)
     except OSError as error:
         if error.errno in _ABSENT:
             return None
