@@ -1,0 +1,316 @@
+"""An operator's life on one prefix, by chance and on virtual time; and single stories in the same world."""
+
+import random
+import threading
+from contextlib import suppress
+from datetime import timedelta
+
+import pyrage
+import pytest
+
+from kvorum.archiver import copier, keeper
+from kvorum.archiver.nodes import Nodes
+from kvorum.backup.archive import Listing
+from kvorum.backup.catalogue import ArchiveError, Catalogue, Moment
+from kvorum.backup.chunks import SnapshotFileError
+from kvorum.backup.destination import Destination
+from kvorum.backup.retention import Retention
+from kvorum.backup.source import find_backup
+from kvorum.backup.tail import Tail
+from kvorum.cli.output import OutputFormat
+from kvorum.cli.snapshot_save import SaveCommand
+from kvorum.restore.new_cluster import begin_life, whole
+from kvorum.restore.replay import Replay
+from kvorum.statemachine.executor import KvStoreExecutor
+from kvorum.statemachine.transfer import Import
+from kvorum_sim.memory_engine import MemoryEngine
+from tests.unit.backup.world import MEMBERS, PLACE, Cluster, World
+
+KEYS = [None, pyrage.x25519.Identity.generate(), pyrage.x25519.Identity.generate()]
+SEEDS = range(12)
+
+
+class Operator:
+    """The steps of a life, and what must hold after each."""
+
+    def __init__(self, seed, monkeypatch):
+        self.chance = random.Random(seed)
+        self.world, self.key, self.archiver, self.aside = World(self.chance, monkeypatch), None, None, []
+        self.archivers_rule = Retention(
+            self.chance.choice([None, 3]), timedelta(seconds=self.chance.choice([400, 2000]))
+        )
+        self.saves_rule = self.chance.choice([Retention(1), Retention(4), Retention(None, timedelta(seconds=1200))])
+        self.backup_every = timedelta(seconds=self.chance.choice([300, 3000]))
+        self.declared, self.is_simple, self.highest = set(), True, 0
+
+    @property
+    def recipients(self):
+        return [str(self.key.to_public())] if self.key else []
+
+    def write(self):
+        for _ in range(self.chance.randint(1, 8)):
+            self.world.cluster.write()
+
+    def wait(self):
+        self.world.now_ms += self.chance.choice([10, 100, 500]) * 1000
+
+    def save(self):
+        rule = self.saves_rule
+        age = rule.age and f"{rule.age.total_seconds():.0f}s"
+        flags = {"force": False, "cloud": False, "take_over": False}
+        with suppress(SystemExit):
+            SaveCommand(PLACE, self.recipients, rule.count, age, OutputFormat.JSON, **flags).from_cluster(
+                self.world, stale=False
+            )
+            self.declared.add(rule)
+            if not self.world.cluster.record.status()["last_backup"].get("doubtful") and not self.world.trouble:
+                self.must_give_the_cluster("the save")
+
+    def start(self):
+        """Also in place of one that is killed."""
+        nodes, to = Nodes(["node"], self.world.admin), Destination(PLACE, encrypt_to=self.recipients)
+        self.archiver = (
+            copier.Copier(nodes, to.folder, to.recipients, to.keys),
+            keeper.Keeper(nodes, to, self.archivers_rule, self.backup_every, threading.Event()),
+        )
+        self.archiver[0].round()
+
+    def stop(self):
+        if self.archiver:
+            (copying, keeping), self.archiver = self.archiver, None
+            copying.round(flush=True)
+            if copying.failure is None and keeping.verdict(copying.run) is None:
+                self.must_give_the_cluster("the exit code")
+
+    def rounds(self, count=1):
+        copying, keeping = self.archiver or (None, None)
+        for _ in range(count if copying else 0):
+            copying.round()
+            if copying.run:
+                keeping.round(copying.run)
+            copying.round()
+            self.world.now_ms += 1000
+
+    def settle(self):
+        """Give the archiver the time to look. Then green means restorable, and anything else has a stated cause."""
+        if not self.archiver:
+            return
+        self.world.now_ms += int(keeper.PAUSE_S_MAX if self.archiver[1]._pause_s else keeper.LOOK_S) * 1000
+        self.rounds(5)
+        status = self.world.cluster.record.status()
+        archive = status.get("archive")
+        has_cause = archive["failure"] or archive.get("doubtful") if archive else None
+        if archive and archive["window"] and not archive["behind_ms"] and not has_cause:
+            self.must_give_the_cluster("the status")
+            self.declared |= set() if self.world.trouble else {self.archivers_rule}
+        elif not self.world.trouble:
+            assert has_cause, f"nothing says why the archive is not green: {status}"
+            assert not self.is_simple, f"one cluster with one log is not green: {status}"
+
+    def change_key(self):
+        self.key = self.chance.choice([each for each in KEYS if each is not self.key])
+        if self.archiver:
+            self.start()
+
+    def restore(self, source=None):
+        """At the same addresses; the cluster that ran there is put aside."""
+        names = [each.name for each in Listing(self.world.prefix).backups]
+        source = source or PLACE + self.chance.choice(["", self.chance.choice([*names, ""])])
+        with suppress(SnapshotFileError):
+            backup, engine, manifest = self.restored(source)
+            life = begin_life(
+                engine, manifest, backup.tail, backup.highest_version(), 7, keep_expired=True, closed=False
+            )
+            life.record(engine, MEMBERS, backup.name)
+            self.aside.append(self.world.cluster)
+            self.world.cluster, self.is_simple = Cluster(self.world, life.cluster_id, engine), False
+            first = self.world.cluster.applied_index
+            assert first > max(self.highest, self.world.clusters[0].applied_index), "fencing tokens fall"
+            if backup.note_restored(first, MEMBERS) is None:
+                self.highest = first
+
+    def copy_volume(self):
+        self.aside.append(self.world.cluster.copy())
+
+    def move_back(self):
+        """A cluster that was given up, or the copy of a volume."""
+        if self.aside:
+            self.aside.append(self.world.cluster)
+            self.world.cluster, self.is_simple = self.aside.pop(self.chance.randrange(len(self.aside) - 1)), False
+
+    def cut_log(self):
+        self.world.cluster.first_index = self.world.cluster.applied_index + 1
+
+    def trouble(self):
+        self.world.trouble = None if self.world.trouble else self.chance.choice(["full", "lossy"])
+
+    def restored(self, source=PLACE, moment=None, keys=KEYS):
+        backup, engine = find_backup(source, identities=filter(None, keys), moment=moment, replay=True), MemoryEngine()
+        manifest = whole(Import(engine).take_all(backup.chunks()))
+        return backup, engine, Replay(engine, manifest).take_all(backup.tail) if backup.tail else manifest
+
+    def must_give_the_cluster(self, who):
+        try:
+            _, engine, manifest = self.restored(keys=[self.key])
+            found = manifest.cluster_id, KvStoreExecutor(engine).get(b"", b"sum")
+        except SnapshotFileError as problem:
+            found = problem
+        assert found == (self.world.cluster.cluster_id, self.world.cluster.value), f"{who} is green, and is wrong"
+
+    def must_be_a_state_or_a_refusal(self, source=PLACE, moment=None):
+        with suppress(SnapshotFileError):
+            _, engine, manifest = self.restored(source, moment)
+            found = manifest.index, KvStoreExecutor(engine).get(b"", b"sum")
+            pasts = [each.past for each in self.world.clusters if each.cluster_id == manifest.cluster_id]
+            assert any(found == state[1:] for past in pasts for state in past), "a state that never existed"
+            if moment and moment.time_ms:
+                then = [state[2] for past in pasts for state in [s for s in past if s[0] <= moment.time_ms][-1:]]
+                assert found[1] in then, "the state of another time"
+            assert not moment or moment.version in {None, manifest.index}
+
+    def kept(self):
+        """What the declared policies keep of the running cluster, and the prefix has: versions, and backups."""
+        cluster = self.world.cluster
+        timeline = Listing(self.world.prefix).history(cluster.cluster_id.hex()).timeline
+        versions = {(time, each) for time, each, _ in cluster.past if timeline.window_of(Moment(version=each))}
+        return cluster, set(self.declared), versions, timeline.backups
+
+    def must_have_kept(self, cluster, rules, versions, backups):
+        timeline = Listing(self.world.prefix).history(cluster.cluster_id.hex()).timeline
+        since_ms = self.world.now_ms - 1000 * max((each.age.total_seconds() for each in rules if each.age), default=0)
+        lost = [each for time, each in versions if time > since_ms and not timeline.window_of(Moment(version=each))]
+        assert not lost, "a kept moment is lost"
+        assert len(timeline.backups) >= min(len(backups), max((each.count or 1 for each in rules), default=1))
+
+    def live(self, steps=30):
+        weights = {"write": 6, "wait": 3, "save": 4, "start": 3, "stop": 1, "rounds": 3, "settle": 7, "change_key": 1}
+        rare = {"restore": 2.5, "copy_volume": 1.5, "move_back": 3, "cut_log": 1, "trouble": 1.5}
+        weights |= {name: weight for name, weight in rare.items() if self.chance.random() < 0.7}
+        for step in ["start", "settle", *self.chance.choices([*weights], [*weights.values()], k=steps)]:
+            kept = self.kept()
+            getattr(self, step)()
+            self.must_have_kept(*kept)
+            time_ms, version, _ = self.chance.choice(self.chance.choice(self.world.clusters).past)
+            moment = self.chance.choice([Moment(time_ms + 500), Moment(version=version)])
+            self.must_be_a_state_or_a_refusal()
+            self.must_be_a_state_or_a_refusal(PLACE, moment)
+            for backup in self.chance.sample(backups := Listing(self.world.prefix).backups, min(1, len(backups))):
+                self.must_be_a_state_or_a_refusal(PLACE + backup.name, Moment())
+
+    def does(self, steps):
+        for step in steps.split():
+            getattr(self, step)()
+        return self
+
+
+@pytest.fixture
+def operator(monkeypatch):
+    return Operator(0, monkeypatch)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_green_means_restorable_and_each_restore_is_a_state_that_its_cluster_had(seed, monkeypatch):
+    """And no kept moment is lost, and fencing tokens rise."""
+    Operator(seed, monkeypatch).live()
+
+
+def archiver_ignores_other_clusters(monkeypatch):
+    """The names of backups alone choose the cluster, and the archiver never asks whether that is its own."""
+    doubt = Catalogue.doubt
+
+    def by_backups(catalogue, _cluster_id=None):
+        timelines = [type(each)(each.cluster_id, each.backups) for each in catalogue._timelines.values()]
+        return doubt(Catalogue(timelines, catalogue._notes)) or (
+            "set back" if catalogue.last_saver and catalogue.set_back(catalogue.last_saver.cluster_id) else None
+        )
+
+    monkeypatch.setattr(Catalogue, "doubt", by_backups)
+    monkeypatch.setattr(keeper.Keeper, "_rival", property(lambda _: None, lambda *_: None), raising=False)
+
+
+def joint_is_assumed(monkeypatch):
+    """The term is the same after a copy of the volume, so to compare only that is to compare nothing."""
+    monkeypatch.setattr(Tail, "_joint", lambda *_: 0)
+
+
+@pytest.mark.parametrize(
+    ("bug", "said"), [(archiver_ignores_other_clusters, "is green, and is wrong"), (joint_is_assumed, "never existed")]
+)
+def test_the_lives_catch_a_seeded_bug(bug, said, monkeypatch):
+    """The same seeds that pass without it."""
+    bug(monkeypatch)
+    with pytest.raises(AssertionError, match=said):
+        list(map(Operator.live, (Operator(seed, monkeypatch) for seed in SEEDS)))
+
+
+def test_restored_cluster_without_a_backup_is_not_passed_over(operator):
+    """Its archiver has stored pieces, and was stopped. The error says how to get the cluster before it."""
+    operator.does("start write settle stop restore write start stop")
+    with pytest.raises(SnapshotFileError, match="ran last, but no backup of it.*--at end"):
+        operator.restored()
+    operator.does("move_back start write settle").must_give_the_cluster("the original")
+
+
+def test_save_notices_volumes_that_were_set_back_until_it_has_passed_the_old_log(operator):
+    """There is no archiver. A restore would otherwise take the higher version, of the log that was given up."""
+    operator.does("copy_volume write write write save move_back save")
+    assert operator.world.cluster.record.status()["last_backup"]["doubtful"]
+    with pytest.raises(SnapshotFileError, match="set back to a copy"):
+        operator.restored()
+    operator.does("write " * 30 + "save").must_give_the_cluster("the second log")
+
+
+def test_relocated_cluster_succeeds_itself(operator):
+    """`member relocate` keeps the first half of the id."""
+    operator.does("start write settle")
+    operator.world.cluster.cluster_id = operator.world.cluster.cluster_id[:8] + b"relocate"
+    operator.does("write settle").must_give_the_cluster("the relocated cluster")
+
+
+def test_restart_takes_a_backup_only_if_the_keys_have_changed(operator):
+    """Also if a save has the new key already, and the pieces after it have the old one."""
+    operator.archivers_rule = operator.saves_rule = Retention(9)
+    operator.key = KEYS[1]
+    operator.does("start write settle stop start write settle")
+    assert len(Listing(operator.world.prefix).backups) == 1
+    operator.key = KEYS[2]
+    operator.does("save write")
+    operator.archiver[0].round()
+    operator.does("start settle").must_give_the_cluster("the new key")
+
+
+@pytest.mark.parametrize("step", ["settle", "save"])
+def test_retention_needs_no_write(operator, step):
+    """The store is full, and the operator lowers the policy."""
+    operator.saves_rule = operator.archivers_rule = Retention()
+    operator.does("write save write save write save start settle")
+    operator.world.trouble, operator.saves_rule = "full", Retention(1)
+    operator.archivers_rule = Retention(1) if step == "settle" else Retention()
+    operator.does(f"write start {step}")
+    assert len(Listing(operator.world.prefix).backups) == 1
+
+
+@pytest.mark.parametrize("reads_backup_first", [False, True])
+def test_retention_is_named_when_it_takes_the_files_of_a_restore(operator, reads_backup_first):
+    """And the error offers what can be restored now."""
+    operator.archivers_rule, operator.saves_rule = Retention(), Retention(1)
+    operator.does("start settle write settle write settle")
+    backup = find_backup(PLACE, replay=True)
+    saved = backup.verify().manifest if reads_backup_first else None
+    operator.does("write settle save")
+    [left] = Listing(operator.world.prefix).backups
+    with pytest.raises(ArchiveError, match=f"retention.* has deleted {backup.name}.*version {left.index}"):
+        list(backup.tail.batches(saved) if saved else backup.chunks())
+
+
+def test_idle_archive_follows_within_a_share_of_the_quiet_time_and_says_what_to_type(operator):
+    """At few pieces: an hour of rounds every five seconds."""
+    operator.does("start settle write rounds")
+    world, began = operator.world, operator.world.now_ms
+    while world.now_ms < began + 3_600_000:
+        world.now_ms += 5000
+        operator.archiver[0].round()
+        assert world.now_ms - operator.archiver[0].run.stored[1] <= 10_000 + (world.now_ms - began) / 4
+    assert len(world.objects) < 45
+    with pytest.raises(ArchiveError, match="ends at .* --at end"):
+        operator.restored(moment=Moment(world.now_ms + 1))
