@@ -110,5 +110,7 @@ def _of_backups(view: dict[str, Any]) -> Iterator[Problem]:
         yield WARNING, "KvorumArchiveBehind", f"A restore would lose the writes of the last {minutes:,} min."
     elif archive["failure"]:
         yield WARNING, "KvorumArchiveBehind", "The archiver fails; kvorum status says why."
+    if archive.get("doubtful"):
+        yield WARNING, "KvorumBackupPrefixDoubtful", "A restore would have to name a backup; kvorum status says why."
     if archive["gap_ms"] and view["now_ms"] - archive["gap_ms"] < GAP_MS:
         yield WARNING, "KvorumArchiveGap", "The archive has a gap: some recent moments cannot be restored."
