@@ -102,7 +102,7 @@ class Overview:
             "last_backup": backup and {name: backup.get(name) for name in of_backup},
             # The texts of failures name the bucket.
             "backup_failed": "backup_failure" in status,
-            "archive": archive and archive | {"failure": bool(archive["failure"])},
+            "archive": archive and archive | {key: bool(archive.get(key)) for key in ("failure", "doubtful")},
             "applied": {node: report.applied_index for node, report in self._consensus.contacts.reports.items()},
             "step_s": STEP_S,
         }

@@ -107,6 +107,11 @@ class Copier:
             self.run.is_stalled = self.failure is not None
         self.report()
 
+    @property
+    def is_settled(self) -> bool:
+        """Whether the last round has worked, and has told the cluster of no wait for the keeper."""
+        return self.failure is None and not self._reported.get("waits")
+
     def begin_again(self) -> None:
         """Forget what the store has said, as a restart would. A held piece stays unless store and nodes answer."""
         with suppress(AdminError, SnapshotFileError):

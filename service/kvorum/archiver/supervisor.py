@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from kvorum.archiver.secret import Secret
 
 RETRY_S: Final = 2.0
-"""The longest pause after a round that failed."""
+"""The longest pause after a round that failed, or that waits for a backup."""
 CLOSELY_S: Final = 0.1
 """The pause between rounds while the archiver lingers."""
 BEGIN_AGAIN_S: Final = 10.0
@@ -60,7 +60,7 @@ class Supervisor:
             elif monotonic() - good_at >= patience_s and not self._signals:
                 copier.begin_again()
                 good_at, patience_s = monotonic(), min(2 * patience_s, BEGIN_AGAIN_S_MAX)
-            due = began + (self._every_s if copier.failure is None else min(self._every_s, RETRY_S))
+            due = began + (self._every_s if copier.is_settled else min(self._every_s, RETRY_S))
             while (left_s := due - monotonic()) > 0 and not stop.wait(min(left_s, CLOSELY_S)) and not self._signals:
                 pass
 

@@ -27,7 +27,7 @@ from kvorum_sim.memory_engine import MemoryEngine
 from tests.unit.backup.world import MEMBERS, PLACE, Cluster, World
 
 KEYS = [None, pyrage.x25519.Identity.generate(), pyrage.x25519.Identity.generate()]
-SEEDS = range(12)
+SEEDS = range(16)
 
 
 class Operator:
@@ -138,6 +138,19 @@ class Operator:
             self.aside.append(self.world.cluster)
             self.world.cluster, self.is_simple = self.aside.pop(self.chance.randrange(len(self.aside) - 1)), False
 
+    def give_up_a_restore(self):
+        before = self.world.cluster
+        self.does("restore write settle")
+        self.aside.append(self.world.cluster)
+        self.world.cluster = before
+        self.does("write settle")
+
+    def set_volume_back(self):
+        copy = self.world.cluster.copy()
+        self.does("write write settle")
+        self.world.cluster, self.is_simple = copy, False
+        self.does("write")
+
     def cut_log(self):
         self.world.cluster.first_index = self.world.cluster.applied_index + 1
 
@@ -150,12 +163,9 @@ class Operator:
         return backup, engine, Replay(engine, manifest).take_all(backup.tail) if backup.tail else manifest
 
     def must_give_the_cluster(self, who):
-        try:
-            _, engine, manifest = self.restored(keys=[self.key])
-            found = manifest.cluster_id, KvStoreExecutor(engine).get(b"", b"sum")
-        except SnapshotFileError as problem:
-            found = problem
-        assert found == (self.world.cluster.cluster_id, self.world.cluster.value), f"{who} is green, and is wrong"
+        _, engine, manifest = self.restored(keys=[self.key])
+        assert manifest.cluster_id == self.world.cluster.cluster_id, f"{who} is green, but it is another cluster"
+        assert KvStoreExecutor(engine).get(b"", b"sum") == self.world.cluster.value, f"{who} is green, but writes lack"
 
     def must_be_a_state_or_a_refusal(self, source=PLACE, moment=None):
         with suppress(SnapshotFileError):
@@ -185,6 +195,7 @@ class Operator:
     def live(self, steps=30):
         weights = {"write": 6, "wait": 3, "save": 4, "start": 3, "stop": 1, "rounds": 3, "settle": 7, "change_key": 1}
         rare = {"restore": 2.5, "copy_volume": 1.5, "move_back": 3, "cut_log": 1, "trouble": 1.5}
+        rare |= {"give_up_a_restore": 1.5, "set_volume_back": 1}
         weights |= {name: weight for name, weight in rare.items() if self.chance.random() < 0.7}
         for step in ["start", "settle", *self.chance.choices([*weights], [*weights.values()], k=steps)]:
             kept = self.kept()
@@ -215,7 +226,7 @@ def test_green_means_restorable_and_each_restore_is_a_state_that_its_cluster_had
 
 
 def archiver_ignores_other_clusters(monkeypatch):
-    """The names of backups alone choose the cluster, and the archiver never asks whether that is its own."""
+    """The names of backups alone choose the cluster, and an old backup of its own is enough for the archiver."""
     doubt = Catalogue.doubt
 
     def by_backups(catalogue, _cluster_id=None):
@@ -226,6 +237,12 @@ def archiver_ignores_other_clusters(monkeypatch):
 
     monkeypatch.setattr(Catalogue, "doubt", by_backups)
     monkeypatch.setattr(keeper.Keeper, "_rival", property(lambda _: None, lambda *_: None), raising=False)
+    trusted = keeper.Keeper._is_trusted
+
+    def is_trusted(self, run, backup, backups):
+        return not (self._to.keys or any(each.encrypted for each in backups)) or trusted(self, run, backup, backups)
+
+    monkeypatch.setattr(keeper.Keeper, "_is_trusted", is_trusted)
 
 
 def joint_is_assumed(monkeypatch):
@@ -234,7 +251,7 @@ def joint_is_assumed(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("bug", "said"), [(archiver_ignores_other_clusters, "is green, and is wrong"), (joint_is_assumed, "never existed")]
+    ("bug", "said"), [(archiver_ignores_other_clusters, "another cluster"), (joint_is_assumed, "never existed")]
 )
 def test_the_lives_catch_a_seeded_bug(bug, said, monkeypatch):
     """The same seeds that pass without it."""
