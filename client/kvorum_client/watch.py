@@ -93,6 +93,7 @@ class Watch:
         self._start = caller.start_watch(from_version)
         self._closed = False
         self._wait_s = WAIT_S
+        self._prefers_leader = False
 
     async def __aenter__(self) -> Self:
         """Wait until the cluster has said at which version the watch starts."""
@@ -166,6 +167,7 @@ class Watch:
         if self._reply is not None:
             self._hang_up()
         self._ranges, self._position, self._wait_s = _on_wire(ranges), from_version, wait_s
+        self._prefers_leader = True  # a follower hears of a commit one message later
         reply = await self._next_reply()
         self._caller.news += bool(reply.events)
         return reply.events, reply.resume_version
@@ -240,7 +242,7 @@ class Watch:
         if self._reply is None:
             if self._connection is None or self._connection.retired:
                 deadline = Deadline(self._caller.settings.connect_timeout_s)
-                pool = await self._caller.nodes.choose(avoid, deadline, prefer_leader=False)
+                pool = await self._caller.nodes.choose(avoid, deadline, prefer_leader=self._prefers_leader)
                 self.endpoint = pool.endpoint
                 self._connection = await pool.connect(deadline)
                 if self._closed:
