@@ -25,6 +25,7 @@ class Till:
     ids=["plain", "partial", "decorated", "method"],
 )
 def test_annotations_of_tasks_and_handlers_are_never_evaluated(kvorum_tasks, function):
+    """They may name what only a type checker imports."""
     app = kvorum.Tasks("kvorum://nowhere.invalid")
     job = app.task(function).enqueue([1, 2])
     must_take_two(function)

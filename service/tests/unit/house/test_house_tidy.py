@@ -40,6 +40,8 @@ MAY_CREATE_TASKS: frozenset[str] = frozenset(
         "client/kvorum_client/database/bridge.py",
         "client/kvorum_client/recipes/taker.py",
         "client/kvorum_client/tasks/engine.py",
+        # A shared watch hands its errors to its waiters, and the last of them cancels it.
+        "client/kvorum_client/tasks/waiters.py",
         # A probe is kept until the cluster answers, or its client is closed.
         "client/kvorum_client/backends/breaker.py",
         # The history waits for its schedules.

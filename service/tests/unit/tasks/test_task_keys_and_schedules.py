@@ -6,10 +6,10 @@ import asyncio
 
 import pytest
 
-from tests.unit.tasks import test_task_engine
-from tests.unit.tasks.test_task_engine import DAY, Program, simulated
+from tests.unit.tasks import programs
+from tests.unit.tasks.programs import DAY, Program, simulated
 
-clock = test_task_engine.clock
+clock = programs.clock
 
 
 async def deploy(site, name, queue="default", seconds=0, **when):

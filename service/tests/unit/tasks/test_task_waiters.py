@@ -15,10 +15,10 @@ import pytest
 import kvorum
 from kvorum_client.pool import NodePool
 from kvorum_client.tasks import waiters
-from tests.unit.tasks import test_task_engine
-from tests.unit.tasks.test_task_engine import Program, simulated
+from tests.unit.tasks import programs
+from tests.unit.tasks.programs import Program, simulated
 
-clock = test_task_engine.clock
+clock = programs.clock
 
 
 @pytest.fixture
