@@ -74,6 +74,8 @@ class Heads:
         self._reads = 0
         """About how many requests it takes to read all anew."""
         self._flooded = 0
+        self._crowded: set[str] = set()
+        """Queues that had many lanes. Longer pages then take several lanes with one request."""
 
     def forget(self) -> None:
         """Have the next `update` read all anew."""
@@ -88,11 +90,15 @@ class Heads:
         fresh = {queue: await self._read(tr, queue, limit) for queue in self._queues if queue not in self._lanes}
         self.version = await tr.get_read_version()
         self._lanes |= fresh
+        for queue, each in self._lanes.items():
+            if each is not None:
+                self._crowded.add(queue) if len(each) > 4 else self._crowded.discard(queue)
         lanes = [lane for each in self._lanes.values() if each for lane in each.values() if lane.jobs or lane.last]
         self._reads = len(self._queues) + int(sum(1 if each.last else min(len(each.jobs) / limit, 1) for each in lanes))
         return lanes
 
     async def _read(self, tr: Transaction, queue: str, limit: int) -> dict[str, Lane] | None:
+        limit = max(limit, 2 * REFILL) if queue in self._crowded else limit
         if (found := await self._store.lanes(tr, queue, limit)) is None:
             return None
         lanes = {name: Lane(self._store, queue, name) for name in found}

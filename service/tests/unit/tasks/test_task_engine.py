@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
+import math
+from collections import Counter
+from contextlib import nullcontext
+from datetime import timedelta
 
 import pytest
 
 import kvorum
 from kvorum_client.tasks import engine
 from kvorum_client.tasks.engine import Engine, LoopExecutor
-from kvorum_client.tasks.records import Outcome
+from kvorum_client.tasks.records import Leftovers, Outcome
 from tests.unit.tasks import programs
 from tests.unit.tasks.programs import DAY, Program, simulated
 
@@ -318,23 +323,13 @@ async def test_tasks_of_a_later_format_are_refused(site):
 @simulated
 async def test_kind_of_task_without_a_free_slot_does_not_hold_up_the_other(site, full):
     """Its own jobs go on, in their order, when a slot is free again."""
-    program, begun = Program(site, "a"), []
+    program = Program(site, "a")
     tasks = {"async": program.nap, "blocking": program.app.task(name="blocking")(lambda value, seconds=0: None)}
-
-    class Sleeper:
-        slots = 1
-
-        async def run(self, claim):
-            (value,), kwargs = json.loads(claim.arguments)
-            begun.append(value)
-            await asyncio.sleep(kwargs.get("seconds", 0))
-            return Outcome("done", b"[0]")
 
     await program.fill(range(300), tasks.pop(full), seconds=10)
     (other,) = tasks.values()
     program.app.resolve, program.app.tasks = program.app.tasks.get, {other.name: other}  # as a framework finds its own
-    program.engine = Engine(program.app, program.db, Sleeper(), async_slots=1)
-    program.running = asyncio.create_task(program.engine.run())
+    begun = (await Sleeper(1).work(program, async_slots=1)).begun
     for name in ("behind", "later"):
         await (await other.aenqueue(name)).aresult(3)
         await asyncio.sleep(1.5)
@@ -437,3 +432,168 @@ async def test_worker_puts_back_more_jobs_than_one_commit_moves(site, monkeypatc
                 tr.set(key, value)
         tr.set(program.app.store.key("worker", program.engine.id, "check"), b"true")
     await site.until(lambda: len(program.begun) == 60)
+
+
+class Sleeper:
+    """An executor whose jobs are their arguments: a value to note, and seconds to sleep."""
+
+    def __init__(self, slots):
+        self.slots, self.begun, self.leftovers = slots, [], None
+
+    async def run(self, claim):
+        (value,), kwargs = json.loads(claim.arguments)
+        self.begun.append(value)
+        await asyncio.sleep(kwargs.get("seconds", 0))
+        leftovers, self.leftovers = self.leftovers, None
+        return Outcome("done", b"[0]", leftovers=leftovers)
+
+    async def work(self, program, **options):
+        program.engine = Engine(program.app, program.db, self, **options)
+        program.running = asyncio.create_task(program.engine.run())
+        await program.engine.ready.wait()
+        return self
+
+
+def count_calls(program):
+    """The program's requests from now on by method, and those that fail by their error."""
+    caller, counts = program.db.client._caller, Counter()
+    call = caller.call
+
+    async def counted(name, *args, **kwargs):
+        counts[name] += 1
+        try:
+            return await call(name, *args, **kwargs)
+        except kvorum.ConflictError:
+            counts["conflict"] += 1
+            raise
+
+    caller.call = counted
+    return counts
+
+
+@pytest.mark.parametrize("crowd", ["empty queues", "full queues", "paused queues", "limits", "unknown tasks"])
+@simulated
+async def test_cost_of_a_job_does_not_grow_with_queues_or_lanes(site, crowd):
+    """There are 50 of them. The jobs keep their order, and an urgent one in any queue goes first."""
+    producer, worker = Program(site, "producer"), Program(site, "worker")
+    queues = ["default", *(f"q{number}" for number in range(49) if "queues" in crowd)]
+    for number in range(50 * ("queues" not in crowd)):
+        await producer.fill(["held"] * 6, producer.app.task(name=f"t{number}", limit=1)(producer._nap), seconds=DAY)
+        if crowd == "limits":
+            worker.app.task(name=f"t{number}", limit=1)(worker._nap)
+    for queue in queues[2:] * (crowd == "paused queues"):
+        await producer.fill(["paused"], producer.nap.using(queue=queue))
+        await producer.app.queue(queue).apause()
+
+    async def put(tr):
+        for number in range(60):
+            queue = queues[number % 50] if crowd == "full queues" else "default"
+            await producer.nap.using(tr=tr, queue=queue).aenqueue(number, seconds=0.55)
+
+    await producer.db.run(put)
+    sleeper = await Sleeper(51 if crowd == "limits" else 1).work(worker, queues=queues, ttl=300)
+    await site.until(lambda: 9 in sleeper.begun, 200)
+    counts = count_calls(worker)
+    await producer.nap.using(queue=queues[:2][-1], priority=1).aenqueue("urgent", seconds=1)
+    await site.until(lambda: 59 in sleeper.begun, 200)
+    assert [each for each in sleeper.begun if each != "held"] == [*range(10), "urgent", *range(10, 60)]
+    assert counts.total() / 50 < 5, counts
+
+
+@simulated
+async def test_cancel_on_a_busy_worker_meets_no_conflict(site):
+    """The worker goes on claiming meanwhile."""
+    program = Program(site, "a")
+    victim = await program.nap.aenqueue("victim", seconds=DAY)
+    for number in range(10):
+        await program.fill(range(100), seconds=1 + number / 7)
+    sleeper = await Sleeper(200).work(program)
+    await site.until(lambda: len(sleeper.begun) > 400)
+    operator, counts = Program(site, "operator"), count_calls(program)
+    assert await operator.app.job(victim.id).acancel()
+    await site.until(lambda: len(sleeper.begun) == 1001 and not program.engine.running)
+    assert counts["conflict"] <= 1  # of an end with the cancellation itself
+
+
+@pytest.mark.parametrize("busy", ["async", "blocking"])
+@simulated
+async def test_kind_whose_slots_turn_over_does_not_starve_the_other(site, busy):
+    """One of its jobs ends several times a second, and its backlog would last for a minute."""
+    program = Program(site, "a")
+    tasks = {"async": program.nap, "blocking": program.app.task(name="blocking")(lambda value, seconds=0: None)}
+    await program.fill(range(600), tasks.pop(busy), seconds=0.3)
+    sleeper = await Sleeper(3).work(program, async_slots=3)
+    await (await tasks.popitem()[1].aenqueue("other")).aresult(3)
+    assert [each for each in sleeper.begun if each != "other"] == [*range(len(sleeper.begun) - 1)]
+
+
+@pytest.mark.parametrize(
+    ("after", "pause_s"),
+    [(0, 0), (timedelta(seconds=30), 30), ("30", 30), (-1, 0), ("Fri, 31 Dec", None), (math.nan, None), (print, None)],
+)
+@simulated
+async def test_retry_takes_its_turn_whatever_its_time_is(site, after, pause_s):
+    """A subclass of RetryTask may set it to anything. What is no time leaves the back-off."""
+    program = Program(site, "a")
+
+    @program.app.task(backoff=1000)
+    async def again(value):
+        program.begun.append(value)
+        if kvorum.current_job().attempts == 1:
+            retry = kvorum.RetryTask()
+            retry.after = after
+            raise retry
+
+    job = await again.aenqueue("again")
+    last = (await program.fill(range(5), seconds=1))[-1]
+    await program.work()
+    await last.aresult(10)
+    await asyncio.sleep(1)
+    info = await job.ainfo()
+    assert program.begun == ["again", *range(5), *["again"] * (pause_s == 0)]
+    if pause_s != 0:
+        waits_s = info.due_at - info.started_at
+        assert (info.state, 500 <= waits_s <= 1001 if pause_s is None else 30 <= waits_s < 31) == ("delayed", True)
+
+
+@pytest.mark.parametrize("reads", [0, 1, math.inf])
+@simulated
+async def test_timeout_counts_the_time_of_the_task_and_no_outage(site, reads):
+    """The outage meets its commit or a read. A task that reads for ever times out all the same."""
+    program = Program(site, "a")
+
+    @program.app.task(timeout=3, attempts=1)
+    async def pay(tr):
+        await program._nap(tr, "pay", 1)
+        for _ in itertools.takewhile(lambda number: number < reads, itertools.count()):
+            await tr.get("balance")
+
+    job = await pay.aenqueue()
+    await program.work(ttl=60)
+    await site.until(lambda: program.inside)
+    site.stop()
+    await asyncio.sleep(20)
+    await site.start()
+    with pytest.raises(kvorum.JobFailedError, match="timeout of 3 s") if reads > 1 else nullcontext():
+        await job.aresult(30)
+    assert await program.effects() == ({} if reads > 1 else {"pay": 1})
+
+
+@pytest.mark.parametrize("end", ["by themselves", "cut off", "stop"])
+@simulated
+async def test_limit_holds_until_the_leftovers_of_a_job_have_ended(site, end):
+    """Its result is stored at once. They are killed before the lease can end, and when the worker leaves."""
+    first, second = Program(site, "first", limit=1), Program(site, "second", limit=1)
+    sleeper, ended = await Sleeper(2).work(first, ttl=4), asyncio.Future()
+    sleeper.leftovers = Leftovers(ended, lambda: ended.done() or ended.set_result(None))
+    await (await second.nap.aenqueue("leaves")).aresult(1)
+    await second.work()
+    job = await second.nap.aenqueue("next")
+    await asyncio.sleep(20)
+    assert await state_of(job) == ("waiting", 0)
+    if end == "by themselves":
+        ended.set_result(None)
+    else:
+        site.cut("first") if end == "cut off" else first.engine.stop(1)
+    await site.until(lambda: "next" in second.begun + sleeper.begun)
+    assert ended.done()
