@@ -145,8 +145,10 @@ class _Child:
         self._loop.remove_writer(self._line)
         self._line.close()
         self.how, self.last = how, last or 0
-        for future in (*self.jobs.values(), *self.leftovers.values()):
-            future.set_result(None)
+        for job in self.jobs.values():
+            job.set_result(None)
+        for left in self.leftovers.values():
+            left.set_result(None)
         self.jobs.clear()
         self.leftovers.clear()
         self.gone.set()

@@ -23,6 +23,8 @@ if TYPE_CHECKING:
     from kvorum_client.tasks.store import Store
 
 SWEEP_S: Final = 3600.0
+SWEEPS_APART_S: Final = 10.0
+"""A sweep takes a dozen requests, so those of many queues take turns."""
 
 
 class Chores:
@@ -87,8 +89,9 @@ class Chores:
         spans = [store.space.range("worker"), *(store.span(queue, "delayed") for queue in self._queues)]
         async with self._client.watch(ranges=[WatchRange(*span) for span in spans]) as watch:
             doubt()
-            for name in self._due:  # a sweep takes a dozen requests, so those of many queues take turns
-                self._bring_forward(name, jobs.wall() + self._queues.index(name[1]) if name[0] == "sweep" else 0)
+            for name in self._due:
+                turn = self._queues.index(name[1]) if name[0] == "sweep" else 0
+                self._bring_forward(name, jobs.wall() + turn * SWEEPS_APART_S)
             async for event in watch:
                 if event.type == "clear":
                     return

@@ -61,7 +61,8 @@ class Started:
 @functools.cache
 def _observe() -> None:
     """Python has no hook that gives these objects, so their classes are wrapped, once and only in a child."""
-    submit, start, spawn = ThreadPoolExecutor.submit, threading.Thread.start, subprocess.Popen.__init__
+    submit: Callable[..., Future[Any]] = ThreadPoolExecutor.submit
+    start, spawn = threading.Thread.start, subprocess.Popen.__init__
 
     @functools.wraps(submit)
     def submitting(*args: Any, **kwargs: Any) -> Future[Any]:
@@ -85,6 +86,6 @@ def _observe() -> None:
         if (started := _current.get()) is not None:
             started.processes = [each for each in started.processes if each.returncode is None] + [process]
 
-    wrappers = (ThreadPoolExecutor, "submit", submitting), (threading.Thread, "start", starting)
-    for owner, name, wrapper in (*wrappers, (subprocess.Popen, "__init__", spawning)):
-        setattr(owner, name, wrapper)
+    ThreadPoolExecutor.submit = submitting  # type: ignore[method-assign]
+    threading.Thread.start = starting  # type: ignore[method-assign, assignment]
+    subprocess.Popen.__init__ = spawning  # type: ignore[method-assign, assignment]

@@ -11,8 +11,6 @@ import asyncio
 import contextlib
 import itertools
 import random
-import traceback
-from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, Final
 from unittest.mock import patch
 
@@ -98,10 +96,9 @@ class TaskWorkers:
     async def run(self) -> None:
         """Run all programs until `finish`."""
         # A traceback holds the path of the clone, so a history would differ from one machine to the next.
-        short = SimpleNamespace(format_exception=lambda _kind, error, _frames: traceback.format_exception_only(error))
         with (
             patch.object(engine, "holder_name", lambda: "a simulated program"),
-            patch.object(running, "traceback", short),
+            patch.object(running, "describe", repr),
             patch.object(jobs, "wall", lambda: EPOCH + self._world.now()),
             patch.object(jobs, "new_id", lambda: f"{next(self._ids):08}"),
         ):
