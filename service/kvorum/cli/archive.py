@@ -41,54 +41,60 @@ EVERY_S_MAX: Final = HOLD_S / 3
 BACKUPS_PER_AGE: Final = 4
 """Retention deletes from backup to backup, so a short age needs them more often."""
 
+BackupEvery = Annotated[
+    str | None,
+    typer.Option(
+        "--backup-every",
+        metavar="TIME",
+        help="Take a backup when the newest is so old. Default: a day, or a quarter of --keep-for if that is less.",
+    ),
+]
+KeepFor = Annotated[
+    str | None,
+    typer.Option(
+        "--keep-for",
+        envvar="KVORUM_KEEP_FOR",
+        metavar="TIME",
+        help="Delete the backups and pieces that no moment of this span needs, for example 7d.",
+    ),
+]
+CredentialsDirectory = Annotated[
+    Path | None,
+    typer.Option(
+        "--credentials-directory",
+        envvar="KVORUM_CREDENTIALS_DIRECTORY",
+        help="A file for each variable of the store, and for KVORUM_ENCRYPT_TO, as in a mounted Secret. "
+        "Changes need no restart.",
+    ),
+]
+HealthFile = Annotated[
+    Path | None, typer.Option("--health-file", envvar=VARIABLE, help="Say in this file whether archiving works.")
+]
+Linger = Annotated[
+    str | None,
+    typer.Option(
+        "--linger",
+        envvar="KVORUM_LINGER",
+        metavar="TIME",
+        help="After SIGTERM, go on for so long, for nodes that are stopped at the same time.",
+    ),
+]
+
 
 @command("archive", cluster())
 def archive(
     target: Target,
     prefix: Annotated[str, typer.Argument(metavar="DEST", help="The backups' directory or prefix, with / at its end.")],
     every: Annotated[str, typer.Option("--every", metavar="TIME", help="How often new commits are stored.")] = "5s",
-    backup_every: Annotated[
-        str | None,
-        typer.Option(
-            "--backup-every",
-            metavar="TIME",
-            help="Take a backup when the newest is so old. Default: a day, or a quarter of --keep-for if that is less.",
-        ),
-    ] = None,
-    keep_for: Annotated[
-        str | None,
-        typer.Option(
-            "--keep-for",
-            envvar="KVORUM_KEEP_FOR",
-            metavar="TIME",
-            help="Delete the backups and pieces that no moment of this span needs, for example 7d.",
-        ),
-    ] = None,
+    backup_every: BackupEvery = None,
+    keep_for: KeepFor = None,
     keep: Keep = None,
     encrypt_to: Recipients = None,
     cloud_credentials: CloudCredentials = False,
     take_over: TakeOver = False,
-    credentials_directory: Annotated[
-        Path | None,
-        typer.Option(
-            "--credentials-directory",
-            envvar="KVORUM_CREDENTIALS_DIRECTORY",
-            help="A file for each variable of the store, and for KVORUM_ENCRYPT_TO, as in a mounted Secret. "
-            "Changes need no restart.",
-        ),
-    ] = None,
-    health_file: Annotated[
-        Path | None, typer.Option("--health-file", envvar=VARIABLE, help="Say in this file whether archiving works.")
-    ] = None,
-    linger: Annotated[
-        str | None,
-        typer.Option(
-            "--linger",
-            envvar="KVORUM_LINGER",
-            metavar="TIME",
-            help="After SIGTERM, go on for so long, for nodes that are stopped at the same time.",
-        ),
-    ] = None,
+    credentials_directory: CredentialsDirectory = None,
+    health_file: HealthFile = None,
+    linger: Linger = None,
 ) -> None:
     """
     Copy the log to DEST/ until stopped, so that any moment can be restored. It takes the backups that this needs.
@@ -119,10 +125,7 @@ def archive(
     supervisor = Supervisor(min(every_s, EVERY_S_MAX), linger_s, health, secret)
     gc.set_threshold(100_000)  # above the entries of one answer, which would each be traced
     _log_to_stderr(as_json=target.json)
-    if retention == Retention():
-        structlog.get_logger().info("without --keep-for or --keep, this process deletes no backup")
-    if every_s > EVERY_S_MAX:
-        structlog.get_logger().warning("--every counts as 20m: nodes keep their logs only for an archiver that reports")
+    _remark_on(retention, every_s)
     if not to.recipients:
         threading.Thread(target=_warn_of_plain_text, args=[to.folder], daemon=True).start()
     nodes = Nodes(http_endpoints(target.endpoints, target.http_endpoints), target.admin)
@@ -136,6 +139,13 @@ def archive(
         to = to.for_recipients(secret.recipients)
     if failure:
         fail(f"stopped, and the last commits may not be archived or restorable: {failure}")
+
+
+def _remark_on(retention: Retention, every_s: float) -> None:
+    if retention == Retention():
+        structlog.get_logger().info("without --keep-for or --keep, this process deletes no backup")
+    if every_s > EVERY_S_MAX:
+        structlog.get_logger().warning("--every counts as 20m: nodes keep their logs only for an archiver that reports")
 
 
 def _warn_of_plain_text(prefix: Folder) -> None:

@@ -70,16 +70,19 @@ def test_what_is_not_certain_is_refused(text, why):
 
 
 def test_now_is_a_time():
+    """In any case."""
     assert read_time_ms("Now", NOW) == NOW
 
 
 @pytest.mark.parametrize("text", ["7d", "7D", "7 days", " 1 week ", "1w", "6d24h", "6 Days, 24 hrs", "0.5w 84h"])
 def test_spellings_of_one_duration(text):
+    """Each is a week."""
     assert read_duration(text, "--keep-for").total_seconds() == 7 * 86_400
 
 
 @pytest.mark.parametrize("text", ["", "7", "0s", "-1d", "1M", "1 M", "1 month", "1y", "500ms", "7d ago", "7d,", "1,5h"])
 def test_doubtful_duration_is_refused_with_the_name_of_its_option(text):
+    """Nothing is guessed."""
     with pytest.raises(ValueError, match=r"^--keep-for: .* is no time"):
         read_duration(text, "--keep-for")
 
@@ -95,6 +98,7 @@ def test_setting_takes_a_time_of_toml(tmp_path):
 
 
 def test_setting_takes_the_end_in_capitals(tmp_path):
+    """As the commands do."""
     assert settings_of(tmp_path, 'at = "END"').at == "end"
 
 
