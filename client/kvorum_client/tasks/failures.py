@@ -59,7 +59,7 @@ def log_failure(record: Record, outcome: Outcome, problem: BaseException | None 
                 tell_sentry(failure.problem)
             (report if report and is_last else Failure.log)(failure)
         except Exception:  # noqa: BLE001 - a filter or handler of the program must not decide the job's fate
-            sys.excepthook(*sys.exc_info())  # type: ignore[arg-type]
+            sys.excepthook(*sys.exc_info())
     return outcome._replace(logged=True)
 
 

@@ -59,10 +59,27 @@ class Report(NamedTuple):
     @classmethod
     def read(cls, server: socket.socket) -> Report | None:
         """The next one; None if the server has died."""
-        with contextlib.suppress(ConnectionError, struct.error):
-            has_ended, number, value, note, size = REPORT.unpack(server.recv(REPORT.size, socket.MSG_WAITALL))
-            return cls(has_ended, number, value, note, server.recv(size, socket.MSG_WAITALL) if size else b"")
+        with contextlib.suppress(ConnectionError, EOFError):
+            has_ended, number, value, note, size = REPORT.unpack(_receive(server, REPORT.size))
+            return cls(has_ended, number, value, note, _receive(server, size))
         return None
+
+
+def _receive(server: socket.socket, size: int) -> bytes:
+    got = b""
+    while len(got) < size:
+        if not (chunk := server.recv(size - len(got))):
+            raise EOFError
+        got += chunk
+    return got
+
+
+def socket_pair() -> tuple[socket.socket, socket.socket]:
+    """Blocking ones, whatever default timeout the program has set."""
+    pair = socket.socketpair()
+    for each in pair:
+        each.setblocking(True)
+    return pair
 
 
 class Birth(NamedTuple):
@@ -85,7 +102,7 @@ class _Forked(NamedTuple):
 
 def start(life: Callable[[socket.socket], None]) -> tuple[int, socket.socket]:
     """Fork a process that is to `serve`; returns its id, and the socket whose end is the end of it and all children."""
-    ours, theirs = socket.socketpair()
+    ours, theirs = socket_pair()
     _flush()
     with stops_blocked():
         if (pid := os.fork()) == 0:

@@ -104,7 +104,7 @@ def _forked(app: Tasks) -> Iterator[socket.socket]:
 
 @contextlib.contextmanager
 def _spawned(program: Program, level: str) -> Iterator[socket.socket]:
-    ours, theirs = socket.socketpair()
+    ours, theirs = forker.socket_pair()
     flags: list[str] = vars(subprocess)["_args_from_interpreter_flags"]()
     command = [sys.executable, *flags, "-c", _BOOT, str(theirs.fileno()), *program.path]
     how: dict[str, Any] = {"cwd": program.directory, "env": program.variables, "pass_fds": [theirs.fileno()]}
@@ -121,7 +121,7 @@ def _try(
     server: socket.socket, program: Program, traits: dict[str, object], most_s: float, is_stopped: Callable[[], bool]
 ) -> None:
     """Wait until the first child has imported the program, and compare what it has got."""
-    ours, theirs = socket.socketpair()
+    ours, theirs = forker.socket_pair()
     messages, answers, deadline = Messages(ours), list[tuple[int, Any]](), monotonic() + most_s
     with ours:
         try:
@@ -149,6 +149,7 @@ def main(descriptor: int) -> None:
     """Be the fork server in a new interpreter. Each child returns from here, and so exits as any script does."""
     global is_child
     line = socket.socket(fileno=descriptor)
+    line.setblocking(True)  # the sockets of a parent with gevent never are
     messages, orders = Messages(line), list[tuple[int, Any]]()
     while not orders:
         orders = messages.read()
@@ -160,6 +161,7 @@ def main(descriptor: int) -> None:
     if (birth := forker.serve(line)) is None:
         return
     is_child, line = True, birth.line
+    line.setblocking(True)
     never_own()
     logs.name_jobs()
     atexit.register(flush_files)  # first, so that it runs last
