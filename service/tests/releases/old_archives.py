@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import time
 
 from kvorum.testing import Process
 from tests.support.waiting import until
@@ -12,16 +11,16 @@ from tests.support.waiting import until
 
 @contextlib.contextmanager
 def archiving(release, node, prefix, *flags):
-    """The block begins once the prefix can be restored, and ends once it has all that was written."""
+    """The block begins once the prefix has the last write before it, and ends once it has all that was written."""
     arguments = ["archive", prefix, "--every", "1s", "--endpoints", node.endpoint, *flags]
     archiver = Process(release.program, arguments, node.folder / "archiver.out")
 
     def has_reported() -> bool:
         assert archiver.running, archiver.text
-        archive = node.page().get("archive") or {}
-        return archive.get("window") and archive["time_ms"] >= began_ms
+        window = (node.page().get("archive") or {}).get("window")
+        return window and window["last"] >= written  # until then the node shows the window of the archiver before
 
-    began_ms = time.time_ns() // 10**6
+    written = node.page()["applied_index"]
     archiver.start()
     try:
         until(has_reported, f"the archiver of {release} reports")

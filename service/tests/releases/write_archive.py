@@ -58,6 +58,7 @@ async def write_archive(release: Release, folder: Path) -> dict:
         command("set", "tea", "3", "--url", f"kvorum://{node.endpoint}/shop")
         with archiving(release, node, prefix, *promise):
             change("plain", "set", "wine", "9")
+        command("set", "elsewhere", "without an archiver")
         with archiving(release, node, prefix, *promise, *encrypted):
             change("encrypted", "set", "tea", "4")
             command("snapshot", "save", prefix, *encrypted)
