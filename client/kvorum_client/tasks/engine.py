@@ -135,7 +135,7 @@ class Engine:
         self._async = Slots(async_slots, executor.slots) if async_slots else self._blocking
         kinds = [self._async if task.is_async else self._blocking for task in app.tasks.values()]
         self._kinds = dict.fromkeys(kinds or [self._blocking])
-        """The slots for which the program is known to have tasks."""
+        """The slots for which the program may have tasks."""
         self._line = Line(db.client, self._store, self.queues, self._rules, self._kinds)
         app._has_worker = True  # noqa: SLF001 - of this package
         ours = [each for each in app.schedules.values() if schedules and each.queue in self.queues]
@@ -268,6 +268,8 @@ class Engine:
             self._warn("jobs of %s wait for a worker that has this task", name)
             return None
         self._kinds[slots := self._async if task.is_async else self._blocking] = None
+        if name not in self._app.tasks:  # a framework that finds its tasks by name may have either kind
+            self._kinds |= {self._blocking: None, self._async: None}
         return Rules(task.options, slots)
 
     # --- the lease, and what the store says of this worker ---

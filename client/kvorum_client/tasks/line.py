@@ -83,7 +83,7 @@ class Line:
             if len(candidates) > len(picked) or slots in has_more:
                 left.add(slots)
         if None in has_more:  # jobs of either kind may be out of sight
-            hungry = {slots for slots in self._kinds if slots not in left and slots.free > len(ready.get(slots, ()))}
+            hungry = {k for k in {*self._kinds} - left if max(k.free, k.wanted) > len(ready.get(k, ()))}
             full = [slots for slots in left if hungry and slots.free <= slots.wanted and slots.is_slow]
             ids = {record["id"] for record, _ in chosen if full}
             aside += [

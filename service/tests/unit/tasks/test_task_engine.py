@@ -328,7 +328,7 @@ async def test_kind_of_task_without_a_free_slot_does_not_hold_up_the_other(site,
 
     await program.fill(range(300), tasks.pop(full), seconds=10)
     (other,) = tasks.values()
-    program.app.resolve, program.app.tasks = program.app.tasks.get, {other.name: other}  # as a framework finds its own
+    program.app.resolve, program.app.tasks = program.app.tasks.get, {}  # as a framework finds its own
     begun = (await Sleeper(1).work(program, async_slots=1)).begun
     for name in ("behind", "later"):
         await (await other.aenqueue(name)).aresult(3)
