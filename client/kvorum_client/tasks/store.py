@@ -352,10 +352,10 @@ class Store:
         names = TaskQueueStats._fields[:-2]
         *counts, paused = await tr.get_many([*(self.key("count", queue, n) for n in names), self.pause_key(queue)])
         (begin, end), dues = self._listed(queue, "waiting"), list[float]()
-        while len(dues) < PAGE and (first := await tr.get_range(begin, end, limit=1)):
-            *rank, due, _ = self.parts(first[0].key)[3:]
-            dues.append(due / 1e6)
-            begin = self.span(queue, "waiting", *rank)[1]
+        while len(dues) < PAGE and (keys := await tr.get_keys(begin, end, limit=1 if len(dues) < 2 else PAGE)):
+            ranked = [self.parts(key)[3:6] for key in keys]  # a longer page takes many short lanes at once
+            dues += {(lane, priority): due / 1e6 for lane, priority, due in reversed(ranked)}.values()
+            begin = self.span(queue, "waiting", *ranked[-1][:2])[1]
         for key, _ in await tr.get_range(*self.span(queue, "delayed"), limit=1):
             dues += [due for due in [self.parts(key)[3] / 1e6] if due <= jobs.wall()]
         found: list[Any] = [*map(number, counts), paused is not None, min(dues, default=None)]

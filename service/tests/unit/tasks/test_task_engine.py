@@ -597,3 +597,14 @@ async def test_limit_holds_until_the_leftovers_of_a_job_have_ended(site, end):
         site.cut("first") if end == "cut off" else first.engine.stop(1)
     await site.until(lambda: "next" in second.begun + sleeper.begun)
     assert ended.done()
+
+
+@simulated
+async def test_stats_of_many_lanes_take_few_requests(site):
+    """The oldest job is in the last lane."""
+    program, firsts = Program(site, "a"), []
+    for number in reversed(range(50)):
+        firsts += await program.fill("abc", program.app.task(name=f"t{number:02}", limit=1)(program._nap))
+    oldest, counts = (await firsts[0].ainfo()).due_at, count_calls(program)
+    assert (await program.queue.astats()).oldest_due_at == pytest.approx(oldest, abs=1e-5)
+    assert counts.total() <= 7
