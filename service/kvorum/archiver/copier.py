@@ -13,6 +13,7 @@ import structlog
 from kvorum.admin.backup_reports import one_line
 from kvorum.admin.client import AdminError
 from kvorum.app.last_backup import LOOK_BYTES, is_write
+from kvorum.archiver.nodes import set_back
 from kvorum.backup.archive import Listing
 from kvorum.backup.archive_writer import ArchiveWriter
 from kvorum.backup.catalogue import ArchiveError
@@ -231,22 +232,6 @@ class Copier:
 def suits(own: Sequence[str], keys: Sequence[str] | None) -> bool:
     """Whether a file for these recipients is one that an archiver with its own would have written as well."""
     return keys is not None and set(own) <= set(keys) and bool(own) == bool(keys)
-
-
-def set_back(nodes: Nodes, timeline: Timeline) -> str | None:
-    """Why the cluster's log is not the one that the prefix has, which was listed before; None if it may be."""
-    if not timeline.last:
-        return None
-    last, crc = (timeline.end.last, timeline.end.crc) if timeline.end else (timeline.last, 0)
-    answer = nodes.entries(last)
-    if answer.cluster_id != timeline.cluster_id:
-        return None
-    if answer.applied >= timeline.last and answer.confirms(last, crc) is not False:
-        return None
-    return (
-        f"the cluster's log is not the one that was archived up to version {timeline.last}: were all its volumes "
-        "set back to a copy? Archive to another prefix, and save there too"
-    )
 
 
 def _is_served(answer: Answer, after: int) -> bool:

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
     from kvorum.admin.client import AdminClient
+    from kvorum.backup.catalogue import Timeline
     from kvorum.core.entries import Entry
 
 TIMEOUT_S: Final = 4.0
@@ -89,3 +90,19 @@ class Nodes:
     def report(self, report: Mapping[str, object]) -> None:
         """Tell the cluster how the archive stands; raises AdminError."""
         self.client(TIMEOUT_S).post("/admin/archive", {**report, "timeout_s": TIMEOUT_S - 1})
+
+
+def set_back(nodes: Nodes, timeline: Timeline) -> str | None:
+    """Why the cluster's log is not the one that the prefix has, which was listed before; None if it may be."""
+    if not timeline.last:
+        return None
+    last, crc = (timeline.end.last, timeline.end.crc) if timeline.end else (timeline.last, 0)
+    answer = nodes.entries(last)
+    if answer.cluster_id != timeline.cluster_id:
+        return None
+    if answer.applied >= timeline.last and answer.confirms(last, crc) is not False:
+        return None
+    return (
+        f"the cluster's log is not the one that was archived up to version {timeline.last}: were all its volumes "
+        "set back to a copy? Archive to another prefix, and save there too"
+    )

@@ -13,8 +13,7 @@ import typer
 
 from kvorum.admin.backup_reports import READ_TIMEOUT_S, REPORT_TIMEOUT_S, report_backup, report_failure
 from kvorum.admin.client import AdminError
-from kvorum.archiver.copier import set_back
-from kvorum.archiver.nodes import Nodes
+from kvorum.archiver.nodes import Nodes, set_back
 from kvorum.backup.archive import Listing
 from kvorum.backup.chunks import SnapshotFileError, read_chunks
 from kvorum.backup.destination import Destination

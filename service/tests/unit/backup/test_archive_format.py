@@ -1,7 +1,9 @@
 """Pieces of the log archive: written, listed and read without a node."""
 
+import re
 import threading
 
+import pyrage
 import pytest
 
 from kvorum.backup import archive_writer, threads
@@ -94,3 +96,35 @@ def test_a_bad_piece_is_refused_unless_another_has_its_entries(tmp_path):
         list(history(tmp_path).entries(10, 14))
     archive(tmp_path, 11, 15)
     assert list(history(tmp_path).entries(10, 14)) == [entry(index) for index in range(11, 15)]
+
+
+def test_time_of_a_lost_piece_without_entries_has_the_version_before_it(tmp_path):
+    """Not the oldest one of its window."""
+    backup(tmp_path, 10)
+    writer = archive_writer.ArchiveWriter(CLUSTER, 10, T0 + 10_000)
+    writer.add([entry(11), entry(12)])
+    first, _lost, last = writer.seal(), writer.seal(T0 + 50_000), writer.seal(T0 + 90_000)
+    for each in (first, last):
+        each.store(Directory(tmp_path))
+    assert history(tmp_path).version_at(T0 + 30_000) == 12
+
+
+def test_piece_for_another_key_is_passed_over_if_another_has_its_entries(tmp_path):
+    """As two archivers leave them while the key changes."""
+    backup(tmp_path, 10)
+    writer = archive_writer.ArchiveWriter(CLUSTER, 10, T0 + 10_000, [pyrage.x25519.Identity.generate().to_public()])
+    writer.add([entry(index) for index in range(11, 16)])
+    writer.seal().store(Directory(tmp_path))
+    archive(tmp_path, 10, 14, 20)
+    assert history(tmp_path).version_at(T0 + 12_500) == 12
+    assert list(history(tmp_path).entries(10, 20)) == [entry(index) for index in range(11, 21)]
+
+
+def test_error_names_spans_before_lone_backups(tmp_path):
+    """Backups from before the archive would otherwise fill it."""
+    for index in range(1, 11):
+        backup(tmp_path, index)
+    archive(tmp_path, 10, 20)
+    said = history(tmp_path).restorable()
+    assert re.findall(r"version (\d+)", said) == ["10", "20", "9"]
+    assert said.endswith("has 8 more")
