@@ -88,6 +88,7 @@ class Copier:
         self._urgent = self._gap = self._is_old_node = False
         self._stored_at = self._written_at = self._failed_at = -inf
         self._problem: object = None
+        self._warned: object = None
         self._reported: dict[str, object] = {}
 
     def round(self, *, flush: bool = False) -> None:
@@ -225,8 +226,19 @@ class Copier:
                 self._nodes.report(report | {"gap": self._gap})
             except AdminError as problem:
                 log.debug("the cluster takes no report", problem=str(problem))
+                if self.failure is not None and problem.code == "INVALID_ARGUMENT":
+                    self._warn_successor(run)
             else:
-                self._reported, self._gap = report, False
+                self._reported, self._gap, self._warned = report, False, None
+
+    def _warn_successor(self, run: Run) -> None:
+        """Another cluster answers while a piece of the run waits for the store. Its own last report may be green."""
+        with suppress(AdminError):
+            answer = self._nodes.entries(None)
+            if answer.cluster_id != run.cluster_id and self._warned != (news := (answer.cluster_id, self.failure)):
+                stored = (answer.archiver or {}).get("stored", answer.applied)
+                self._nodes.report({"cluster_id": answer.cluster_id, "stored": stored, "failure": self.failure})
+                self._warned = news
 
 
 def suits(own: Sequence[str], keys: Sequence[str] | None) -> bool:

@@ -58,7 +58,7 @@ class Keeper:
         self._answered: tuple[Run, str] | None = None
         """The last rival after which it has saved. Once is enough: the names then show that both go on."""
         self._pause_s = self._mend_pause_s = 0.0
-        self._retry_at = self._mended_at = self._looked_at = self._judged_at = -inf
+        self._retry_at = self._mended_at = self._looked_at = self._judged_at = self._grace_until = -inf
 
     def round(self, run: Run) -> None:
         """Do what is due, which mostly takes no request."""
@@ -82,12 +82,16 @@ class Keeper:
             if is_news and not self._stop.is_set():
                 report_failure(self._nodes.client(REPORT_TIMEOUT_S), problem)
 
-    def verdict(self, run: Run) -> str | None:
-        """Why a restore from the prefix, with today's keys, may not give all that the run has stored."""
+    def verdict(self, run: Run, grace_s: float = 0.0) -> str | None:
+        """Why a restore with today's keys may not give all that the run has stored. A mending backup gets some time."""
         try:
             self._check(run, Listing(self._prefix))
-        except SnapshotFileError as problem:
-            return str(problem)
+            if run.waits and grace_s:
+                self._grace_until = monotonic() + grace_s
+                self._save(run, run.waits)
+                self._check(run, Listing(self._prefix))
+        except (AdminError, SnapshotFileError) as problem:
+            return f"{run.waits}, and no backup was completed: {problem}" if run.waits else str(problem)
         return run.waits or (run.doubt and f"{self._prefix.show('')} {run.doubt}")
 
     def _reason(self, run: Run) -> str | None:
@@ -199,6 +203,6 @@ class Keeper:
             log.warning(remark)
 
     def _unless_stopped(self, _bytes: int, _rows: int) -> None:
-        if self._stop.is_set():
+        if self._stop.is_set() and monotonic() >= self._grace_until:
             message = "the archiver stops"
             raise AdminError(message)

@@ -31,8 +31,7 @@ def run_until_stopped(copier: Copier, keeper: Keeper, supervisor: Supervisor, st
             copier.round(flush=True)
         if copier.failure is not None or copier.run is None:
             return copier.failure
-        wait(keeping, STOP_S / 4)
-        flaw = keeper.verdict(copier.run)
+        flaw = keeper.verdict(copier.run, 0.0 if wait(keeping, STOP_S / 4).not_done else STOP_S / 2)
         copier.report()
         return flaw
 

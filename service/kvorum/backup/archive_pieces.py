@@ -1,18 +1,18 @@
-"""One piece of the log archive: its name and its bytes (docs/formats/archive.md)."""
+"""One piece of the log archive: its bytes (docs/formats/archive.md)."""
 
 from __future__ import annotations
 
 import hashlib
-import re
 import struct
 from contextlib import closing
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final
 from zlib import crc32
 
 from kvorum.backup.age import WrongKeyError
 from kvorum.backup.catalogue import ArchiveError
 from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.envelope import opened
+from kvorum.backup.names import Piece
 from kvorum.core.entries import RecordDamagedError, parse_records
 
 if TYPE_CHECKING:
@@ -26,39 +26,6 @@ FORMAT: Final = 1
 _MAGIC: Final = b"kvorumA"
 _HEADER: Final = struct.Struct(">7sB16sQQQQII")
 _DIGEST_BYTES: Final = 32
-_NAME: Final = re.compile(r"(\d{1,19})-(\d{1,19})-(\d{1,14})-(\d{1,14})-([0-9a-f]{8})\.log\.zst(\.age)?", re.ASCII)
-
-
-class Piece(NamedTuple):
-    """Consecutive entries, as the name of their object describes them. Without entries, `first` is ``last + 1``."""
-
-    first: int
-    last: int
-    since_ms: int
-    """The state before its first entry is that of this time. No entry of it is older."""
-    until_ms: int
-    """Everything that was acknowledged until then is in it, or before it. No entry of it is newer."""
-    crc: int
-    """Of the record at `last`; 0 if that is not known."""
-    encrypted: bool = False
-    size: int = 0
-    """Bytes as stored."""
-    shelf: int = 0
-    """The folder that it lies in."""
-
-    @classmethod
-    def named(cls, name: str, size: int, shelf: int) -> Piece | None:
-        """None if that is no name of a piece."""
-        if (found := _NAME.fullmatch(name)) is None:
-            return None
-        first, last, since_ms, until_ms = map(int, found.groups()[:4])
-        return cls(first, last, since_ms, until_ms, int(found[5], 16), bool(found[6]), size, shelf)
-
-    @property
-    def name(self) -> str:
-        """In its shelf."""
-        ending = ".age" if self.encrypted else ""
-        return f"{self.first}-{self.last}-{self.since_ms}-{self.until_ms}-{self.crc:08x}.log.zst{ending}"
 
 
 def encode_piece(cluster_id: str, piece: Piece, crc_before: int, records: Sequence[bytes]) -> list[bytes]:

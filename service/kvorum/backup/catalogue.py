@@ -19,8 +19,7 @@ from kvorum.core.life import FIRST_INDEX_MAX
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
 
-    from kvorum.backup.archive_pieces import Piece
-    from kvorum.backup.names import Listed, Notes, Policy
+    from kvorum.backup.names import Listed, Notes, Piece, Policy
 
 _SECOND_MS: Final = 1000
 _FUTURE_MS: Final = 86_400_000
@@ -154,7 +153,7 @@ class Timeline:
         needs the backup before it. ``now_ms`` is the caller's time, and ``cluster_ms`` the cluster's or 0.
         """
         earlier = [each for each in self.backups if _order(each) < _order(saved)] if policies else []
-        count = max((each.count for each in policies), default=0)
+        count = max((each.backups for each in policies), default=0)
         gone = earlier[: max(0, len(earlier) + 1 - count)]
         if age_ms := max((each.age_s for each in policies), default=0) * _SECOND_MS:
             if self.stretches:

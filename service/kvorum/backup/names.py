@@ -1,4 +1,4 @@
-"""The names that backups and notes get under a prefix; nothing with another name is ever chosen or deleted."""
+"""The names that backups, pieces and notes get under a prefix; nothing with another name is ever chosen or deleted."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ _TIME: Final = "%Y%m%dT%H%M%SZ"
 _NAME: Final = re.compile(
     r"kvorum-(\d{8}T\d{6}Z)-([0-9a-f]{32})-(\d+)(?:-from-([0-9a-f]{32}))?\.snapshot\.zst(\.age)?", re.ASCII
 )
+_PIECE: Final = re.compile(r"(\d{1,19})-(\d{1,19})-(\d{1,14})-(\d{1,14})-([0-9a-f]{8})\.log\.zst(\.age)?", re.ASCII)
 _POLICY: Final = re.compile(r"\.kvorum-(save|archiver)-keeps-(0|[1-9]\d{0,18})-for-(0|[1-9]\d{0,18})s-at-([1-9]\d*)")
 _SET_BACK: Final = re.compile(r"\.kvorum-set-back-([0-9a-f]{32})-(\d{1,19})")
 _RESTORED: Final = re.compile(r"\.kvorum-restored-([1-9]\d{0,18})")
@@ -53,18 +54,50 @@ class Listed:
         return self.origin[:_KIN_DIGITS] == origin[:_KIN_DIGITS]
 
 
+class Piece(NamedTuple):
+    """Consecutive entries, as the name of their object describes them. Without entries, `first` is ``last + 1``."""
+
+    first: int
+    last: int
+    since_ms: int
+    """The state before its first entry is that of this time. No entry of it is older."""
+    until_ms: int
+    """Everything that was acknowledged until then is in it, or before it. No entry of it is newer."""
+    crc: int
+    """Of the record at `last`; 0 if that is not known."""
+    encrypted: bool = False
+    size: int = 0
+    """Bytes as stored."""
+    shelf: int = 0
+    """The folder that it lies in."""
+
+    @classmethod
+    def named(cls, name: str, size: int, shelf: int) -> Piece | None:
+        """None if that is no name of a piece."""
+        if (found := _PIECE.fullmatch(name)) is None:
+            return None
+        first, last, since_ms, until_ms = map(int, found.groups()[:4])
+        return cls(first, last, since_ms, until_ms, int(found[5], 16), bool(found[6]), size, shelf)
+
+    @property
+    def name(self) -> str:
+        """In its shelf."""
+        ending = ".age" if self.encrypted else ""
+        return f"{self.first}-{self.last}-{self.since_ms}-{self.until_ms}-{self.crc:08x}.log.zst{ending}"
+
+
 class Policy(NamedTuple):
     """What a save or an archiver has declared that it keeps; 0 for a rule that it does not have."""
 
     by: str
-    count: int
+    backups: int
     age_s: int
     declared_s: int
 
     @property
     def name(self) -> str:
         """Of its note."""
-        return f".kvorum-{self.by}-keeps-{self.count}-for-{self.age_s}s-at-{self.declared_s}"
+        return f".kvorum-{self.by}-keeps-{self.backups}-for-{self.age_s}s-at-{self.declared_s}"
 
     def among(self, declared: Sequence[Policy]) -> list[Policy]:
         """The policies in force once this one is declared. A save replaces those of saves, an archiver lapsed ones."""

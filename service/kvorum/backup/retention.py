@@ -59,7 +59,9 @@ class Retention:
     def others(self, listing: Listing, by: str, now_ms: int) -> list[str]:
         """The declarations of other policies that keep more than this one, by their full names."""
         own = self._policy(by, now_ms)
-        more = (each for each in own.among(listing.notes.policies) if each.count > own.count or each.age_s > own.age_s)
+        more = (
+            each for each in own.among(listing.notes.policies) if each.backups > own.backups or each.age_s > own.age_s
+        )
         return [listing.folder.show(each.name) for each in more] if self else []
 
     def apply(self, listing: Listing, saved: Listed, by: str, now_ms: int, cluster_ms: int) -> Iterator[str]:

@@ -98,7 +98,9 @@ def test_encrypted_backup_in_a_bucket_is_shown_proven_and_restored(weed, cluster
     saved = done(*save, "--keep", 1)
 
     assert first["file"] != saved["file"]
-    assert weed.names("nightly/") == [saved["file"].removeprefix(prefix), "notes.txt"]
+    policy, *others = weed.names("nightly/")
+    assert policy.startswith(".kvorum-save-keeps-1-for-0s-at-")
+    assert others == [saved["file"].removeprefix(prefix), "notes.txt"]
     [listed] = done("snapshot", "list", prefix)["backups"]
     assert (listed["file"], listed["file_bytes"], listed["encrypted"]) == (saved["file"], saved["file_bytes"], True)
     last, gauge = shown_by_all(cluster, saved["file"])

@@ -76,10 +76,11 @@ class Operator:
         self.archiver[0].round()
 
     def stop(self):
+        grace_s = self.chance.choice([0, 10])
         if self.archiver:
             (copying, keeping), self.archiver = self.archiver, None
             copying.round(flush=True)
-            if copying.failure is None and keeping.verdict(copying.run) is None:
+            if copying.failure is None and keeping.verdict(copying.run, grace_s) is None:
                 self.must_give_the_cluster("the exit code")
 
     def rounds(self, count=1):
@@ -261,8 +262,8 @@ def test_the_lives_catch_a_seeded_bug(bug, said, monkeypatch):
 
 
 def test_restored_cluster_without_a_backup_is_not_passed_over(operator):
-    """Its archiver has stored pieces, and was stopped. The error says how to get the cluster before it."""
-    operator.does("start write settle stop restore write start stop")
+    """Its archiver has stored pieces, and was killed. The error says how to get the cluster before it."""
+    operator.does("start write settle stop restore write start")
     with pytest.raises(SnapshotFileError, match="ran last, but no backup of it.*--at end"):
         operator.restored()
     operator.does("move_back start write settle").must_give_the_cluster("the original")
@@ -275,6 +276,15 @@ def test_save_notices_volumes_that_were_set_back_until_it_has_passed_the_old_log
     with pytest.raises(SnapshotFileError, match="set back to a copy"):
         operator.restored()
     operator.does("write " * 30 + "save").must_give_the_cluster("the second log")
+
+
+def test_archiver_that_stops_takes_the_backup_that_a_restore_needs(operator):
+    """Without the time for it, it says that nothing can be restored."""
+    copying, keeping = operator.does("start write").archiver
+    copying.round(flush=True)
+    assert "no backup" in keeping.verdict(copying.run)
+    assert keeping.verdict(copying.run, 10) is None
+    operator.must_give_the_cluster("the exit code")
 
 
 def test_relocated_cluster_succeeds_itself(operator):

@@ -200,5 +200,5 @@ class World:
         try:
             record = renew(report, cluster.cluster_id, cluster.store.access.records.get(LAST_BACKUP, b""))
         except ValueError as problem:
-            raise AdminError(str(problem)) from problem
+            raise AdminError(str(problem), "INVALID_ARGUMENT") from problem
         cluster.do(AccessChange(cluster.store.access.version, closed=False, records=((LAST_BACKUP, record),)))
