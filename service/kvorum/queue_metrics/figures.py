@@ -50,6 +50,9 @@ class _Reads:
     async def get_many(self, keys: list[bytes]) -> list[bytes | None]:
         return [self._executor.get(b"", key) for key in keys]
 
+    async def get_keys(self, begin: bytes, end: bytes, limit: int) -> list[bytes]:
+        return [pair.key for pair in await self.get_range(begin, end, limit, keys=True)]
+
     async def get_range(self, begin: bytes, end: bytes, limit: int = ROWS_MAX, *, keys: bool = False) -> list[KeyValue]:
         query = RangeQuery(begin=begin, end=end, limit=limit, bytes_max=BYTES_MAX, keys_only=keys)
         return [KeyValue(*pair) for pair in await self._search.read(query)]

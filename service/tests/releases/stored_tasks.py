@@ -45,7 +45,7 @@ def write(db):
     with (
         patch.object(jobs, "wall", lambda: 1_700_000_000.5),
         patch.object(jobs, "new_id", lambda: next(ids)),
-        patch("traceback.format_exception", lambda *_: ["KeyError"]),
+        patch("kvorum_client.tasks.running.describe", lambda _: "KeyError"),
     ):
         echo.enqueue(LARGE)
         broken.enqueue()
