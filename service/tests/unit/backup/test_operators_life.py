@@ -183,7 +183,9 @@ class Operator:
         """What the declared policies keep of the running cluster, and the prefix has: versions, and backups."""
         cluster = self.world.cluster
         timeline = Listing(self.world.prefix).history(cluster.cluster_id.hex()).timeline
-        versions = {(time, each) for time, each, _ in cluster.past if timeline.window_of(Moment(version=each))}
+        windows = [(time, each, timeline.window_of(Moment(version=each))) for time, each, _ in cluster.past]
+        # A window that has ended before an entry was written has its version from a log that was given up.
+        versions = {(time, each) for time, each, window in windows if window and time <= window.until_ms}
         return cluster, set(self.declared), versions, timeline.backups
 
     def must_have_kept(self, cluster, rules, versions, backups):
