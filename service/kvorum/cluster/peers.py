@@ -85,7 +85,7 @@ class Peers:
         """Endpoints of members that were just removed, and until when they are still dialled."""
         self._dialled: dict[NodeId, str] = {}
         self._reported_at = float("-inf")
-        self._has_backlog = False
+        self._readiness_told: tuple[bool, int | None] = False, None
 
     # --- core.ports.PeerHandler ---
 
@@ -283,8 +283,9 @@ class Peers:
         self.promises.tick()
         in_haste = standing.leader is None or self.leaving
         interval_s = HASTY_REPORT_S if in_haste else consensus.settings.health_check_interval_s
-        if self._has_backlog != (has_backlog := consensus.status.has_backlog()):
-            self._has_backlog, interval_s = has_backlog, 0.0  # the readiness of others depends on it
+        readiness = consensus.status.has_backlog(), standing.term if standing.may_serve else None
+        if readiness != self._readiness_told:
+            self._readiness_told, interval_s = readiness, 0.0  # the readiness of others depends on it
         if now - self._reported_at >= interval_s:
             self.tell_all()
         self._birth.consider()

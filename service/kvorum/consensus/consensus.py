@@ -302,7 +302,8 @@ class Consensus:
         if self.standing.is_leader:
             return self.timekeeper.is_behind
         report = None if self.standing.leader is None else self.contacts.reports.get(self.standing.leader)
-        return report is None or report.has_backlog
+        # A report that the leader sent before it served in this term says nothing about its backlog.
+        return report is None or report.has_backlog or not report.may_serve or report.term < self.standing.term
 
     def _snapshot_installed(self, index: Index) -> None:
         """The state machine shows a snapshot: answer those who waited for it."""

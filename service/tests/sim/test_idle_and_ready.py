@@ -9,21 +9,23 @@ from types import SimpleNamespace
 import pytest
 
 from kvorum.cluster.peers import Peers
-from kvorum.core.cluster_version import NEWEST
 from kvorum.core.codec import encode_operation
 from kvorum.core.operations import AtomicCommit, Mutation, MutationKind, bound
 from kvorum.statemachine import expiry
 from kvorum_sim.linearizability import Outcome
-from kvorum_sim.world import World
+from kvorum_sim.world import Bounds, World
+from tests.support import worlds
 
 ONE = (1).to_bytes(8, "little")
 
 
 async def started(world):
-    world.start_all()
-    await world.until(world.converged, within_s=20, what="a cluster")
-    await world.until(lambda: world.leader().executor.cluster_version == NEWEST, within_s=20, what="its version")
+    await worlds.settled(world)
     return [world.process(node_id) for node_id in world.node_ids]
+
+
+def add(key):
+    return encode_operation(AtomicCommit(0, (Mutation(MutationKind.ADD, b"", key, ONE),)))
 
 
 def is_ready(process):
@@ -65,26 +67,51 @@ def test_all_nodes_serve_while_keys_that_ran_out_in_downtime_are_deleted(seed, m
     """None shows one, and none lets an addition bring one back."""
     monkeypatch.setattr(expiry, "DUE_KEYS_MAX", 1)
     world = World(seed)
-    add = encode_operation(AtomicCommit(0, (Mutation(MutationKind.ADD, b"", b"799", ONE),)))
 
     async def story():
         nodes = await after_downtime(world, 800)
         await world.until(lambda: all(map(is_ready, nodes)), within_s=60, what="all are ready")
         for node_id in world.node_ids:
-            read = await world.get(0, node_id, b"799")
+            read = await world.get(0, node_id, key := b"79%d" % node_id)
             assert (read.outcome, read.result) == (Outcome.OK, None)
-            assert (await world.write(node_id, "add", add))[0] == Outcome.FAILED
+            assert (await world.write(node_id, "add", add(key)))[0] == Outcome.OK
             assert (await world.set(0, node_id, b"new", b"v")).outcome == Outcome.OK
         assert world.leader().executor.lifetimes.keys_expired_total < 700
 
         await world.until(lambda: not world.leader().executor.lifetimes.deadlines, within_s=60, what="all are gone")
-        assert (await world.write(world.node_ids[0], "add", add))[0] == Outcome.OK
-        assert (await world.get(0, world.node_ids[1], b"799")).result == ONE
+        for node_id in world.node_ids:
+            assert (await world.get(0, node_id, b"79%d" % node_id)).result == ONE
 
     world.run(story())
 
 
-@pytest.mark.parametrize("seed", range(3))
+@pytest.mark.parametrize("algorithm", ["raft", "paxos"])
+@pytest.mark.parametrize("delay_s", [0.002, 0.02, 0.06])
+def test_additions_to_overdue_keys_begin_at_zero_although_the_leader_crashes(algorithm, delay_s, monkeypatch):
+    """The crash comes before, between or after the deletions and the additions, which a follower has forwarded."""
+    monkeypatch.setattr(expiry, "DUE_KEYS_MAX", 1)
+    world, keys = World(1, bounds=Bounds(algorithm=algorithm)), [b"29%d" % number for number in range(10)]
+
+    async def story():
+        nodes = await after_downtime(world, 300)
+        await world.until(lambda: all(map(is_ready, nodes)), within_s=60, what="all are ready")
+        nodes.remove(old := world.leader())
+        assert old.executor.lifetimes.backlog.is_open
+        writes = asyncio.gather(*(world.write(nodes[0].node_id, "add", add(key)) for key in keys))
+        await asyncio.sleep(delay_s)
+        world.crash(old.node_id)
+        outcomes = [outcome for outcome, *_ in await writes]
+        await world.until(lambda: world.leader() and all(map(is_ready, nodes)), within_s=60, what="both are ready")
+
+        for key, outcome in zip(keys, outcomes, strict=True):
+            allowed = {Outcome.OK: [ONE], Outcome.FAILED: [None]}.get(outcome, [ONE, None])
+            read = await world.get(0, nodes[1].node_id, key)
+            assert (read.outcome, read.result in allowed) == (Outcome.OK, True)
+
+    world.run(story())
+
+
+@pytest.mark.parametrize("seed", range(6))
 def test_no_node_is_ready_before_that_if_one_runs_another_release(seed, monkeypatch):
     """It might show such keys. Followers learn it from their leader."""
     monkeypatch.setattr(expiry, "DUE_KEYS_MAX", 1)
@@ -117,6 +144,26 @@ def test_key_with_time_left_does_not_delay_readiness_after_a_failover(seed):
         await asyncio.sleep(2)
         nodes.remove(old := world.leader())
         world.crash(old.node_id)
+        await world.until(
+            lambda: any(node.consensus.standing.may_serve for node in nodes), within_s=10, what="a leader"
+        )
+        await world.until(lambda: all(map(is_ready, nodes)), within_s=0.4, what="both are ready")
+
+    world.run(story())
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_key_with_time_left_does_not_delay_readiness_after_a_transfer(seed):
+    """The new leader may serve before any of its ticks has seen it behind."""
+    world = World(seed)
+    key = bound(Mutation(MutationKind.SET, b"", b"k", b""), ttl_ms=3_600_000)
+
+    async def story():
+        nodes = await started(world)
+        await world.write(world.leader().node_id, "a key", encode_operation(AtomicCommit(0, (key,), (), ())))
+        await asyncio.sleep(2)
+        nodes.remove(old := world.leader())
+        await old.consensus.stop(5.0)
         await world.until(
             lambda: any(node.consensus.standing.may_serve for node in nodes), within_s=10, what="a leader"
         )
