@@ -24,6 +24,7 @@ from kvorum.app.space import open_node
 from kvorum.core.errors import KvorumError, StartupError
 from kvorum.core.exit_codes import ExitCode
 from kvorum.observe.logging import configure_logging, stop_logging
+from kvorum.storage.ownership import hand_over_to_parent, make_directories
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -69,6 +70,14 @@ def _unhandled(_: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
     die(context.get("exception") or RuntimeError(str(context.get("message"))))
 
 
+def _begin_log(settings: Settings) -> None:
+    """Root gives the log files away like the data, or the node's own user could not start it again."""
+    if settings.log_directory is not None:
+        with contextlib.suppress(OSError):  # `configure_logging` explains it
+            make_directories(settings.log_directory)
+    configure_logging(settings.logging.log_level, settings.log_directory, hand_over_to_parent)
+
+
 async def _live(settings: Settings, warnings: Sequence[str], pages: Callable[[Node], Pages] | None) -> None:
     loop = asyncio.get_running_loop()
     loop.set_exception_handler(_unhandled)
@@ -112,7 +121,7 @@ def run(settings: Settings, warnings: Sequence[str] = (), pages: Callable[[Node]
         print("kvorum: python -O removes assertions that keep data safe; start without it", file=sys.stderr)
         return ExitCode.FAILED
     try:
-        configure_logging(settings.logging.log_level, settings.log_directory)
+        _begin_log(settings)
         sys.setswitchinterval(SWITCH_INTERVAL_S)
         with contextlib.suppress(AttributeError):  # only glibc has it
             ctypes.CDLL(None).mallopt(_M_MMAP_THRESHOLD, MMAP_BYTES)

@@ -20,6 +20,8 @@ import structlog
 from kvorum.core.errors import StartupError
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+    from io import TextIOWrapper
     from pathlib import Path
 
     from structlog.typing import EventDict, Processor
@@ -72,7 +74,7 @@ class _Writer(QueueListener):
                 handler.close()
 
 
-def configure_logging(level: str, log_dir: Path | None) -> None:
+def configure_logging(level: str, log_dir: Path | None, on_open: Callable[[Path], None] = lambda _: None) -> None:
     """
     Send the log of this process to standard error, and to ``kvorum.log`` in a directory if one is given.
 
@@ -81,6 +83,7 @@ def configure_logging(level: str, log_dir: Path | None) -> None:
     Args:
         level: debug, info, warning or error. Of libraries, only warnings and errors are logged.
         log_dir: Created if missing; None for no file.
+        on_open: Called with the file whenever it is opened, also after a rotation.
 
     Raises:
         StartupError: The directory or the file cannot be created.
@@ -91,7 +94,7 @@ def configure_logging(level: str, log_dir: Path | None) -> None:
         (logging.StreamHandler(sys.stderr), [console] if is_terminal else _JSON)
     ]
     if log_dir is not None:
-        targets.append((_open_file(log_dir / "kvorum.log"), _JSON))
+        targets.append((_open_file(log_dir / "kvorum.log", on_open), _JSON))
     stop_logging()
     logging.raiseExceptions = False  # a full disk or a closed pipe must not cause further output
     root, number = logging.getLogger(), _LEVELS[level]
@@ -125,12 +128,21 @@ def stop_logging() -> None:
         writer.close()
 
 
-def _open_file(path: Path) -> logging.Handler:
+class _File(RotatingFileHandler):
+    def __init__(self, path: Path, on_open: Callable[[Path], None]) -> None:
+        self._on_open = lambda: on_open(path)
+        super().__init__(path, maxBytes=FILE_BYTES_MAX, backupCount=1, encoding="utf-8", errors="backslashreplace")
+
+    def _open(self) -> TextIOWrapper:
+        file = super()._open()
+        self._on_open()
+        return file
+
+
+def _open_file(path: Path, on_open: Callable[[Path], None]) -> logging.Handler:
     try:
         path.parent.mkdir(parents=True, exist_ok=True)
-        file = RotatingFileHandler(
-            path, maxBytes=FILE_BYTES_MAX, backupCount=1, encoding="utf-8", errors="backslashreplace"
-        )
+        file = _File(path, on_open)
     except OSError as error:
         msg = f"cannot write the log file {path}: {error.strerror}; give another directory with --log-dir"
         if isinstance(error, PermissionError):

@@ -497,7 +497,10 @@ def _unlock(lock: list[int]) -> None:
 
 
 def _locked(path: Path) -> list[int]:
-    descriptor = os.open(path / LOCK, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
+    try:  # O_EXCL creates no file at the other end of a link
+        descriptor = os.open(path / LOCK, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o644)
+    except FileExistsError:
+        descriptor = os.open(path / LOCK, os.O_RDWR | os.O_CLOEXEC)
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         second = kernel_lock(descriptor)
@@ -554,7 +557,8 @@ def _write_identity(
 
 
 def _replace(target: Path, draft: Path, document: object) -> None:
-    with draft.open("w", encoding="ascii") as file:
+    draft.unlink(missing_ok=True)  # it may be another user's, or a link
+    with draft.open("x", encoding="ascii") as file:
         file.write(json.dumps(document, indent=2) + "\n")
         file.flush()
         os.fsync(file.fileno())

@@ -34,9 +34,7 @@ def make_directories(path: Path) -> None:
     missing = [each for each in (path, *path.parents) if not each.exists()]
     for each in reversed(missing):
         each.mkdir(exist_ok=True)
-        above = each.parent.stat()
-        if os.geteuid() == 0 and not above.st_mode & stat.S_ISVTX:  # /tmp is everybody's
-            hand_over(each, above)
+        hand_over_to_parent(each)
 
 
 def hand_over(name: str | Path, owner: os.stat_result, directory: int | None = None) -> None:
@@ -57,6 +55,13 @@ def hand_over(name: str | Path, owner: os.stat_result, directory: int | None = N
         shared = owner.st_mode & 0o066
         searchable = (shared & 0o044) >> 2 if is_directory else 0
         os.chmod(name, stat.S_IMODE(found.st_mode) | shared | searchable, dir_fd=directory)
+
+
+def hand_over_to_parent(path: Path) -> None:
+    """Root gives a new file or directory to the owner of the directory that holds it."""
+    above = path.parent.stat()
+    if os.geteuid() == 0 and not above.st_mode & stat.S_ISVTX:  # /tmp is everybody's
+        hand_over(path, above)
 
 
 def denied(path: Path, error: object) -> str:
@@ -94,7 +99,10 @@ class Visit:
     def _hand_over(self, known: set[tuple[str, str]]) -> None:
         seen = set()
         with contextlib.suppress(OSError):  # the directory was moved or deleted
-            for folder, folders, files, descriptor in os.fwalk(f"{self._path}/."):
+            for folder, folders, files, descriptor in os.fwalk(top := f"{self._path}/."):
+                # Safety: the path may lead to another directory by now.
+                if folder == top and not os.path.samestat(os.lstat(LOCK, dir_fd=descriptor), self._owner):
+                    break
                 for name in (*folders, *files):
                     # Only the many table files are skipped: other names are used again for new files.
                     if name.endswith(".sst"):

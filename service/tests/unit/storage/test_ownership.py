@@ -9,9 +9,11 @@ from types import SimpleNamespace
 import pytest
 
 import kvorum
+from kvorum.app import run
 from kvorum.core.entries import HardState
-from kvorum.core.errors import StorageFailedError
+from kvorum.core.errors import StartupError, StorageFailedError
 from kvorum.embedded import owner_socket
+from kvorum.observe import logging as node_log
 from kvorum.storage import data_directory, ownership
 from kvorum.storage.wal.segmented_log import SegmentedLog
 from kvorum.storage.wal.system import REAL
@@ -23,8 +25,12 @@ OWNER = SimpleNamespace(st_uid=os.geteuid() + 1, st_gid=os.getegid(), st_mode=0o
 
 @pytest.fixture
 def _visitor(monkeypatch):
+    def made_up(path, real=ownership.owner_of):
+        found = real(path)
+        return SimpleNamespace(**vars(OWNER), st_dev=found.st_dev, st_ino=found.st_ino)
+
     for module in (ownership, data_directory, owner_socket):
-        monkeypatch.setattr(module, "owner_of", lambda _: OWNER)
+        monkeypatch.setattr(module, "owner_of", made_up)
     before = os.umask(0o077)
     yield
     os.umask(before)
@@ -86,3 +92,49 @@ def test_advice_for_a_forbidden_file_is_to_change_its_owner(tmp_path, call):
 
     with pytest.raises(StorageFailedError, match=r"chown -R \d+ on the whole data directory$"):
         SegmentedLog.open(tmp_path, system=replace(REAL, **{call: refuse}), **options)
+
+
+@pytest.mark.usefixtures("_visitor")
+def test_link_that_takes_the_place_of_the_open_directory_gives_nothing_away(tmp_path):
+    """The directory is moved while it is open, and its name then leads to the visitor's own database."""
+    (other := tmp_path / "other").mkdir()
+    (other / ownership.LOCK).touch()
+    directory = data_directory.DataDirectory.open(tmp_path / "node")
+    directory.path.rename(tmp_path / "moved")
+    directory.path.symlink_to(other)
+    directory.close()
+
+    assert not is_usable(other / ownership.LOCK)
+
+
+def test_no_file_is_made_or_overwritten_through_a_link(tmp_path):
+    """Root could write anywhere."""
+    (node := tmp_path / "node").mkdir()
+    (private := tmp_path / "private").write_text("kept")
+    (node / "kvorum.json.new").symlink_to(private)
+    data_directory.DataDirectory.open(node).close()
+    assert private.read_text() == "kept"
+
+    (node / ownership.LOCK).unlink()
+    (node / ownership.LOCK).symlink_to(tmp_path / "absent")
+    with pytest.raises(StartupError, match=ownership.LOCK):
+        data_directory.DataDirectory.open(node)
+    assert not (tmp_path / "absent").exists()
+
+
+def test_root_hands_over_the_log_files_of_a_node(tmp_path, monkeypatch):
+    """Also the file after a rotation. A node does not start if it cannot write its log file."""
+    handed = []
+    monkeypatch.setattr(os, "geteuid", lambda: 0)
+    monkeypatch.setattr(ownership, "hand_over", lambda path, _: handed.append(path))
+    path = tmp_path / "logs" / "kvorum.log"
+
+    def open_and_rotate(_level, directory, on_open):
+        file = node_log._open_file(directory / path.name, on_open)
+        file.doRollover()
+        file.close()
+
+    monkeypatch.setattr(run, "configure_logging", open_and_rotate)
+    run._begin_log(SimpleNamespace(log_directory=path.parent, logging=SimpleNamespace(log_level="info")))
+
+    assert handed == [path.parent, path, path]
