@@ -11,8 +11,6 @@ import asyncio
 import contextlib
 import itertools
 import random
-import traceback
-from types import SimpleNamespace
 from typing import TYPE_CHECKING, Final
 from unittest.mock import patch
 
@@ -77,7 +75,7 @@ class Workers:
             patch.object(taker, "holder_name", lambda: "a simulated program"),
             patch.object(jobs, "wall", lambda: EPOCH + self._world.now()),
             # A traceback holds the path of the clone, so a history would differ from one machine to the next.
-            patch.object(jobs, "traceback", SimpleNamespace(format_exception=traceback.format_exception_only)),
+            patch.object(jobs, "describe", repr),
             patch.object(jobs, "new_id", lambda: f"{next(self._ids):08}"),
         ):
             cron = f"*/{EVERY_S} * * * * *"
