@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 BLOCKING, ASYNC = b"b", b"a"
 """The first byte to a child. Then it gets claims by number, or None to cancel one, and answers with their outcomes."""
 PING: Final = 0
-"""The number of a message that an async child answers at once."""
+"""The number of a message that a child answers as soon as it is free."""
 
 _number: Final[ContextVar[int]] = ContextVar("number of the claim")
 
@@ -117,7 +117,10 @@ class _Child:
     def run_blocking(self) -> None:
         while True:
             for number, claim in self._messages.read():
-                copy_context().run(self._run_blocking, number, claim)
+                if number == PING:
+                    self._reports.tell(PING, None)
+                else:
+                    copy_context().run(self._run_blocking, number, claim)
                 if self._has_events:  # the next job may kill this process
                     self._has_events = False
                     scopes.flush_sentry()

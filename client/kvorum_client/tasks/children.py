@@ -25,14 +25,14 @@ from kvorum_client.toolkit import monotonic
 
 if TYPE_CHECKING:
     from kvorum_client.tasks.app import Tasks
-    from kvorum_client.tasks.records import Claim, Stack
+    from kvorum_client.tasks.records import Claim, Record, Stack
 
 CANCEL_S: Final = 2.0
 """How long an async task may take to end after its cancellation."""
 EXIT_S: Final = 5.0
 """How long a child without jobs may take for its threads and exit handlers."""
 START_S: Final = 600.0
-"""How long a task with a timeout may wait for the start of its child."""
+"""How long a task with a timeout may wait for the start of a child."""
 BLOCKED_S: Final = 10
 """How long one async job may block the loop that it shares with others."""
 SUSPECT_S: Final = 10.0
@@ -56,11 +56,12 @@ class _Child:
         self._unsent = bytearray()
         self.jobs: dict[int, _Answer] = {}
         """By the number of their claim."""
+        self.records: dict[int, Record] = {}
         self.stopwatches: dict[int, Stopwatch] = {}
         self.leftovers: dict[int, asyncio.Future[None]] = {}
         self._pong: asyncio.Future[None] | None = None
-        self.is_up = False
-        """It has answered a ping, so it is past its start."""
+        self.up_at = 0.0
+        """When it answered its first ping, and so was past its start."""
         self.how, self.last = "", 0
         """How it has ended, and its note."""
         self.suspects: set[asyncio.Timeout] | None = set()
@@ -72,6 +73,8 @@ class _Child:
         self.spent = False
         """It is to be replaced."""
         self.killed = False
+        self.stopped = 0
+        """The claim whose job it was killed to stop."""
         self.stack: Stack = ()
         """Where its task stood at its end."""
         self.theirs = theirs
@@ -113,7 +116,7 @@ class _Child:
 
     def _hear(self, number: int, news: Any) -> None:
         if number == PING and self._pong is not None:
-            self.is_up = True
+            self.up_at = self.up_at or monotonic()
             self._pong.set_result(None)
         elif isinstance(news, float):  # this job has blocked the loop for so long
             for other in self.stopwatches.keys() - {number}:
@@ -126,7 +129,7 @@ class _Child:
             self.stopwatches[number].mark(news)
 
     def ping(self) -> asyncio.Future[None]:
-        """Done once the loop of an async child has turned, and all that it said before has been heard."""
+        """Done once the child's loop has turned, and all that it said before has been heard."""
         if self._pong is None or self._pong.done():
             self._pong = self._loop.create_future()
             self.send(Messages.pack(PING, None))
@@ -137,14 +140,14 @@ class _Child:
         with contextlib.suppress(OSError):
             self._line.shutdown(socket.SHUT_WR)
 
-    def ended(self, how: str, last: int | None) -> None:
-        """Tell all who wait for it; ``last`` is its note."""
+    def ended(self, how: str) -> None:
+        """Tell all who wait for it."""
         while self._read():
             pass
         self._loop.remove_reader(self._line)
         self._loop.remove_writer(self._line)
         self._line.close()
-        self.how, self.last = how, last or 0
+        self.how = how
         for job in self.jobs.values():
             job.set_result(None)
         for left in self.leftovers.values():
@@ -156,6 +159,17 @@ class _Child:
     def is_ended_by(self, number: int) -> bool:
         """Whether this job is sure to have caused its end. Between two jobs, the note names the earlier one."""
         return not self.killed and (self.given == 1 or (not self.is_shared and abs(self.last) == number))
+
+    def crash(self) -> Outcome:
+        """That of the job which is charged with its end."""
+        return Outcome("failed", error=f"the task's process {self.how}", alone=self.kind == ASYNC, stack=self.stack)
+
+    def why_killed(self) -> str:
+        """For the log. Its note names the job in which its loop stood."""
+        names = {number: f"job {record['id']} of {record['task']}" for number, record in self.records.items()}
+        aim = f" to stop {names[self.stopped]}" if self.stopped in names else ""
+        holds = self.last in names and self.last != self.stopped
+        return f"was killed{aim}" + (f" while {names[self.last]} held its loop" if holds else "")
 
     def acquit(self) -> None:
         """The job that has ended it is known, so the others need no children of their own."""
@@ -188,6 +202,9 @@ class Children:
         self._loop, self._numbers = asyncio.get_running_loop(), itertools.count()
         self._all: dict[int, _Child] = {}
         self._idle: dict[bytes, list[_Child]] = {BLOCKING: [], ASYNC: []}
+        self._starting: set[_Child] = set()
+        self._waits: deque[asyncio.Future[_Child]] = deque()
+        """Those of blocking jobs for a child. As many children are starting, or more."""
         self._suspects, self._culprits = asyncio.Semaphore(slots), asyncio.Semaphore(slots)
         """The turns of async jobs to run alone. Long innocent jobs must not hold up a culprit's next attempt."""
         self._queued = 0
@@ -205,15 +222,24 @@ class Children:
         options, kind = task.options if task else Options(), ASYNC if task and task.is_async else BLOCKING
         lost: _Child | None = None
         while True:
-            if kind == BLOCKING or not (lost or "alone" in record):
-                child = self._for_async() if kind == ASYNC else self._for_one(kind)
-                outcome = await self._run_in(child, claim, options)
+            if kind == BLOCKING:
+                try:
+                    async with asyncio.timeout(options.timeout and START_S):
+                        child = await self._for_blocking()
+                except TimeoutError:
+                    return timed_out(options)
+                except asyncio.CancelledError:
+                    return RETURNED
+                began, outcome = monotonic(), await self._run_in(child, claim, options)
+            elif not (lost or "alone" in record):
+                outcome = await self._run_in(child := self._for_async(), claim, options)
             else:
                 child, outcome = await self._run_suspect(claim, options, lost)
             if outcome is not None:
                 break
             claim, lost = claim._replace(is_repeated=True), child
         if outcome.kind in ENDS:
+            began = max(began, child.up_at)
             with contextlib.suppress(Exception):  # a filter of the program's log must not fail the job
                 log.info("job %s of %s has ended after %.3f s", record["id"], record["task"], monotonic() - began)
         return outcome
@@ -269,21 +295,24 @@ class Children:
         if self.broken.done():
             self._all.pop(child.number, None)
             return RETURNED
+        if child.gone.is_set():
+            return None if child.up_at else child.crash()
         number = claim.record["claim"]
         child.given += 1
         child.spent |= child.given == self._max_jobs
         job = child.jobs[number] = self._loop.create_future()
+        child.records[number] = claim.record
         child.send(Messages.pack(number, claim))
         try:
             if options.timeout is not None and await self._is_overdue(child, number, options.timeout):
                 outcome = await self._time_out(child, number, job, options)
             elif (outcome := await asyncio.shield(job)) is None and child.is_ended_by(number):
-                error = f"the task's process {child.how}"
-                outcome = Outcome("failed", error=error, alone=child.kind == ASYNC, stack=child.stack)
+                outcome = child.crash()
         except asyncio.CancelledError:
             await self._stop(child, number, min(self._margin_s, CANCEL_S) if options.limit else CANCEL_S)
             outcome = ended if (ended := job.result()) and ended.kind in ENDS else RETURNED
         finally:
+            del child.records[number]
             self._release(child)
         if outcome is not None and (left := child.leftovers.get(number)) is not None:
             if options.timeout is not None:
@@ -334,6 +363,29 @@ class Children:
     def _for_one(self, kind: bytes) -> _Child:
         return self._idle[kind].pop() if self._idle[kind] else self._fork(kind)
 
+    async def _for_blocking(self) -> _Child:
+        """The first that is free: a new one may import for long. One that has died at its start is the job's too."""
+        if self._idle[BLOCKING] or self.broken.done():
+            return self._for_one(BLOCKING)
+        self._waits.append(wait := self._loop.create_future())
+        if len(self._starting) < len(self._waits):
+            self._starting.add(child := self._fork(BLOCKING))
+            child.ping().add_done_callback(lambda _: self._started(child))
+        try:
+            return await asyncio.shield(wait)
+        except asyncio.CancelledError:
+            if wait.done():
+                self._release(wait.result())
+            else:
+                self._waits.remove(wait)
+                self._kill(min(self._starting, key=lambda each: each.number))  # its import may hang
+            raise
+
+    def _started(self, child: _Child) -> None:
+        if child in self._starting:
+            self._starting.remove(child)
+            self._release(child)
+
     def _for_async(self) -> _Child:
         """A spent child goes on taking jobs while the one before it still has some, so there are two at most."""
         child = self._shared
@@ -344,7 +396,7 @@ class Children:
 
     def _guard(self, child: _Child, pong: asyncio.Future[None], seconds: int) -> None:
         """Kill a shared child whose loop stays blocked. It counts its own turns, as the worker may stand still."""
-        if pong.done() or not child.is_up or len(child.jobs) < 2:
+        if pong.done() or not child.up_at or len(child.jobs) < 2:
             pong, seconds = child.ping() if len(child.jobs) > 1 else pong, 0
         if seconds >= BLOCKED_S:
             self._kill(child)
@@ -357,8 +409,9 @@ class Children:
         self._all[child.number] = child
         with contextlib.suppress(ConnectionError):  # `_hear` learns of that
             socket.send_fds(self._server, [forker.ORDER.pack(child.number)], [theirs.fileno()])
+        pong = child.ping()
         if is_shared:
-            self._guard(child, child.ping(), 0)
+            self._guard(child, pong, 0)
         return child
 
     async def _stop(self, child: _Child, number: int, patience_s: float) -> None:
@@ -368,6 +421,7 @@ class Children:
             child.send(Messages.pack(number, None))
             await asyncio.wait([job], timeout=patience_s)
         if number in child.jobs or not child.jobs:
+            child.stopped = child.stopped if child.killed else number
             self._kill(child)
             await child.gone.wait()
 
@@ -380,6 +434,7 @@ class Children:
 
     def _retire(self, child: _Child) -> None:
         child.spent = True
+        self._starting.discard(child)
         if child is self._shared:
             self._shared = None
         elif child in self._idle[child.kind]:
@@ -392,6 +447,8 @@ class Children:
     def _release(self, child: _Child) -> None:
         if child.spent and not child.jobs:
             self._dismiss(child)
+        elif child.kind == BLOCKING and not child.spent and self._waits:
+            self._waits.popleft().set_result(child)
         elif not child.is_shared and not child.spent:
             self._idle[child.kind].append(child)
 
@@ -424,10 +481,13 @@ class Children:
 
     def _ended(self, child: _Child, how: str, last: int | None) -> None:
         self._retire(self._all.pop(child.number))
+        if len(self._waits) > len(self._starting):
+            self._waits.popleft().set_result(child)
+        child.last = last or 0
         if child.is_shared and len(child.jobs) > 1:
-            why = "was killed to stop a job, or because one blocked it" if child.killed else how
+            why = child.why_killed() if child.killed else how
             self._loop.call_soon(log.warning, "the process of %d async jobs %s; they start again", len(child.jobs), why)
-        child.ended(how, last)
+        child.ended(how)
 
     async def close(self) -> None:
         """Have all children exit."""

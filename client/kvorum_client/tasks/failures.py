@@ -8,7 +8,7 @@ import sys
 from types import FrameType, TracebackType
 from typing import TYPE_CHECKING, Final, NamedTuple
 
-from kvorum_client.tasks import steps
+from kvorum_client.tasks import logs, steps
 from kvorum_client.tasks.inherited import variables_of
 from kvorum_client.tasks.scopes import sentry_scope, tell_sentry
 
@@ -54,12 +54,15 @@ def log_failure(record: Record, outcome: Outcome, problem: BaseException | None 
     with sentry_scope(record) if problem is None else contextlib.nullcontext():
         failure = Failure(record, outcome, _stand_in(outcome) if problem is None else problem)
         report = getattr(served if app is None else app, "report_dead_letter", None)
+        token = logs.subject.set(record["id"])
         try:
             if is_last := steps.pause_s(record, outcome) is None:
                 tell_sentry(failure.problem)
             (report if report and is_last else Failure.log)(failure)
         except Exception:  # noqa: BLE001 - a filter or handler of the program must not decide the job's fate
             sys.excepthook(*sys.exc_info())
+        finally:
+            logs.subject.reset(token)
     return outcome._replace(logged=True)
 
 

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import logging
+from contextvars import ContextVar
 from typing import Any, Final
 
 from kvorum_client.tasks.records import current
 
 FORMAT: Final = "%(asctime)s %(levelname)s %(name)s [%(kvorum_job)s] %(message)s"
+
+subject: Final = ContextVar("the id of the job that a record outside of its task is about", default="-")
 
 
 def name_jobs() -> None:
@@ -16,7 +19,7 @@ def name_jobs() -> None:
 
     def with_job(*arguments: Any, **options: Any) -> logging.LogRecord:
         record, job = make(*arguments, **options), current.get()
-        record.kvorum_job = job.id if job else "-"
+        record.kvorum_job = job.id if job else subject.get()
         return record
 
     if getattr(make, "__module__", None) != __name__:
