@@ -24,7 +24,8 @@ PORT_ATTEMPTS: Final = 16
 
 _KNOWN: Final = {"*": WILDCARDS, "localhost": ("127.0.0.1", "::1")}
 """No resolver is asked for these: the hosts file of a container may lack one family, or say something else."""
-_ABSENT: Final = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
+_ABSENT: Final = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT, errno.ENODEV, errno.EINVAL)
+"""The last two are for a link-local address without its interface, and for an IPv4 address in the form of IPv6."""
 
 
 def is_loopback(host: str) -> bool:

@@ -70,3 +70,10 @@ def test_address_of_another_machine_is_an_error_and_leaves_nothing_open():
     with pytest.raises(StartupError, match=r"cannot listen on 203\.0\.113\.9: .*--listen"):
         listening_sockets(["127.0.0.1", "203.0.113.9"], port)
     socket.create_server(("127.0.0.1", port)).close()
+
+
+@pytest.mark.parametrize("host", ["fe80::1", "::ffff:127.0.0.1"])
+def test_address_that_the_system_cannot_take_is_named(host):
+    """The advice is to correct `listen`, not to choose another port."""
+    with pytest.raises(StartupError, match=f"cannot listen on {host}: .*--listen"):
+        listening_sockets([host], 0)

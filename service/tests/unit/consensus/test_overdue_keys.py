@@ -10,6 +10,7 @@ from kvorum.core.codec import encode_operation
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.errors import ErrorCode, RequestRefusedError
 from kvorum.core.expiry import Expiry
+from kvorum.core.limits import KEY_BYTES_MAX
 from kvorum.core.operations import Applied, AtomicCommit, GrantLease, KeyRange, Mutation, MutationKind, bound
 from kvorum.statemachine import expiry, former
 from kvorum.statemachine.executor import KvStoreExecutor
@@ -269,3 +270,26 @@ def test_mass_expiry_under_a_leader_hides_and_refuses_nothing():
 
     assert node.read(LAST) == ONE
     assert isinstance(outcome(node, Mutation(MutationKind.ADD, b"", LAST, ONE)), Applied)
+
+
+def test_quota_refuses_an_increment_of_an_overdue_key_but_not_its_removal():
+    """Neither holds up the writes behind it."""
+    node = after_downtime()
+    node.subject.proposals.over_quota = True
+    refused = send(node, Mutation(MutationKind.INCREMENT, b"", LAST, ONE))
+
+    assert outcome(node, Mutation(MutationKind.REMOVE, b"", LAST)).existed == 0
+    assert refused.outcome.code == ErrorCode.QUOTA_EXCEEDED
+    assert node.state.lifetimes.backlog.is_open
+
+
+def test_longest_key_of_another_family_is_deleted_for_its_write():
+    """The end of its conflict range is a byte longer than a key may be."""
+    node, name = Node(), (b"other", b"z" * KEY_BYTES_MAX)
+    node.commit(*(put(b"k%03d" % each, ONE, ttl_ms=60_000) for each in range(600)))
+    node.commit(bound(Mutation(MutationKind.SET, *name, number(7)), ttl_ms=61_000))
+    node.down_for(90)
+    node.run_until(lambda: node.state.lifetimes.backlog.is_open)
+
+    assert outcome(node, Mutation(MutationKind.INCREMENT, *name, ONE)).numbers == (1,)
+    assert node.state.lifetimes.backlog.is_open
