@@ -55,7 +55,8 @@ class Listing:
         """Of the outlines of all clusters, and the whole timeline of one."""
         archived = [name for name in self.folder.below(ROOT).folders() if re.fullmatch(r"[0-9a-f]{32}", name)]
         clusters = map(self.history, dict.fromkeys([*(each.cluster_id for each in self.backups), *archived]))
-        return Catalogue([each.timeline if each.cluster_id == whole else each.outline for each in clusters], self.notes)
+        timelines = [each.timeline if each.cluster_id == whole else each.outline for each in clusters]
+        return Catalogue(timelines, self.notes, self.folder.show(""))
 
     def note_set_back(self, cluster_id: str, last: int) -> None:
         """Leave word that the cluster has given up a log, of which the prefix has versions up to this one."""

@@ -175,7 +175,9 @@ class Timeline:
 class Catalogue:
     """All clusters of a prefix."""
 
-    def __init__(self, timelines: Iterable[Timeline], notes: Notes) -> None:
+    def __init__(self, timelines: Iterable[Timeline], notes: Notes, shown: str = "") -> None:
+        """``shown`` is the name of the prefix. Messages name backups with it, as commands take them."""
+        self._shown = shown
         self._timelines, self._notes = {each.cluster_id: each for each in timelines}, notes
         self._backups = sorted(backup for each in self._timelines.values() for backup in each.backups)
         self.last_saver = self._timelines[self._backups[-1].cluster_id] if self._backups else None
@@ -195,13 +197,15 @@ class Catalogue:
             or (each.backups and each.end and each.end.until_ms > chosen.active_ms)
         ]
         if rivals:
-            names = ", ".join(each.backups[-1].name for each in [chosen, *reversed(rivals)][:_NAMED_MAX])
-            return (
-                f"holds backups of clusters that are unrelated or saved side by side; their newest are {names}. A "
-                f"restore must name one, with --at {END} for its archive, until those of the wrong clusters are moved "
-                "away"
+            names = " or ".join(
+                self._shown + each.backups[-1].name + " (this cluster)" * (each.cluster_id == cluster_id)
+                for each in [chosen, *reversed(rivals)][:_NAMED_MAX]
             )
-        name = chosen.backups[-1].name
+            return (
+                "holds backups of clusters that are unrelated or saved side by side. Until the wrong clusters' backups "
+                f"are moved away, a restore must name a backup, with --at {END} for its archive: {names}"
+            )
+        name = self._shown + chosen.backups[-1].name
         for each in others:
             if not each.backups and each.stretches and each.stretches[0].until_ms > chosen.active_ms:
                 return (
@@ -209,10 +213,10 @@ class Catalogue:
                     f"the cluster before, name {name} with --at {END}, or move kvorum-archive/{each.cluster_id} away"
                 )
         if self.set_back(chosen.cluster_id):
-            saved_last = f" The last one saved is {last.name}." if last.name != name else ""
+            saved_last = f" {self._shown}{last.name} was saved last." if last != chosen.backups[-1] else ""
             return (
-                f"holds two logs of cluster {chosen.cluster_id}, whose volumes were set back to a copy. A restore must "
-                f"name a backup; {name} has the highest version.{saved_last} Save and archive to another prefix"
+                f"holds two logs of cluster {chosen.cluster_id}, whose volumes were set back to a copy. Save and "
+                f"archive to another prefix. A restore must name a backup: {name} has the highest version.{saved_last}"
             )
         if cluster_id not in {None, chosen.cluster_id}:
             return f"has a later backup of another cluster, {name}, and a restore would take that"

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import os
 import sys
-from contextlib import closing, nullcontext, suppress
+from contextlib import closing, contextmanager, nullcontext, suppress
 from functools import partial
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING, Final, cast
 
 from kvorum.backup.age import WrongKeyError, read_identities
 from kvorum.backup.archive import Listing
@@ -19,6 +19,7 @@ from kvorum.backup.names import backups_named
 from kvorum.backup.places import PIPE, locate
 from kvorum.backup.streams import as_file, as_pieces
 from kvorum.backup.tail import Tail, find_tail
+from kvorum.config.moment import show_time
 
 if TYPE_CHECKING:
     import io
@@ -26,8 +27,12 @@ if TYPE_CHECKING:
     from pathlib import Path
 
     from kvorum.backup.chunks import SnapshotSummary
+    from kvorum.backup.folders import Folder
     from kvorum.backup.names import Listed
     from kvorum.core.cluster import Configuration
+
+
+_OLD_KEY: Final = "What was saved before a change of key needs the old key: give --identity once for each key."
 
 
 class NoBackupError(SnapshotFileError):
@@ -78,7 +83,10 @@ class Backup:
         """
         listed = self.listing.backups if self.listing else ()
         own = next((each for each in listed if self.name.endswith(each.name)), None)
-        with self.listing.history(own.cluster_id).blaming_retention(own) if self.listing and own else nullcontext():
+        with (
+            _naming_what_opens(self.listing, self._identities),
+            self.listing.history(own.cluster_id).blaming_retention(own) if self.listing and own else nullcontext(),
+        ):
             yield from self._chunks(advanced)
 
     def _chunks(self, advanced: Callable[[int], None]) -> Generator[bytes, None, None]:
@@ -164,18 +172,15 @@ def find_backup(
     tail = listing = None
     if not name or moment is not None:
         listing = Listing(folder)
-        backup, tail = _choose(listing, name, moment, keys, replay=replay)
+        with _naming_what_opens(listing, keys):
+            backup, tail = _choose(listing, name, moment, keys, replay=replay)
         name = backup.name
     elif backups_named({name: 0}):
         with suppress(SnapshotFileError):  # a backup that is named needs no right to list
             listing = Listing(folder)
     size = next((each.size for each in listing.backups if each.name == name), None) if listing else None
     if size is None and (size := folder.size(name)) is None:
-        message = (
-            f"{folder.show(name)} is no file; give a file that kvorum snapshot save wrote, or a directory or prefix "
-            "with / at its end"
-        )
-        raise NoBackupError(message)
+        raise _is_no_file(folder.show(name))
     is_local = isinstance(folder, Directory)
     return Backup(
         folder.show(name), size, lambda: folder.read(name), keys, is_local=is_local, tail=tail, listing=listing
@@ -191,7 +196,7 @@ def find_spans(
     By default it ends with the archive, and lasts ``span_ms``.
 
     Raises:
-        SnapshotFileError: It has none, or cannot be read.
+        SnapshotFileError: It has none, or cannot be read. A part that needs an old key raises only after the others.
     """
     keys = read_identities(identities)
     folder, _ = locate((prefix or ".").removesuffix("/") + "/", cloud_credentials=cloud)
@@ -207,14 +212,30 @@ def find_spans(
     if not windows:
         message = f"the archive has nothing of that time; {restorable([each.timeline for each in clusters])}"
         raise NoBackupError(message)
+    unread = []
     for history, whole in sorted(windows, key=lambda each: each[1].since_ms):
-        first = history.version_at(since_ms - 1, keys) if since_ms > whole.since_ms else whole.first
+        own = [each for each in history.backups if whole.first <= each.index <= whole.last]
+        needed = [each for each in own if each.time_ms <= until_ms] or own[:1]
+        del needed[: max(0, sum(each.time_ms < since_ms for each in needed) - 1)]
+        begin_ms = max(since_ms, whole.since_ms)
+        if (oldest := _oldest_opened(folder, needed, keys)) != needed[0]:
+            end_ms = max(begin_ms, oldest.time_ms) if oldest else min(until_ms, whole.until_ms)
+            unread.append(f"from {show_time(begin_ms)} to {show_time(end_ms)}")
+            if oldest is None:
+                continue
+            first, begin_ms = oldest.index, end_ms
+        else:
+            first = history.version_at(since_ms - 1, keys) if since_ms > whole.since_ms else whole.first
         last = history.version_at(until_ms, keys) if until_ms < whole.until_ms else whole.last
-        window = Window(first, max(first, last), max(since_ms, whole.since_ms), min(until_ms, whole.until_ms))
+        window = Window(first, max(first, last), begin_ms, min(until_ms, whole.until_ms))
         saved = history.backup_for(first)
         tail = Tail(history, saved, window.last, None, keys)
         read = partial(folder.read, saved.name)
         yield Backup(folder.show(saved.name), saved.size, read, keys, tail=tail, listing=listing), window
+    if unread:
+        how = _OLD_KEY.removesuffix(".") if keys else "Give the file with the secret key in --identity"
+        message = f"the commits {' and '.join(unread)} are left out: no given key opens their backup. {how}"
+        raise WrongKeyError(message)
 
 
 def _choose(
@@ -223,7 +244,7 @@ def _choose(
     folder, found = listing.folder, listing.backups
     backup = next((each for each in found if each.name == name), None)
     if name and backup is None:
-        raise _has_no_archive(folder.show(name))
+        raise (_is_no_file if folder.size(name) is None else _has_no_archive)(folder.show(name))
     if not found:
         message = f"there is no backup in {folder.show('')}"
         raise (EmptyPrefixError if moment in {None, Moment()} else NoBackupError)(message)
@@ -238,6 +259,43 @@ def _choose(
     backup = tail.backup if tail else backup
     assert backup is not None
     return backup, tail
+
+
+def _oldest_opened(folder: Folder, backups: Sequence[Listed], keys: Sequence[object]) -> Listed | None:
+    """The oldest backup that the keys open, like all after it. Only the beginning of each is read."""
+    oldest = None
+    for backup in reversed(backups):
+        try:
+            if backup.encrypted:
+                with closing(opened(folder.read(backup.name), keys)) as plain:
+                    next(plain, None)
+        except WrongKeyError:
+            break
+        except PlaceError:
+            raise
+        except SnapshotFileError:  # damage is for the reader who needs this backup to tell
+            pass
+        oldest = backup
+    return oldest
+
+
+@contextmanager
+def _naming_what_opens(listing: Listing | None, keys: Sequence[object]) -> Iterator[None]:
+    """After a change of key, add to the error what can be restored without the old key."""
+    try:
+        yield
+    except WrongKeyError as problem:
+        oldest = listing and _oldest_opened(listing.folder, listing.backups, keys)
+        if listing is None or oldest is None or oldest == listing.backups[0]:
+            raise
+        message = f"{problem}. {_OLD_KEY} Without it, restore {listing.folder.show(oldest.name)} or a later moment"
+        raise WrongKeyError(message) from problem
+
+
+def _is_no_file(name: str) -> NoBackupError:
+    return NoBackupError(
+        f"{name} is no file; give a file that kvorum snapshot save wrote, or a directory or prefix with / at its end"
+    )
 
 
 def _has_no_archive(name: str) -> NoBackupError:

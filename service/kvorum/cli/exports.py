@@ -23,6 +23,7 @@ from kvorum.cli.snapshot_output import one_line_if_it_fails
 from kvorum.cli.snapshot_save import CloudCredentials, must_be_writable
 from kvorum.cli.snapshots import At, AtVersion, Identities, NoArchive, found, moment_of, reading
 from kvorum.cli.target import Target, target_from, url_option
+from kvorum.config.moment import show_time
 from kvorum.core.limits import KEY_BYTES_MAX
 from kvorum.export.lines import LineError, Reader, first_line, last_line, line_of
 from kvorum_client import TransactionTooOldError
@@ -220,6 +221,8 @@ class Export:
             family = b"" if self._family in {None, "default"} else str(self._family).encode()
             pages = (([Row(*row) for row in page], 0.0) for page in store.pages(family, *span_of(space)))
             self._write(first, space, pages, saved.index)
+            if tail is not None:
+                note(f"that is the state of {show_time(store.time_ms)}, in cluster {tail.backup.cluster_id}")
 
     def _write(
         self,

@@ -18,10 +18,11 @@ def backup_lines(pages: Mapping[str, Mapping[str, Any]]) -> list[str]:
     lines = [f"restored from: {each['name']}, index {each['index']:,}" for each in origins[:1]]
     if origins and "replayed_to" in origins[0]:
         lines[0] += f", replayed to {origins[0]['replayed_to']}"
+    archive = _newest(pages, "archive")
     if last := _newest(pages, "last_backup"):
         lines.append(f"last backup: {_when(last)}, {last['bytes']:,} bytes, {last['name']}")
         lines += [f"it took {last['duration_ms'] / 1000:,.1f} s"] if "duration_ms" in last else []
-        if last.get("doubtful"):
+        if last.get("doubtful") and not (archive and archive.get("doubtful")):
             lines.append(
                 "other clusters have saved there too, or this one was set back, so a restore must name a backup: "
                 "see kvorum snapshot list"
@@ -30,7 +31,7 @@ def backup_lines(pages: Mapping[str, Mapping[str, Any]]) -> list[str]:
         lines.append("last backup: none since the restore")
     if failure := _newest(pages, "backup_failure"):
         lines.append(f"a backup failed: {_when(failure)}: {failure['text']}")
-    if archive := _newest(pages, "archive"):
+    if archive:
         lines += _archive_lines(archive)
     return lines
 
@@ -43,7 +44,8 @@ def _archive_lines(archive: Mapping[str, Any]) -> list[str]:
         lines += [f"the archive waits: {archive['waits']}"] if archive.get("waits") else []
     else:
         lines = ["restorable: nothing yet; the archive waits for its first backup"]
-    lines += [f"the prefix {archive['doubtful']}"] if archive.get("doubtful") else []
+    if doubt := archive.get("doubtful"):  # a report may be cut within a name
+        lines.append(f"the prefix {doubt.partition('. ')[0]}; kvorum snapshot list says what to do")
     lines.append(
         f"archiver: reported {_when(archive)}" + (f", and fails: {archive['failure']}" if archive["failure"] else "")
     )

@@ -120,11 +120,11 @@ def print_summary(
         return
     _print_text(console(), name, size, summary)
     if note is not None:
-        console().print(note, markup=False)
+        console().print(note, markup=False, soft_wrap=True)
 
 
 def _print_text(terminal: Console, name: str, size: int, summary: SnapshotSummary) -> None:
-    from rich.table import Table
+    from rich.table import Column, Table
     from rich.text import Text
 
     manifest = summary.manifest
@@ -135,7 +135,7 @@ def _print_text(terminal: Console, name: str, size: int, summary: SnapshotSummar
         f"{member.node_id} at {member.client_endpoint}{'' if member.voter else ' (learner)'}"
         for member in summary.members
     )
-    table = Table(show_header=False)
+    table = Table(Column(no_wrap=True), Column(overflow="fold"), show_header=False)
     for label, value in (
         ("file", f"{name}, {size:,} bytes, every checksum holds"),
         ("applied index", f"{manifest.index:,}"),

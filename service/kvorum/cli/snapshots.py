@@ -115,6 +115,8 @@ def found(
             usage_error(str(problem))
         if replay and backup.tail is None and _is_beside_archive(backup):
             note(f"this takes the backup as it is; to replay the archive beside it too, add --at {END}")
+        elif moment is not None and backup.tail is None:
+            note(f"there is no archive of that cluster beside {backup.name}, so this takes the backup as it is")
     return backup
 
 

@@ -95,7 +95,7 @@ async def status(target: Target) -> int:
         _print_table(nodes, pages)
         versions = cluster_version(pages, None if leader is None else leader.endpoint)
         for line in () if like_first_release() else [*versions, *access_lines(*access(pages)), *backup_lines(pages)]:
-            console().print(line, markup=False)
+            console().print(line, markup=False, soft_wrap=True)
         _print_reasons(nodes, leader, pages)
         if problem is not None:
             console().print(problem, style="red", markup=False)

@@ -20,7 +20,18 @@ _UNITS: Final = {
 }
 _PART: Final = rf"(\d{{1,6}}(?:\.\d{{1,3}})?) ?({'|'.join(_UNITS)})(?![a-z])"
 _DURATION: Final = re.compile(rf"{_PART}(?:,? ?(?:and )?{_PART}){{0,4}}", re.ASCII)
-_TIME: Final = re.compile(r"(\d{4}-\d\d-\d\d[Tt ]\d\d?:\d\d(?::\d\d(?:[.,]\d+)?)?|\d{8}T\d{6}) ?(.*)", re.ASCII)
+_TIME: Final = re.compile(
+    r"(?P<day>\d{4}-\d\d-\d\d|\d{8}|today|yesterday)[T ](?P<hour>\d\d?)"
+    r"(?P<rest>:\d\d(?::\d\d(?:[.,]\d+)?)?|(?<=\d{8}T\d\d)\d{4})"
+    r"(?: ?(?P<half>[ap]m)\b)? ?(?P<zone>.*)",
+    re.ASCII | re.IGNORECASE,
+)
+_DAYS_BACK: Final = {"today": 0, "yesterday": 1}
+_MONTHS: Final = ["jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"]
+_NAMED_DATE: Final = re.compile(
+    r"(?:(?:mon|tue|wed|thu|fri|sat|sun),? )?(?:(\d\d?) ([a-z]{3})|([a-z]{3}) (\d\d?)),? (|\d.* )(\d{4})(?:,? (.*))?",
+    re.ASCII | re.IGNORECASE,
+)
 _OFFSET: Final = re.compile(r"(?:UTC|GMT)?([+-])(\d\d?)(?::?([0-5]\d))?(?: [A-Z]{3,5})?", re.ASCII)
 _EPOCH: Final = datetime.fromtimestamp(0, UTC)
 
@@ -60,7 +71,7 @@ def read_time_ms(text: str, now_ms: int | None = None) -> int:
 
     Args:
         text: The time.
-        now_ms: If it is given, ``now`` and ``10m ago`` are read too.
+        now_ms: If it is given, ``now``, ``10m ago`` and ``yesterday 14:05 UTC`` are read too.
 
     Raises:
         ValueError: It is no time, or not a certain one.
@@ -68,16 +79,25 @@ def read_time_ms(text: str, now_ms: int | None = None) -> int:
     text = " ".join(text.split())
     if now_ms is not None and text.lower() == "now":
         return now_ms
-    if now_ms is not None and text.lower().endswith("ago") and (seconds := _seconds(text[:-3].rstrip())) is not None:
+    span = re.sub(r"(?i)^an? ", "1 ", text[:-3].rstrip())
+    if now_ms is not None and text.lower().endswith("ago") and (seconds := _seconds(span)) is not None:
         return max(0, now_ms - round(1000 * seconds))
-    if (found := _TIME.fullmatch(text)) is None:
-        ago = "" if now_ms is None else ", or '10m ago'"
-        _refuse(text, f"is no time: write 2030-01-31T14:05:00Z, '2030-01-31 14:05 Europe/Berlin'{ago}")
+    found = _TIME.fullmatch(_with_iso_date(text))
+    days_back = _DAYS_BACK.get(found["day"].lower()) if found else None
+    if found is None or (days_back is not None and now_ms is None):
+        _refuse(text, _what_is_missing(text, relative=now_ms is not None))
+    zone, day = _zone(text, found["zone"]), found["day"]
+    if days_back is not None and now_ms is not None:
+        day = str(datetime.fromtimestamp(now_ms / 1000, zone).date() - timedelta(days=days_back))
+    hour = int(found["hour"])
+    if found["half"]:
+        if not 1 <= hour <= 12:
+            _refuse(text, "is no time: with am or pm, the hour must be in 1..12")
+        hour = hour % 12 + 12 * (found["half"].lower() == "pm")
     try:
-        written = datetime.fromisoformat(re.sub(r"(?<=[Tt ])(?=\d:)", "0", found[1]))
+        written = datetime.fromisoformat(f"{day}T{hour:02}{found['rest']}")
     except ValueError as problem:
         _refuse(text, f"is no time: {problem}")
-    zone = _zone(text, found[2])
     first, second = written.replace(tzinfo=zone), written.replace(tzinfo=zone, fold=1)
     if first.utcoffset() != second.utcoffset():
         _refuse(text, f"is skipped or repeated when clocks change; give the offset: {first:%z} or {second:%z}")
@@ -89,6 +109,24 @@ def read_time_ms(text: str, now_ms: int | None = None) -> int:
 def show_time(time_ms: int) -> str:
     """In UTC, exactly, as `read_time_ms` takes it."""
     return (_EPOCH + timedelta(milliseconds=time_ms)).isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+def _with_iso_date(text: str) -> str:
+    """Rewrite a date whose month has a name, as ``date``, ``git log`` and mail headers print it."""
+    if (found := _NAMED_DATE.fullmatch(text)) and (month := (found[2] or found[3]).lower()) in _MONTHS:
+        day = f"{found[6]}-{_MONTHS.index(month) + 1:02}-{int(found[1] or found[4]):02}"
+        return f"{day} {found[5]}{found[7] or ''}".rstrip()
+    return text
+
+
+def _what_is_missing(text: str, *, relative: bool) -> str:
+    if re.fullmatch(r"\d{4}-\d\d-\d\d", text) or (relative and text.lower() in _DAYS_BACK):
+        return f"is no time, only a day: write '{text} 14:05 UTC', with the quotes"
+    if relative and re.match(r"\d\d?:\d\d", text):
+        return "is no time without its day and zone: write 'today 14:05 UTC' or '2030-01-31 14:05 Europe/Berlin'"
+    if relative and _seconds(span := text.removeprefix("-")) is not None:
+        return f"is no time, only a duration: write '{span} ago', with the quotes"
+    return "is no time: write 2030-01-31T14:05:00Z, '2030-01-31 14:05 Europe/Berlin'" + ", or '10m ago'" * relative
 
 
 def _zone(text: str, name: str) -> tzinfo:

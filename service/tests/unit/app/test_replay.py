@@ -2,10 +2,12 @@
 
 import json
 import random
+import re
 from collections import deque
 from contextlib import closing
 from datetime import UTC, datetime
 
+import pyrage
 import pytest
 from typer.testing import CliRunner
 
@@ -46,7 +48,7 @@ class Original:
         self.prefix, self.id, self.origin, self.time_ms = prefix, name * 16, origin, time_ms
         self.store = KvStoreExecutor(MemoryEngine())
         self.store.begin(first)
-        self.writer = ArchiveWriter(self.id.hex(), first, time_ms)
+        self.writer, self.recipients = ArchiveWriter(self.id.hex(), first, time_ms), ()
         self.backup = self.save()
 
     @property
@@ -74,8 +76,8 @@ class Original:
     def save(self):
         manifest, chunks = self.chunks()
         time = datetime.fromtimestamp(self.time_ms / 1000, UTC)
-        file = self.prefix / name_of(manifest, self.origin, time, encrypted=False)
-        file.write_bytes(b"".join(sealed(chunks, ())))
+        file = self.prefix / name_of(manifest, self.origin, time, encrypted=bool(self.recipients))
+        file.write_bytes(b"".join(sealed(chunks, self.recipients)))
         return file
 
     def archive(self, complete_ms=0):
@@ -266,6 +268,59 @@ def test_a_time_means_the_cluster_that_ran_then(old, tmp_path):
     assert "several clusters" in run("snapshot", "prove", source, "--at", show_time(T0 + 5000)).stderr
     assert proven(old.backup, "--at", show_time(T0 + 5000))["replayed"]["version"] == 105
     assert "does not lead from" in run("snapshot", "prove", old.save(), "--at-version", 105).stderr
+
+
+def test_backups_that_a_refusal_names_can_be_typed_as_they_are(old):
+    """Without its directory, a name is no file, and the error says that."""
+    for cluster in old, Original(old.prefix, b"b", first=500):
+        cluster.do(put("k"))
+        cluster.archive()
+    names = re.findall(r"\S+\.snapshot\.zst", run("snapshot", "prove", f"{old.prefix}/").stderr)
+    assert {proven(name, "--at", "end")["replayed"]["version"] for name in names} == {101, 501}
+    for source in old.backup.name, old.prefix:
+        assert "is no file" in run("snapshot", "prove", source, "--at", "end").stderr
+
+
+def test_without_the_old_key_the_later_moments_are_named_and_listed(old, tmp_path):
+    """History shows what it can read, and still fails."""
+    saves, commits = {}, {}
+    for name in "lost", "kept":
+        key = pyrage.x25519.Identity.generate()
+        (tmp_path / name).write_text(str(key))
+        old.recipients = old.writer._recipients = [key.to_public()]
+        old.do(put("other"))
+        saves[name] = old.save()
+        old.do(put("other"))
+        commits[name] = old.do(put("k", name.encode()))
+        old.archive()
+    source, kept = f"{old.prefix}/", ["--identity", tmp_path / "kept"]
+    for moment in ["--at-version", commits["lost"]], ["--at", show_time(T0 + 2500)]:
+        assert f"restore {saves['kept']} or a later" in run("snapshot", "prove", source, *kept, *moment).stderr
+    assert proven(saves["kept"], *kept, "--at", "end")["replayed"]["version"] == commits["kept"]
+    assert "or a later" not in run("snapshot", "prove", source, "--identity", tmp_path / "lost").stderr
+
+    asked = ["history", "--backup", source, "--subspace", "shop", "k", *kept]
+    part = run(*asked)
+    assert (part.exit_code, part.stdout.count("before:"), part.stdout.split()[-1]) == (1, 1, "kept")
+    assert f"from {show_time(T0)} to {show_time(T0 + 4000)} are left out" in part.stderr
+    assert done(*asked, "--since", show_time(T0 + 5000)) == part.stdout
+    assert done(*asked, "--identity", tmp_path / "lost").count("before:") == 2
+
+
+def test_narrow_terminal_cuts_no_name_or_hash(old, monkeypatch):
+    """They are there to be copied."""
+    monkeypatch.setattr("kvorum.cli.output.PLAIN_WIDTH", 60)
+    said, document = done("snapshot", "prove", old.backup), proven(old.backup)
+    assert f"state hash {document['state_hash']}" in said
+    assert str(old.backup) in re.sub(r"[│\s]", "", said)
+
+
+def test_export_says_which_moment_the_end_is(old):
+    """An archiver that has stopped leaves an end that is older than its reader thinks."""
+    assert "there is no archive" in run("export", "--backup", old.backup, "--at", "end").stderr
+    old.do(put("k"))
+    old.archive()
+    assert f"state of {show_time(T0 + 1000)}" in run("export", "--backup", f"{old.prefix}/").stderr
 
 
 def test_export_has_the_times_to_live_of_the_moment(old):

@@ -33,6 +33,17 @@ NOW = read_time_ms("2030-07-01T13:35:00Z")
         "2030-07-01 9:05 utc-3",
         "2030-07-01T8:05:00 america/new_york",
         "2030-07-01 14:05 europe/berlin",
+        "Mon Jul  1 12:05:00 UTC 2030",
+        "Mon Jul  1 02:05:00 PM +02 2030",
+        "Mon 01 Jul 2030 12:05:00 PM UTC",
+        "Mon, 01 Jul 2030 14:05:00 +0200",
+        "Mon Jul 1 14:05:00 2030 +0200",
+        "Jul 1, 2030, 8:05 am America/New_York",
+        "2030-07-01 8:05 America/New_York",
+        "2030-07-01 12:05am -12:00",
+        "today 14:05 Europe/Berlin",
+        "Today 12:05 am Pacific/Auckland",  # where July 2 has begun
+        "yesterday 23:35 +11:30",
     ],
 )
 def test_spellings_of_one_moment(text):
@@ -54,7 +65,15 @@ def test_spellings_of_one_moment(text):
         ("2030-07-01+02:00", "is no time"),
         ("2030-02-30 12:05Z", "is no time"),
         ("0001-01-01 00:00+01:00", "out of range"),
-        ("12:05Z", "is no time"),
+        ("12:05Z", "is no time without its day"),
+        ("2030-07-01", "only a day: write '2030-07-01 14:05 UTC'"),
+        ("yesterday", "only a day"),
+        ("today 12:05", "in which zone"),
+        ("Mon Jul  1 14:05:00 CEST 2030", "in which zone"),
+        ("2030-07-01 14:05 pm UTC", "is no time"),
+        ("01/07/2030 12:05 UTC", "is no time"),
+        ("Jul 1 12:05 UTC", "is no time"),
+        ("-5m", "write '5m ago'"),
         ("1798318640", "is no time"),
         ("10m", "is no time"),
         ("1M ago", "is no time"),
@@ -72,6 +91,7 @@ def test_what_is_not_certain_is_refused(text, why):
 def test_now_is_a_time():
     """In any case."""
     assert read_time_ms("Now", NOW) == NOW
+    assert read_time_ms("An hour ago", NOW) == NOW - 3_600_000
 
 
 @pytest.mark.parametrize("text", ["7d", "7D", "7 days", " 1 week ", "1w", "6d24h", "6 Days, 24 hrs", "0.5w 84h"])
@@ -108,6 +128,7 @@ def test_setting_takes_the_end_in_capitals(tmp_path):
         ("at = 2030-07-01T15:35:00", "a time with its zone"),
         ('at = "10m ago"', "a time with its zone"),
         ('at = "now"', "a time with its zone"),
+        ('at = "today 14:05 UTC"', "a time with its zone"),
         ('at = "end"\nat_version = 7', "exclude each other"),
         ("atVersion = 7", "could restore another moment"),
     ],
