@@ -8,7 +8,6 @@ import inspect
 import json
 import logging
 import sys
-import traceback
 import weakref
 from datetime import datetime
 from numbers import Integral, Real
@@ -19,6 +18,7 @@ from kvorum_client.database import AsyncDatabase, AsyncTransaction, Database, Su
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.checks import must_be, signature
 from kvorum_client.recipes.queue import KEY_BYTES_MAX, must_be_name
+from kvorum_client.tasks import failures
 from kvorum_client.tasks.handles import JobHandle, TaskQueue
 from kvorum_client.tasks.records import KEEP_S, Options, current
 from kvorum_client.tasks.schedules import Schedule
@@ -236,8 +236,6 @@ class Tasks:
         """Makes a function a task, as ``@app.task`` or ``@app.task(attempts=3)``; docs/tasks.md has the options."""
         self._store: tuple[AsyncDatabase, Store] | None = None
         self._scheduled: dict[str, object] = {}
-        self._has_worker = False
-        """Whether a worker of this process has taken the schedules."""
         self._probe = jobs.new_id()
         self._checked: weakref.WeakSet[object] = weakref.WeakSet()
 
@@ -298,7 +296,7 @@ class Tasks:
             msg = f"there is a schedule {name!r} already: give one of them another name"
             raise ValueError(msg)
         schedule = Schedule(name, task, queue, (args, kwargs or {}), when, timezone)
-        if name not in self.schedules and (self._has_worker or current.get() is not None or not _is_starting()):
+        if name not in self.schedules and failures.served is self:
             text = "schedule %r comes too late to run: call app.schedule in a module that workers import at start"
             log.warning(text, name, stacklevel=2)
         self.schedules[name] = schedule
@@ -354,18 +352,6 @@ def signature_of(function: Callable[..., Any], *, skip: bool) -> inspect.Signatu
     if skip and parameters and parameters[0].kind is not inspect.Parameter.VAR_POSITIONAL:
         del parameters[0]
     return inspect.Signature(parameters)
-
-
-def _is_starting() -> bool:
-    """Whether the caller is an import, Django's setup or a script's own code; and no view, thread or callback."""
-    frames = [
-        (frame.f_globals.get("__name__", ""), frame.f_code.co_name)
-        for frame, _ in traceback.walk_stack(inspect.currentframe())
-    ]
-    return all(module in {"__main__", "runpy", __name__} for module, _ in frames) or any(
-        module == "django.apps.registry" or (function == "<module>" and module != "__main__")
-        for module, function in frames
-    )
 
 
 def _is_reloaded(old: Any, new: Any) -> bool:

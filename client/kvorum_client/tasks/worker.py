@@ -105,6 +105,7 @@ def _work(app: Tasks, settings: Settings, program: Program | None) -> None:
     failures.served = app
     worker = _Worker(app, settings, queues)
     with contextlib.ExitStack() as undo:
+        undo.callback(setattr, failures, "served", None)
         for number in forker.STOPS:
             undo.callback(signal.signal, number, signal.signal(number, worker.on_signal))
         server = undo.enter_context(spawn.fork_server(app, settings, program, worker.is_stopped))

@@ -14,8 +14,7 @@ from opentelemetry import propagate, trace
 from opentelemetry.sdk.trace import TracerProvider
 
 import kvorum
-from kvorum_client.tasks import store
-from kvorum_client.tasks.engine import Engine, LoopExecutor
+from kvorum_client.tasks import failures, store
 from kvorum_client.toolkit import on_loop
 
 
@@ -293,22 +292,14 @@ def test_options_take_enums_and_a_delay_that_has_passed(app, echo):
     assert (info.priority, info.state) == (2, "waiting")
 
 
-def test_schedule_that_comes_too_late_says_so(kvorum_tasks, app, echo, caplog):
-    """In a view or in a task, also in a module that the task imports; but not at the import of the program."""
-    module = {"__name__": "shop", "app": app, "echo": echo}
-    exec("app.schedule('early', echo, every=5)", module)
-    assert not caplog.text
-    app.schedule("view", echo, every=5)
-    app.task(lambda: exec("app.schedule('task', echo, every=5)", module)).enqueue()
-    kvorum_tasks.run(app)
-    assert [each.args for each in caplog.records if "too late" in each.msg] == [("view",), ("task",)]
-
-
-async def test_schedule_after_the_start_of_a_worker_says_so(app, echo, caplog):
-    """Also at an import, as when the worker loads a task that it has met."""
-    Engine(app, app.connection.db, LoopExecutor(app, app.connection.db, 1))
-    exec("app.schedule('late', echo, every=5)", {"__name__": "shop", "app": app, "echo": echo})
-    assert "'late' comes too late" in caplog.text
+def test_schedule_warns_only_once_a_worker_serves_its_app(app, echo, caplog, monkeypatch):
+    """A factory or a test may call it anywhere, also for another app within a worker."""
+    app.schedule("in a factory", echo, every=5)
+    monkeypatch.setattr(failures, "served", app)
+    kvorum.Tasks().schedule("of another app", echo, every=5)
+    app.schedule("in a factory", echo, every=5)
+    app.schedule("late", echo, every=5)
+    assert [each.args for each in caplog.records if "too late" in each.msg] == [("late",)]
 
 
 def test_queue_is_deleted_once_it_is_empty(kvorum_tasks, app, echo):
