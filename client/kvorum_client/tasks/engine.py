@@ -137,11 +137,11 @@ class Engine:
         self._kinds = dict.fromkeys(kinds or [self._blocking])
         """The slots for which the program may have tasks."""
         self._line = Line(db.client, self._store, self.queues, self._rules, self._kinds)
-        app._has_worker = True  # noqa: SLF001 - of this package
         ours = [each for each in app.schedules.values() if schedules and each.queue in self.queues]
         self._chores = Chores(db.client, self._store, self.queues, ours)
         self._lease: KeptLease | None = None
         self._claims = 0
+        self._signed_at = -math.inf
         self._claiming = asyncio.Lock()
         self._held: dict[int, Held] = {}
         self._ended: list[Held] = []
@@ -295,6 +295,7 @@ class Engine:
                     self._lease.stop()
                 self._doubt.set()
                 raise
+        self._signed_at = monotonic()
         if self._claims:
             self._unchecked.set()
         self.ready.set()
@@ -497,6 +498,8 @@ class Engine:
         del self._ended[: len(batch)]
         for held in [*filter(self._is_last, batch)]:
             del self._held[held.claim.record["claim"]]
+            if held.options.limit and held.claimed_at < self._signed_at:
+                self._unchecked.set()  # a restore may have undone the job's end while only its slot was held
         self._wake()
         self._idle.set()
 

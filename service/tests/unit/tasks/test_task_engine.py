@@ -189,7 +189,8 @@ async def test_outage_costs_no_attempt(site, limit):
     await site.start()
     assert await asyncio.wait_for(waiting, 20) == "job"
     assert (await state_of(job), await program.effects()) == (("done", 1), {"job": 1})
-    assert (len(program.begun), program.engine.connected) == (1 + bool(limit), True)
+    await site.until(lambda: program.engine.connected, within_s=2)
+    assert len(program.begun) == 1 + bool(limit)
 
 
 @simulated
@@ -597,6 +598,27 @@ async def test_limit_holds_until_the_leftovers_of_a_job_have_ended(site, end):
         site.cut("first") if end == "cut off" else first.engine.stop(1)
     await site.until(lambda: "next" in second.begun + sleeper.begun)
     assert ended.done()
+
+
+@simulated
+async def test_job_runs_again_whose_end_a_restore_undoes_while_its_leftovers_last(site):
+    """The worker has the claim still, but no run that would end it."""
+    program = Program(site, "a", limit=1)
+    sleeper, ended = await Sleeper(2).work(program), asyncio.Future()
+    sleeper.leftovers = Leftovers(ended, lambda: ended.done() or ended.set_result(None))
+    job = await program.nap.aenqueue("job", seconds=2)
+    await site.until(lambda: sleeper.begun)
+    backup = await program.db.client.get_range()
+    await job.aresult(5)
+    async with program.db.client.transaction() as tr:
+        tr.clear_range(b"", None)
+        for key, value in backup:
+            tr.set(key, value, lease=program.engine._lease.id if b"alive" in key else None)
+    program.engine._doubt.set()  # as when its watch meets the versions of a restored cluster
+    await asyncio.sleep(5)
+    ended.set_result(None)
+    await job.aresult(10)
+    assert sleeper.begun == ["job", "job"]
 
 
 @simulated
