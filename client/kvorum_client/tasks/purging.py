@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -13,7 +14,7 @@ from kvorum_client.tasks.store import PAGE, must_be_state
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Sequence
 
-    from kvorum_client import KvorumClient
+    from kvorum_client import KvorumClient, Transaction
     from kvorum_client.tasks.store import Store
 
 PAUSE_TTL_S: Final = 10.0
@@ -51,12 +52,18 @@ async def _paused(client: KvorumClient, key: bytes) -> AsyncIterator[None]:
     Keep workers from claiming the jobs that are about to be deleted.
 
     The key ends with a lease. An operator's own pause, earlier or meanwhile, is written without the lease and so stays.
+    The pause of another purge is taken over, because that purge may have died.
     """
+
+    async def pause(lease_id: int, tr: Transaction) -> None:
+        if await tr.get(key) is None or await tr.ttl_many([key]) != [math.inf]:
+            tr.set(key, b"true", lease=lease_id)
+
     lease = None
     try:
         with contextlib.suppress(QuotaExceededError):  # then workers claim nothing anyway
             lease = await KeptLease.grant(client, PAUSE_TTL_S)
-            await client.set_if_absent(key, b"true", lease=lease.id)
+            await client.run(partial(pause, lease.id))
         yield
     finally:
         if lease is not None:

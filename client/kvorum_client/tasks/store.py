@@ -184,9 +184,10 @@ class Store:
         if "key" in record:
             holder = await self._holder(tr, record)
             if holder is not None and holder["id"] != caller:
-                if await self._is_stranded(tr, holder, record):
-                    tr.add_read_conflict_key(self.key("job", holder["id"]))
-                    self.move(tr, [(holder, holder | {"queue": record["queue"], "lane": record["lane"]})])
+                for each in (holder, await self._predecessor(tr, holder)):
+                    if each is not None and await self._is_stranded(tr, each, record):
+                        tr.add_read_conflict_key(self.key("job", each["id"]))
+                        self.move(tr, [(each, each | {"queue": record["queue"], "lane": record["lane"]})])
                 return holder["id"]
             if holder is not None:
                 record |= {"state": "delayed", "behind": holder["id"]}
@@ -203,6 +204,17 @@ class Store:
         """The job that has the key of a record. An import may have brought a key without its job."""
         return await self.unfinished(tr, json.loads(await tr.get(self._unique(record)) or "null"))
 
+    async def _predecessor(self, tr: Transaction, record: Record) -> Record | None:
+        """The unfinished job that holds this one back."""
+        return await self.unfinished(tr, record.get("behind")) if record["state"] == "delayed" else None
+
+    async def _hand_back_keys(self, tr: Transaction, removed: list[Record]) -> None:
+        """After successors were cancelled or deleted, their unfinished predecessors have the keys again."""
+        keys = [self.key("job", each["behind"]) for each in removed if "behind" in each and each["state"] == "delayed"]
+        for stored in await tr.get_many(keys):
+            if stored and (record := json.loads(stored))["state"] in UNFINISHED and "key" in record:
+                tr.set(self._unique(record), encode(record["id"]))
+
     async def _is_stranded(self, tr: Transaction, holder: Record, wanted: Record) -> bool:
         """Whether a job is in another queue than the wanted one, and no worker there takes it."""
         if holder["queue"] == wanted["queue"] or holder["state"] == "running":
@@ -214,7 +226,7 @@ class Store:
 
     async def when_due(self, tr: Transaction, record: Record) -> Record:
         """What becomes of a delayed job at its due time: it waits in line, unless its predecessor is unfinished."""
-        if await self.unfinished(tr, record.get("behind")) is None:
+        if await self._predecessor(tr, record) is None:
             return record | {"state": "waiting"}
         now = jobs.wall()
         return record | {"due": now + min(max((now - record["enqueued"]) / 4, BEHIND_S[0]), BEHIND_S[1])}
@@ -233,6 +245,7 @@ class Store:
         if record is None or record["state"] in FINISHED:
             return False
         self.move(tr, [(record, record | {"state": "cancelled", "finished": jobs.wall()})])
+        await self._hand_back_keys(tr, [record])
         if record["state"] == "running":
             tr.set(self.key("worker", record["worker"], "check"), b"true")
         return True
@@ -283,8 +296,11 @@ class Store:
         await self.check_format(tr)
         begin, end = self._listed(queue, state)
         entries = await tr.snapshot.get_range(begin, end if at_quota else before or end, limit=PAGE, reverse=True)
-        self.move(tr, [(record, None) for record in await self.records(tr, entries)], count=not at_quota)
-        if at_quota and len(entries) < PAGE and state in COUNTED:
+        records = await self.records(tr, entries)
+        self.move(tr, [(record, None) for record in records], count=not at_quota)
+        if not at_quota:
+            await self._hand_back_keys(tr, records)
+        elif len(entries) < PAGE and state in COUNTED:
             tr.add_read_conflict_range(begin, end)
             tr.delete(self.key("count", queue, state))
         return [key for key, _ in entries]

@@ -50,6 +50,81 @@ async def test_successor_begins_only_after_its_predecessor_has_finished(site, wi
     assert "key" not in await program.parts()
 
 
+def polling(program, queue="default"):
+    """Its first job enqueues a successor, and then runs for ten seconds."""
+    program.successors = []
+
+    @program.app.task(name="poll", queue=queue)
+    async def poll(name):
+        program.begun.append(name)
+        if name == "first":
+            program.successors.append(await poll.using(key=7).aenqueue("second"))
+            await asyncio.sleep(10)
+
+    return poll
+
+
+@pytest.mark.parametrize("how", ["cancel", "purge", "cancel and retry"])
+@simulated
+async def test_key_goes_back_to_the_running_job_whose_successor_is_removed(site, how):
+    """Else another job with the key would run beside it."""
+    poll = polling(program := Program(site, "a"))
+    await program.work(slots=4)
+    first = await poll.using(key=7).aenqueue("first")
+    await site.until(lambda: program.successors)
+    (second,) = program.successors
+    assert await (program.queue.apurge() if how == "purge" else second.acancel())
+    assert (await poll.using(key=7).aenqueue("third")).id == first.id
+    if how == "cancel and retry":
+        assert not await second.aretry()
+    await first.aresult(20)
+    assert (program.begun, "key" in await program.parts()) == (["first"], False)
+
+
+@simulated
+async def test_purge_of_a_job_and_its_successor_leaves_no_key(site):
+    """Workers of 0.4.0 would take such a key for a job."""
+    poll = polling(program := Program(site, "a"))
+    await program.work()
+    await poll.using(key=7).aenqueue("first")
+    await site.until(lambda: program.successors)
+    await stop(program)
+    await program.queue.apause()
+    assert (await program.queue.apurge(), "key" in await program.parts()) == (2, False)
+
+
+@simulated
+async def test_chain_goes_on_after_its_task_has_moved(site):
+    """The successor has the key, and waits for a job that the old worker gave back."""
+    old, new = Program(site, "old"), Program(site, "new")
+    old_poll, new_poll = polling(old, "slow"), polling(new, "batch")
+    await old.work(queues=["slow"])
+    await old_poll.using(key=7).aenqueue("first")
+    await site.until(lambda: old.successors)
+    await stop(old)
+    await new.work(queues=["batch"])
+    await (await new_poll.using(key=7).aenqueue("third")).aresult(60)
+    assert new.begun == ["first", "second"]
+
+
+@pytest.mark.parametrize("state", ["waiting", "delayed", "dead", "done", "cancelled"])
+@simulated
+async def test_keyed_jobs_are_purged_at_the_quota(site, state):
+    """Where the cluster takes nothing but deletes."""
+    program = Program(site, "a", attempts=1)
+    for key in range(3):
+        job = await program.nap.using(key=key, delay=DAY * (state == "delayed")).aenqueue(
+            key, {"dead": "x"}.get(state, 0)
+        )
+        if state == "cancelled":
+            await job.acancel()
+    if state in {"dead", "done"}:
+        await program.work()
+        await asyncio.sleep(3)
+    site.world.leader().consensus.proposals.over_quota = True
+    assert (await program.queue.apurge(state), "key" in await program.parts()) == (3, False)
+
+
 @simulated
 async def test_keyed_job_stays_in_a_queue_that_has_a_worker(site):
     """Only a stranded job moves."""
@@ -107,6 +182,16 @@ async def test_both_rules_run_while_both_have_workers(site, clock):
 
 
 @simulated
+async def test_due_time_of_two_rules_gets_one_job(site, clock):
+    """Also with ``overlap``, where no key keeps a second job out."""
+    clock.set("2030-01-01T00:00:00+00:00")
+    old = await deploy(site, "old", every=6, overlap=True)
+    new = await deploy(site, "new", cron="*/3 * * * * *", overlap=True)
+    await asyncio.sleep(19)
+    assert len(old.begun + new.begun) == 6
+
+
+@simulated
 async def test_schedule_that_keeps_being_skipped_is_late(site, clock, caplog):
     """Its next time, which the alert reads, stays at the first skipped one until the job has finished."""
     clock.set("2030-01-01T00:00:01+00:00")
@@ -157,3 +242,34 @@ async def test_queue_goes_on_if_the_purging_process_dies(site):
     assert (stats.paused, stats.waiting > 0) == (False, True)
     purging.cancel()
     await asyncio.wait([purging])
+
+
+@simulated
+async def test_purge_takes_over_the_pause_of_one_that_has_died(site):
+    """Else that pause would end in the middle of the second purge, or outlast it."""
+    operator, program = Program(site, "operator"), Program(site, "a")
+    await program.fill(range(450))
+    purging = asyncio.create_task(operator.queue.apurge())
+    while not (await program.queue.astats()).paused:
+        assert not purging.done()
+    site.cut("operator")
+    assert await program.queue.apurge() > 0
+    assert not (await program.queue.astats()).paused
+    purging.cancel()
+    await asyncio.wait([purging])
+
+
+@simulated
+async def test_purge_leaves_an_earlier_pause_and_outlasts_a_leader(site):
+    """It counts each job once."""
+    program = Program(site, "a")
+    await program.fill(range(450))
+    await program.queue.apause()
+    purging = asyncio.create_task(program.queue.apurge())
+    while (await program.queue.astats()).waiting == 450:
+        pass
+    site.world.crash(site.world.leader().node_id)
+    assert await purging == 450
+    await asyncio.sleep(15)
+    stats = await program.queue.astats()
+    assert (stats.waiting, stats.paused) == (0, True)
