@@ -112,6 +112,10 @@ class History:
         """See `Timeline`."""
         return self.timeline.restorable()
 
+    def show(self, backup: Listed) -> str:
+        """The path or URL of a backup, as commands take it."""
+        return self._prefix.show(backup.name)
+
     def backup_for(self, version: int) -> Listed:
         """See `Timeline`."""
         return self.timeline.backup_for(version)
@@ -149,7 +153,7 @@ class History:
             with suppress(SnapshotFileError):
                 if backup is not None and backup not in (now := History(self._prefix, self.cluster_id)).backups:
                     message = (
-                        f"retention, or somebody, has deleted {self._prefix.show(backup.name)} and its part of the "
+                        f"retention, or somebody, has deleted {self.show(backup)} and its part of the "
                         f"archive during this command. Now {now.restorable()}. To read the oldest moments, stop the "
                         "archiver and the saves first"
                     )

@@ -68,7 +68,7 @@ class Tail:
         elif not any(each.shelf == index + 1 for each in near):
             message = (
                 f"the piece with version {index} is missing, so nothing shows that the archive continues "
-                f"{self.backup.name}; name that backup to restore it as it is"
+                f"{history.show(self.backup)}; name that backup without --at to restore it as it is"
             )
             raise ArchiveError(message)
         else:  # an archiver began right after it, so there is only the order of terms and times
@@ -76,9 +76,9 @@ class Tail:
             if entry.term >= saved.term and entry.time_ms >= time_ms:
                 return 0
         message = (
-            f"{self.backup.name} holds entries that the archive's log does not have: the volumes were set back to a "
-            "copy, or it was saved from the directory of a deposed leader. Name that backup to restore it as it is, or "
-            "an earlier one with --at to replay the archive"
+            f"{history.show(self.backup)} holds entries that the archive's log does not have: the volumes were set "
+            "back to a copy, or it was saved from the directory of a deposed leader. Name that backup without --at to "
+            "restore it as it is, or an earlier one with --at to replay the archive"
         )
         raise ArchiveError(message)
 

@@ -24,8 +24,8 @@ def backup_lines(pages: Mapping[str, Mapping[str, Any]]) -> list[str]:
         lines += [f"it took {last['duration_ms'] / 1000:,.1f} s"] if "duration_ms" in last else []
         if last.get("doubtful") and not (archive and archive.get("doubtful")):
             lines.append(
-                "other clusters have saved there too, or this one was set back, so a restore must name a backup: "
-                "see kvorum snapshot list"
+                "that save found that a restore must name a backup: other clusters had saved there too, or this one "
+                "was set back. See kvorum snapshot list; once that is mended, the next save ends this warning"
             )
     elif lines:
         lines.append("last backup: none since the restore")
