@@ -130,7 +130,7 @@ def stop_logging() -> None:
 
 class _File(RotatingFileHandler):
     def __init__(self, path: Path, on_open: Callable[[Path], None]) -> None:
-        self._on_open = lambda: on_open(path)
+        self._on_open: Callable[[], None] = lambda: on_open(path)
         super().__init__(path, maxBytes=FILE_BYTES_MAX, backupCount=1, encoding="utf-8", errors="backslashreplace")
 
     def _open(self) -> TextIOWrapper:
