@@ -285,7 +285,7 @@ def _naming_what_opens(listing: Listing | None, keys: Sequence[object]) -> Itera
     try:
         yield
     except WrongKeyError as problem:
-        oldest = listing and _oldest_opened(listing.folder, listing.backups, keys)
+        oldest = _oldest_opened(listing.folder, listing.backups, keys) if listing else None
         if listing is None or oldest is None or oldest == listing.backups[0]:
             raise
         message = f"{problem}. {_OLD_KEY} Without it, restore {listing.folder.show(oldest.name)} or a later moment"
