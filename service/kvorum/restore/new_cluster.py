@@ -42,6 +42,7 @@ from kvorum.statemachine.layout import (
 from kvorum.statemachine.transfer import Import
 from kvorum.storage.data_directory import RESTORING, DataDirectory, sync_directory
 from kvorum.storage.engines import open_engine
+from kvorum.storage.ownership import make_directories
 from kvorum.storage.rocksdb import COMMAND_TUNING
 from kvorum.storage.wal.segmented_log import SegmentedLog
 
@@ -122,7 +123,7 @@ def restore(
 
 def _must_be_empty(path: Path) -> None:
     if not path.exists():
-        path.mkdir(parents=True)
+        make_directories(path)
         sync_directory(path.parent)
     found = sorted({entry.name for entry in path.iterdir()} - _OWN) if path.is_dir() else [path.name]
     if found:

@@ -128,3 +128,12 @@ def test_restore_of_half_a_snapshot_leaves_nothing_that_starts(tmp_path: Path) -
             restore(broken, path, NEW, 0)
         with pytest.raises(StartupError, match="restore did not finish; empty the directory"):
             DataDirectory.open(path)
+
+
+def test_restore_gives_new_directories_to_the_owner_of_their_parent(tmp_path: Path, monkeypatch) -> None:
+    """After a restore by root, the program's own user must be able to start."""
+    handed = []
+    monkeypatch.setattr("kvorum.storage.ownership.hand_over_to_parent", handed.append)
+    restore(snapshot(1), tmp_path / "data" / "node_0", NEW, 1)
+
+    assert handed[:2] == [tmp_path / "data", tmp_path / "data" / "node_0"]
