@@ -182,7 +182,8 @@ class Keeper:
             listing, _ = self._survey(run)
         if others := self._retention.others(listing, ARCHIVER, now_ms):
             log.info("retention also honours", policies=", ".join(others))
-        self._retention.declare(listing, run.cluster_id, ARCHIVER, now_ms)
+        if remark := self._retention.declare(listing, run.cluster_id, ARCHIVER, now_ms):
+            log.warning(remark)
 
     def _save(self, run: Run, reason: str) -> None:
         log.info("taking a backup", reason=reason)

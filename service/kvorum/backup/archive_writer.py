@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
 from typing import TYPE_CHECKING, Final, NamedTuple
 from zlib import crc32
 
 from kvorum.backup.archive import ROOT
 from kvorum.backup.archive_pieces import ArchiveError, Piece, encode_piece
 from kvorum.backup.envelope import sealed
+from kvorum.backup.folders import PlaceError
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -29,8 +31,13 @@ class Sealed(NamedTuple):
     data: bytes
 
     def store(self, prefix: Folder) -> None:
-        """With one request, which may be repeated."""
-        prefix.below(ROOT).below(self.cluster_id).below(str(self.piece.shelf)).put(self.piece.name, self.data)
+        """It may be repeated. The nodes cut their logs on the strength of it, so the name is looked up afterwards."""
+        shelf, name = prefix.below(ROOT).below(self.cluster_id).below(str(self.piece.shelf)), self.piece.name
+        shelf.put(name, self.data)
+        with suppress(PlaceError):  # the keys may have no right to look
+            if shelf.size(name) != len(self.data):
+                message = f"{shelf.show(name)} cannot be written: the store has taken it, but does not have it"
+                raise ArchiveError(message)
 
 
 class ArchiveWriter:

@@ -19,6 +19,7 @@ from obstore.store import from_url
 
 from kvorum.backup.folders import PlaceError, name_is_taken
 from kvorum.backup.store_settings import named_files, store_settings
+from kvorum.backup.threads import ahead
 from kvorum.backup.upload import Upload
 
 if TYPE_CHECKING:
@@ -86,8 +87,8 @@ class _Link:
                 self._store = self._open({"max_retries": 0}, timeout="7d", read_timeout=timedelta(seconds=SILENCE_S))
             self._seen, self._looked_at = seen, time.monotonic()
 
-    def _open(self, retries: Any, **timeouts: object) -> Any:
-        config: Any = self._settings[0]
+    def _open(self, retries: Any, more: Mapping[str, str] | None = None, **timeouts: object) -> Any:
+        config: Any = {**self._settings[0], **(more or {})}
         options: Any = self._settings[1] | timeouts
         return from_url(self._url, config=config, client_options=options, retry_config=retries)
 
@@ -100,6 +101,14 @@ class _Link:
         """For a request that sends much. It has no limit on silence, which would also run while data is sent."""
         self._renew()
         return self._open(retries, timeout=timedelta(seconds=timeout_s))
+
+    def bulk_store(self) -> Any:
+        """For deleting many objects in one request; None unless it is S3, and the variables leave that open."""
+        if not self._url.startswith("s3:") or "AWS_DISABLE_BULK_DELETE" in self._environment:
+            return None
+        self._renew()
+        more = {"aws_disable_bulk_delete": "false"}
+        return self._open({"max_retries": 0}, more, timeout=timedelta(seconds=SILENCE_S))
 
     def switches_checksums(self, problem: BaseException) -> bool:
         """
@@ -235,8 +244,16 @@ class Bucket:
                         return f"{self._url}{above} is an object, so it can be no prefix; move it, or give another"
         return None
 
-    def delete(self, name: str) -> None:
-        """See `Folder`."""
+    def delete(self, *names: str) -> None:
+        """See `Folder`. S3 takes 1,000 names in one request; a store that refuses that gets them one by one."""
+        with suppress(PlaceError), self._failing("", "deleted"):
+            if len(names) > 1 and (store := self._link.bulk_store()) is not None:
+                obstore.delete(store, [self._prefix + name for name in names])
+                return
+        for _, deleted in ahead(self._delete, names):
+            deleted.result()
+
+    def _delete(self, name: str) -> None:
         with self._failing(name, "deleted"), suppress(FileNotFoundError):
             self._ask(lambda: obstore.delete(self._store, self._prefix + name))
 

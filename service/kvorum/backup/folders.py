@@ -43,8 +43,8 @@ class Folder(Protocol):
     def write(self, name: str, pieces: Iterable[bytes], *, replace: bool) -> None:
         """The name appears only once all pieces are durable. What they raise is passed on."""
 
-    def delete(self, name: str) -> None:
-        """It may be gone already."""
+    def delete(self, *names: str) -> None:
+        """They may be gone already."""
 
     def below(self, name: str) -> Folder:
         """A folder in it, which need not exist. No request is made."""
@@ -121,10 +121,11 @@ class Directory:
                 Path(part).unlink(missing_ok=True)
             sync_directory(self.path)
 
-    def delete(self, name: str) -> None:
+    def delete(self, *names: str) -> None:
         """See `Folder`."""
-        with self._failing(name, "deleted"):
-            (self.path / name).unlink(missing_ok=True)
+        for name in names:
+            with self._failing(name, "deleted"):
+                (self.path / name).unlink(missing_ok=True)
 
     def below(self, name: str) -> Directory:
         """See `Folder`."""

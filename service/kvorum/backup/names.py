@@ -28,6 +28,8 @@ SAVE: Final = "save"
 ARCHIVER: Final = "archiver"
 LAPSE_S: Final = 86_400
 """An archiver that has not renewed its policy for so long, or for that policy's age, counts as replaced."""
+SAVE_LAPSE_S: Final = 32 * 86_400
+"""The same for a save's count, whose job may be monthly. A save's age lapses when all that it has kept is older."""
 RENEW_S: Final = 3600
 
 
@@ -100,23 +102,24 @@ class Policy(NamedTuple):
         return f".kvorum-{self.by}-keeps-{self.backups}-for-{self.age_s}s-at-{self.declared_s}"
 
     def among(self, declared: Sequence[Policy]) -> list[Policy]:
-        """The policies in force once this one is declared. A save replaces those of saves, an archiver lapsed ones."""
-        same = [each for each in declared if each[:3] == self[:3] and not each.is_due(self.declared_s)]
-        others = [
-            each
-            for each in declared
-            if each.by != self.by
-            or (
-                each.by == ARCHIVER
-                and each[:3] != self[:3]
-                and self.declared_s - each.declared_s < min(LAPSE_S, each.age_s or LAPSE_S)
-            )
-        ]
-        return [max(same, default=self), *others]
+        """The policies in force once this one is declared. A save ends lapsed ones of saves, an archiver its kind's."""
+        now_s = self.declared_s
+        latest = {each[:3]: each for each in sorted(declared)}
+        own = latest.pop(self[:3], self)
+        others = [each for each in latest.values() if each.by != self.by or now_s - each.declared_s < each.lapse_s]
+        return [self if abs(now_s - own.declared_s) >= own.renew_s else own, *others]
 
-    def is_due(self, now_s: int) -> bool:
-        """Whether its archiver has to renew it."""
-        return self.by == ARCHIVER and abs(now_s - self.declared_s) >= min(RENEW_S, self.age_s / 4 or RENEW_S)
+    @property
+    def renew_s(self) -> float:
+        """After so long, its writer declares it anew."""
+        return min(RENEW_S, self.age_s / 4 or RENEW_S)
+
+    @property
+    def lapse_s(self) -> float:
+        """After so long without that, it counts as replaced."""
+        if self.by == ARCHIVER:
+            return min(LAPSE_S, self.age_s or LAPSE_S)
+        return max(self.age_s, SAVE_LAPSE_S if self.backups else 0) + self.renew_s
 
 
 class Notes(NamedTuple):

@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import re
+from contextlib import suppress
 from dataclasses import dataclass
 from itertools import takewhile
 from typing import TYPE_CHECKING, Final
 
+from kvorum.backup.archive import Listing
+from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.names import ARCHIVER, Policy
-from kvorum.backup.threads import ahead
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from datetime import timedelta
 
-    from kvorum.backup.archive import History, Listing
+    from kvorum.backup.archive import History
     from kvorum.backup.names import Listed
 
 _PROMISE: Final = re.compile(r"keep-for-([0-9]{1,13})s")
@@ -34,27 +36,31 @@ class Retention:
     def _policy(self, by: str, now_ms: int) -> Policy:
         return Policy(by, self.count or 0, int(self.age.total_seconds()) if self.age else 0, now_ms // 1000)
 
-    def declare(self, listing: Listing, cluster_id: str, by: str, now_ms: int) -> None:
-        """Leave the policy in the prefix, and remove those that it replaces. Without a policy, nothing changes."""
+    def declare(self, listing: Listing, cluster_id: str, by: str, now_ms: int) -> str | None:
+        """Leave the policy in the prefix, and remove those that have lapsed. Returns a remark if the store refuses."""
         if not self:
-            return
+            return None
         own, there, history = self._policy(by, now_ms), listing.notes.policies, listing.history(cluster_id)
         wanted = own.among(there)
+        promises = ages = _promises(history) if by == ARCHIVER else set()
         if by == ARCHIVER:
-            promises = _promises(history)
             # Those of 0.4.0 have no date. They get one, so that they lapse like the others.
             dated = {each.age_s for each in (*there, own) if each.by == ARCHIVER}
             wanted += [Policy(ARCHIVER, 0, age_s, own.declared_s) for age_s in promises - dated]
             ages = {each.age_s for each in wanted if each.by == ARCHIVER} - {0}
+        try:
             for age_s in ages - promises:
                 history.folder.put(f"keep-for-{age_s}s", b"")
-            for age_s in promises - ages:
-                history.folder.delete(f"keep-for-{age_s}s")
-        for policy in set(wanted) - set(there):
-            listing.folder.put(policy.name, b"")
-        for policy in set(there) - set(wanted):
-            listing.folder.delete(policy.name)
+            for policy in set(wanted) - set(there):
+                listing.folder.put(policy.name, b"")
+        except SnapshotFileError as problem:
+            return f"other saves and archivers may not honour this policy of retention: {problem}"
         listing.notes = listing.notes._replace(policies=wanted)
+        with suppress(SnapshotFileError):  # a bucket may lock young objects; a later declaration tries again
+            history.folder.delete(*(f"keep-for-{age_s}s" for age_s in promises - ages))
+            for policy in sorted(set(there) - set(wanted), key=lambda each: each.declared_s):
+                listing.folder.delete(policy.name)
+        return None
 
     def others(self, listing: Listing, by: str, now_ms: int) -> list[str]:
         """The declarations of other policies that keep more than this one, by their full names."""
@@ -65,27 +71,43 @@ class Retention:
         return [listing.folder.show(each.name) for each in more] if self else []
 
     def apply(self, listing: Listing, saved: Listed, by: str, now_ms: int, cluster_ms: int) -> Iterator[str]:
-        """Delete what `Timeline.expired` says; yields what was deleted. It needs no write, so a full store will do."""
-        history, there, policies = listing.history(saved.cluster_id), listing.notes.policies, []
-        if self:
-            policies = self._policy(by, now_ms).among(there)
-            undated = _promises(history) - {each.age_s for each in there if each.by == ARCHIVER}
-            policies += [Policy(ARCHIVER, 0, age_s, 0) for age_s in undated]
-        expired, oldest = history.timeline.expired(policies, saved, now_ms, cluster_ms)
-        for old in expired:  # before their pieces: a reader who misses a piece then sees why
+        """
+        Delete what `Timeline.expired` says; yields what was deleted. It needs no write, so a full store will do.
+
+        A listing may omit a policy, a backup or a piece. So only that goes which a second listing lets go as well.
+        """
+        expired, oldest = self._expired(listing, saved, by, now_ms, cluster_ms)
+        history = listing.history(saved.cluster_id)
+        early = takewhile(lambda number: number <= oldest, history.shelves)
+        if not expired and not any(each.last < oldest for shelf in early for each in history.on_shelf(shelf)):
+            return
+        confirmed, needed = self._expired(Listing(listing.folder), saved, by, now_ms, cluster_ms)
+        oldest = min(oldest, needed)
+        for old in filter(confirmed.__contains__, expired):  # before their pieces: a reader who misses one sees why
             listing.folder.delete(old.name)
             yield listing.folder.show(old.name)
         count = 0
         for shelf in takewhile(lambda number: number <= oldest, history.shelves):
             folder = history.folder.below(str(shelf))
             names = [each.name for each in history.on_shelf(shelf) if each.last < oldest]
-            for _, deleted in ahead(folder.delete, names):
-                deleted.result()
+            folder.delete(*names)
             count += len(names)
             if shelf != history.shelves[-1]:
                 folder.prune()
         if count:
             yield f"{count:,} pieces before version {oldest} in {history.folder.show('')}"
+
+    def _expired(
+        self, listing: Listing, saved: Listed, by: str, now_ms: int, cluster_ms: int
+    ) -> tuple[list[Listed], int]:
+        history, there, policies = listing.history(saved.cluster_id), listing.notes.policies, []
+        if saved not in history.backups:
+            return [], 0
+        if self:
+            policies = self._policy(by, now_ms).among(there)
+            undated = _promises(history) - {each.age_s for each in there if each.by == ARCHIVER}
+            policies += [Policy(ARCHIVER, 0, age_s, 0) for age_s in undated]
+        return history.timeline.expired(policies, saved, now_ms, cluster_ms)
 
 
 def _promises(history: History) -> set[int]:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final, cast
 
 from kvorum.backup.age import WrongKeyError, read_identities
 from kvorum.backup.archive import Listing
-from kvorum.backup.catalogue import Moment, Window, restorable
+from kvorum.backup.catalogue import Catalogue, Moment, Timeline, Window, restorable
 from kvorum.backup.chunks import FileCheck, NoSnapshotError, SnapshotFileError, read_chunks, verified_chunks
 from kvorum.backup.envelope import opened
 from kvorum.backup.folders import Directory, PlaceError
@@ -116,7 +116,16 @@ class Backup:
 
     def highest_version(self) -> int:
         """That the clusters of its prefix have had. A new cluster begins above it, so that fencing tokens rise."""
-        return self.listing.catalogue().highest_version if self.listing else 0
+        if (listing := self.listing) is None:
+            return 0
+        try:
+            return listing.catalogue().highest_version
+        except PlaceError:
+            if self.tail is not None:
+                raise
+            # A backup that is restored as it is needs no right to list the archive.
+            saved = [Timeline(each.cluster_id, each.backups) for each in listing.histories]
+            return Catalogue(saved, listing.notes).highest_version
 
     def note_restored(self, first: int, nodes: Configuration) -> str | None:
         """Tell its prefix the new cluster's first version, unless that is a copy. Returns a remark on a failure."""

@@ -239,9 +239,9 @@ class SaveCommand:
         for deleted in self._retention.apply(listing, saved, SAVE, now_ms, cluster_ms):
             note(f"deleted {deleted}")
         if others := self._retention.others(listing, SAVE, now_ms):
-            note(f"retention also honours {', '.join(others)}")
-        if declare:
-            self._retention.declare(listing, saved.cluster_id, SAVE, now_ms)
+            note(f"retention also honours {', '.join(others)}; to end a policy, delete its object")
+        if declare and (remark := self._retention.declare(listing, saved.cluster_id, SAVE, now_ms)):
+            note(remark)
 
     def _finish(
         self, saved: Saved, text: str, listing: Listing | SnapshotFileError | None, doubt: str | None, *, is_live: bool

@@ -29,7 +29,7 @@ from kvorum.testing.process import wait_for
 from tests.process.console_page import Page
 from tests.releases.released import THIRD
 from tests.support.bad_link import Proxy
-from tests.support.fork_server import KVORUM
+from tests.support.fork_server import KVORUM, kvorum_with
 from tests.support.harness import kvorum
 from tests.support.object_store import BUCKET, MISSING, WEED, Weed
 from tests.support.tunnel import tunnel
@@ -256,6 +256,29 @@ def test_nodes_keep_their_log_for_a_dead_store_up_to_their_bound_and_then_a_back
         assert "KvorumArchiveGap" in [each["runbook"] for each in view["problems"]]
         assert view["archive"]["window"]["since_ms"] == rounds.history().windows[1].since_ms
         assert "last gap in the archive" in kvorum("status", "--url", cluster.url).stdout
+
+
+def test_compacting_an_idle_log_that_the_archiver_has_read_causes_no_gap(tmp_path) -> None:
+    """The newest file of the log stays, and with it the entry by which the node confirms the archive's end."""
+    with LocalCluster(tmp_path, size=1) as cluster:
+        rounds, node = Rounds(cluster, tmp_path / "backups"), cluster.nodes[0]
+        node.program = kvorum_with("kvorum.consensus.applier", FLUSH_S=0.2)
+        cluster.start()
+        rounds.settle()
+        nodes, writer = rounds.copier._nodes, rounds.copier._writer
+
+        def is_cut_at_the_end():
+            rounds.copier.round()
+            return writer.last in nodes.client(30).post("/admin/log/compact", {}).values()
+
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(rounds.copier, "report", lambda: None)  # a report is an entry
+            wait_for(is_cut_at_the_end, "empty log", [node])
+        with library.connect(cluster.url) as db:
+            db.set("key", "afterwards")
+        rounds.settle()
+        assert (len(rounds.history().backups), rounds.health()["gap_ms"]) == (1, None)
+        assert b"afterwards" in logged(rounds.history())
 
 
 def test_long_replay_calls_for_a_backup_and_retention_follows(tmp_path, monkeypatch) -> None:

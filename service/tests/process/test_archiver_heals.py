@@ -95,6 +95,23 @@ def test_one_bad_answer_to_any_request_is_over_with_the_next_attempt(weed, fault
     assert set(requests) == {"PUT", "POST", "GET", "HEAD", "DELETE"}
 
 
+@pytest.mark.parametrize("refuses", [False, True])
+def test_many_names_are_deleted_in_one_request_or_else_one_by_one(weed, refuses):
+    """Google's S3 interface has no such request. A name that is gone already is no error."""
+    requests, prefix, names = [], f"bulk-{refuses}/", [f"piece-{number}" for number in range(20)]
+
+    class Counting(Relay):
+        def refusal(self):
+            requests.append(self.command)
+            return 400 if refuses and self.command == "POST" else None
+
+    for name in [*names[1:], "kept"]:
+        obstore.put(weed.store, prefix + name, b"x")
+    with Proxy(weed, Counting) as proxy:
+        locate(f"s3://{BUCKET}/{prefix}", environment=proxy.variables)[0].delete(*names)
+    assert (weed.names(prefix), requests) == (["kept"], ["POST", *["DELETE"] * 20 * refuses])
+
+
 def test_answer_that_never_comes_holds_a_small_backup_up_only_briefly(weed, monkeypatch):
     """Not for the hour that a whole part may take."""
     monkeypatch.setattr(buckets, "SILENCE_S", 2)

@@ -2,13 +2,14 @@
 
 import random
 from datetime import timedelta
+from itertools import product
 
 import pytest
 
 from kvorum.backup import archive_writer
 from kvorum.backup.archive import Listing
 from kvorum.backup.folders import Directory
-from kvorum.backup.names import ARCHIVER, LAPSE_S, SAVE
+from kvorum.backup.names import ARCHIVER, LAPSE_S, RENEW_S, SAVE, SAVE_LAPSE_S
 from kvorum.backup.retention import Retention
 from tests.unit.backup.archives import CLUSTER, T0, archive, backup, entry, history
 
@@ -71,7 +72,7 @@ def test_wrong_clock_of_a_saver_neither_deletes_a_kept_moment_nor_stops_retentio
     assert ([each.index for each in history(tmp_path).backups], [*history(tmp_path).pieces()]) == ([200, 300], [])
 
 
-@pytest.mark.parametrize(("one", "other"), [(SAVE, ARCHIVER), (ARCHIVER, SAVE), (ARCHIVER, ARCHIVER)])
+@pytest.mark.parametrize(("one", "other"), [*product([SAVE, ARCHIVER], repeat=2)])
 @pytest.mark.parametrize("generous", [Retention(3), Retention(age=timedelta(seconds=3600))])
 @pytest.mark.parametrize("strict", [Retention(), Retention(1), Retention(age=timedelta(seconds=1))])
 def test_a_declared_policy_is_safe_from_another(tmp_path, one, other, generous, strict):
@@ -85,15 +86,16 @@ def test_a_declared_policy_is_safe_from_another(tmp_path, one, other, generous, 
 
 
 def test_a_changed_policy_takes_effect_and_spares_other_clusters(tmp_path):
-    """A save's at once. An archiver's once the former has lapsed, also that of 0.4.0, which has no date."""
+    """Once the former has lapsed; also an archiver's of 0.4.0, which has no date."""
     for index in (10, 20, 30, 32):
         backup(tmp_path, index)
     archive(tmp_path, 10, 15, 25, 35)
     others = archive(tmp_path, 1, 2, cluster="cd" * 16)
-    declare(tmp_path, Retention(4), SAVE)
-    apply(tmp_path, Retention(3))
+    declare(tmp_path, Retention(4), SAVE, -SAVE_LAPSE_S)
+    assert apply(tmp_path, Retention(3)) == []
+    apply(tmp_path, Retention(3), later_s=RENEW_S)
     assert indexes(tmp_path) == [20, 30, 32]
-    declare(tmp_path, Retention(1), SAVE)
+    declare(tmp_path, Retention(1), SAVE, RENEW_S)
 
     (promise := tmp_path / "kvorum-archive" / CLUSTER / "keep-for-604800s").touch()
     assert apply(tmp_path, Retention(1), ARCHIVER) == []
@@ -104,6 +106,19 @@ def test_a_changed_policy_takes_effect_and_spares_other_clusters(tmp_path):
 
     assert (indexes(tmp_path), promise.exists(), others[0].exists()) == ([30, 32], False, True)
     assert [(piece.first, piece.last) for piece in history(tmp_path).pieces()] == [(26, 35)]
+
+
+def test_a_weekly_saves_age_outlasts_the_daily_saves_until_it_is_given_up(tmp_path):
+    """Without an archive. The weekly job keeps 30 days and ends on day 63; the daily one keeps two days."""
+    day_s, counts = 86_400, []
+    for day in range(100):
+        backup(tmp_path, day * day_s)
+        for days in [30] * (day % 7 == 0 and day <= 63) + [2]:
+            apply(tmp_path, rule := Retention(age=timedelta(days)))
+            declare(tmp_path, rule, SAVE, day * day_s)
+        counts.append(len(indexes(tmp_path)))
+    assert counts == [*range(1, 31), *[31] * 64, *[3] * 6]
+    assert len([*tmp_path.glob(".kvorum-*")]) == 1
 
 
 def test_an_archivers_age_is_also_left_where_saves_of_0_4_0_look(tmp_path):

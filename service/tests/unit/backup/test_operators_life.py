@@ -11,9 +11,10 @@ import pytest
 from kvorum.archiver import copier, keeper
 from kvorum.archiver.nodes import Nodes
 from kvorum.backup.archive import Listing
-from kvorum.backup.catalogue import ArchiveError, Catalogue, Moment
+from kvorum.backup.catalogue import ArchiveError, Catalogue, Moment, Timeline
 from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.destination import Destination
+from kvorum.backup.names import Policy
 from kvorum.backup.retention import Retention
 from kvorum.backup.source import find_backup
 from kvorum.backup.tail import Tail
@@ -28,6 +29,7 @@ from tests.unit.backup.world import MEMBERS, PLACE, Cluster, World
 
 KEYS = [None, pyrage.x25519.Identity.generate(), pyrage.x25519.Identity.generate()]
 SEEDS = range(16)
+SAVES_RULES = [Retention(1), Retention(4), Retention(None, timedelta(seconds=1200))]
 
 
 class Operator:
@@ -39,7 +41,7 @@ class Operator:
         self.archivers_rule = Retention(
             self.chance.choice([None, 3]), timedelta(seconds=self.chance.choice([400, 2000]))
         )
-        self.saves_rule = self.chance.choice([Retention(1), Retention(4), Retention(None, timedelta(seconds=1200))])
+        self.saves_rule = self.chance.choice(SAVES_RULES)
         self.backup_every = timedelta(seconds=self.chance.choice([300, 3000]))
         self.declared, self.is_simple, self.highest = set(), True, 0
 
@@ -54,17 +56,25 @@ class Operator:
     def wait(self):
         self.world.now_ms += self.chance.choice([10, 100, 500]) * 1000
 
-    def save(self):
+    def save_unchecked(self):
         rule = self.saves_rule
         age = rule.age and f"{rule.age.total_seconds():.0f}s"
         flags = {"force": False, "cloud": False, "take_over": False}
+        command = SaveCommand(PLACE, self.recipients, rule.count, age, OutputFormat.JSON, **flags)
+        command.from_cluster(self.world, stale=False)
+
+    def save(self):
+        rule = self.saves_rule
         with suppress(SystemExit):
-            SaveCommand(PLACE, self.recipients, rule.count, age, OutputFormat.JSON, **flags).from_cluster(
-                self.world, stale=False
-            )
+            self.save_unchecked()
             self.declared.add(rule)
             if not self.world.cluster.record.status()["last_backup"].get("doubtful") and not self.world.trouble:
                 self.must_give_the_cluster("the save")
+
+    def other_job_saves(self):
+        own, self.saves_rule = self.saves_rule, self.chance.choice(SAVES_RULES)
+        self.save()
+        self.saves_rule = own
 
     def start(self):
         """Also in place of one that is killed."""
@@ -111,7 +121,7 @@ class Operator:
     def change_key(self):
         self.key = self.chance.choice([each for each in KEYS if each is not self.key])
         if self.archiver:
-            self.start()
+            self.does("start settle")
 
     def restore(self, source=None):
         """At the same addresses; the cluster that ran there is put aside."""
@@ -129,6 +139,15 @@ class Operator:
             assert first > max(self.highest, self.world.clusters[0].applied_index), "fencing tokens fall"
             if backup.note_restored(first, MEMBERS) is None:
                 self.highest = first
+
+    def run_steadily(self):
+        """For long enough that retention has to choose."""
+        for _ in range(3):
+            self.does("write rounds")
+            kept = self.kept()
+            self.world.now_ms += 120_000
+            self.does("settle save")
+            self.must_have_kept(*kept)
 
     def copy_volume(self):
         self.aside.append(self.world.cluster.copy())
@@ -156,7 +175,7 @@ class Operator:
         self.world.cluster.first_index = self.world.cluster.applied_index + 1
 
     def trouble(self):
-        self.world.trouble = None if self.world.trouble else self.chance.choice(["full", "lossy"])
+        self.world.trouble = None if self.world.trouble else self.chance.choice(["full", "lossy", "forgetful"])
 
     def restored(self, source=PLACE, moment=None, keys=KEYS):
         backup, engine = find_backup(source, identities=filter(None, keys), moment=moment, replay=True), MemoryEngine()
@@ -193,13 +212,17 @@ class Operator:
         since_ms = self.world.now_ms - 1000 * max((each.age.total_seconds() for each in rules if each.age), default=0)
         lost = [each for time, each in versions if time > since_ms and not timeline.window_of(Moment(version=each))]
         assert not lost, "a kept moment is lost"
-        assert len(timeline.backups) >= min(len(backups), max((each.count or 1 for each in rules), default=1))
+        if self.is_simple and (young := sorted(each for time, each in versions if time > since_ms)):
+            assert self.restored(moment=Moment(version=young[0]))[2].index == young[0]  # names alone prove little
+        count = min(len(backups), max((each.count or 1 for each in rules), default=1))
+        assert len(timeline.backups) >= count, "a kept backup is lost"
 
     def live(self, steps=30):
         weights = {"write": 6, "wait": 3, "save": 4, "start": 3, "stop": 1, "rounds": 3, "settle": 7, "change_key": 1}
         rare = {"restore": 2.5, "copy_volume": 1.5, "move_back": 3, "cut_log": 1, "trouble": 1.5}
-        rare |= {"give_up_a_restore": 1.5, "set_volume_back": 1}
+        rare |= {"give_up_a_restore": 1.5, "set_volume_back": 1, "other_job_saves": 2, "run_steadily": 1}
         weights |= {name: weight for name, weight in rare.items() if self.chance.random() < 0.7}
+        self.key = self.chance.choice(KEYS)
         for step in ["start", "settle", *self.chance.choices([*weights], [*weights.values()], k=steps)]:
             kept = self.kept()
             getattr(self, step)()
@@ -253,13 +276,40 @@ def joint_is_assumed(monkeypatch):
     monkeypatch.setattr(Tail, "_joint", lambda *_: 0)
 
 
+def other_policies_are_ignored(monkeypatch):
+    monkeypatch.setattr(Policy, "among", lambda own, _: [own])
+
+
+def oldest_moment_loses_its_backup(monkeypatch):
+    def by_age(timeline, age_ms, _saved, now_ms, _cluster_ms):
+        return [each for each in timeline.backups if each.time_ms < now_ms - age_ms]
+
+    monkeypatch.setattr(Timeline, "_needless", by_age)
+
+
+def keys_are_ignored(monkeypatch):
+    monkeypatch.setattr(keeper.Keeper, "_is_trusted", lambda *_: True)
+
+
+def prefix_has_no_highest_version(monkeypatch):
+    monkeypatch.setattr(Catalogue, "highest_version", 0)
+
+
 @pytest.mark.parametrize(
-    ("bug", "said"), [(archiver_ignores_other_clusters, "another cluster"), (joint_is_assumed, "never existed")]
+    ("bug", "said"),
+    [
+        (archiver_ignores_other_clusters, "another cluster"),
+        (joint_is_assumed, "never existed"),
+        (other_policies_are_ignored, "kept .* is lost"),
+        (oldest_moment_loses_its_backup, "kept moment is lost"),
+        (keys_are_ignored, "cannot be opened"),
+        (prefix_has_no_highest_version, "tokens fall"),
+    ],
 )
 def test_the_lives_catch_a_seeded_bug(bug, said, monkeypatch):
     """The same seeds that pass without it."""
     bug(monkeypatch)
-    with pytest.raises(AssertionError, match=said):
+    with pytest.raises((AssertionError, SnapshotFileError), match=said):
         list(map(Operator.live, (Operator(seed, monkeypatch) for seed in SEEDS)))
 
 

@@ -37,7 +37,7 @@ def at_once(call):
 
 
 class Store:
-    """A `Folder`. It may be full, or carry a change out and lose its answer."""
+    """A `Folder`. It may be full, carry a change out and lose its answer, or acknowledge a piece and drop it."""
 
     def __init__(self, world, path=""):
         self.world, self.path = world, path
@@ -73,12 +73,15 @@ class Store:
     def put(self, name, data):
         if self.world.trouble == "full":
             raise PlaceError(self.show(name) + " cannot be written: the store is full")
+        if self.world.trouble == "forgetful" and ".log." in name and self.world.chance.random() < 0.5:
+            return
         self.world.objects[self.path + name] = data
         if self.world.trouble == "lossy" and self.world.chance.random() < 0.5:
             raise PlaceError(self.show(name) + " cannot be written: timed out")
 
-    def delete(self, name):
-        self.world.objects = {key: data for key, data in self.world.objects.items() if key != self.path + name}
+    def delete(self, *names):
+        gone = {self.path + name for name in names}
+        self.world.objects = {key: data for key, data in self.world.objects.items() if key not in gone}
 
     def prune(self):
         pass
