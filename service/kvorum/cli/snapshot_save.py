@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 import sys
 from contextlib import closing, redirect_stdout, suppress
 from pathlib import Path
@@ -184,7 +185,8 @@ class SaveCommand:
                 "which holds more: --from-directory"
             )
         else:
-            text = f"kvorum snapshot status {saved.name if self._to.folder else '-'} reads it again"
+            key = " --identity KEY_FILE" if self._to.recipients else ""
+            text = f"kvorum snapshot status {shlex.quote(saved.name) if self._to.folder else '-'}{key} reads it again"
             with one_line_if_it_fails("interrupted; the backup is good"):
                 if remark := report_backup(client, saved, monotonic() - began, doubtful=doubt is not None):
                     note(remark)
