@@ -12,7 +12,7 @@ from kvorum.backup.catalogue import Moment
 from kvorum.backup.chunks import SnapshotFileError
 from kvorum.backup.retention import Retention
 from kvorum.cli.commands import app
-from tests.unit.backup.test_operators_life import KEYS, Operator
+from tests.unit.backup.life import KEYS, Operator
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ import pytest
 from kvorum.backup.archive import Listing
 from kvorum.backup.folders import PlaceError
 from kvorum.backup.retention import Retention
-from tests.unit.backup.test_operators_life import Operator
+from tests.unit.backup.life import Operator
 from tests.unit.backup.world import PLACE, Store
 
 
