@@ -30,7 +30,7 @@ if TYPE_CHECKING:
     from contextlib import AbstractContextManager
     from datetime import tzinfo
 
-    from kvorum_client.tasks.records import JobInfo, Record
+    from kvorum_client.tasks.records import JobInfo, Record, WorkerInfo
     from kvorum_client.toolkit import Key, Seconds
 
 P = ParamSpec("P")
@@ -263,6 +263,15 @@ class Tasks:
         self.tasks[task.name] = task
         return task
 
+    def named(self, name: str) -> Task[..., Any]:
+        """A task to enqueue by its name alone. If this program lacks it, only the worker checks the arguments."""
+
+        def elsewhere(*_args: Any, **_kwargs: Any) -> None:
+            msg = f"this program has only the name of the task {name}: call enqueue"
+            raise TypeError(msg)
+
+        return self.tasks.get(must_be_name(name)) or self.task_class(self, elsewhere, name, Options())
+
     def find(self, name: str) -> Task[..., Any] | None:
         """The task of this name, if this program has it."""
         return self.tasks.get(name) or self.resolve(name)
@@ -310,6 +319,17 @@ class Tasks:
     def queue(self, name: str = "default") -> TaskQueue:
         """The queue of this name."""
         return TaskQueue(self, must_be_name(name))
+
+    async def _workers(self) -> list[WorkerInfo]:
+        return [each for each in await self.connection.db.client.run(self.store.workers) if each.alive]
+
+    def workers(self) -> list[WorkerInfo]:
+        """The workers whose lease lasts, oldest first."""
+        return self.connection.run(self._workers())
+
+    async def aworkers(self) -> list[WorkerInfo]:
+        """See `workers`."""
+        return await self.connection.arun(self._workers())
 
     async def check_database(self, tr: AsyncTransaction) -> None:
         """Refuse a transaction of another connection unless it sees what this one writes: the job would be lost."""

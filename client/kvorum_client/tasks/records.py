@@ -154,6 +154,8 @@ class JobInfo:
         self.trace: dict[str, str] = record.get("trace", {})
         """The producer's trace context, for ``opentelemetry.propagate.extract``."""
         self.meta: dict[str, Any] = record.get("meta", {})
+        self.progress: Any = None
+        """What its task last gave to `report_progress`."""
         self.stored_arguments = arguments
         """As the codec wrote them; None if they are large and were not loaded. The same holds for the result."""
         self.stored_result = result
