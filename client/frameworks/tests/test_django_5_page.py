@@ -1,0 +1,72 @@
+"""The site of "Tasks on Django 5.2" in docs/frameworks.md, in a project as `startproject` makes it."""
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from django.core.management import call_command
+
+import kvorum
+
+PAGE = (Path(__file__).parents[3] / "docs/frameworks.md").read_text(encoding="utf-8")
+SECTION = PAGE.partition("\n## Tasks on Django 5.2\n")[2].partition("\n## ")[0]
+REQUESTS = """
+from django.core.management import call_command
+from django.db import transaction
+from django.test import RequestFactory
+from news.views import subscribe
+
+call_command("migrate", run_syncdb=True, verbosity=0)
+with transaction.atomic():
+    subscribe(RequestFactory().post("/", {"address": "undone@example.com"}))
+    transaction.set_rollback(True)
+subscribe(RequestFactory().post("/", {"address": "ana@example.com"}))
+"""
+
+
+@pytest.fixture
+def site(tmp_path, monkeypatch):
+    """The working directory, with the files of the page. Mails go into files."""
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.delenv("DJANGO_SETTINGS_MODULE", raising=False)
+    call_command("startproject", "mysite", os.curdir)
+    (tmp_path / "news").mkdir()
+    (tmp_path / "news/__init__.py").touch()
+    mails = 'EMAIL_BACKEND = "django.core.mail.backends.filebased.EmailBackend"\nEMAIL_FILE_PATH = "mails"\n'
+    for name, text in [*re.findall(r"```py\n# (\S+)\n(.*?)```", SECTION, re.DOTALL), ("mysite/settings.py", mails)]:
+        with open(name, "a", encoding="utf-8") as file:
+            file.write(text)
+    return tmp_path
+
+
+def manage(*arguments):
+    ended = subprocess.run([sys.executable, "manage.py", *arguments], capture_output=True, text=True, check=False)
+    assert ended.returncode == 0, ended.stderr
+    return ended.stderr
+
+
+def test_the_tests_of_the_site_pass(site):
+    """Without a warning of the checks, and without the real database."""
+    said = manage("test")
+    assert "Ran 2 tests" in said
+    assert "WARNINGS" not in said
+    assert not (site / "app-data").exists()
+
+
+def test_the_worker_finds_the_tasks_and_runs_what_was_committed(site):
+    manage("shell", "-c", REQUESTS)
+    (command,) = re.findall(r"^    python (manage.py .*)$", SECTION, re.MULTILINE)
+    with kvorum.connect("file:./app-data?timeout=60") as db:
+        app = kvorum.Tasks(db)
+        (job,) = app.queue().jobs("waiting")
+        with subprocess.Popen([sys.executable, *command.split()]) as worker:
+            try:
+                app.job(job.id).result(120)
+            finally:
+                worker.terminate()
+    assert worker.returncode == 0
+    (mail,) = (site / "mails").iterdir()
+    assert "To: ana@example.com" in mail.read_text()
