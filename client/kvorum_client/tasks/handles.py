@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast
 
 from kvorum_client.database import HistoryGoneError, KvorumError
 from kvorum_client.recipes.stop import PAUSE_S
-from kvorum_client.tasks import purging, waiters
+from kvorum_client.tasks import purging, totals, waiters
 from kvorum_client.tasks.records import FINISHED, JobInfo, current
 from kvorum_client.tasks.store import Store, inline
 from kvorum_client.toolkit import on_loop, timeout_of
@@ -151,6 +151,8 @@ class TaskQueue:
     async def _delete(self) -> None:
         await _step(self._app, Store.must_be_empty, self.name)
         await self._purge(("done", "cancelled"))
+        while await _step(self._app, totals.forget, self.name):
+            pass
         await _step(self._app, Store.forget, self.name)
 
     async def _jobs(self, state: str, limit: int) -> list[JobInfo]:

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias, TypedDict
 
 from kvorum_client.database.codecs import codec_named
+from kvorum_client.tasks import errors
 from kvorum_client.toolkit import decode_value
 
 if TYPE_CHECKING:
@@ -51,6 +52,9 @@ class Record(TypedDict, total=False):
     failures: int
     error: str
     error_type: str | None
+    failed: tuple[int, float]
+    earlier: list[tuple[int, float | None, str]]
+    run_us: int
     suspect: bool
     alone: bool
 
@@ -123,6 +127,8 @@ class Outcome(NamedTuple):
     """The process that ran the task has logged the failure."""
     stack: Stack = ()
     """Where the task stood, if it was stopped or has crashed."""
+    run_us: int = 0
+    """How long the task's function took, if it has returned."""
 
 
 class JobInfo:
@@ -160,6 +166,7 @@ class JobInfo:
         """As the codec wrote them; None if they are large and were not loaded. The same holds for the result."""
         self.stored_result = result
         self._codec = codec
+        self._record = record
 
     @property
     def arguments(self) -> tuple[list[Any], dict[str, Any]]:
@@ -173,6 +180,16 @@ class JobInfo:
         if self.stored_result is None and self.state != "done":
             return None
         return self._decoded("result", self.stored_result)[0]
+
+    @property
+    def errors(self) -> list[errors.FailedAttempt]:
+        """Its first failed attempt and the latest four, oldest first. All but the last error are shortened."""
+        return errors.of(self._record)
+
+    @property
+    def run_s(self) -> float | None:
+        """How long the task's function took; None unless it is done, or if a worker of 0.4.0 ran it."""
+        return self._record["run_us"] / 1e6 if "run_us" in self._record else None
 
     @property
     def error_message(self) -> str | None:

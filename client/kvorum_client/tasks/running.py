@@ -7,6 +7,7 @@ import contextlib
 import inspect
 import itertools
 import math
+import time
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvorum_client.database import KvorumError, TooLargeError
@@ -59,8 +60,9 @@ def stored_result(codec: Codec, result: object) -> bytes:
 
 
 class _Attempt:
-    def __init__(self, app: Tasks, claim: Claim, db: AsyncDatabase) -> None:
+    def __init__(self, app: Tasks, claim: Claim, db: AsyncDatabase, clock: Callable[[], float]) -> None:
         self._app, self._claim, self._db = app, claim, db
+        self._clock, self._called_at = clock, 0.0
         self._store = Store(db.space, db.codec)
         self._job = JobInfo(claim.record, db.codec, claim.arguments)
         self._is_final = True
@@ -99,6 +101,7 @@ class _Attempt:
         self._mark("start")
         for hook in self._app.around:
             hooks.enter_context(hook(self._job))
+        self._called_at = self._clock()
         return self.task, args, kwargs
 
     def _mark(self, mark: stopwatch.Mark) -> None:
@@ -107,6 +110,7 @@ class _Attempt:
 
     def done(self, result: object) -> Outcome:
         """Encode a result."""
+        run_us = int((self._clock() - self._called_at) * 1e6)
         self._is_final = True
         if inspect.iscoroutine(result):
             result.close()
@@ -114,7 +118,7 @@ class _Attempt:
             raise TypeError(msg)
         stored = stored_result(self._db.codec, result)
         self._is_final = False
-        return Outcome("done", stored)
+        return Outcome("done", stored, run_us=run_us)
 
     async def commit(self, call: Callable[[AsyncTransaction], Awaitable[object]]) -> None:
         """Commit the task's writes together with the end of its job, if that is still this claim's."""
@@ -129,6 +133,7 @@ class _Attempt:
             if next(tries) and await tr.client.stored(entry) is None:
                 raise lost
             self._mark("start")
+            self._called_at = self._clock()
             try:
                 outcome = self.done(await call(tr))
             finally:
@@ -167,7 +172,7 @@ class _Attempt:
 def run_job(app: Tasks, claim: Claim, on_failure: OnFailure | None = None) -> Outcome:
     """Run a blocking task in this thread, an async one on the client's loop. Only KeyboardInterrupt comes out."""
     bridge = Bridge(app.db)
-    attempt = _Attempt(app, claim, bridge.db)
+    attempt = _Attempt(app, claim, bridge.db, time.monotonic)
     if attempt.task is not None and attempt.task.is_async:
         return bridge.call(arun_job(app, claim, bridge.db, on_failure))
     with (
@@ -184,7 +189,7 @@ def run_job(app: Tasks, claim: Claim, on_failure: OnFailure | None = None) -> Ou
 
 async def arun_job(app: Tasks, claim: Claim, db: AsyncDatabase, on_failure: OnFailure | None = None) -> Outcome:
     """Run an async task; ``db`` is of this loop. Only KeyboardInterrupt and the cancellation of this call come out."""
-    attempt, is_cancelled = _Attempt(app, claim, db), watch_task()
+    attempt, is_cancelled = _Attempt(app, claim, db, asyncio.get_running_loop().time), watch_task()
 
     def passes(problem: BaseException) -> bool:
         is_ours = isinstance(problem, asyncio.CancelledError | GeneratorExit) and is_cancelled()

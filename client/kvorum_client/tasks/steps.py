@@ -8,7 +8,8 @@ import zlib
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.recipes import jobs
-from kvorum_client.recipes.tracebacks import ERROR_CHARACTERS, shortened
+from kvorum_client.recipes.tracebacks import ERROR_CHARACTERS
+from kvorum_client.tasks import errors
 from kvorum_client.tasks.records import FINISHED, Options, Outcome, Record
 from kvorum_client.tasks.store import DEAD_S, PAGE, Store, encode
 from kvorum_client.toolkit import KEY_TTL
@@ -51,13 +52,13 @@ def ended(store: Store, tr: Transaction, record: Record, outcome: Outcome) -> Re
     """What an outcome makes of a running job."""
     now = jobs.wall()
     if outcome.kind == "done":
-        return store.attach(tr, record, "result", outcome.result) | {"state": "done", "finished": now}
+        done: Record = {"state": "done", "finished": now, "run_us": outcome.run_us}
+        return store.attach(tr, record, "result", outcome.result) | done
     if outcome.kind == "returned":
         return record | {"state": "waiting", "attempts": record["attempts"] - 1}
-    error = shortened(outcome.error, ERROR_CHARACTERS)
-    while len(encode(error)) > ERROR_BYTES_MAX:
-        error = shortened(error, len(error) * 7 // 8)
+    error = errors.fitted(outcome.error, ERROR_CHARACTERS, ERROR_BYTES_MAX)
     failure: Record = {"error": error, "error_type": outcome.error_type, "failures": record.get("failures", 0) + 1}
+    failure |= errors.before_next(record, now)
     if outcome.alone:
         failure["alone"] = True
     if (pause := pause_s(record, outcome)) is None:

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvorum_client.database import KvorumError
 from kvorum_client.recipes import jobs
+from kvorum_client.tasks import totals
 from kvorum_client.tasks.records import (
     FINISHED,
     STATES,
@@ -96,6 +97,7 @@ class Store:
     ) -> None:
         """Replace records by others; None is no job. The caller makes the transaction depend on the old ones."""
         counts: Counter[tuple[str, str]] = Counter()
+        ends: list[tuple[Record, Record]] = []
         for old, new in moves:
             if old is not None:
                 tr.delete(self.entry(old))
@@ -109,6 +111,10 @@ class Store:
                 self._write(tr, new)
                 counts[new["queue"], new["state"]] += 1
                 counts[new["queue"], "failures"] += new.get("failures", 0) - (old or new).get("failures", 0)
+                if old is not None and new["state"] not in {"running", old["state"]}:
+                    ends += ((old, new),)
+        if ends and count:
+            totals.add(self, tr, ends)
         for name, amount in counts.items():
             if amount and count:
                 tr.add(self.key("count", *name), amount)
@@ -360,7 +366,13 @@ class Store:
     async def queues(self, tr: Transaction) -> list[str]:
         """All that have had a job or a worker, and were not deleted since."""
         await self.check_format(tr)
-        return sorted({self.parts(key)[1] for key, _ in await tr.get_range(*self.space.range("count"))})
+        (begin, end), names = self.space.range("count"), set[str]()
+        while True:
+            keys = await tr.get_keys(begin, end, limit=PAGE)
+            names |= {self.parts(key)[1] for key in keys}
+            if len(keys) < PAGE:
+                return sorted(names)
+            begin = self.space.range(self.parts(keys[-1])[:2])[1]  # past the totals of that queue's tasks
 
     async def stats(self, tr: Transaction, queue: str) -> TaskQueueStats:
         """Count without walking through the jobs."""
