@@ -37,7 +37,7 @@ def site(tmp_path, monkeypatch):
     (tmp_path / "news/__init__.py").touch()
     mails = 'EMAIL_BACKEND = "django.core.mail.backends.filebased.EmailBackend"\nEMAIL_FILE_PATH = "mails"\n'
     for name, text in [*re.findall(r"```py\n# (\S+)\n(.*?)```", SECTION, re.DOTALL), ("mysite/settings.py", mails)]:
-        with open(name, "a", encoding="utf-8") as file:
+        with (tmp_path / name).open("a", encoding="utf-8") as file:
             file.write(text)
     return tmp_path
 
