@@ -9,8 +9,9 @@ from __future__ import annotations
 
 from kvorum_client.tasks.app import Task, Tasks
 from kvorum_client.tasks.handles import JobFailedError, JobHandle, JobNotFoundError, TaskQueue
-from kvorum_client.tasks.records import JobInfo, TaskQueueStats
+from kvorum_client.tasks.records import JobInfo, ScheduleInfo, TaskQueueStats
 from kvorum_client.tasks.running import RetryTask, current_job
+from kvorum_client.tasks.stored_schedules import ScheduleNotFoundError
 
 __all__ = [
     "JobFailedError",
@@ -18,6 +19,8 @@ __all__ = [
     "JobInfo",
     "JobNotFoundError",
     "RetryTask",
+    "ScheduleInfo",
+    "ScheduleNotFoundError",
     "Task",
     "TaskQueue",
     "TaskQueueStats",

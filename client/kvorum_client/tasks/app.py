@@ -21,6 +21,7 @@ from kvorum_client.recipes.queue import KEY_BYTES_MAX, must_be_name
 from kvorum_client.tasks import failures
 from kvorum_client.tasks.handles import JobHandle, TaskQueue
 from kvorum_client.tasks.records import KEEP_S, Options, current
+from kvorum_client.tasks.schedule_calls import ScheduleCalls
 from kvorum_client.tasks.schedules import Schedule
 from kvorum_client.tasks.store import COMMON, Store
 from kvorum_client.toolkit import KEY_TTL, check_url, current_task, encode_value, must_be_awaited, seconds_of
@@ -200,7 +201,7 @@ class Decorator(Protocol):
     ) -> Decorator: ...
 
 
-class Tasks:
+class Tasks(ScheduleCalls):
     """
     The tasks and schedules of a program.
 
@@ -288,17 +289,15 @@ class Tasks:
         timezone: str | tzinfo = "UTC",
         overlap: bool = False,
     ) -> None:
-        """Have the workers of a task's queue enqueue it at each due time; with ``overlap`` also beside the last job."""
-        must_be(task, Task, "a schedule needs a function with @app.task")
-        if not isinstance(args, list | tuple):
-            msg = f"args must be a list or a tuple, not {type(args).__name__}"
-            raise TypeError(msg)
-        task.check(args, kwargs or {})
-        if (cron is None) == (every is None):
-            msg = "a schedule needs either cron or every"
-            raise ValueError(msg)
-        when = cron if cron is not None else _seconds("every", every, least=0.1)
-        task = task if overlap else task.using(key=("kvorum.schedule", name))
+        """
+        Declare a schedule, in a module that the workers import. Anywhere else, as in a view, call `set_schedule`.
+
+        The workers of the task's queue enqueue it at each due time; with ``overlap`` also beside the last job.
+        """
+        found = self._rule_of(name, task, cron=cron, every=every, args=args, kwargs=kwargs, overlap=overlap)
+        if found is None:
+            return
+        task, when = found
         queue = task._using.get("queue", task.options.queue)  # noqa: SLF001 - of this module
         given = task.name, queue, when, timezone, repr((args, kwargs or {}))
         if must_be_name(name) in self.schedules and self._scheduled.get(name) != given:
@@ -307,9 +306,27 @@ class Tasks:
         schedule = Schedule(name, task, queue, (args, kwargs or {}), when, timezone)
         if name not in self.schedules and failures.served is self:
             text = "schedule %r comes too late to run: call app.schedule in a module that workers import at start"
+            text += ", or else app.set_schedule"
             log.warning(text, name, stacklevel=2)
         self.schedules[name] = schedule
         self._scheduled[name] = given
+
+    def _rule_of(self, name: str, task: Any, **given: Any) -> tuple[Task[..., Any], str | float] | None:
+        """Check a schedule; returns its task, and its cron line or interval. A framework returns None to ignore it."""
+        must_be(task, Task, "a schedule needs a function with @app.task")
+        args, cron, every = given["args"], given["cron"], given["every"]
+        if not isinstance(args, list | tuple):
+            msg = f"args must be a list or a tuple, not {type(args).__name__}"
+            raise TypeError(msg)
+        if not hasattr(kwargs := given["kwargs"] or {}, "keys"):
+            msg = f"kwargs must be a dict, not {type(kwargs).__name__}"
+            raise TypeError(msg)
+        task.check(args, kwargs)
+        if (cron is None) == (every is None):
+            msg = "a schedule needs either cron or every"
+            raise ValueError(msg)
+        when = cron if cron is not None else _seconds("every", every, least=0.1)
+        return task if given["overlap"] else task.using(key=("kvorum.schedule", name)), when
 
     def job(self, job_id: str) -> JobHandle[Any]:
         """The job with this id; nothing is read yet."""

@@ -13,6 +13,7 @@ from kvorum_client.recipes import jobs
 from kvorum_client.recipes.taker import CLOCK_S
 from kvorum_client.tasks import steps
 from kvorum_client.tasks.failures import log_failure
+from kvorum_client.tasks.stored_schedules import Runner
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
@@ -30,13 +31,18 @@ SWEEPS_APART_S: Final = 10.0
 class Chores:
     """Each chore is a transaction that says when it is due again; a watch brings that time forward."""
 
-    def __init__(self, client: KvorumClient, store: Store, queues: Sequence[str], schedules: list[Schedule]) -> None:
+    def __init__(
+        self, client: KvorumClient, store: Store, queues: Sequence[str], schedules: list[Schedule] | None
+    ) -> None:
+        """With None for the declared ``schedules``, it runs no stored ones either."""
+        self._indexes = () if schedules is None else ("due", "nudge")
         self._client, self._store, self._queues = client, store, queues
-        for schedule in schedules:
+        for schedule in schedules or ():
             schedule.job(store)  # now, and not at its first due time
         self._chores: dict[tuple[str, str], Callable[[Transaction], Awaitable[float]]] = {("reap", ""): self._reap}
         self._chores |= {("delayed", queue): partial(self._promote, queue) for queue in queues}
-        self._chores |= {("schedule", each.name): partial(each.tick, store) for each in schedules}
+        self._chores |= {("schedule", each.name): partial(each.tick, store) for each in schedules or ()}
+        self._chores |= {("due", queue): Runner(store, queue).tick for queue in queues if self._indexes}
         self._chores |= {("sweep", queue): partial(self._sweep, queue) for queue in queues}
         self._due = dict.fromkeys(self._chores, math.inf)
         """By the wall clock. Each start of `listen` makes all due."""
@@ -58,7 +64,7 @@ class Chores:
         return jobs.wall() + SWEEP_S
 
     def _bring_forward(self, name: tuple[str, str], due: float) -> None:
-        if due < self._due[name]:
+        if due < self._due.get(name, -math.inf):
             self._due[name] = due
             self._changed.set()
 
@@ -81,12 +87,13 @@ class Chores:
 
     async def listen(self, worker: str, doubt: Callable[[], None], check: Callable[[], None]) -> None:
         """
-        Hear of delayed jobs and dead workers.
+        Hear of delayed jobs, changed schedules and dead workers.
 
         ``check`` is called if a job of this worker was cancelled, and ``doubt`` if it may not count as alive any more.
         """
         store = self._store
         spans = [store.space.range("worker"), *(store.span(queue, "delayed") for queue in self._queues)]
+        spans += map(store.space.range, self._indexes)
         async with self._client.watch(ranges=[WatchRange(*span) for span in spans]) as watch:
             doubt()
             for name in self._due:
@@ -99,6 +106,11 @@ class Chores:
                 if parts[0] == "queue":
                     if event.value is not None:
                         self._bring_forward(("delayed", parts[1]), parts[3] / 1e6)
+                elif parts[0] in self._indexes:
+                    if event.value is not None and parts[0] == "due":
+                        self._bring_forward(("due", parts[1]), parts[2] / 1e6)
+                    elif event.value is not None:
+                        self._bring_forward(("schedule", parts[1]), 0)
                 elif parts[1] == worker and (event.value is None or parts[2:] == ("check",)):
                     doubt() if event.value is None else check()
                 elif parts[2:] == ("alive",):  # deleted, or perhaps imported without its lease

@@ -137,7 +137,7 @@ class Engine:
         self._kinds = dict.fromkeys(kinds or [self._blocking])
         """The slots for which the program may have tasks."""
         self._line = Line(db.client, self._store, self.queues, self._rules, self._kinds)
-        ours = [each for each in app.schedules.values() if schedules and each.queue in self.queues]
+        ours = [each for each in app.schedules.values() if each.queue in self.queues] if schedules else None
         self._chores = Chores(db.client, self._store, self.queues, ours)
         self._lease: KeptLease | None = None
         self._claims = 0

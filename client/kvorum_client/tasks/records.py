@@ -249,7 +249,7 @@ class WorkerInfo(NamedTuple):
 
 
 class ScheduleInfo(NamedTuple):
-    """A schedule, as the last worker that ran it knew it."""
+    """A schedule at one moment; a declared one as the last worker that ran it knew it."""
 
     name: str
     task: str
@@ -258,4 +258,9 @@ class ScheduleInfo(NamedTuple):
     last_at: float | None
     """When it last enqueued a job."""
     next_at: float | None
+    """None while it is paused. It stays in the past while the schedule is late."""
     job: str | None
+    """The id of its latest job."""
+    paused: bool = False
+    stored: bool = False
+    """True for one of `Tasks.set_schedule`, and False for one of `Tasks.schedule`."""

@@ -110,8 +110,6 @@ def queues_of(app: Tasks) -> list[str]:
 
 def without_effect(app: Tasks, settings: Settings, queues: list[str]) -> Iterator[str]:
     """A warning for each setting that does nothing for this app."""
-    if settings.no_schedules and not app.schedules:
-        yield "--no-schedules has no effect: the app has no schedule"
     if getattr(app.resolve, "__module__", None) != Tasks.__module__:  # it may find any task later
         return
     if not app.tasks:

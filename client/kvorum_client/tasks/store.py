@@ -201,6 +201,13 @@ class Store:
         self.move(tr, [(None, self.attach(tr, record, "arguments", arguments))])
         return record["id"]
 
+    async def read_keys(self, tr: Transaction, records: list[Record]) -> None:
+        """Read the keys of many new jobs at once, so that `put` needs no request for those that are free."""
+        keys = [self._unique(record) for record in records if "key" in record]
+        for key, holder in zip(keys, await tr.get_many(keys), strict=True):
+            if holder is None:
+                tr.delete(key)  # a transaction answers a read from its own writes
+
     async def unfinished(self, tr: Transaction, job_id: str | None) -> Record | None:
         """A job, unless it has finished or is gone. The transaction does not depend on it."""
         record = job_id and json.loads(await tr.snapshot.get(self.key("job", job_id)) or "null")
@@ -401,10 +408,17 @@ class Store:
         ]
 
     async def schedules(self, tr: Transaction) -> list[ScheduleInfo]:
-        """All that a worker has run, by name."""
+        """The declared ones that a worker has run, by name."""
         await self.check_format(tr)
         found = await tr.get_range(*self.space.range("schedule"))
-        return [ScheduleInfo(self.parts(key)[1], *fields(value, ScheduleInfo._fields[1:])) for key, value in found]
+        return [schedule_info(self.parts(key)[1], value) for key, value in found]
+
+
+def schedule_info(name: str, stored: bytes) -> ScheduleInfo:
+    """A worker of 0.4.0 gives a paused schedule a next time."""
+    task, queue, when, last_at, next_at, job, paused, rule = fields(stored, (*ScheduleInfo._fields[1:-1], "rule"))
+    is_paused = paused is not None
+    return ScheduleInfo(name, task, queue, when, last_at, None if is_paused else next_at, job, is_paused, bool(rule))
 
 
 def must_be_state(state: str) -> str:

@@ -32,6 +32,7 @@ PAGE: Final = {
     "Queues, locks and leases": {
         "worker": ("worker", "Run the tasks and schedules of a program."),
         "tasks": ("tasks", "The jobs of tasks: list, jobs, show, retry, cancel, pause, resume, purge."),
+        "schedules": ("schedules", "The schedules of tasks: list, pause, resume, run, delete."),
         "queue": ("queues", "The job queues of programs: list, dead, retry, discard."),
         "lock": ("locked_run", "Run a command while holding a lock."),
         "lease": ("leases", "Leases, which end with their keys unless renewed: grant, renew, revoke, list."),

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import structlog
 
-from kvorum.console import coordination, edits, history, keys, tasks
+from kvorum.console import coordination, edits, history, keys, schedules, tasks
 from kvorum.console.cluster import ClusterViews
 from kvorum.console.question import Question
 from kvorum.console.source import BUSY, RefusedError
@@ -58,7 +58,7 @@ READS: Final[dict[str, Answer]] = {
     "jobs": tasks.jobs,
     "job": tasks.job,
     "workers": tasks.workers,
-    "schedules": tasks.schedules,
+    "schedules": schedules.listing,
 }
 WRITES: Final[dict[str, Answer]] = {
     "create": edits.create,
@@ -72,7 +72,9 @@ WRITES: Final[dict[str, Answer]] = {
     "cancel-jobs": tasks.cancel,
     "discard-jobs": tasks.discard,
     "pause": tasks.pause,
-    "forget-schedule": tasks.forget_schedule,
+    "pause-schedule": schedules.pause,
+    "run-schedule": schedules.run,
+    "forget-schedule": schedules.delete,
 }
 
 

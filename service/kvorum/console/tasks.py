@@ -128,15 +128,6 @@ async def workers(question: Question, store: Store, tr: Transaction) -> dict[str
     return {"rows": rows, "next": following}
 
 
-@_in_transaction
-async def schedules(question: Question, store: Store, tr: Transaction) -> dict[str, Any]:
-    """A page of the schedules, each with the state of its latest job."""
-    found, following = _page(question, await store.schedules(tr), JOBS_MAX)
-    latest = [each.job and await store.record(tr, each.job) for each in found]
-    rows = [each._asdict() | {"state": job and job["state"]} for each, job in zip(found, latest, strict=True)]
-    return {"rows": rows, "next": following}
-
-
 async def _discard(store: Store, tr: Transaction, job_id: str) -> bool:
     record = await store.record(tr, job_id)
     if record is None or record["state"] != "dead":
@@ -166,12 +157,4 @@ async def pause(question: Question, store: Store, tr: Transaction) -> dict[str, 
     if (name := question.text("queue")) not in await store.queues(tr):
         invalid("There is no such queue.")
     await store.pause(tr, name, paused=question.get("paused", bool))
-    return {}
-
-
-@_in_transaction
-async def forget_schedule(question: Question, store: Store, tr: Transaction) -> dict[str, Any]:
-    """Remove what is known of a schedule; a worker that still has it brings it back."""
-    await store.check_format(tr)
-    tr.delete(store.key("schedule", question.text("name")))
     return {}

@@ -15,6 +15,7 @@ from kvorum_client import KeyValue, KvorumError
 from kvorum_client.database.codecs import CODECS
 from kvorum_client.recipes import jobs
 from kvorum_client.subspace import Subspace
+from kvorum_client.tasks import stored_schedules
 from kvorum_client.tasks.store import TASKS, Store, number
 from kvorum_client.tuples import pack, unpack
 
@@ -120,6 +121,9 @@ class Figures:
                 with self._readable():
                     stats = await store.stats(tr, name)
                     self._queue(labels | {"queue": name}, stats._asdict() | {"workers": workers[name]})
+            yield
+        async for name in self._names(store.space / "due"):  # one series for all, since there may be thousands
+            self._schedule(labels | {"queue": name}, "*", next=await stored_schedules.earliest(store, tr, name))
             yield
         for each in await store.schedules(tr):
             self._schedule(labels | {"queue": str(each.queue)}, each.name, last=each.last_at, next=each.next_at)

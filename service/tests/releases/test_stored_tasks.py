@@ -48,7 +48,10 @@ def work(app, handles):
 
 def test_tasks_are_written_as_they_are_pinned(kvorum_db):
     """A change must stay readable for the workers of the last release, or raise the format."""
-    assert stored_tasks.write(kvorum_db) == PINNED
+    written = stored_tasks.write(kvorum_db)
+    (schedule,) = (key for key in written if "hourly" in key)
+    assert json.loads(written.pop(schedule)).items() >= json.loads(PINNED[schedule]).items()  # they keep added fields
+    assert written | {schedule: PINNED[schedule]} == PINNED
 
 
 def test_pinned_tasks_open_whole(kvorum_db):

@@ -152,13 +152,13 @@ class SiteTasks(Tasks):
                 failure.log(logger if is_heard else log)
             current.reset(token)
 
-    def schedule(self, name: str, task: Any, **options: Any) -> None:
-        """See `Tasks.schedule`; it also takes a task of ``django.tasks``."""
+    def _rule_of(self, name: str, task: Any, **given: Any) -> tuple[Task[..., Any], str | float] | None:
+        """A schedule also takes a task of ``django.tasks``."""
         if hasattr(task, "get_backend"):
             if not hasattr(backend := task.using(backend=self.alias).get_backend(), "task_for"):
-                return  # the settings have put another back end in kvorum's place, as for tests
+                return None  # the settings have put another back end in kvorum's place, as for tests
             task = backend.task_for(task)
-        super().schedule(name, task, **options)
+        return super()._rule_of(name, task, **given)
 
 
 _apps: Final[dict[str, SiteTasks]] = {}

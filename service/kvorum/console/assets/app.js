@@ -8,7 +8,8 @@ import { keysView } from "./keys.js";
 import { badge, banner, button, field, icon, link } from "./parts.js";
 import { runbooksView } from "./runbooks.js";
 import { ask, insist, repeat, resource, setToken, state } from "./state.js";
-import { jobView, jobsView, schedulesView, tasksView, workersView } from "./tasks.js";
+import { schedulesView } from "./schedules.js";
+import { jobView, jobsView, tasksView, workersView } from "./tasks.js";
 
 // Name, title, the entry of the navigation to which it belongs, and what makes it.
 const VIEWS = [

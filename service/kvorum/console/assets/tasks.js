@@ -8,9 +8,8 @@ import {
 import { ask, insist, notify, poll, state } from "./state.js";
 import { valueBox } from "./value.js";
 
-const TONES = { waiting: "neutral", delayed: "warning", running: "info", done: "good", dead: "critical", cancelled: "neutral" };
+export const TONES = { waiting: "neutral", delayed: "warning", running: "info", done: "good", dead: "critical", cancelled: "neutral" };
 const SECTIONS = { tasks: "Queues of tasks", workers: "Workers", schedules: "Schedules" };
-const LATE_S = 60;
 
 // The request, the states that it is for, what to ask first, and the word for what was done.
 const CHANGES = {
@@ -26,21 +25,14 @@ const lastLine = (error) => error.trim().split("\n").at(-1);
 const exact = (seconds) => (seconds < 1 ? `${Math.max(0, Math.round(seconds * 1000))} ms` : seconds < 10 ? `${rounded(seconds)} s` : duration(seconds));
 const attempts = (job) => (job.attempts_max === null ? job.attempts : `${job.attempts} of ${job.attempts_max}`);
 
-/** "every 21600 s" as "every 6 h", in the largest unit that rounds nothing. */
-function rule(text) {
-  const seconds = Number(text.match(/^every (\S+) s$/)?.[1]);
-  const unit = [["d", 86400], ["h", 3600], ["min", 60]].find(([, size]) => seconds % size === 0);
-  return unit ? `every ${count(seconds / unit[1])} ${unit[0]}` : text;
-}
-
-function when(time, now) {
+export function when(time, now) {
   if (typeof time !== "number") return "–";
   return h("span", { title: new Date(time * 1000).toLocaleString() }, time > now ? `in ${duration(time - now)}` : `${duration(now - time)} ago`);
 }
 
 /** Make a change, show its effect, and say so. */
-const change = (found, name, fields, say) => ask(name, fields).finally(found.load).then(say);
-const atOnce = (promise) => promise.then(notify, (error) => notify(error.text));
+export const change = (found, name, fields, say) => ask(name, fields).finally(found.load).then(say);
+export const atOnce = (promise) => promise.then(notify, (error) => notify(error.text));
 
 /** The buttons for jobs in one state. */
 function jobActions(found, app, jobState, ids, more) {
@@ -65,14 +57,14 @@ function jobSearch(app) {
 }
 
 /** One of the three lists of an app. Without an app in the address, it is the first that is found. */
-function section(view, request, fields, signal, draw) {
+export function section(view, request, fields, signal, draw, asked = { from: Number(fields.from ?? 0) }) {
   const search = insist(signal, poll(signal, 30, async () => {
     const found = await ask("find-queues", { folder: fields.folder });
     app ??= found.apps[0]?.app;
     if (app) list ??= watch();
     return found;
   }));
-  const watch = () => poll(signal, 2, () => ask(request, { app, from: Number(fields.from ?? 0) }));
+  const watch = () => poll(signal, 2, () => ask(request, { app, ...asked }));
   let { app } = fields;
   let list = app && watch();
   const here = () => ({ ...fields, app, from: null });
@@ -143,29 +135,6 @@ export const workersView = (fields, signal) => section("workers", "workers", fie
         rows.some((worker) => !worker.alive) && h("p.muted.foot", "The next worker that runs removes the dead ones, and brings their jobs back."),
       ]
     : empty("No workers", "Start one with kvorum worker MODULE:APP.");
-});
-
-export const schedulesView = (fields, signal) => section("schedules", "schedules", fields, signal, ({ rows, now }, app, list) => {
-  const remove = ({ name }) => confirm("Remove this schedule?", "Remove",
-    h("p", h("bdi", name), " leaves this list and the metrics. A worker whose code still has it brings it back."),
-    () => change(list, "forget-schedule", { app, name }, () => "The schedule was removed."));
-  const row = (each) => {
-    const isLate = each.next_at !== null && now - each.next_at > LATE_S;
-    return {
-      key: each.name,
-      cells: [
-        [h("strong", h("bdi", each.name)), h("div.muted", h("bdi.mono", each.task), " in ", h("bdi", each.queue))],
-        h("bdi.mono", rule(String(each.when))),
-        each.last_at === null ? "not yet" : when(each.last_at, now),
-        each.state ? h("a.badge", { class: TONES[each.state], href: link("job", { app, id: each.job }) }, each.state) : "–",
-        isLate ? badge("critical", `${duration(now - each.next_at)} late`) : when(each.next_at, now),
-        h("div.tools.end", isLate && action("Remove", () => remove(each), { class: "danger" })),
-      ],
-    };
-  };
-  return rows.length
-    ? table(["Schedule.title", "When", "Last run.num", "Its job", "Next run.num", "Actions.num.bare"], rows.map(row))
-    : empty("No schedules", "One of app.schedule() appears once a worker runs it.");
 });
 
 const crumbs = (app, path, ...more) =>
