@@ -20,6 +20,7 @@ from kvorum_client.recipes.checks import must_be, signature
 from kvorum_client.recipes.queue import KEY_BYTES_MAX, must_be_name
 from kvorum_client.tasks import failures
 from kvorum_client.tasks.handles import JobHandle, TaskQueue
+from kvorum_client.tasks.hooks import Hooks, must_take, with_job
 from kvorum_client.tasks.records import KEEP_S, Options, current
 from kvorum_client.tasks.schedule_calls import ScheduleCalls
 from kvorum_client.tasks.schedules import Schedule
@@ -28,7 +29,8 @@ from kvorum_client.toolkit import KEY_TTL, check_url, current_task, encode_value
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Mapping, Sequence
-    from contextlib import AbstractContextManager
+    from contextlib import AbstractAsyncContextManager, AbstractContextManager
+    from contextvars import ContextVar
     from datetime import tzinfo
 
     from kvorum_client.tasks.records import JobInfo, Record, WorkerInfo
@@ -36,6 +38,7 @@ if TYPE_CHECKING:
 
 P = ParamSpec("P")
 R = TypeVar("R")
+F = TypeVar("F", bound="Callable[..., Any]")
 
 PRIORITY_MAX: Final = 100
 LIMIT_MAX: Final = 1000
@@ -132,6 +135,7 @@ class Task(Generic[P, R]):
         fields |= {"lane": self.name if self.options.limit else COMMON, "keep": self.options.keep}
         if "key" in fields and (caller := current.get()) is not None:
             fields["behind"] = caller.id
+        fields |= self.app._hooks.capture()  # noqa: SLF001 - of this module
         return fields | _trace(), encode_value(codec, self.name, [list(args), dict(kwargs)])
 
     def check(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
@@ -196,6 +200,7 @@ class Decorator(Protocol):
         backoff: Seconds = 1.0,
         final: type[BaseException] | tuple[type[BaseException], ...] = (),
         timeout: Seconds | None = None,
+        soft_timeout: Seconds | None = None,
         limit: int | None = None,
         keep: Seconds = KEEP_S,
     ) -> Decorator: ...
@@ -229,12 +234,15 @@ class Tasks(ScheduleCalls):
         self.connection = Connection(source)
         self.tasks: dict[str, Task[..., Any]] = {}
         self.schedules: dict[str, Schedule] = {}
-        self.around: list[Callable[[JobInfo], AbstractContextManager[object]]] = []
+        self.around: list[
+            Callable[[JobInfo], AbstractContextManager[object] | AbstractAsyncContextManager[object]]
+        ] = []
         """Each attempt runs inside of what these give, the first outermost; they see what the task raises."""
         self.resolve: Callable[[str], Task[..., Any] | None] = lambda _: None
         """Asked for a task that is not registered; None leaves its jobs to other workers."""
         self.task: Decorator = self._task
         """Makes a function a task, as ``@app.task`` or ``@app.task(attempts=3)``; docs/tasks.md has the options."""
+        self._hooks = Hooks(self.tasks)
         self._store: tuple[AsyncDatabase, Store] | None = None
         self._scheduled: dict[str, object] = {}
         self._probe = jobs.new_id()
@@ -250,7 +258,7 @@ class Tasks(ScheduleCalls):
         """The stored jobs."""
         db, known = self.connection.db, self._store
         if known is None or known[0] is not db:
-            known = self._store = db, Store(db.space, db.codec)
+            known = self._store = db, Store(db.space, db.codec, self._hooks.stamp)
         return known[1]
 
     def _task(self, function: Any = None, /, *, name: str | None = None, **options: Any) -> Any:
@@ -264,6 +272,41 @@ class Tasks(ScheduleCalls):
         self.tasks[task.name] = task
         return task
 
+    def on_process_start(self, hook: F) -> F:
+        """A decorator: call this in each process that runs jobs, before its first job."""
+        must_take(hook, "on_process_start")
+        self._hooks.starts.append(hook)
+        return hook
+
+    def on_process_stop(self, hook: F) -> F:
+        """A decorator: call this in each process that runs jobs, after its last job, unless it is killed."""
+        must_take(hook, "on_process_stop")
+        self._hooks.stops.append(hook)
+        return hook
+
+    def on_failure(
+        self, hook: Any = None, /, *, name: str | None = None, attempts: int = 5, timeout: Seconds | None = 60
+    ) -> Any:
+        """A decorator: each new dead letter gets a job that calls ``hook(job)`` or ``hook(tr, job)``."""
+        rules = options_of(attempts=attempts, timeout=timeout)
+        if hook is None:
+            return functools.partial(self.on_failure, name=name, attempts=attempts, timeout=timeout)
+        task = self.task_class(self, with_job(self, hook), name or _name_of(hook), rules)
+        known = self.tasks.get(task.name) or self._hooks.failures.get(task.name)
+        if known is not None and (task.name in self.tasks or not _is_reloaded(known.function, hook)):
+            msg = f"there is a task or hook {task.name!r} already: give it another name, as in on_failure(name=...)"
+            raise ValueError(msg)
+        self._hooks.failures[task.name] = task
+        return hook
+
+    def carry(
+        self,
+        source: ContextVar[Any] | Callable[[], Mapping[str, Any]],
+        bind: Callable[..., AbstractContextManager[Any]] | None = None,
+    ) -> None:
+        """Have a context variable travel with each job; or what ``source()`` gives, for ``with bind(**that)``."""
+        self._hooks.carry(source, bind)
+
     def named(self, name: str) -> Task[..., Any]:
         """A task to enqueue by its name alone. If this program lacks it, only the worker checks the arguments."""
 
@@ -275,7 +318,7 @@ class Tasks(ScheduleCalls):
 
     def find(self, name: str) -> Task[..., Any] | None:
         """The task of this name, if this program has it."""
-        return self.tasks.get(name) or self.resolve(name)
+        return self.tasks.get(name) or self._hooks.failures.get(name) or self.resolve(name)
 
     def schedule(
         self,
@@ -371,6 +414,10 @@ def options_of(**given: Any) -> Options:
     if not all(isinstance(each, type) and issubclass(each, BaseException) for each in final):
         msg = f"final must be classes of exceptions, not {raw.final!r}"
         raise TypeError(msg)
+    soft = None if raw.soft_timeout is None else _seconds("soft_timeout", raw.soft_timeout, least=0.001)
+    if soft and raw.timeout is not None and soft >= _seconds("timeout", raw.timeout):
+        msg = f"soft_timeout must be less than timeout, which stops the task: {raw.soft_timeout} is not"
+        raise ValueError(msg)
     return Options(
         must_be_name(raw.queue),
         _whole("priority", raw.priority, -PRIORITY_MAX, PRIORITY_MAX),
@@ -380,6 +427,7 @@ def options_of(**given: Any) -> Options:
         None if raw.timeout is None else _seconds("timeout", raw.timeout, least=0.001),
         None if raw.limit is None else _whole("limit", raw.limit, 1, LIMIT_MAX),
         _seconds("keep", raw.keep, least=1),
+        soft_timeout=soft,
     )
 
 

@@ -75,8 +75,12 @@ def serve(app: Tasks, line: socket.socket, note: memoryview) -> None:
     line.setblocking(True)
     failures.served = app
     child, source = _Child(app, line, note), app.connection.source
-    with contextlib.suppress(EOFError, ConnectionError):
-        if line.recv(1) != ASYNC:
+    kind = b""
+    with contextlib.suppress(ConnectionError):
+        kind = line.recv(1)
+    hooks = app._hooks.process(guarded=True) if kind else contextlib.nullcontext()  # noqa: SLF001 - of this package
+    with hooks, contextlib.suppress(EOFError, ConnectionError):
+        if kind != ASYNC:
             child.run_blocking()
         elif isinstance(source, Database):  # its transactions belong to the client's loop
             Bridge(source).call(child.run_async(source.db))
@@ -161,9 +165,10 @@ class _Child:
             except EOFError:
                 closed.set()
 
-        loop.add_reader(self._line, read)
-        await closed.wait()
-        loop.remove_reader(self._line)
+        async with self._app._hooks.loop(guarded=True):  # noqa: SLF001 - of this package
+            loop.add_reader(self._line, read)
+            await closed.wait()
+            loop.remove_reader(self._line)
 
     async def _run(self, claim: Claim, db: AsyncDatabase) -> Outcome:
         self._reports.begin(claim)

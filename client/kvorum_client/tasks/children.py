@@ -123,6 +123,8 @@ class _Child:
                 self.stopwatches[other].credit(news)
         elif news == "left":
             self.leftovers[number] = self._loop.create_future()
+        elif news == "progress":
+            self.records.get(number, {})["progress"] = True  # the engine ends the job from this record
         elif news == "clear":
             self.leftovers.pop(number).set_result(None)
         elif number in self.stopwatches:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import math
 from typing import TYPE_CHECKING, Final
@@ -14,6 +15,7 @@ from kvorum_client.tasks.failures import log_failure
 from kvorum_client.tasks.records import Claim, JobInfo, Outcome, Record, urgency
 from kvorum_client.tasks.running import arun_job, run_job
 from kvorum_client.tasks.store import PAGE
+from kvorum_client.toolkit import Bridge
 
 if TYPE_CHECKING:
     from kvorum_client import Transaction
@@ -33,7 +35,7 @@ class _Raised:
 
 
 class EagerWorker:
-    """What the pytest fixture ``kvorum_tasks`` gives. It runs no schedules, and enforces no timeouts."""
+    """What the pytest fixture ``kvorum_tasks`` gives. It runs no schedules, and enforces only soft timeouts."""
 
     def __init__(self) -> None:
         self._claims = 0
@@ -47,6 +49,15 @@ class EagerWorker:
             delayed: Whether to run delayed jobs and retries too, in their order, without waiting.
             most: After so many attempts it raises RuntimeError: a task may enqueue itself for ever.
         """
+        hooks, loop = app._hooks, contextlib.AsyncExitStack()  # noqa: SLF001 - of this package
+        with hooks.process():
+            Bridge(app.db).call(loop.enter_async_context(hooks.loop()))
+            try:
+                return self._run(app, most, delayed=delayed)
+            finally:
+                Bridge(app.db).call(loop.aclose())
+
+    def _run(self, app: Tasks, most: int, *, delayed: bool) -> list[JobInfo]:
         seen: list[JobInfo] = []
         while (claim := app.connection.run(self._claim(app, most - len(seen), delayed=delayed))) is not None:
             task, raised = app.find(claim.record["task"]), _Raised()
@@ -60,6 +71,12 @@ class EagerWorker:
 
     async def arun(self, app: Tasks, *, delayed: bool = True, most: int = ATTEMPTS_MAX) -> list[JobInfo]:
         """See `run`. Async tasks run on the caller's loop; those that take ``tr``, on the loop of the database."""
+        hooks = app._hooks  # noqa: SLF001 - of this package
+        with hooks.process():
+            async with hooks.loop():
+                return await self._arun(app, most, delayed=delayed)
+
+    async def _arun(self, app: Tasks, most: int, *, delayed: bool) -> list[JobInfo]:
         seen: list[JobInfo] = []
         while (claim := await app.connection.arun(self._claim(app, most - len(seen), delayed=delayed))) is not None:
             task, raised = app.find(claim.record["task"]), _Raised()

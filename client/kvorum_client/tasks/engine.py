@@ -129,7 +129,7 @@ class Engine:
         self.ready = asyncio.Event()
         """Set once it counts among the workers."""
         self._app, self._client, self._executor, self._ttl = app, db.client, executor, ttl_of(ttl, LEASE_TTL)
-        self._store = Store(db.space, db.codec)
+        self._store = Store(db.space, db.codec, app._hooks.stamp)  # noqa: SLF001 - of this package
         self._about = {"name": holder_name(), "queues": self.queues, "slots": executor.slots, "started_at": jobs.wall()}
         self._blocking = Slots(executor.slots, executor.slots)
         self._async = Slots(async_slots, executor.slots) if async_slots else self._blocking

@@ -37,6 +37,8 @@ class Record(TypedDict, total=False):
     behind: str
     meta: dict[str, Any]
     trace: dict[str, str]
+    context: dict[str, Any]
+    on_failure: list[str]
 
     # From the latest claim.
     worker: str
@@ -45,6 +47,7 @@ class Record(TypedDict, total=False):
     started: float
     attempts_max: int
     backoff: float
+    progress: Literal[True]
 
     # From the ends of attempts.
     result: str | Literal[True]
@@ -88,6 +91,7 @@ class Options:
     timeout: float | None = None
     limit: int | None = None
     keep: float = KEEP_S
+    soft_timeout: float | None = None
 
 
 class Claim(NamedTuple):
@@ -129,6 +133,8 @@ class Outcome(NamedTuple):
     """Where the task stood, if it was stopped or has crashed."""
     run_us: int = 0
     """How long the task's function took, if it has returned."""
+    progress: bytes = b""
+    """The last that the task has reported."""
 
 
 class JobInfo:
@@ -160,6 +166,8 @@ class JobInfo:
         self.trace: dict[str, str] = record.get("trace", {})
         """The producer's trace context, for ``opentelemetry.propagate.extract``."""
         self.meta: dict[str, Any] = record.get("meta", {})
+        self.context: dict[str, Any] = record.get("context", {})
+        """What `Tasks.carry` has taken from the caller."""
         self.progress: Any = None
         """What its task last gave to `report_progress`."""
         self.stored_arguments = arguments

@@ -8,7 +8,7 @@ import threading
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client.tasks import stopwatch
+from kvorum_client.tasks import progress, soft_timeout, stopwatch
 from kvorum_client.tasks.leftovers import Started
 from kvorum_client.toolkit import monotonic
 
@@ -42,6 +42,7 @@ class Reports:
         with contextlib.suppress(Exception):  # the attempt looks again, and fails
             task = task or self._app.find(claim.record["task"])
         stopwatch.report.set(partial(self.tell, number) if task and task.options.timeout else None)
+        progress.announce.set(partial(self.tell, number, "progress"))
         if task and task.options.limit:
             self._started[number] = Started()
 
@@ -56,4 +57,5 @@ class Reports:
         callback(*arguments)
         self._note[0] = -number
         if (took_s := monotonic() - began) > STALL_S:
+            soft_timeout.credit_others(took_s)
             self.tell(number, took_s)

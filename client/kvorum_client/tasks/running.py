@@ -8,6 +8,7 @@ import inspect
 import itertools
 import math
 import time
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvorum_client.database import KvorumError, TooLargeError
@@ -15,8 +16,9 @@ from kvorum_client.recipes import jobs
 from kvorum_client.recipes.jobs import JobLostError
 from kvorum_client.recipes.stop import outlasted, watch_task
 from kvorum_client.recipes.tracebacks import describe
-from kvorum_client.tasks import steps, stopwatch
+from kvorum_client.tasks import progress, steps, stopwatch
 from kvorum_client.tasks.records import JobInfo, Outcome, current
+from kvorum_client.tasks.soft_timeout import SoftTimeout
 from kvorum_client.tasks.store import Store
 from kvorum_client.toolkit import Bridge, encode_value, seconds_of, sleep
 
@@ -70,12 +72,17 @@ class _Attempt:
         self._has_waited = False
         self._report = stopwatch.report.get()
         self.task = app.find(self._job.task)
+        seconds = self.task and self.task.options.soft_timeout
+        self._soft = SoftTimeout(seconds, is_async=self.task.is_async) if self.task and seconds else None
+        self._progress = progress.Progress(app, claim.record)
+        self._undo = contextlib.ExitStack()
+        """The caller's context lasts until a failure is logged."""
         self.outcome = Outcome("failed", error="a hook of app.around has swallowed the task's exception")
 
     @contextlib.contextmanager
     def watched(self, passes: Callable[[BaseException], bool], on_failure: OnFailure | None) -> Iterator[None]:
         """Make an outcome of whatever is raised, unless it ``passes``."""
-        token = current.set(self._job)
+        token, reporting = current.set(self._job), progress.present.set(self._progress)
         try:
             yield
         except BaseException as problem:
@@ -87,10 +94,16 @@ class _Attempt:
                 if on_failure is not None:
                     self.outcome = on_failure(self.outcome, problem)
         finally:
+            self._progress.close()
+            if self._progress.latest:
+                self.outcome = self.outcome._replace(progress=self._progress.latest)
+            progress.present.reset(reporting)
             current.reset(token)
+            with contextlib.suppress(Exception):  # the program's own, and the outcome stands
+                self._undo.close()
 
-    def begin(self, hooks: contextlib.ExitStack) -> tuple[Task[..., Any], list[Any], dict[str, Any]]:
-        """Check the arguments, and enter the hooks."""
+    def begin(self) -> tuple[Task[..., Any], list[Any], dict[str, Any]]:
+        """Check the arguments, and bind the caller's context."""
         if self.task is None:
             self._is_final = False
             msg = f"this process has no task {self._job.task!r}"
@@ -99,10 +112,25 @@ class _Attempt:
         self.task.check(args, kwargs)
         self._is_final = False
         self._mark("start")
-        for hook in self._app.around:
-            hooks.enter_context(hook(self._job))
-        self._called_at = self._clock()
+        if self._job.context:
+            self._app._hooks.bind(self._job.context, self._undo)  # noqa: SLF001 - of this package
         return self.task, args, kwargs
+
+    def around(self) -> Iterator[Any]:
+        """The context managers of `Tasks.around`, each made once the one before it is entered."""
+        return (hook(self._job) for hook in self._app.around)
+
+    def limited(self, task: Task[..., Any]) -> Callable[..., Any]:
+        """A task's function, within its soft timeout; call it next."""
+        self._called_at = self._clock()
+        if self._soft is None:
+            return task.function
+        return partial(self._soft.acall if task.is_async else self._soft.call, task.function)
+
+    def _on_read(self, mark: stopwatch.Mark) -> None:
+        self._mark(mark)
+        if self._soft is not None:
+            self._soft.mark(mark)
 
     def _mark(self, mark: stopwatch.Mark) -> None:
         if self._report is not None:
@@ -129,7 +157,7 @@ class _Attempt:
 
         async def body(tr: AsyncTransaction) -> Outcome:
             tr.client.on_failure = self._wait_out
-            tr.client._on_read = self._report  # noqa: SLF001 - of this package
+            tr.client._on_read = self._on_read if self._soft else self._report  # noqa: SLF001 - of this package
             if next(tries) and await tr.client.stored(entry) is None:
                 raise lost
             self._mark("start")
@@ -140,6 +168,7 @@ class _Attempt:
                 self._mark("stop")
             if tr.client.closed:  # by `tr.cancel()`
                 return outcome
+            outcome = outcome._replace(progress=self._progress.latest)
             is_recent = abs(jobs.wall() - record["started"]) < 1  # a cluster that was restored has other versions
             tr.client.require(entry, otherwise=lost, seen_at=self._claim.version if is_recent else None)
             self._store.move(tr.client, [(record, steps.ended(self._store, tr.client, record, outcome))])
@@ -179,11 +208,15 @@ def run_job(app: Tasks, claim: Claim, on_failure: OnFailure | None = None) -> Ou
         attempt.watched(lambda problem: isinstance(problem, KeyboardInterrupt), on_failure),
         contextlib.ExitStack() as hooks,
     ):
-        task, args, kwargs = attempt.begin(hooks)
+        task, args, kwargs = attempt.begin()
+        for manager in attempt.around():
+            if hasattr(manager, "__enter__") or not hasattr(manager, "__aenter__"):
+                hooks.enter_context(manager)
+        function = attempt.limited(task)
         if task.takes_tr:
-            bridge.drive(attempt.commit(bridge.handler(lambda tr: task.function(tr, *args, **kwargs))))
+            bridge.drive(attempt.commit(bridge.handler(lambda tr: function(tr, *args, **kwargs))))
         else:
-            attempt.outcome = attempt.done(task.function(*args, **kwargs))
+            attempt.outcome = attempt.done(function(*args, **kwargs))
     return attempt.outcome
 
 
@@ -195,13 +228,20 @@ async def arun_job(app: Tasks, claim: Claim, db: AsyncDatabase, on_failure: OnFa
         is_ours = isinstance(problem, asyncio.CancelledError | GeneratorExit) and is_cancelled()
         return is_ours or isinstance(problem, KeyboardInterrupt)
 
-    with attempt.watched(passes, on_failure), contextlib.ExitStack() as hooks:
-        task, args, kwargs = attempt.begin(hooks)
-        if task.takes_tr:
-            await attempt.commit(lambda tr: task.function(tr, *args, **kwargs))
-        else:
-            result = task.function(*args, **kwargs)
-            attempt.outcome = attempt.done(await result if task.is_async else result)
+    with attempt.watched(passes, on_failure):
+        async with contextlib.AsyncExitStack() as hooks:
+            task, args, kwargs = attempt.begin()
+            for manager in attempt.around():
+                if hasattr(manager, "__aenter__"):
+                    await hooks.enter_async_context(manager)
+                else:
+                    hooks.enter_context(manager)
+            function = attempt.limited(task)
+            if task.takes_tr:
+                await attempt.commit(lambda tr: function(tr, *args, **kwargs))
+            else:
+                result = function(*args, **kwargs)
+                attempt.outcome = attempt.done(await result if task.is_async else result)
     return attempt.outcome
 
 

@@ -51,6 +51,8 @@ def pause_s(record: Record, outcome: Outcome) -> float | None:
 def ended(store: Store, tr: Transaction, record: Record, outcome: Outcome) -> Record:
     """What an outcome makes of a running job."""
     now = jobs.wall()
+    if outcome.progress:
+        record = store.set_progress(tr, record, outcome.progress)
     if outcome.kind == "done":
         done: Record = {"state": "done", "finished": now, "run_us": outcome.run_us}
         return store.attach(tr, record, "result", outcome.result) | done

@@ -26,8 +26,8 @@ report: Final[ContextVar[Callable[[Mark], None] | None]] = ContextVar("the stopw
 class Stopwatch:
     """The timeout of one attempt."""
 
-    def __init__(self, seconds: float) -> None:
-        self.seconds = seconds
+    def __init__(self, seconds: float, clock: Callable[[], float] = monotonic) -> None:
+        self.seconds, self._clock = seconds, clock
         self.has_started = False
         self._end: float | None = None
         self._reads = 0
@@ -35,7 +35,7 @@ class Stopwatch:
 
     def mark(self, mark: Mark) -> None:
         """Hear from the attempt. A task that is called again after a conflict has its whole time again."""
-        now = monotonic()
+        now = self._clock()
         if mark == "start":
             self.has_started, self._end = True, now + self.seconds
         elif mark == "stop":
@@ -54,7 +54,7 @@ class Stopwatch:
 
     @property
     def deadline(self) -> float | None:
-        """When the time is up, as `monotonic` counts; None while it stands still."""
+        """When the time is up, as its clock counts; None while it stands still."""
         if self._end is not None and self._reads and self._end > self._waiting_since + SLOW_S:
             return None
         return self._end

@@ -17,6 +17,7 @@ from kvorum_client.recipes import jobs
 from kvorum_client.tasks import totals
 from kvorum_client.tasks.records import (
     FINISHED,
+    KEEP_S,
     STATES,
     UNFINISHED,
     JobInfo,
@@ -25,9 +26,10 @@ from kvorum_client.tasks.records import (
     TaskQueueStats,
     WorkerInfo,
 )
+from kvorum_client.toolkit import KEY_TTL, encode_value
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable
+    from collections.abc import Callable, Iterable
 
     from kvorum_client import KeyValue, Transaction
     from kvorum_client.database import Codec, Subspace
@@ -51,7 +53,8 @@ LISTED_BYTES_MAX: Final = 64 * 1024 * 1024
 class Store:
     """The tasks in the subspace of a database. It needs none of the program's code."""
 
-    def __init__(self, space: Subspace, codec: Codec) -> None:
+    def __init__(self, space: Subspace, codec: Codec, stamp: Callable[[Record], None] | None = None) -> None:
+        self._stamp = stamp
         self.space = space / TASKS
         self.codec = codec
         self._format_known = False
@@ -108,6 +111,10 @@ class Store:
                     for key in (self.key("job", old["id"]), *self._large(old)):
                         tr.delete(key)
             if new is not None:
+                if self._stamp is not None:
+                    self._stamp(new)
+                if new["state"] == "dead" and (old is None or old["state"] != "dead"):
+                    self.move(tr, [(None, self._hook_job(tr, new, name)) for name in new.get("on_failure", ())])
                 self._write(tr, new)
                 counts[new["queue"], new["state"]] += 1
                 counts[new["queue"], "failures"] += new.get("failures", 0) - (old or new).get("failures", 0)
@@ -118,6 +125,16 @@ class Store:
         for name, amount in counts.items():
             if amount and count:
                 tr.add(self.key("count", *name), amount)
+
+    def _hook_job(self, tr: Transaction, dead: Record, hook: str) -> Record:
+        """The job that tells a hook of a dead letter."""
+        now = jobs.wall()
+        record = cast(
+            "Record", {name: dead.get(name) for name in ("queue", "priority", "context", "trace") if name in dead}
+        )
+        record |= {"id": jobs.new_id(), "task": hook, "state": "waiting", "lane": COMMON, "attempts": 0}
+        record |= {"enqueued": now, "due": now, "keep": KEEP_S}
+        return self.attach(tr, record, "arguments", encode_value(self.codec, hook, [[dead["id"]], {}]))
 
     def _write(self, tr: Transaction, record: Record) -> None:
         stored, ttl_s = encode(record), None if record["state"] in COUNTED else record["keep"]
@@ -131,7 +148,9 @@ class Store:
         return self.key("key", record["task"], bytes.fromhex(record["key"]))
 
     def _large(self, record: Record) -> list[bytes]:
-        return [self.key(part, record["id"]) for part in ("arguments", "result") if record.get(part) is True]
+        return [
+            self.key(part, record["id"]) for part in ("arguments", "result", "progress") if record.get(part) is True
+        ]
 
     def attach(self, tr: Transaction, record: Record, part: str, stored: bytes) -> Record:
         """A record with its arguments or its result. Large ones get a key of their own."""
@@ -250,7 +269,21 @@ class Store:
         """A job with its arguments and its result; None if there is none, or it has expired."""
         if (record := await self.record(tr, job_id)) is None:
             return None
-        return JobInfo(record, self.codec, *[await self.attached(tr, record, each) for each in ("arguments", "result")])
+        info = JobInfo(record, self.codec, *[await self.attached(tr, record, each) for each in ("arguments", "result")])
+        await self.add_progress(tr, [(record, info)])
+        return info
+
+    def set_progress(self, tr: Transaction, record: Record, stored: bytes) -> Record:
+        """A record with progress. Its key has a TTL, since workers of 0.4.0 would delete the job without it."""
+        tr.set(self.key("progress", record["id"]), stored, ttl_s=min(record["keep"] + DEAD_S, KEY_TTL[1]))
+        return record | {"progress": True}
+
+    async def add_progress(self, tr: Transaction, found: Iterable[tuple[Record, JobInfo]]) -> None:
+        """Load the progress of those jobs that have any."""
+        if infos := [info for record, info in found if "progress" in record]:
+            stored = await tr.get_many(self.key("progress", info.id) for info in infos)
+            for info, each in zip(infos, stored, strict=True):
+                info.progress = json.loads(each or "null")
 
     async def cancel(self, tr: Transaction, job_id: str) -> bool:
         """End a job that is not finished; returns whether it was such a one. Its worker is told to stop it."""
@@ -278,6 +311,8 @@ class Store:
                 tr.set(self._unique(new), encode(job_id))
             new["attempts"] = 0
             del new["finished"]
+            if new.pop("progress", None):
+                tr.delete(self.key("progress", job_id))
             for key in self._large(new):
                 tr.expire(key, None)
         self.move(tr, [(old, new)])
@@ -355,6 +390,7 @@ class Store:
         entries = await tr.get_range(begin, max(begin, end), limit=limit, reverse=reverse)
         found = await self.records(tr, entries, tidy=False)
         infos = [JobInfo(each, self.codec, inline(each, "arguments"), inline(each, "result")) for each in found]
+        await self.add_progress(tr, zip(found, infos, strict=True))
         return infos, entries[-1].key.removeprefix(stem).hex() if entries and len(entries) == limit else None
 
     async def listing(self, tr: Transaction, queue: str, state: str, limit: int) -> list[JobInfo]:

@@ -57,6 +57,7 @@ class KvorumTask(Task):
     timeout: Seconds | None = None
     limit: int | None = None
     keep: Seconds | None = None
+    soft_timeout: Seconds | None = None
 
 
 class KvorumBackend(BaseTaskBackend):

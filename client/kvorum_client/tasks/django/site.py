@@ -36,7 +36,7 @@ R = TypeVar("R")
 ARGUMENTS_BYTES_MAX: Final = 4 * 1024 * 1024
 """The nodes would refuse more, but only after the SQL commit."""
 OPTIONS: Final = ("URL", "ON_COMMIT", "DEFAULTS")
-RULES: Final = ("attempts", "backoff", "final", "timeout", "limit", "keep")
+RULES: Final = ("attempts", "backoff", "final", "timeout", "soft_timeout", "limit", "keep")
 """What ``DEFAULTS`` may have."""
 
 log: Final = logging.getLogger("kvorum")

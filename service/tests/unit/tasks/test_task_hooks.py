@@ -1,0 +1,221 @@
+"""Hooks, the caller's context, soft timeouts, progress and names, without a worker."""
+
+import asyncio
+import contextlib
+import signal
+import socket
+import time
+import uuid
+from contextvars import ContextVar
+
+import pytest
+from structlog.contextvars import bound_contextvars, get_contextvars
+
+import kvorum
+from kvorum_client.tasks import progress
+
+request_id = ContextVar("request_id", default=None)
+
+
+@pytest.fixture
+def app(kvorum_tasks):
+    return kvorum.Tasks("kvorum://nowhere.invalid/shop")
+
+
+def until(condition):
+    while not condition():
+        time.sleep(0.005)
+
+
+def progress_keys(app):
+    return app.connection.run(app.connection.db.client.run(lambda tr: tr.get_keys(*app.store.space.range("progress"))))
+
+
+def test_async_hooks_wrap_async_tasks_and_blocking_hooks_wrap_all(app, kvorum_tasks):
+    seen = []
+
+    @contextlib.contextmanager
+    def plain(job):
+        seen.append(f"plain {job.task}")
+        yield
+        seen.append("plain ends")
+
+    @contextlib.asynccontextmanager
+    async def waiting(job):
+        seen.append(f"async {job.task}")
+        yield
+        seen.append("async ends")
+
+    app.around += [plain, waiting]
+    app.on_process_start(lambda: seen.append("start"))
+    app.on_process_stop(lambda: seen.append("stop"))
+    app.task(name="a")(lambda: None).enqueue()
+
+    @app.task(name="b")
+    async def b(): ...
+
+    b.enqueue()
+    assert [job.state for job in kvorum_tasks.run(app)] == ["done", "done"]
+    assert seen == ["start", "plain a", "plain ends", "plain b", "async b", "async ends", "plain ends", "stop"]
+
+
+def test_each_dead_letter_gets_one_job_of_each_hook_and_a_hook_gets_none(app, kvorum_tasks):
+    @app.on_failure
+    def count(tr, job):
+        tr.set(job.id, [*tr.get(job.id, []), job.error_message])
+
+    @app.on_failure(attempts=2)
+    async def broken(job):
+        raise KeyError(job.id)
+
+    job = app.task(name="fail", attempts=3, queue="q")(lambda: 1 / 0).enqueue()
+    kvorum_tasks.run(app)
+    assert app.db.get(job.id) == ["division by zero"]
+    assert job.retry()
+    kvorum_tasks.run(app)
+    assert app.db.get(job.id) == ["division by zero"] * 2
+    assert sorted(each.attempts for each in app.queue("q").jobs("dead")) == [2, 2, 3]
+
+
+def test_the_context_travels_on_to_later_jobs_and_to_no_other(app, kvorum_tasks):
+    app.carry(request_id)
+    app.carry(get_contextvars, bound_contextvars)
+    seen, user = {}, uuid.uuid4()
+
+    @app.task
+    async def last(name):
+        seen[name] = request_id.get(), get_contextvars().get("user")
+
+    @app.task
+    def first(tr):
+        last.using(tr=tr).enqueue("inner")
+
+    token = request_id.set("r1")
+    with bound_contextvars(user=user):
+        first.enqueue()
+    request_id.reset(token)
+    last.using(delay=60).enqueue("other")
+    kvorum_tasks.run(app)
+    assert seen == {"inner": ("r1", str(user)), "other": (None, None)}
+    with bound_contextvars(body="x" * 2000), pytest.raises(ValueError, match=r"2000 bytes.*'body'"):
+        first.enqueue()
+    assert app.queue().stats().waiting == 0
+
+
+@pytest.mark.parametrize("wait", [lambda _: time.sleep(600), lambda line: line.recv(1)], ids=["sleep", "socket"])
+def test_a_task_catches_its_soft_timeout_and_commits(app, kvorum_tasks, wait):
+    alarm = signal.getsignal(signal.SIGALRM)
+
+    @app.task(soft_timeout=0.2)
+    def slow(tr):
+        ours, theirs = socket.socketpair()
+        with ours, theirs, contextlib.suppress(kvorum.SoftTimeoutError):
+            wait(ours)
+        tr.set("saved", signal.getsignal(signal.SIGALRM) is alarm)
+
+    slow.enqueue()
+    assert [job.state for job in kvorum_tasks.run(app)] == ["done"]
+    assert app.db.get("saved") is True
+
+
+def test_a_soft_timeout_ends_with_the_call(app, kvorum_tasks):
+    @contextlib.contextmanager
+    def slow_hook(_):
+        time.sleep(0.4)
+        yield
+        time.sleep(0.4)
+
+    app.around.append(slow_hook)
+    app.task(name="quick", soft_timeout=0.3, attempts=1)(lambda: None).enqueue()
+    assert [job.error for job in kvorum_tasks.run(app)] == [None]
+
+
+def test_an_async_task_is_cancelled_at_its_soft_timeout(app, kvorum_tasks):
+    @app.task(soft_timeout=0.01, final=kvorum.SoftTimeoutError)
+    async def slow(catches):
+        with contextlib.suppress(*[asyncio.CancelledError] * catches):
+            await asyncio.sleep(600)
+        return "partial"
+
+    caught, failed = slow.enqueue(1), slow.enqueue(0)
+    assert len(kvorum_tasks.run(app)) == 2
+    assert caught.result() == "partial"
+    assert "soft_timeout of 0.01 s" in failed.info().error_message
+
+
+def test_progress_shows_before_the_commit_and_a_tight_loop_costs_one_write(app, kvorum_tasks, monkeypatch):
+    monkeypatch.setattr(progress, "APART_S", 600)
+    seen = []
+
+    @app.task
+    def work(tr):
+        tr.set("x", tr.get("x", 0))
+        kvorum.report_progress(0)
+        until(lambda: job.info().progress == 0)
+        for step in range(10_000):
+            kvorum.report_progress({"done": step})
+        seen.append([each.progress for each in app.queue().jobs("running")])
+
+    job = work.enqueue()
+    kvorum_tasks.run(app)
+    assert (seen, job.info().progress) == ([[0]], {"done": 9999})
+    app.queue().purge("done")
+    assert progress_keys(app) == []
+
+
+def test_an_attempt_that_has_lost_its_job_writes_no_progress(app, kvorum_tasks, monkeypatch):
+    monkeypatch.setattr(progress, "APART_S", 0.01)
+
+    @app.task
+    def work():
+        kvorum.report_progress(1)
+        until(lambda: job.info().progress == 1)
+        job.cancel()
+        kvorum.report_progress(2)
+        until(lambda: progress.present.get()._is_over)
+
+    job = work.enqueue()
+    kvorum_tasks.run(app)
+    assert job.info().progress == 1
+    assert job.retry()
+    assert (job.info().progress, progress_keys(app)) == (None, [])
+
+
+def test_progress_expires_with_its_job(app, kvorum_tasks):
+    app.task(name="work", keep=500)(lambda: kvorum.report_progress(1)).enqueue()
+    kvorum_tasks.run(app)
+    keys = progress_keys(app)
+    (left,) = app.connection.run(app.connection.db.client.run(lambda tr: tr.ttl_many(keys)))
+    assert left <= 501
+
+
+def test_a_job_by_name_has_the_rules_of_the_worker(app, kvorum_tasks):
+    app.task(name="fail", attempts=2)(lambda a, b: a / b)
+    named = kvorum.Tasks(app.db).named("fail").using(key=1, priority=3, queue="q")
+    job = named.enqueue(1, b=0)
+    assert named.enqueue(2, 2).id == job.id
+    assert [(each.state, each.priority) for each in kvorum_tasks.run(app)] == [("delayed", 3), ("dead", 3)]
+
+
+@pytest.mark.parametrize(
+    ("call", "text"),
+    [
+        (lambda app: app.on_failure(lambda: None), r"hook\(job\)"),
+        (lambda app: app.on_failure("name"), r"hook\(job\)"),
+        (lambda app: [app.on_failure(lambda _: None) for _ in "ab"], "another name"),
+        (lambda app: app.on_process_start(lambda _: None), r"hook\(\)"),
+        (lambda app: app.on_process_stop(3), r"hook\(\)"),
+        (lambda app: app.carry("request_id"), "ContextVar"),
+        (lambda app: app.task(soft_timeout=5, timeout=5), "less than timeout"),
+        (lambda app: app.task(soft_timeout=0), "soft_timeout must be"),
+        (lambda app: app.named("elsewhere")(), "call enqueue"),
+        (lambda app: app.named(""), "name"),
+        (lambda app: app.named(print), "name"),
+        (lambda _: kvorum.report_progress(object()), "must be JSON"),
+        (lambda _: kvorum.report_progress(float("nan")), "must be JSON"),
+        (lambda _: kvorum.report_progress("x" * 1000), "1000 bytes"),
+    ],
+)
+def test_bad_input_is_refused(app, call, text):
+    with pytest.raises((TypeError, ValueError), match=text):
+        call(app)
