@@ -17,8 +17,9 @@ from kvorum.cli.program_keys import ProgramKeys
 from kvorum.cli.queues import BY_URL, COLUMNS, PAGE, WRONG_PATH, Name, cut, print_table, summary
 from kvorum.cli.text import Encoding, for_json
 from kvorum.core.exit_codes import ExitCode
-from kvorum_client.tasks import JobInfo, Tasks
+from kvorum_client.tasks import JobInfo, Tasks, totals
 from kvorum_client.tasks.records import STATES
+from kvorum_client.tasks.store import COUNTED
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
@@ -26,8 +27,10 @@ if TYPE_CHECKING:
 State = Annotated[str, typer.Argument(help=f"One of {', '.join(STATES)}.")]
 FIELDS: Final = (
     *("id", "task", "queue", "state", "priority", "attempts", "error", "worker"),
-    *("enqueued_at", "due_at", "started_at", "finished_at"),
+    *("enqueued_at", "due_at", "started_at", "finished_at", "run_s"),
 )
+SCAN: Final = 10_000
+Scan = Annotated[int, typer.Option(help="Read at most so many jobs of each state to find a task's; 0: all.", min=0)]
 
 
 @asynccontextmanager
@@ -46,10 +49,10 @@ async def _run(app: Tasks, step: Callable[..., Awaitable[Any]], **arguments: Any
     return await app.connection.db.client.run(partial(step, **arguments))
 
 
-async def _listed(app: Tasks, queue: str, state: str) -> AsyncIterator[JobInfo]:
+async def _listed(app: Tasks, queue: str, state: str, size: int = PAGE) -> AsyncIterator[JobInfo]:
     after = None
     while True:
-        page, after = await _run(app, app.store.page, queue=queue, state=state, after=after, limit=PAGE)
+        page, after = await _run(app, app.store.page, queue=queue, state=state, after=after, limit=size)
         for info in page:
             yield info
         if after is None:
@@ -63,7 +66,7 @@ def _checked(state: str, known: tuple[str, ...] = STATES) -> str:
 
 
 def _shown(keys: ProgramKeys, info: JobInfo) -> dict[str, Any]:
-    shown = {name: getattr(info, name) for name in FIELDS}
+    shown = {name: getattr(info, name) for name in FIELDS} | {"errors": [each._asdict() for each in info.errors]}
     for name, stored in (("arguments", info.stored_arguments), ("result", info.stored_result)):
         if stored is not None:
             value = keys.decode(info.id, stored).get("value", stored)
@@ -92,17 +95,78 @@ async def list_queues(keys: ProgramKeys) -> None:
         note(f"there are no tasks at this URL; {WRONG_PATH}")
 
 
+async def _by_task(app: Tasks, queue: str, scan: int) -> list[dict[str, Any]]:
+    found = await _run(app, partial(totals.read, app.store), queue=queue)
+    counts, partly = {state: Counter[str]() for state in COUNTED}, []
+    for state in COUNTED:
+        after, read = b"", 0
+        while after is not None and not 0 < scan <= read:
+            limit = min(totals.SCANNED, scan - read) if scan else totals.SCANNED
+            more, after = await _run(
+                app, partial(totals.count, app.store), queue=queue, state=state, after=after, limit=limit
+            )
+            counts[state] += more
+            read += limit
+        if after is not None:
+            partly.append(state)
+            note(f"only the first {scan:,} {state} jobs of {queue!r} were counted: --scan 0 counts all")
+    return [
+        {"task": task, "queue": queue}
+        | {state: counts[state][task] for state in COUNTED}
+        | (found.get(task) or totals.figures(Counter()))
+        | {"partly_counted": partly}
+        for task in sorted(set(found).union(*counts.values()))
+    ]
+
+
+@command("tasks stats", BY_URL)
+async def stats(
+    keys: ProgramKeys,
+    name: Annotated[str | None, typer.Argument(help="Of one queue; by default all.")] = None,
+    scan: Scan = SCAN,
+) -> None:
+    """Show each task: its jobs by state, its failed attempts, and its mean and longest run time."""
+    from rich.cells import cell_len, set_cell_size
+
+    async with _opened(keys, name) as app:
+        names = await _run(app, app.store.queues) if name is None else [name]
+        rows = [row for queue in names for row in await _by_task(app, queue, scan)]
+    if keys.target.json:
+        print_json(rows)
+    elif not rows:
+        note("no task has jobs or totals here" if names else f"there are no tasks at this URL; {WRONG_PATH}")
+    else:
+        counted = (*COUNTED, "done", "cancelled", "failures")
+        lines = [["task", "queue", *counted, "mean", "longest"]]
+        for row in rows:
+            texts = ["".join(c if c.isprintable() else ascii(c)[1:-1] for c in row[each]) for each in ("task", "queue")]
+            texts += [f"{row[each]:,}" + "+" * (each in row["partly_counted"]) for each in counted]
+            longest = f"{row['longest_s']:.3f}s" if row["longest_s"] else "<0.1s"
+            lines.append(texts + ([f"{row['mean_s']:.3f}s", longest] if row["done"] else ["-", "-"]))
+        widths = [max(map(cell_len, column)) for column in zip(*lines, strict=True)]
+        for line in lines:  # a table of rich would cut names and numbers to the terminal's width
+            write_bytes(("  ".join(map(set_cell_size, line, widths)).rstrip() + "\n").encode())
+
+
 @command("tasks jobs", BY_URL)
 async def list_jobs(
     keys: ProgramKeys,
     name: Name,
     state: State,
     limit: Annotated[int, typer.Option(help="At most so many; 0: all.", min=0)] = 100,
+    task: Annotated[str | None, typer.Option(help="Only the jobs of the task with this name.")] = None,
+    scan: Scan = SCAN,
 ) -> int:
     """Show the jobs in one state, one a line: id, task, attempts, arguments unless large, and error or result."""
     found: list[dict[str, Any]] = []
     async with _opened(keys, name) as app:
-        async for info in _listed(app, name, _checked(state)):
+        read = 0
+        async for info in _listed(app, name, _checked(state), PAGE if task is None else totals.SCANNED):
+            if task is not None and 0 < scan < (read := read + 1):
+                note(f"only the first {scan:,} {state} jobs were searched: --scan 0 searches all")
+                break
+            if task is not None and totals.name_of(info.task) != totals.name_of(task):
+                continue
             if 0 < limit == len(found):
                 note(f"there are more jobs than these {limit:,}: --limit 0 shows all")
                 break

@@ -55,6 +55,8 @@ READS: Final[dict[str, Answer]] = {
     "queue": coordination.queue,
     "dead-letters": coordination.dead_letters,
     "task-queues": tasks.queues,
+    "task-totals": tasks.by_task,
+    "count-jobs": tasks.count,
     "jobs": tasks.jobs,
     "job": tasks.job,
     "workers": tasks.workers,

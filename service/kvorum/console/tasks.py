@@ -12,8 +12,9 @@ from kvorum.console.coordination import readable
 from kvorum.console.question import invalid
 from kvorum_client.database.codecs import CODECS
 from kvorum_client.subspace import Subspace
+from kvorum_client.tasks import totals
 from kvorum_client.tasks.records import STATES
-from kvorum_client.tasks.store import TASKS, Store
+from kvorum_client.tasks.store import COUNTED, TASKS, Store
 from kvorum_client.tuples import unpack
 
 if TYPE_CHECKING:
@@ -75,6 +76,7 @@ def _job(question: Question, info: JobInfo, show: Callable[[bytes], dict[str, An
         result = result[1:-1]
     fields: dict[str, Any] = {name: getattr(info, name) for name in _TIMES}
     fields |= {name: None if (field := getattr(info, name)) is None else str(field) for name in _FIELDS}
+    fields["run_s"] = info.run_s
     parts = {"arguments": _legible(question, info.stored_arguments), "result": result}
     for name, legible in parts.items():
         stored = getattr(info, f"stored_{name}")
@@ -90,16 +92,46 @@ async def queues(question: Question, store: Store, tr: Transaction) -> dict[str,
 
 
 @_in_transaction
+async def by_task(question: Question, store: Store, tr: Transaction) -> dict[str, Any]:
+    """The totals of the tasks of a queue, by default the first; and their counts among the first jobs of its lists."""
+    names = await store.queues(tr)
+    if (queue := question.text("queue") or next(iter(names), None)) is None:
+        return {"queue": None}
+    return {
+        "queue": queue,
+        "queues": sorted({*names[: totals.SCANNED], queue}),
+        "rows": [{"task": task} | figures for task, figures in (await totals.read(store, tr, queue)).items()],
+        "lists": {state: await _count(store, tr, queue, state, b"") for state in COUNTED},
+    }
+
+
+async def _count(store: Store, tr: Transaction, queue: str, state: str, after: bytes) -> dict[str, Any]:
+    counts, rest = await totals.count(store, tr, queue, state, after)
+    return {"counts": [*counts.items()], "next": rest and rest.hex()}
+
+
+@_in_transaction
+async def count(question: Question, store: Store, tr: Transaction) -> dict[str, Any]:
+    """How many of the next jobs of a list each task has."""
+    if (state := question.text("state")) not in COUNTED:
+        invalid("There is no such state.")
+    return await _count(store, tr, question.text("queue"), state, question.hex("from"))
+
+
+@_in_transaction
 async def jobs(question: Question, store: Store, tr: Transaction) -> dict[str, Any]:
-    """A page of a queue's jobs in one state, perhaps only those whose task, small arguments or error hold a text."""
+    """A page of a queue's jobs in one state, perhaps only those of a task, or those that hold a text."""
     queue, state, text = question.text("queue"), question.text("state"), question.text("text").casefold()
     if state not in STATES:
         invalid("There is no such state.")
     rows: list[dict[str, Any]] = []
     after = question.hex("from").hex() or None
-    for _ in range(SEARCHED_PAGES if text else 1):
+    task = totals.name_of(question.text("task"))
+    for _ in range(SEARCHED_PAGES if text or task else 1):
         found, after = await store.page(tr, queue, state, after=after, limit=JOBS_MAX)
         for each in found:
+            if task and totals.name_of(each.task) != task:
+                continue
             arguments = (_legible(question, each.stored_arguments) or b"").decode(errors="replace")
             if text in f"{each.task}\n{arguments}\n{each.error or ''}".casefold():
                 rows.append(_job(question, each, values.preview))
@@ -114,7 +146,9 @@ async def job(question: Question, store: Store, tr: Transaction) -> dict[str, An
     if (info := await store.info(tr, question.text("id"))) is None:
         return {"job": None}
     names = [each.name for each in await store.workers(tr) if each.id == info.worker]
-    return {"job": _job(question, info, values.shown), "worker": str(names[0]) if names else None}
+    errors = [(int(number), at and float(at), str(error)) for number, at, error in info.errors]
+    more = {"earlier": errors[:-1], "failures": errors[-1][0] if errors else 0}
+    return {"job": _job(question, info, values.shown) | more, "worker": str(names[0]) if names else None}
 
 
 @_in_transaction

@@ -1,5 +1,6 @@
 // The frame of the page: navigation, the login, and the view that the address names.
 
+import { byTaskView } from "./by_task.js";
 import { clusterView, verdict } from "./cluster.js";
 import { deadLettersView, leasesView, locksView, queuesView } from "./coordination.js";
 import { h, patch } from "./dom.js";
@@ -19,6 +20,7 @@ const VIEWS = [
   ["locks", "Locks", "locks", locksView],
   ["leases", "Leases", "leases", leasesView],
   ["tasks", "Tasks", "tasks", tasksView],
+  ["by-task", "By task", "tasks", byTaskView],
   ["jobs", "Jobs", "tasks", jobsView],
   ["job", "Job", "tasks", jobView],
   ["workers", "Workers", "tasks", workersView],

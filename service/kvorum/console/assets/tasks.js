@@ -2,14 +2,14 @@
 
 import { h } from "./dom.js";
 import {
-  action, badge, banner, bytes, card, confirm, count, counted, duration, empty, heading, link, loaded, names, pager,
+  action, badge, banner, button, bytes, card, confirm, count, counted, duration, empty, heading, link, loaded, names, pager,
   preview, rounded, table,
 } from "./parts.js";
 import { ask, insist, notify, poll, state } from "./state.js";
 import { valueBox } from "./value.js";
 
 export const TONES = { waiting: "neutral", delayed: "warning", running: "info", done: "good", dead: "critical", cancelled: "neutral" };
-const SECTIONS = { tasks: "Queues of tasks", workers: "Workers", schedules: "Schedules" };
+const SECTIONS = { tasks: "Queues of tasks", "by-task": "By task", workers: "Workers", schedules: "Schedules" };
 
 // The request, the states that it is for, what to ask first, and the word for what was done.
 const CHANGES = {
@@ -22,7 +22,7 @@ const CHANGES = {
 const capital = (word) => word[0].toUpperCase() + word.slice(1);
 const place = (path) => (path.length ? names(path) : "no subspace");
 const lastLine = (error) => error.trim().split("\n").at(-1);
-const exact = (seconds) => (seconds < 1 ? `${Math.max(0, Math.round(seconds * 1000))} ms` : seconds < 10 ? `${rounded(seconds)} s` : duration(seconds));
+export const exact = (seconds) => (seconds < 1 ? `${Math.max(0, Math.round(seconds * 1000))} ms` : seconds < 10 ? `${rounded(seconds)} s` : duration(seconds));
 const attempts = (job) => (job.attempts_max === null ? job.attempts : `${job.attempts} of ${job.attempts_max}`);
 
 export function when(time, now) {
@@ -56,18 +56,18 @@ function jobSearch(app) {
     h("input", { name: "job", required: true, placeholder: "Job id", "aria-label": "Job id", autocomplete: "off" }), h("button", "Open"));
 }
 
-/** One of the three lists of an app. Without an app in the address, it is the first that is found. */
-export function section(view, request, fields, signal, draw, asked = { from: Number(fields.from ?? 0) }) {
+/** One of the lists of an app. Without an app in the address, it is the first that is found. */
+export function section(view, request, fields, signal, draw, asked = { from: Number(fields.from ?? 0) }, pauseS = 2) {
   const search = insist(signal, poll(signal, 30, async () => {
     const found = await ask("find-queues", { folder: fields.folder });
     app ??= found.apps[0]?.app;
     if (app) list ??= watch();
     return found;
   }));
-  const watch = () => poll(signal, 2, () => ask(request, { app, ...asked }));
+  const watch = () => poll(signal, pauseS, () => ask(request, { app, ...asked }));
   let { app } = fields;
   let list = app && watch();
-  const here = () => ({ ...fields, app, from: null });
+  const here = () => ({ ...fields, app, from: null, queue: null });
   const tab = (name, title, current, to) => h("li", h("a", { href: link(name, { ...here(), ...to }), "aria-current": current ? "page" : null }, title));
   const none = () => card(null, null, empty("No tasks", "A program makes them with kvorum.Tasks()."));
   return {
@@ -163,22 +163,39 @@ export function jobsView(fields, signal) {
         h("div", h("a.entry", { href: link("job", { app, id: job.id }) }, h("strong", h("bdi", job.task))), call(job))),
       job.state === "done" ? job.result && preview(job.result) : job.error && h("bdi.preview.critical", lastLine(job.error)),
       attempts(job),
-      job.state === "done" ? exact(job.finished_at - job.started_at) : job.priority,
+      job.state === "done" ? (job.run_s === null ? `≤ ${exact(job.finished_at - job.started_at)}` : exact(job.run_s)) : job.priority,
       when(job[timeField], now),
     ],
   });
   const tile = (stats, name) =>
-    h("li", h("a.card", { href: link("jobs", { app, queue, state: name, text: fields.text }), "aria-current": name === jobState ? "page" : null },
-      h("span.muted", capital(name)), " ", h("span.value", { class: name === "dead" && stats.dead > 0 && "critical" }, count(stats[name]))));
+    h("li", h("a.card", { href: link("jobs", { app, queue, state: name, text: fields.text, task: fields.task }), "aria-current": name === jobState ? "page" : null },
+      h("span.muted", capital(name)), " ", !fields.task && h("span.value", { class: name === "dead" && stats.dead > 0 && "critical" }, count(stats[name]))));
   const onsubmit = (event) => (event.preventDefault(), (location.hash = link("jobs", { ...fields, from: null, text: event.target.text.value })));
   const filter = () => h("form.tools.search", { onsubmit, role: "search" },
     h("input", { name: "text", type: "search", size: 26, value: fields.text, placeholder: "Task, arguments or error", "aria-label": "Filter" }), h("button", "Filter"));
+  let isSearching = false;
+  /** Go to the next page that has a match. */
+  async function searchOn(from) {
+    isSearching = true;
+    state.draw();
+    try {
+      for (let page; !signal.aborted; from = page.next) {
+        page = await ask("jobs", { ...fields, state: jobState, from });
+        if (page.rows.length || !page.next) return signal.aborted || (location.hash = link("jobs", { ...fields, from }));
+      }
+    } catch (error) {
+      isSearching = false;
+      notify(error.text);
+    }
+  }
   function draw({ rows, next, stats, path, now }) {
     const all = rows.map((job) => job.id);
     const ids = all.filter((id) => picked.has(id));
     const isDone = jobState === "done";
     return [
-      crumbs(app, path, h("bdi.names", queue)),
+      fields.task
+        ? crumbs(app, path, h("a", { href: link("by-task", { app, queue }) }, h("bdi.names", queue)), h("bdi.names", fields.task))
+        : crumbs(app, path, h("bdi.names", queue)),
       stats.paused && banner("warning", "This queue is paused: workers take none of its jobs."),
       isDeserted(stats) && banner("warning", "No worker serves this queue. ", h("a", { href: link("runbooks", { alert: "KvorumQueueWithoutWorkers" }) }, "Runbook")),
       h("ul.states", { "aria-label": "States" }, Object.keys(TONES).map((name) => tile(stats, name))),
@@ -193,8 +210,9 @@ export function jobsView(fields, signal) {
         rows.length
           ? table(["Task.title.call", `${isDone ? "Result" : "Last error"}.outcome`, "Attempts.num", `${isDone ? "Took" : "Priority"}.num`, `${timeTitle}.num`],
               rows.map((job) => row(job, now)))
-          : empty(`No ${jobState} jobs`, fields.text && `None ${next ? "of these 1,000 " : ""}matches the filter.`),
-        ["done", "cancelled"].includes(jobState) && h("p.muted.foot", "The count is of all time. A job is listed for as long as its task keeps it."),
+          : empty(`No ${jobState} jobs`, (fields.text || fields.task) && `None ${next ? "of these 1,000 " : ""}${fields.text ? "matches the filter" : "is of this task"}. `,
+              next && button(isSearching ? "Searching…" : "Search on", () => searchOn(next), { disabled: isSearching })),
+        ["done", "cancelled"].includes(jobState) && h("p.muted.foot", !fields.task && "The count is of all time. ", "A job is listed for as long as its task keeps it."),
         pager("jobs", fields, next)),
     ];
   }
@@ -218,9 +236,14 @@ export function jobView({ app, id }, signal) {
         h("dl.facts",
           fact("Attempts", attempts(job)), fact("Priority", job.priority), fact("Enqueued", when(job.enqueued_at, now)),
           fact("Due", when(job.due_at, now)), fact("Waited", hasRun && exact(job.started_at - job.due_at)),
-          fact("Started", job.started_at && when(job.started_at, now)), fact("Ran for", hasRun && exact((job.finished_at ?? now) - job.started_at)),
+          fact("Started", job.started_at && when(job.started_at, now)),
+          job.run_s === null ? fact("Held for", hasRun && exact((job.finished_at ?? now) - job.started_at)) : fact("Ran for", exact(job.run_s)),
           fact("Ended", job.finished_at && when(job.finished_at, now)), fact("Worker", job.worker && h("bdi.mono", worker ?? job.worker)))),
       job.error && card("Last error", null, h("pre.value-box", { tabindex: 0, role: "group", "aria-label": "Last error" }, job.error)),
+      job.earlier.length > 0 && card("Earlier errors", job.failures > job.earlier.length + 1 && h("span.muted", `of ${counted(job.failures, "failure")}`),
+        job.earlier.map(([number, at, error]) => h("details.foot", { key: number },
+          h("summary", `Failure ${number}`, at && [", ", when(at, now)], ": ", h("bdi", lastLine(error))),
+          h("pre.value-box", { tabindex: 0, role: "group", "aria-label": `Failure ${number}` }, error)))),
       h("div.split.halves", value("Arguments", job.arguments, true), value("Result", job.result)),
     ];
   }

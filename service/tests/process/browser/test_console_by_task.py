@@ -1,0 +1,54 @@
+"""The console's view by task, and what it shows of one job, in Chromium."""
+
+import time
+
+from playwright.sync_api import expect
+
+import kvorum
+from kvorum_client.tasks.eager import EagerWorker
+from tests.process.browser.test_console_on_tasks import MARKUP
+
+
+def test_operator_goes_from_a_task_to_the_errors_of_its_job(ops, root):
+    """A task is found behind more jobs than one request reads; names and errors stay text."""
+    app, calls = kvorum.Tasks(root / "by-task"), iter(range(1, 9))
+
+    @app.task(name=MARKUP, attempts=3, backoff=0)
+    def flaky():
+        msg = f"call {next(calls)} {MARKUP}"
+        raise ValueError(msg)
+
+    resize = app.task(name="images.resize")(lambda seconds: time.sleep(seconds) or seconds)
+    rare = app.task(name="__proto__")(lambda: None)
+    flaky.enqueue(), resize.enqueue(0.11)
+    EagerWorker().run(app)
+    app.db.run(lambda tr: [resize.using(tr=tr).enqueue(0) for _ in range(1001)])
+    rare.enqueue()
+
+    def inspect(name, text=MARKUP):
+        expect(ops.main).to_contain_text(text)
+        expect(ops.page.locator("#planted, main img")).to_have_count(0)
+        ops.inspect(name)
+
+    ops.page.goto(f"{ops.address}#/tasks?app=t{app.store.space.prefix.hex()}")
+    ops.follow("By task")
+    expect(ops.cell("images.resize", "Waiting")).to_have_text("1,000+")
+    expect(ops.cell("images.resize", "Done")).to_have_text("1")
+    expect(ops.cell(MARKUP, "Failed attempts")).to_have_text("3")
+    inspect("by-task")
+    ops.button("Count all").click()
+    expect(ops.cell("images.resize", "Waiting")).to_have_text("1,001")
+    ops.page.get_by_label("Sort by").select_option("waiting")
+    expect(ops.rows.first).to_contain_text("images.resize")
+    ops.page.get_by_label("Name of a task").fill("PROTO")
+    expect(ops.rows).to_have_count(1)
+    ops.follow("__proto__")
+    ops.button("Search on").click()
+    expect(ops.rows).to_have_count(1)
+    inspect("jobs-of-task", "__proto__")
+
+    ops.follow("Tasks", "By task", "1 dead", MARKUP)
+    expect(ops.main.get_by_role("group", name="Last error")).to_contain_text("call 3")
+    ops.main.locator("summary", has_text="Failure 1").click()
+    expect(ops.main.get_by_role("group", name="Failure 1")).to_contain_text("Traceback")
+    inspect("job-with-errors", "call 2")
