@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 State = Annotated[str, typer.Argument(help=f"One of {', '.join(STATES)}.")]
 FIELDS: Final = (
     *("id", "task", "queue", "state", "priority", "attempts", "error", "worker"),
-    *("enqueued_at", "due_at", "started_at", "finished_at", "run_s"),
+    *("enqueued_at", "due_at", "started_at", "finished_at", "run_s", "progress"),
 )
 SCAN: Final = 10_000
 Scan = Annotated[int, typer.Option(help="Read at most so many jobs of each state to find a task's; 0: all.", min=0)]

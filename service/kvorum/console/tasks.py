@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import time
 from collections import Counter
 from functools import partial, wraps
@@ -77,6 +78,7 @@ def _job(question: Question, info: JobInfo, show: Callable[[bytes], dict[str, An
     fields: dict[str, Any] = {name: getattr(info, name) for name in _TIMES}
     fields |= {name: None if (field := getattr(info, name)) is None else str(field) for name in _FIELDS}
     fields["run_s"] = info.run_s
+    fields["progress"] = None if info.progress is None else json.dumps(info.progress, ensure_ascii=False)
     parts = {"arguments": _legible(question, info.stored_arguments), "result": result}
     for name, legible in parts.items():
         stored = getattr(info, f"stored_{name}")

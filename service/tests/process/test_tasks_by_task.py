@@ -22,7 +22,7 @@ def test_tasks_are_counted_and_listed_and_a_cut_is_marked(tmp_path):
 
     with kvorum.connect(url) as db:
         app = kvorum.Tasks(db)
-        divide = app.task(name="divide", attempts=2)(lambda number: 1 / number)
+        divide = app.task(name="divide", attempts=2)(lambda number: kvorum.report_progress("half") or 1 / number)
         divide.enqueue(0), divide.enqueue(1)
         EagerWorker().run(app)
         db.run(lambda tr: [divide.using(tr=tr).enqueue(1) for _ in range(1001)])
@@ -43,6 +43,7 @@ def test_tasks_are_counted_and_listed_and_a_cut_is_marked(tmp_path):
         missed = run("jobs", "default", "waiting", "--task", name, "--scan", "1001")
         assert (missed.stdout, "--scan 0" in missed.stderr) == ("", True)
         (dead,) = json.loads(run("jobs", "default", "dead", "--task", "divide", "--output", "json").stdout)
+        assert dead["progress"] == "half"
         assert [(each["number"], "ZeroDivisionError" in each["error"]) for each in dead["errors"]] == [
             (1, True),
             (2, True),

@@ -161,7 +161,10 @@ export function jobsView(fields, signal) {
       h("div.picked",
         canPick() && h("input", { type: "checkbox", "aria-label": `Select ${job.id}`, checked: picked.has(job.id), onchange: pick([job.id]) }),
         h("div", h("a.entry", { href: link("job", { app, id: job.id }) }, h("strong", h("bdi", job.task))), call(job))),
-      job.state === "done" ? job.result && preview(job.result) : job.error && h("bdi.preview.critical", lastLine(job.error)),
+      job.state === "done" ? job.result && preview(job.result) : [
+        job.state === "running" && job.progress && h("div", h("bdi.preview", job.progress)),
+        job.error && h("bdi.preview.critical", lastLine(job.error)),
+      ],
       attempts(job),
       job.state === "done" ? (job.run_s === null ? `≤ ${exact(job.finished_at - job.started_at)}` : exact(job.run_s)) : job.priority,
       when(job[timeField], now),
@@ -208,7 +211,7 @@ export function jobsView(fields, signal) {
             : h("h2", `${capital(jobState)} jobs`),
           filter()),
         rows.length
-          ? table(["Task.title.call", `${isDone ? "Result" : "Last error"}.outcome`, "Attempts.num", `${isDone ? "Took" : "Priority"}.num`, `${timeTitle}.num`],
+          ? table(["Task.title.call", `${isDone ? "Result" : jobState === "running" ? "Progress, last error" : "Last error"}.outcome`, "Attempts.num", `${isDone ? "Took" : "Priority"}.num`, `${timeTitle}.num`],
               rows.map((job) => row(job, now)))
           : empty(`No ${jobState} jobs`, (fields.text || fields.task) && `None ${next ? "of these 1,000 " : ""}${fields.text ? "matches the filter" : "is of this task"}. `,
               next && button(isSearching ? "Searching…" : "Search on", () => searchOn(next), { disabled: isSearching })),
@@ -239,6 +242,7 @@ export function jobView({ app, id }, signal) {
           fact("Started", job.started_at && when(job.started_at, now)),
           job.run_s === null ? fact("Held for", hasRun && exact((job.finished_at ?? now) - job.started_at)) : fact("Ran for", exact(job.run_s)),
           fact("Ended", job.finished_at && when(job.finished_at, now)), fact("Worker", job.worker && h("bdi.mono", worker ?? job.worker)))),
+      job.progress && card("Progress", null, h("pre.value-box", { tabindex: 0, role: "group", "aria-label": "Progress" }, job.progress)),
       job.error && card("Last error", null, h("pre.value-box", { tabindex: 0, role: "group", "aria-label": "Last error" }, job.error)),
       job.earlier.length > 0 && card("Earlier errors", job.failures > job.earlier.length + 1 && h("span.muted", `of ${counted(job.failures, "failure")}`),
         job.earlier.map(([number, at, error]) => h("details.foot", { key: number },

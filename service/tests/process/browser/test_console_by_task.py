@@ -15,6 +15,7 @@ def test_operator_goes_from_a_task_to_the_errors_of_its_job(ops, root):
 
     @app.task(name=MARKUP, attempts=3, backoff=0)
     def flaky():
+        kvorum.report_progress({"step": MARKUP})
         msg = f"call {next(calls)} {MARKUP}"
         raise ValueError(msg)
 
@@ -49,6 +50,7 @@ def test_operator_goes_from_a_task_to_the_errors_of_its_job(ops, root):
 
     ops.follow("Tasks", "By task", "1 dead", MARKUP)
     expect(ops.main.get_by_role("group", name="Last error")).to_contain_text("call 3")
+    expect(ops.main.get_by_role("group", name="Progress")).to_contain_text('{"step": ')
     ops.main.locator("summary", has_text="Failure 1").click()
     expect(ops.main.get_by_role("group", name="Failure 1")).to_contain_text("Traceback")
     inspect("job-with-errors", "call 2")
