@@ -7,6 +7,7 @@ import contextlib
 import signal
 import threading
 import time
+import traceback
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final
 
@@ -15,6 +16,10 @@ from kvorum_client.toolkit import monotonic
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
+    from types import FrameType
+
+AGAIN_S: Final = 0.02
+"""The time after which a signal that has raised nothing is sent again."""
 
 _present: Final[ContextVar[SoftTimeout | None]] = ContextVar("the soft timeout of a job", default=None)
 _on_loop: Final[set[SoftTimeout]] = set()
@@ -28,6 +33,12 @@ def credit_others(seconds: float) -> None:
     """The async job of this context has blocked the loop for so long."""
     for each in _on_loop - {_present.get()}:
         each.credit(seconds)
+
+
+def _is_counting_reads(frame: FrameType | None) -> bool:
+    """An exception there would leave a read of ``tr`` open for ever, for the commit and for the hard timeout."""
+    names = [each.f_code.co_qualname for each, _ in traceback.walk_stack(frame)]
+    return names[:1] == ["Transaction._ask"] or "_Attempt._on_read" in names
 
 
 class SoftTimeout(Stopwatch):
@@ -49,9 +60,9 @@ class SoftTimeout(Stopwatch):
         number = signal.SIGRTMAX - 2 if hasattr(signal, "SIGRTMAX") else signal.SIGUSR2
         thread, over, is_armed, is_due = threading.get_ident(), threading.Event(), False, False
 
-        def interrupt(*_: object) -> None:
+        def interrupt(_: int, frame: FrameType | None) -> None:
             nonlocal is_armed
-            if is_armed and is_due:
+            if is_armed and is_due and not _is_counting_reads(frame):
                 is_armed = False
                 raise self._error()
 
@@ -65,7 +76,7 @@ class SoftTimeout(Stopwatch):
             while not over.is_set():
                 if is_armed:
                     signal.pthread_kill(thread, number)
-                over.wait(SLOW_S)
+                over.wait(AGAIN_S)
 
         timer = threading.Thread(target=watch, name="kvorum soft timeout", daemon=True)
         signal.signal(number, interrupt)  # it stays, since a late signal would end the process
@@ -91,7 +102,8 @@ class SoftTimeout(Stopwatch):
                 timeout.reschedule(0)
 
         self.mark("start")
-        timer, token = loop.call_later(self.seconds, watch), _present.set(self)
+        timer: asyncio.TimerHandle = loop.call_later(self.seconds, watch)
+        token = _present.set(self)
         _on_loop.add(self)
         try:
             async with timeout:

@@ -12,7 +12,7 @@ import pytest
 from structlog.contextvars import bound_contextvars, get_contextvars
 
 import kvorum
-from kvorum_client.tasks import progress
+from kvorum_client.tasks import progress, stopwatch
 
 request_id = ContextVar("request_id", default=None)
 
@@ -116,6 +116,28 @@ def test_a_task_catches_its_soft_timeout_and_commits(app, kvorum_tasks, wait):
     slow.enqueue()
     assert [job.state for job in kvorum_tasks.run(app)] == ["done"]
     assert app.db.get("saved") is True
+
+
+def test_a_soft_timeout_leaves_no_read_open(app, kvorum_tasks):
+    marks = []
+
+    def slow_report(mark):
+        marks.append(mark)
+        time.sleep(0.4 * (marks == ["start", "start", "wait"]))
+
+    @app.task(soft_timeout=0.2, attempts=1)
+    def read(tr):
+        with contextlib.suppress(kvorum.SoftTimeoutError):
+            tr.get("x")
+            time.sleep(600)
+
+    read.enqueue()
+    token = stopwatch.report.set(slow_report)
+    try:
+        assert [job.error for job in kvorum_tasks.run(app)] == [None]
+    finally:
+        stopwatch.report.reset(token)
+    assert marks.count("wait") == marks.count("resume") > 0
 
 
 def test_a_soft_timeout_ends_with_the_call(app, kvorum_tasks):
