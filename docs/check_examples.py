@@ -20,6 +20,7 @@ GUIDES: Final = (
     "docs/client.md",
     "docs/queues.md",
     "docs/tasks.md",
+    "docs/schedules.md",
     "docs/recipes.md",
     "docs/data-modelling.md",
     "docs/migrate.md",

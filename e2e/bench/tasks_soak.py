@@ -17,6 +17,7 @@ from bench import job_queue_soak
 from bench.clusters import Kvorum
 from bench.job_queue_soak import BATCH, TTL_S, commit, ended_by_themselves, soak
 from bench.runner import Harness, Parser
+from bench.schedule_soak import changing_schedules
 from bench.verdicts import at_least, at_most
 from kvorum.testing import Process, stop_all
 
@@ -57,7 +58,8 @@ def run(harness: Harness) -> None:
     try:
         for worker in workers:
             worker.start()
-        faults = soak(cluster, workers, partial(produce, db, tasks, options.jobs), queue.stats, FAULTS, options)
+        with changing_schedules(tasks, options.seed):
+            faults = soak(cluster, workers, partial(produce, db, tasks, options.jobs), queue.stats, FAULTS, options)
         ended = ended_by_themselves(workers)
     finally:
         stop_all(workers)
@@ -68,7 +70,10 @@ def run(harness: Harness) -> None:
     writes = {n: int(tasks.KINDS[n % len(tasks.KINDS)] is not tasks.plain) for n in range(options.jobs)}
     stats, most = queue.stats(), max(map(int, (harness.folder / "running").read_text().split()))
     print(f"done in a later attempt: {sum(job.attempts > 1 for job in done.values())}; {stats}")
+    due_times = [count for _, count in db.items("due")]
     harness.verdicts += [
+        at_least("due times of changed schedules that got a job", len(due_times), 1),
+        at_most("due times that got two jobs", sum(count > 1 for count in due_times), 0),
         at_most("jobs lost", options.jobs - len(done), 0),
         at_most("wrong results", sum(job.result != number**2 for number, job in done.items()), 0),
         at_most("writes not made exactly once", sum(effects.get(n, 0) != count for n, count in writes.items()), 0),

@@ -195,22 +195,22 @@ class Runner:
         end = store.key("due", self._queue, round(now * 1e6) + 1)
         keys = [key for key, _ in await tr.snapshot.get_range(self._begin, end, limit=BATCH)]
         names = [store.parts(key)[3] for key in keys]
-        ready: list[tuple[str, State, Times, tuple[Record, bytes]]] = []
+        ready: list[tuple[str, State, Times, float, tuple[Record, bytes]]] = []
         is_leading = True
         for key, name, found in zip(keys, names, await tr.get_many(store.key("stored", n) for n in names), strict=True):
             try:
                 if key in _entries(store, name, state := json.loads(found or "null")):
-                    ready.append((name, state, Times(*state["rule"]), job_of(state["call"], now)))
+                    times = Times(*state["rule"])
+                    ready.append((name, state, times, times.after(state["since"]), job_of(state["call"], now)))
                 else:  # an import has brought it
                     tr.delete(key)
                 is_leading = False
-            except (ImportError, ValueError, LookupError, TypeError, AttributeError) as problem:
+            except (ImportError, ValueError, LookupError, TypeError, AttributeError, ArithmeticError) as problem:
                 self._complain(name, problem)
                 if is_leading:  # so it holds whether this transaction commits or not
                     self._begin, self._retry_at = key + b"\x00", min(self._retry_at, now + RETRY_S)
         await store.read_keys(tr, [job[0] for *_, job in ready])
-        for name, old, times, job in ready:
-            due = times.after(old["since"])
+        for name, old, times, due, job in ready:
             new = await fire(store, tr, old, due, job) if due <= now + 1e-6 else old
             if new.get("skipped", {}).get("count") == SKIPS_LATE:
                 log.warning(

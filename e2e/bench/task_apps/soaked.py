@@ -52,6 +52,12 @@ def limited(tr: kvorum.Transaction, number: int) -> int:
     return number**2
 
 
+@app.task(**RETRIES, queue="scheduled")
+def scheduled(tr: kvorum.Transaction, name: str, every: int) -> None:
+    """It counts the jobs of a schedule's due time."""
+    tr.add(("due", name, int((kvorum.current_job().enqueued_at + 1e-6) // every * every)))
+
+
 @contextmanager
 def counted() -> Iterator[int]:
     """Lock the first free one of numbered files. The kernel is the witness: the lock of a killed process is free."""

@@ -17,9 +17,10 @@ from unittest.mock import patch
 from kvorum_client import KvorumError
 from kvorum_client.database import AsyncTransaction  # noqa: TC001 - a task's signature
 from kvorum_client.recipes import jobs
-from kvorum_client.tasks import JobHandle, JobInfo, Tasks, current_job, engine, running
+from kvorum_client.tasks import JobHandle, JobInfo, Tasks, current_job, engine, running, stored_schedules
 from kvorum_client.tasks.store import inline
 from kvorum_sim.programs.databases import CODEC, NEVER, SPACE, open_database, versions
+from kvorum_sim.programs.schedules import ScheduleChanges
 from kvorum_sim.programs.workers import DRAIN_S, EPOCH
 
 if TYPE_CHECKING:
@@ -48,6 +49,7 @@ class TaskWorkers:
         self._stopping = False
         self._produced = asyncio.Event()
         self._producer = self._open("producer")
+        self._schedules = ScheduleChanges(world, self._producer)
         self._workers: dict[int, tuple[str, engine.Engine, asyncio.Task[None]]] = {}
         self._limited = 0
         """Jobs with the limit that run now."""
@@ -99,6 +101,7 @@ class TaskWorkers:
         with (
             patch.object(engine, "holder_name", lambda: "a simulated program"),
             patch.object(running, "describe", repr),
+            patch.object(stored_schedules, "SKEW_S", 5.0),  # a history waits for the end of every TTL
             patch.object(jobs, "wall", lambda: EPOCH + self._world.now()),
             patch.object(jobs, "new_id", lambda: f"{next(self._ids):08}"),
         ):
@@ -113,6 +116,7 @@ class TaskWorkers:
             tasks = [task.using(queue=chance.choice("ab")) for task in tasks]
             return [await task.using(tr=tr, delay=chance.choice((0, 0, 0.5))).aenqueue(next(numbers)) for task in tasks]
 
+        changing = asyncio.create_task(self._schedules.run(lambda: self._stopping))
         while not self._stopping:
             batch = []
             with contextlib.suppress(KvorumError):
@@ -121,7 +125,10 @@ class TaskWorkers:
             await asyncio.sleep(chance.uniform(0, 1.5))
             if batch and chance.random() < 0.5:
                 await self._cancel(chance.choice(batch))
-        self._produced.set()
+        try:
+            await changing
+        finally:
+            self._produced.set()
 
     async def _work(self, number: int) -> None:
         for start in itertools.count():
@@ -174,6 +181,7 @@ class TaskWorkers:
         """Check each job's end, its effects and its result."""
         if self._too_many and not self._revoking:
             self._world.violated(self._too_many)
+        self._schedules.judge(reference)
         space, ends = SPACE / "kvorum.tasks", dict[str, Any]()
         for _, _, stored in sorted(reference.changes(*space.range("job"), 0, NEVER)):
             if stored is not None:

@@ -33,7 +33,7 @@ export function schedulesView(fields, signal) {
         key: each.name,
         cells: [
           [h("strong", h("bdi", each.name)), h("div.muted", h("bdi.mono", each.task), " in ", h("bdi", each.queue))],
-          [h("bdi.mono", rule(String(each.when))), h("div.muted", each.stored ? "stored" : "declared in code")],
+          [h("bdi.mono", rule(String(each.when))), h("div.muted", each.stored ? "stored" : "declared")],
           each.last_at === null ? "not yet" : when(each.last_at, now),
           each.state ? h("a.badge", { class: TONES[each.state], href: link("job", { app, id: each.job }) }, each.state) : "–",
           each.paused ? badge("warning", "paused") : isLate ? badge("critical", `${duration(now - each.next_at)} late`) : when(each.next_at, now),

@@ -1,0 +1,52 @@
+"""The view of schedules in Chromium."""
+
+from playwright.sync_api import expect
+
+import kvorum
+from tests.process.browser.test_console_on_tasks import MARKUP
+
+
+def test_operator_pages_filters_pauses_runs_and_removes(ops, root, logs):
+    """Stored and declared schedules alike; the view is accessible and fits, and names stay text."""
+    app = kvorum.Tasks(root / "reports")
+    report = app.task(name="send_report")(lambda customer: customer)
+    app.schedule("nightly", report, every=100 * 86_400, args=[0])
+    app.connection.run(app.connection.db.client.run(lambda tr: app.schedules["nightly"].tick(app.store, tr)))
+
+    def fill(tr):
+        for number, name in enumerate([MARKUP, *(f"report/{each:02}" for each in range(51))]):
+            app.set_schedule(name, report, cron="0 8 1 1 *", timezone="Europe/Oslo", args=[number], tr=tr)
+
+    def click(row, button):
+        ops.row(row).get_by_role("button", name=button).click()
+
+    app.db.run(fill)
+    ops.browse("reports")
+    ops.follow("Queues in here", "a view of their own", "Schedules")
+    expect(ops.rows).to_have_count(50)
+    expect(ops.button("Run now")).to_have_count(0)
+    ops.follow("Next page")
+    expect(ops.rows).to_have_count(3)
+    ops.follow("First page")
+    ops.allow_edits()
+    for name in (MARKUP, "nightly"):
+        click(name, "Pause")
+        expect(ops.cell(name, "Next run")).to_have_text("paused")
+        click(name, "Run now")
+        expect(ops.cell(name, "Its job")).to_have_text("waiting")
+    click("nightly", "Run now")
+    ops.shows("the last job has not finished")
+    expect(ops.page.locator("#planted, main img")).to_have_count(0)
+    ops.page.evaluate("scrollTo(0, 0)")
+    ops.inspect("stored-schedules")
+    click(MARKUP, "Resume")
+    expect(ops.cell(MARKUP, "Next run")).to_contain_text("in ")
+
+    ops.page.get_by_label("Start of a name").fill("report/5")
+    ops.button("Filter").click()
+    expect(ops.rows).to_have_count(1)
+    click("report/50", "Remove")
+    ops.page.get_by_role("dialog").get_by_role("button", name="Remove").click()
+    ops.shows("No name begins so")
+    assert [each.name for each in app.list_schedules() if each.paused] == ["nightly"]
+    assert (app.queue().stats().waiting, "run-schedule" in logs()) == (2, True)
