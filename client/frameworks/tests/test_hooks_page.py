@@ -19,6 +19,7 @@ WAIT_S = 90
 
 
 def test_only_committed_work_is_enqueued(tmp_path):
+    """Rollbacks, savepoints and a closed session drop their jobs."""
     (example,) = re.findall(r"```py\n(from sqlalchemy.*?)```", PAGE, re.DOTALL)
     exec(example, made := {"kvorum": kvorum})
     engine, later = create_engine(f"sqlite:///{tmp_path}/shop.db"), made["enqueue_on_commit"]
@@ -51,6 +52,7 @@ def test_only_committed_work_is_enqueued(tmp_path):
 
 
 def test_a_changed_task_is_reloaded(tmp_path):
+    """With the page's own command."""
     (command,) = re.findall(r"```sh\n(watchfiles .*)\n", PAGE)
     program, url = "import kvorum\napp = kvorum.Tasks()\napp.task(name='v')(lambda: {!r})\n", f"file:{tmp_path}/data"
     (tmp_path / "shop.py").write_text(program.format("old"))

@@ -291,7 +291,7 @@ class Tasks(ScheduleCalls):
         rules = options_of(attempts=attempts, timeout=timeout)
         if hook is None:
             return functools.partial(self.on_failure, name=name, attempts=attempts, timeout=timeout)
-        task = self.task_class(self, with_job(self, hook), name or _name_of(hook), rules)
+        task = self.task_class(self, with_job(self.job, hook), name or _name_of(hook), rules)
         known = self.tasks.get(task.name) or self._hooks.failures.get(task.name)
         if known is not None and (task.name in self.tasks or not _is_reloaded(known.function, hook)):
             msg = f"there is a task or hook {task.name!r} already: give it another name, as in on_failure(name=...)"

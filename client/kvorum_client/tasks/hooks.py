@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterator, Mapping
     from contextlib import AbstractContextManager
 
-    from kvorum_client.tasks.app import Task, Tasks
+    from kvorum_client.tasks.handles import JobHandle
     from kvorum_client.tasks.records import Record
 
 CONTEXT_BYTES_MAX: Final = 2000
@@ -36,7 +36,7 @@ class Hooks:
         self._tasks = tasks
         self.starts: list[Callable[[], Any]] = []
         self.stops: list[Callable[[], Any]] = []
-        self.failures: dict[str, Task[..., Any]] = {}
+        self.failures: dict[str, Any] = {}
         """They run as tasks, in the queue of the job that has failed."""
         self._variables: dict[str, ContextVar[Any]] = {}
         self._carriers: list[tuple[Callable[[], Mapping[str, Any]], Callable[..., AbstractContextManager[Any]]]] = []
@@ -152,21 +152,21 @@ def must_take(hook: Any, name: str, *arguments: str) -> None:
     raise TypeError(msg)
 
 
-def with_job(app: Tasks, hook: Any) -> Callable[..., Any]:
+def with_job(handle: Callable[[str], JobHandle[Any]], hook: Any) -> Callable[..., Any]:
     """A hook of `Tasks.on_failure` as a task, which gets the id of the dead letter. That may be purged by then."""
     takes_tr = callable(hook) and next(iter(signature(hook).parameters), None) == "tr"
     must_take(hook, "on_failure", *["tr"] * takes_tr, "job")
 
     def call(*args: Any) -> None:
         try:
-            job = app.job(args[-1]).info()
+            job = handle(args[-1]).info()
         except JobNotFoundError:
             return
         hook(*args[:-1], job)
 
     async def acall(*args: Any) -> None:
         try:
-            job = await app.job(args[-1]).ainfo()
+            job = await handle(args[-1]).ainfo()
         except JobNotFoundError:
             return
         await hook(*args[:-1], job)

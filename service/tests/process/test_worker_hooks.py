@@ -108,6 +108,7 @@ def worker(directory, *options, **variables):
 
 @pytest.mark.parametrize("method", ["fork", "spawn"])
 def test_each_process_starts_and_stops_once(app, tmp_path, method):
+    """Async hooks run only in the process for async tasks."""
     with worker(tmp_path, "--lease", "120", "--start-method", method):
         assert app.named("shop.soft").enqueue().result(WAIT_S) == "caught"
         for name in ("plain", "plain", "waiting"):
@@ -123,6 +124,7 @@ def test_each_process_starts_and_stops_once(app, tmp_path, method):
 
 @pytest.mark.parametrize("trouble", ["raise", "hang"])
 def test_a_start_that_fails_costs_an_attempt(app, tmp_path, trouble):
+    """The next attempt gets a new process."""
     (tmp_path / trouble).touch()
     with worker(tmp_path, "--lease", "120", "--start-method", "fork", START_S="2"):
         (job := app.named("shop.plain").enqueue()).result(WAIT_S)
@@ -130,6 +132,7 @@ def test_a_start_that_fails_costs_an_attempt(app, tmp_path, trouble):
 
 
 def test_the_failure_hook_hears_of_every_cause_once(app, tmp_path):
+    """A dead worker, a timeout, a crash and unfit arguments; the progress stays."""
     with worker(tmp_path, "--lease", "3") as first:
         orphan = app.named("shop.stay").enqueue()
         until(lambda: orphan.info().progress)

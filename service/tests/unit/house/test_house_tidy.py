@@ -34,6 +34,8 @@ MAY_CREATE_TASKS: frozenset[str] = frozenset(
         # A worker's child answers with the end of each; the parent cancels its greeting when it stops.
         "client/kvorum_client/tasks/child.py",
         "client/kvorum_client/tasks/worker.py",
+        # An attempt keeps the task that writes its progress, and ends it in `close`.
+        "client/kvorum_client/tasks/progress.py",
         # A greenlet waits for each, and takes what it returns or raises.
         "client/kvorum_client/database/beside_gevent.py",
         # `drive` takes the result of its task; a taker keeps its errands, and ends them in `close`.

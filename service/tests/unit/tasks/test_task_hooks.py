@@ -32,6 +32,7 @@ def progress_keys(app):
 
 
 def test_async_hooks_wrap_async_tasks_and_blocking_hooks_wrap_all(app, kvorum_tasks):
+    """The first is outermost, and a run counts as one process."""
     seen = []
 
     @contextlib.contextmanager
@@ -60,6 +61,8 @@ def test_async_hooks_wrap_async_tasks_and_blocking_hooks_wrap_all(app, kvorum_ta
 
 
 def test_each_dead_letter_gets_one_job_of_each_hook_and_a_hook_gets_none(app, kvorum_tasks):
+    """A job that is retried and dies again is told again."""
+
     @app.on_failure
     def count(tr, job):
         tr.set(job.id, [*tr.get(job.id, []), job.error_message])
@@ -78,6 +81,7 @@ def test_each_dead_letter_gets_one_job_of_each_hook_and_a_hook_gets_none(app, kv
 
 
 def test_the_context_travels_on_to_later_jobs_and_to_no_other(app, kvorum_tasks):
+    """With a context variable and with structlog; too much of it stores nothing."""
     app.carry(request_id)
     app.carry(get_contextvars, bound_contextvars)
     seen, user = {}, uuid.uuid4()
@@ -104,6 +108,7 @@ def test_the_context_travels_on_to_later_jobs_and_to_no_other(app, kvorum_tasks)
 
 @pytest.mark.parametrize("wait", [lambda _: time.sleep(600), lambda line: line.recv(1)], ids=["sleep", "socket"])
 def test_a_task_catches_its_soft_timeout_and_commits(app, kvorum_tasks, wait):
+    """The handler of SIGALRM stays the program's."""
     alarm = signal.getsignal(signal.SIGALRM)
 
     @app.task(soft_timeout=0.2)
@@ -119,6 +124,7 @@ def test_a_task_catches_its_soft_timeout_and_commits(app, kvorum_tasks, wait):
 
 
 def test_a_soft_timeout_leaves_no_read_open(app, kvorum_tasks):
+    """The signal comes just while a read of tr is being counted."""
     marks = []
 
     def slow_report(mark):
@@ -141,6 +147,8 @@ def test_a_soft_timeout_leaves_no_read_open(app, kvorum_tasks):
 
 
 def test_a_soft_timeout_ends_with_the_call(app, kvorum_tasks):
+    """Slow hooks neither count nor are interrupted."""
+
     @contextlib.contextmanager
     def slow_hook(_):
         time.sleep(0.4)
@@ -153,6 +161,8 @@ def test_a_soft_timeout_ends_with_the_call(app, kvorum_tasks):
 
 
 def test_an_async_task_is_cancelled_at_its_soft_timeout(app, kvorum_tasks):
+    """It may catch that and return."""
+
     @app.task(soft_timeout=0.01, final=kvorum.SoftTimeoutError)
     async def slow(catches):
         with contextlib.suppress(*[asyncio.CancelledError] * catches):
@@ -166,6 +176,7 @@ def test_an_async_task_is_cancelled_at_its_soft_timeout(app, kvorum_tasks):
 
 
 def test_progress_shows_before_the_commit_and_a_tight_loop_costs_one_write(app, kvorum_tasks, monkeypatch):
+    """The last value comes with the end, and a purge deletes it."""
     monkeypatch.setattr(progress, "APART_S", 600)
     seen = []
 
@@ -186,6 +197,7 @@ def test_progress_shows_before_the_commit_and_a_tight_loop_costs_one_write(app, 
 
 
 def test_an_attempt_that_has_lost_its_job_writes_no_progress(app, kvorum_tasks, monkeypatch):
+    """A retry clears what it wrote before."""
     monkeypatch.setattr(progress, "APART_S", 0.01)
 
     @app.task
@@ -204,6 +216,7 @@ def test_an_attempt_that_has_lost_its_job_writes_no_progress(app, kvorum_tasks, 
 
 
 def test_progress_expires_with_its_job(app, kvorum_tasks):
+    """Its key gets the TTL of keep."""
     app.task(name="work", keep=500)(lambda: kvorum.report_progress(1)).enqueue()
     kvorum_tasks.run(app)
     keys = progress_keys(app)
@@ -212,6 +225,7 @@ def test_progress_expires_with_its_job(app, kvorum_tasks):
 
 
 def test_a_job_by_name_has_the_rules_of_the_worker(app, kvorum_tasks):
+    """It takes the options of using."""
     app.task(name="fail", attempts=2)(lambda a, b: a / b)
     named = kvorum.Tasks(app.db).named("fail").using(key=1, priority=3, queue="q")
     job = named.enqueue(1, b=0)
@@ -239,5 +253,6 @@ def test_a_job_by_name_has_the_rules_of_the_worker(app, kvorum_tasks):
     ],
 )
 def test_bad_input_is_refused(app, call, text):
+    """The error says what is needed."""
     with pytest.raises((TypeError, ValueError), match=text):
         call(app)
