@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import os
 import sys
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -20,7 +20,15 @@ def sentry_scope(record: Record) -> Iterator[None]:
     if isolation_scope is None:
         yield
         return
+
+    def name_event(event: dict[str, Any], _hint: object) -> dict[str, Any]:
+        """Sentry 3 takes the name of the latest outermost span instead, which with Django is an SQL statement."""
+        if event.get("type") != "transaction" and event.get("transaction_info", {}).get("source") == "task":
+            event["transaction"] = record["task"]
+        return event
+
     with isolation_scope() as scope:
+        scope.add_event_processor(name_event)
         scope.clear_breadcrumbs()
         scope.set_new_propagation_context()
         scope.set_transaction_name(record["task"], source="task")
