@@ -26,7 +26,7 @@ PRINTS = re.compile(r"^ *print\(.*\)  # (.+)", re.MULTILINE)
 
 
 @pytest.mark.parametrize(
-    "guide", ["client.md", "tasks.md", "queues.md", "recipes.md", "data-modelling.md", "migrate.md"]
+    "guide", ["client.md", "tasks.md", "schedules.md", "queues.md", "recipes.md", "data-modelling.md", "migrate.md"]
 )
 async def test_programs_of_a_guide_run_as_they_stand(make_cluster: Callable[..., Cluster], guide: str) -> None:
     """Only the port is another one. They run one after the other on the same data, as a reader runs them."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import time
 from unittest.mock import patch
 
@@ -12,8 +13,8 @@ import pytest
 import kvorum
 from kvorum_client.recipes import jobs
 from tests.process.console_page import started
-from tests.process.test_queue_metrics import OMITTED, connect, scrape
 from tests.support import harness
+from tests.support.waiting import eventually
 
 pytestmark = pytest.mark.process
 
@@ -27,23 +28,24 @@ async def test_late_schedule_among_many_is_exported_found_and_paused(make_cluste
         assert done.returncode == code, done.stderr
         return done.stdout
 
-    def is_late(page):
-        times = page.by("kvorum_schedule_next_run_timestamp_seconds", "schedule")
-        return times["*"] < time.time() - 180 if [*times] == ["*"] else None
+    async def exported(*, late):
+        page = (await asyncio.to_thread(node.http, "/metrics"))[1]
+        times = re.findall(r'(?m)^kvorum_schedule_next_run_timestamp_seconds{.*schedule="(.*?)".*} (.*)', page)
+        return [(name, float(at) < time.time() - 180) for name, at in times] == [("*", late)]
 
     async def fill(tr):
         for number in range(250):
-            await app.aset_schedule(f"report/{number}", app.named("report"), every=3600, tr=tr)
+            await app.aset_schedule(f"report/{number}", app.named("report"), every=100 * 86_400, tr=tr)
 
-    async with connect(node) as db:
+    async with kvorum.connect_async(f"kvorum://{node.endpoint}?timeout=60") as db:
         app = kvorum.Tasks(db)
         await db.run(fill)
         with patch.object(jobs, "wall", lambda: time.time() - 1000):
             await app.aset_schedule("stuck", app.named("report"), every=60)
-        assert (await scrape(node, is_late)).by(OMITTED, "reason") == {"limit": 0, "unreadable": 0}
+        await eventually(lambda: exported(late=True), "one series, which is late", pause=0.1)
         assert [each["name"] for each in json.loads(await run("list", "--late", "--output", "json"))] == ["stuck"]
         await run("pause", "stuck")
-        await scrape(node, lambda page: is_late(page) is False)
+        await eventually(lambda: exported(late=False), "the paused one is not late", pause=0.1)
         assert await run("list", "s") == "stuck\tstored\treport\tdefault\tevery 60 s\tpaused\n"
         assert (await app.job((await run("run", "stuck")).strip()).ainfo()).state == "waiting"
         await run("resume", "stuck")

@@ -3,7 +3,8 @@
 from playwright.sync_api import expect
 
 import kvorum
-from tests.process.browser.test_console_on_tasks import MARKUP
+
+MARKUP = "<img src=x onerror=alert(1)><b id=planted>" + "_without_any_break" * 6
 
 
 def test_operator_pages_filters_pauses_runs_and_removes(ops, root, logs):

@@ -97,6 +97,7 @@ async def test_missed_times_get_one_job_though_the_schedule_is_set_again(site, c
 @pytest.mark.parametrize("how", ["change", "pause", "delete"])
 @simulated
 async def test_process_with_a_slow_clock_repeats_no_due_time(site, clock, how):
+    """Its clock says that the due time is still to come."""
     clock.set(START)
     program = await Program(site, "a").work()
     await fill(program, ["s"], every=10, overlap=True)
@@ -152,6 +153,7 @@ async def test_schedules_that_a_worker_cannot_run_stop_no_other(site, clock, cap
 
 @simulated
 async def test_skipped_schedule_is_late_and_no_schedules_runs_none(site, clock, caplog):
+    """Running it now gives the job that is in the way."""
     clock.set(START)
     program, first = await Program(site, "a").work(schedules=False), clock() // 10 * 10 + 10
     await program.app.aset_schedule("s", program.nap, args=["s", 500], every=10)
@@ -205,6 +207,8 @@ async def test_ten_thousand_cost_what_ten_do_and_fire_in_batches(kvorum_tasks, a
 
 
 def test_calls_commit_with_their_transaction(kvorum_tasks, app):
+    """And the job has the options of its task."""
+
     def sign_up(tr, fail):
         app.set_schedule("s", app.tasks["echo"].using(priority=3, meta={"a": 1}), every=60, args=[1], tr=tr)
         app.pause_schedule("s", tr=tr)
@@ -224,6 +228,7 @@ def test_calls_commit_with_their_transaction(kvorum_tasks, app):
 
 
 def test_pages_hold_each_schedule_of_both_kinds_once(app):
+    """A prefix is one of the name, whatever follows it."""
     names = ["a", "a\0", "a/1", "a/2", "aé", "b"]
     for name in names[::2]:
         app.set_schedule(name, app.named("elsewhere"), cron="@daily", timezone=UTC)
@@ -267,6 +272,7 @@ def test_pages_hold_each_schedule_of_both_kinds_once(app):
     ],
 )
 def test_bad_call_is_refused_and_stores_nothing(app, call, said):
+    """The message names the cause."""
     echo = app.tasks["echo"]
     names = {"app": app, "echo": echo, "put": lambda **given: app.set_schedule("s", echo, **given)}
     with pytest.raises((TypeError, ValueError, ScheduleNotFoundError), match=said):
