@@ -99,7 +99,8 @@ async def _by_task(app: Tasks, queue: str, scan: int) -> list[dict[str, Any]]:
     found = await _run(app, partial(totals.read, app.store), queue=queue)
     counts, partly = {state: Counter[str]() for state in COUNTED}, []
     for state in COUNTED:
-        after, read = b"", 0
+        after: bytes | None = b""
+        read = 0
         while after is not None and not 0 < scan <= read:
             limit = min(totals.SCANNED, scan - read) if scan else totals.SCANNED
             more, after = await _run(
