@@ -116,6 +116,8 @@ class Transaction:
         self._first_reads: list[Read] = []
         self._asking = 0
         """Reads whose answer has not come yet."""
+        self._on_required: Callable[[bytes, bytes], Awaitable[None]] | None = None
+        """Gets each key of `require` that is read, with its value. It may still read and write."""
         self._on_read: Callable[[Literal["wait", "resume"]], None] | None = None
         """Is told when each of them begins and ends."""
         self._all_read: asyncio.Future[None] | None = None
@@ -276,17 +278,20 @@ class Transaction:
         self._must_be_open()
         return await times_left(self._ask, as_keys(keys), {"consistency": "read_index"})
 
-    async def _get_many(self, keys: list[bytes], family: str | None, *, keys_only: bool) -> list[bytes | None]:
+    async def _get_many(
+        self, keys: list[bytes], family: str | None, *, keys_only: bool, conflict: bool = True
+    ) -> list[bytes | None]:
         self._must_be_open()
         name = family_name(family)
         own = {key: self._overlay.lookup(name, key) for key in keys}
         values = {key: value for key, (decided, value) in own.items() if decided}
         if asked := [key for key in own if key not in values]:
-            for key in asked[:FIRST_READS_MAX]:
+            for key in asked[:FIRST_READS_MAX] if conflict else ():
                 await self._begin_read((name, key, key + b"\x00"))
             fields = {"column_family": family, "keys_only": keys_only}
             for key, found in zip(asked, await look_up(self._read, asked, fields), strict=True):
-                self._conflicts.add_key(name, key)
+                if conflict:
+                    self._conflicts.add_key(name, key)
                 values[key] = self._overlay.over(name, key, (found.value or b"") if found.found else None)
         return [values[key] for key in keys]
 
@@ -574,6 +579,12 @@ class Transaction:
             if found is None:
                 self._unmet = problem
                 raise problem
+            if self._on_required is not None:
+                was_closed, self.closed = self.closed, False
+                try:
+                    await self._on_required(place[0], found)
+                finally:
+                    self.closed = was_closed
 
     # --- the end ------------------------------------------------------------------------------------------------------
 

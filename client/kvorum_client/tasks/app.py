@@ -18,7 +18,7 @@ from kvorum_client.database import AsyncDatabase, AsyncTransaction, Database, Su
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.checks import must_be, signature
 from kvorum_client.recipes.queue import KEY_BYTES_MAX, must_be_name
-from kvorum_client.tasks import failures
+from kvorum_client.tasks import failures, joins
 from kvorum_client.tasks.handles import JobHandle, TaskQueue
 from kvorum_client.tasks.hooks import Hooks, must_take, with_job
 from kvorum_client.tasks.records import KEEP_S, Options, current
@@ -28,7 +28,7 @@ from kvorum_client.tasks.store import COMMON, Store
 from kvorum_client.toolkit import KEY_TTL, check_url, current_task, encode_value, must_be_awaited, seconds_of
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Coroutine, Mapping, Sequence
+    from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
     from contextlib import AbstractAsyncContextManager, AbstractContextManager
     from contextvars import ContextVar
     from datetime import tzinfo
@@ -87,6 +87,8 @@ class Task(Generic[P, R]):
         priority: int | None = None,
         queue: str | None = None,
         meta: Mapping[str, Any] | None = None,
+        after: Iterable[JobHandle[Any] | str] | None = None,
+        expires: Seconds | datetime | None = None,
     ) -> Self:
         """
         The same task, with options for the jobs that are enqueued through it.
@@ -100,6 +102,8 @@ class Task(Generic[P, R]):
             priority: Instead of the task's.
             queue: Instead of the task's.
             meta: A little JSON for `JobInfo.meta`.
+            after: Jobs, or their ids, that must be done first. The task finds `JobInfo.results` in `current_job`.
+            expires: Seconds after the enqueue, or a datetime with a time zone, by which it must have begun.
         """
         if isinstance(at, datetime) and at.utcoffset() is None:
             msg = f"at needs a time zone, as in datetime.now(UTC); {at} has none"
@@ -115,6 +119,8 @@ class Task(Generic[P, R]):
             "key": None if key is None else _short("key", Subspace().pack(key)).hex(),
             "priority": None if priority is None else _whole("priority", priority, -PRIORITY_MAX, PRIORITY_MAX),
             "queue": None if queue is None else must_be_name(queue),
+            "after": None if after is None else _ids(after),
+            "expires": None if expires is None else _expiry(expires),
             "meta": None if meta is None else json.loads(_short("meta", json.dumps(dict(meta)).encode())),
         }
         other = copy.copy(self)
@@ -133,6 +139,11 @@ class Task(Generic[P, R]):
         fields = cast("Record", {name: using[name] for name in ("queue", "priority", "key", "meta") if name in using})
         fields |= {"task": self.name, "state": "delayed" if due > now else "waiting", "enqueued": now, "due": due}
         fields |= {"lane": self.name if self.options.limit else COMMON, "keep": self.options.keep}
+        if using.get("after"):
+            fields |= {"after": using["after"], "lane": self.name + joins.LANE}
+        if (expires := using.get("expires", self.options.expires)) is not None:
+            fields["expires"] = expires.timestamp() if isinstance(expires, datetime) else now + expires
+            fields["lane"] = self.name + joins.LANE
         if "key" in fields and (caller := current.get()) is not None:
             fields["behind"] = caller.id
         fields |= self.app._hooks.capture()  # noqa: SLF001 - of this module
@@ -203,6 +214,7 @@ class Decorator(Protocol):
         soft_timeout: Seconds | None = None,
         limit: int | None = None,
         keep: Seconds = KEEP_S,
+        expires: Seconds | None = None,
     ) -> Decorator: ...
 
 
@@ -428,6 +440,7 @@ def options_of(**given: Any) -> Options:
         None if raw.limit is None else _whole("limit", raw.limit, 1, LIMIT_MAX),
         _seconds("keep", raw.keep, least=1),
         soft_timeout=soft,
+        expires=None if raw.expires is None else _seconds("expires", raw.expires, least=0.001),
     )
 
 
@@ -466,6 +479,27 @@ def _seconds(name: str, given: Any, least: float = 0, most: float = KEY_TTL[1]) 
         msg = f"{name} must be from {least:g} s to ten years, not {given!r}"
         raise ValueError(msg)
     return seconds
+
+
+def _ids(after: Any) -> list[str]:
+    is_many = hasattr(after, "__iter__") and not isinstance(after, str | bytes)
+    ids = [each.id if isinstance(each, JobHandle) else each for each in after] if is_many else [None]
+    if not all(isinstance(each, str) and 0 < len(each) <= KEY_BYTES_MAX for each in ids):
+        msg = f"after needs a list of jobs or of their ids, as in after=[job], not {after!r:.200}"
+        raise TypeError(msg)
+    if len(ids) > joins.AFTER_MAX:
+        msg = f"a job may wait for {joins.AFTER_MAX} others, not {len(ids)}: let jobs in between wait for a part each"
+        raise ValueError(msg)
+    return ids
+
+
+def _expiry(expires: Any) -> datetime | float:
+    if not isinstance(expires, datetime):
+        return _seconds("expires", expires, least=0.001)
+    if expires.utcoffset() is None:
+        msg = f"expires needs a time zone, as in datetime.now(UTC); {expires} has none"
+        raise ValueError(msg)
+    return expires
 
 
 def _short(name: str, packed: bytes) -> bytes:

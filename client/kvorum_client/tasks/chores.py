@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from kvorum_client import WatchRange
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.taker import CLOCK_S
-from kvorum_client.tasks import steps
+from kvorum_client.tasks import joins, steps
 from kvorum_client.tasks.failures import log_failure
 from kvorum_client.tasks.stored_schedules import Runner
 
@@ -43,6 +43,7 @@ class Chores:
         self._chores |= {("delayed", queue): partial(self._promote, queue) for queue in queues}
         self._chores |= {("schedule", each.name): partial(each.tick, store) for each in schedules or ()}
         self._chores |= {("due", queue): Runner(store, queue).tick for queue in queues if self._indexes}
+        self._chores["review", ""] = lambda tr: joins.review(store, tr, jobs.wall())
         self._chores |= {("sweep", queue): partial(self._sweep, queue) for queue in queues}
         self._due = dict.fromkeys(self._chores, math.inf)
         """By the wall clock. Each start of `listen` makes all due."""
@@ -94,6 +95,7 @@ class Chores:
         store = self._store
         spans = [store.space.range("worker"), *(store.span(queue, "delayed") for queue in self._queues)]
         spans += map(store.space.range, self._indexes)
+        spans.append(store.space.range("review"))
         async with self._client.watch(ranges=[WatchRange(*span) for span in spans]) as watch:
             doubt()
             for name in self._due:
@@ -111,6 +113,9 @@ class Chores:
                         self._bring_forward(("due", parts[1]), parts[2] / 1e6)
                     elif event.value is not None:
                         self._bring_forward(("schedule", parts[1]), 0)
+                elif parts[0] == "review":
+                    if event.value is not None:
+                        self._bring_forward(("review", ""), parts[1] / 1e6)
                 elif parts[1] == worker and (event.value is None or parts[2:] == ("check",)):
                     doubt() if event.value is None else check()
                 elif parts[2:] == ("alive",):  # deleted, or perhaps imported without its lease

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum_client.database import AsyncDatabase
 from kvorum_client.recipes import jobs
-from kvorum_client.tasks import steps
+from kvorum_client.tasks import joins, steps
 from kvorum_client.tasks.failures import log_failure
 from kvorum_client.tasks.records import Claim, JobInfo, Outcome, Record, urgency
 from kvorum_client.tasks.running import arun_job, run_job
@@ -93,7 +93,7 @@ class EagerWorker:
     async def _claim(self, app: Tasks, left: int, *, delayed: bool) -> Claim | None:
         store = app.store
 
-        async def claim(tr: Transaction) -> tuple[Record, bytes, Transaction] | None:
+        async def claim(tr: Transaction) -> tuple[Claim, Transaction] | None:
             waiting, later = await _candidates(app, tr)
             now = math.inf if delayed and not waiting else jobs.wall()
             due = sorted((each for each in later if each["due"] <= now), key=lambda each: each["due"])
@@ -103,13 +103,18 @@ class EagerWorker:
             if left <= 0:
                 msg = f"the jobs do not end, and {record['task']} is next: pass delayed=False, or a larger most"
                 raise RuntimeError(msg)
-            self._claims += 1
             tr.add_read_conflict_key(store.entry(record))
+            if not await joins.admits(store, tr, record):
+                return await claim(tr)
+            self._claims += 1
             store.move(tr, [(record, running := steps.claimed(record, task.options, "test", self._claims))])
-            return running, await store.attached(tr, record, "arguments") or b"", tr
+            arguments = await store.attached(tr, record, "arguments") or b""
+            return Claim(running, arguments, 0, results=await joins.results(store, tr, record)), tr
 
+        while await app.connection.db.client.run(lambda tr: joins.review(store, tr, jobs.wall())) == 0:
+            pass
         found = await app.connection.db.client.run(claim)
-        return None if found is None else Claim(found[0], found[1], found[2].committed_version or 0)
+        return None if found is None else found[0]._replace(version=found[1].committed_version or 0)
 
 
 async def _candidates(app: Tasks, tr: Transaction) -> tuple[list[Record], list[Record]]:
@@ -119,7 +124,7 @@ async def _candidates(app: Tasks, tr: Transaction) -> tuple[list[Record], list[R
         if (lanes := await store.lanes(tr, queue, PAGE)) is not None:
             waiting += [json.loads(value) for pairs in lanes.values() for _, value in pairs]
             later += await store.records(tr, await tr.get_range(*store.span(queue, "delayed"), limit=PAGE))
-    later = [each for each in later if not await store.unfinished(tr, each.get("behind"))]
+    later = [each for each in later if "held" not in each and not await store.unfinished(tr, each.get("behind"))]
     return [each for each in waiting if app.find(each["task"])], [each for each in later if app.find(each["task"])]
 
 

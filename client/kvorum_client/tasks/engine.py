@@ -24,7 +24,7 @@ from kvorum_client.database import (
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.queue import must_be_name
 from kvorum_client.recipes.stop import PAUSE_S, outlasted
-from kvorum_client.tasks import steps
+from kvorum_client.tasks import joins, steps
 from kvorum_client.tasks.chores import Chores
 from kvorum_client.tasks.failures import log_failure
 from kvorum_client.tasks.line import Line
@@ -384,7 +384,8 @@ class Engine:
 
     async def _commit_claim(self) -> None:
         store, tr = self._store, self._client.transaction()
-        chosen = await self._line.choose(tr)
+        chosen = [each for each in await self._line.choose(tr) if await joins.admits(store, tr, each[0])]
+        results = [await joins.results(store, tr, record) for record, _ in chosen]
         free = {slots: slots.free for slots in self._kinds}
         moves, arguments = [], []
         for record, (options, slots) in chosen:
@@ -404,8 +405,8 @@ class Engine:
         version = await tr.commit()
         self._line.raced(won=True)
         now = monotonic()
-        for (_, rules), (_, running), stored in zip(chosen, moves, arguments, strict=True):
-            held = self._held[running["claim"]] = Held(Claim(running, stored, version), *rules, now)
+        for (_, rules), (_, running), stored, given in zip(chosen, moves, arguments, results, strict=True):
+            held = self._held[running["claim"]] = Held(Claim(running, stored, version, results=given), *rules, now)
             held.slots.spare.append(held)
         for slots in free:
             self._start(slots)

@@ -88,6 +88,8 @@ class JobHandle(Generic[R]):
             raise TimeoutError(msg)
         if info.state != "done":
             why = "was cancelled" if info.state == "cancelled" else f"is a dead letter: {info.error}"
+            if info.state == "cancelled" and info.error and info.error.startswith(("it expired ", "it waited ")):
+                why += f": {info.error}"
             msg = f"job {self.id} of {info.task} {why}"
             raise JobFailedError(msg)
         return cast("R", info.result)

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum_client.errors import FutureVersionError, TransactionTooOldError
 from kvorum_client.inspection import Inspector
+from kvorum_client.tasks.joins import LANE
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -130,7 +131,9 @@ class Heads:
             if self._slots is not None:
                 taken = self._slots.setdefault(parts[1], set())
                 taken.discard(key) if value is None else taken.add(key)
-            waiting = (each[parts[1]] for each in self._lanes.values() if each and parts[1] in each)
+            waiting = (
+                each[n] for each in self._lanes.values() if each for n in (parts[1], parts[1] + LANE) if n in each
+            )
             return parts[1] if value is None and any(lane.jobs or lane.last for lane in waiting) else None
         queue, name = parts[1], parts[3]
         if name is None:  # paused or resumed

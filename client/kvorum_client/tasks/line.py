@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Final
 from kvorum_client import WatchRange
 from kvorum_client.recipes import jobs
 from kvorum_client.tasks.heads import WINDOW_MAX, Heads, first
+from kvorum_client.tasks.joins import LANE
 from kvorum_client.tasks.store import COMMON, PAGE
 from kvorum_client.toolkit import monotonic
 
@@ -102,7 +103,9 @@ class Line:
         for lane in lanes:
             if lane.name == COMMON:
                 groups.setdefault(None, {})[lane] = limit
-            elif (rules := self._rules(lane.name)) and (free := await self._free(tr, lane.name, rules)) > 0:
+            elif (rules := self._rules(task := lane.name.removesuffix(LANE))) and (
+                free := await self._free(tr, task, rules)
+            ) > 0:
                 groups.setdefault(rules.slots, {})[lane] = int(min(free, limit))
         found, has_more = list[tuple[bytes, bytes]](), set["Slots | None"]()
         for kind, group in groups.items():
@@ -200,7 +203,7 @@ class Line:
             return True
         if (lane := self._heads.apply(event.key, event.value)) is None:
             return not self._heads.is_whole
-        task = json.loads(event.value or b"")["task"] if lane == COMMON else lane
+        task = json.loads(event.value or b"")["task"] if lane == COMMON else lane.removesuffix(LANE)
         if (rules := self._rules(task)) is None or (self._heads.taken(task) or 0) >= (rules.options.limit or math.inf):
             return lane == COMMON
         self._dry.discard(rules.slots)

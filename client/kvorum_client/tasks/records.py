@@ -7,6 +7,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias, TypedDict
 
+from kvorum_client.database import TooLargeError
 from kvorum_client.database.codecs import codec_named
 from kvorum_client.tasks import errors
 from kvorum_client.toolkit import decode_value
@@ -39,6 +40,13 @@ class Record(TypedDict, total=False):
     trace: dict[str, str]
     context: dict[str, Any]
     on_failure: list[str]
+    after: list[str]
+    expires: float
+
+    # From joins.
+    held: float
+    broken: str
+    followed: bool
 
     # From the latest claim.
     worker: str
@@ -69,6 +77,8 @@ UNFINISHED: Final = ("waiting", "delayed", "running")
 FINISHED: Final = ("done", "dead", "cancelled")
 STATES: Final = UNFINISHED + FINISHED
 KEEP_S: Final = 86_400.0
+RESULTS_BYTES_MAX: Final = 4 * 1024 * 1024
+"""Of all the predecessors of a job."""
 
 current: Final[ContextVar[JobInfo | None]] = ContextVar("kvorum job", default=None)
 """The job whose task is running here."""
@@ -92,6 +102,7 @@ class Options:
     limit: int | None = None
     keep: float = KEEP_S
     soft_timeout: float | None = None
+    expires: float | None = None
 
 
 class Claim(NamedTuple):
@@ -103,6 +114,8 @@ class Claim(NamedTuple):
     """Of the commit that made it."""
     is_repeated: bool = False
     """The attempt has begun before, in a child that has ended. Its ``tr`` may have committed there."""
+    results: tuple[bytes, ...] = ()
+    """Of the jobs that it has waited for."""
 
 
 class Leftovers(NamedTuple):
@@ -156,7 +169,7 @@ class JobInfo:
         self.error_type: str | None = record.get("error_type")
         """The module and name of its exception, if there was one."""
         self.enqueued_at: float = record["enqueued"]
-        self.due_at: float = record["due"]
+        self.due_at: float = record.get("held", record["due"])
         """When the next or the latest attempt is or was due."""
         self.started_at: float | None = record.get("started")
         """When the latest attempt was claimed."""
@@ -170,6 +183,11 @@ class JobInfo:
         """What `Tasks.carry` has taken from the caller."""
         self.progress: Any = None
         """What its task last gave to `report_progress`."""
+        self.after: list[str] = record.get("after", [])
+        """The ids of the jobs that it waits or has waited for."""
+        self.expires_at: float | None = record.get("expires")
+        """When it is cancelled, unless it has begun."""
+        self._results: tuple[bytes, ...] = ()
         self.stored_arguments = arguments
         """As the codec wrote them; None if they are large and were not loaded. The same holds for the result."""
         self.stored_result = result
@@ -198,6 +216,18 @@ class JobInfo:
     def run_s(self) -> float | None:
         """How long the task's function took; None unless it is done, or if a worker of 0.4.0 ran it."""
         return self._record["run_us"] / 1e6 if "run_us" in self._record else None
+
+    @property
+    def results(self) -> list[Any]:
+        """What the jobs of `after` have returned, in that order. Only `current_job` has them."""
+        if len(self._results) != len(self.after):
+            msg = f"only the task of job {self.id} has these results, as current_job().results"
+            raise ValueError(msg)
+        if b"" in self._results:
+            share, large = RESULTS_BYTES_MAX // len(self.after), self.after[self._results.index(b"")]
+            msg = f"each of {len(self.after)} results may have {share} bytes, and that of job {large} has more"
+            raise TooLargeError(msg)
+        return [self._decoded("results", each)[0] for each in self._results]
 
     @property
     def error_message(self) -> str | None:

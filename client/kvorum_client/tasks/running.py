@@ -16,7 +16,8 @@ from kvorum_client.recipes import jobs
 from kvorum_client.recipes.jobs import JobLostError
 from kvorum_client.recipes.stop import outlasted, watch_task
 from kvorum_client.recipes.tracebacks import describe
-from kvorum_client.tasks import progress, steps, stopwatch
+from kvorum_client.tasks import joins, progress, steps, stopwatch
+from kvorum_client.tasks.handles import JobFailedError
 from kvorum_client.tasks.records import JobInfo, Outcome, current
 from kvorum_client.tasks.soft_timeout import SoftTimeout
 from kvorum_client.tasks.store import Store
@@ -67,6 +68,7 @@ class _Attempt:
         self._clock, self._called_at = clock, 0.0
         self._store = Store(db.space, db.codec)
         self._job = JobInfo(claim.record, db.codec, claim.arguments)
+        self._job._results = claim.results  # noqa: SLF001 - of this package
         self._is_final = True
         """Outside of the task and its hooks, another attempt would fail alike."""
         self._has_waited = False
@@ -108,6 +110,8 @@ class _Attempt:
             self._is_final = False
             msg = f"this process has no task {self._job.task!r}"
             raise LookupError(msg)
+        if "broken" in self._claim.record:
+            raise JobFailedError(self._claim.record["broken"])
         args, kwargs = self._job.arguments
         self.task.check(args, kwargs)
         self._is_final = False
@@ -170,8 +174,8 @@ class _Attempt:
                 return outcome
             outcome = outcome._replace(progress=self._progress.latest)
             is_recent = abs(jobs.wall() - record["started"]) < 1  # a cluster that was restored has other versions
-            tr.client.require(entry, otherwise=lost, seen_at=self._claim.version if is_recent else None)
-            self._store.move(tr.client, [(record, steps.ended(self._store, tr.client, record, outcome))])
+            must_read = steps.end_with(self._store, tr.client, record, outcome) or not is_recent
+            tr.client.require(entry, otherwise=lost, seen_at=None if must_read else self._claim.version)
             return Outcome("committed")
 
         while True:
@@ -198,8 +202,15 @@ class _Attempt:
         return waits
 
 
+def _is_late(claim: Claim) -> bool:
+    """A job may expire between its claim and its start. It goes back, and the next claim cancels it."""
+    return not claim.is_repeated and joins.is_expired(claim.record, claimed=True)
+
+
 def run_job(app: Tasks, claim: Claim, on_failure: OnFailure | None = None) -> Outcome:
     """Run a blocking task in this thread, an async one on the client's loop. Only KeyboardInterrupt comes out."""
+    if _is_late(claim):
+        return steps.RETURNED
     bridge = Bridge(app.db)
     attempt = _Attempt(app, claim, bridge.db, time.monotonic)
     if attempt.task is not None and attempt.task.is_async:
@@ -222,6 +233,8 @@ def run_job(app: Tasks, claim: Claim, on_failure: OnFailure | None = None) -> Ou
 
 async def arun_job(app: Tasks, claim: Claim, db: AsyncDatabase, on_failure: OnFailure | None = None) -> Outcome:
     """Run an async task; ``db`` is of this loop. Only KeyboardInterrupt and the cancellation of this call come out."""
+    if _is_late(claim):
+        return steps.RETURNED
     attempt, is_cancelled = _Attempt(app, claim, db, asyncio.get_running_loop().time), watch_task()
 
     def passes(problem: BaseException) -> bool:

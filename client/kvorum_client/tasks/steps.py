@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.tracebacks import ERROR_CHARACTERS
-from kvorum_client.tasks import errors
+from kvorum_client.tasks import errors, joins
 from kvorum_client.tasks.records import FINISHED, Options, Outcome, Record
 from kvorum_client.tasks.store import DEAD_S, PAGE, Store, encode
 from kvorum_client.toolkit import KEY_TTL
@@ -72,13 +72,34 @@ async def end(store: Store, tr: Transaction, ends: list[tuple[Record, Outcome]],
     """End the attempts that still hold their jobs. The ``version`` of their common claim spares a read."""
     ends = [(record, outcome) for record, outcome in ends if outcome.kind != "committed"]
     keys = [store.entry(record) for record, _ in ends]
-    if version is None:
-        ends = [each for each, held in zip(ends, await tr.get_many(keys), strict=True) if held is not None]
+    if version is None or any("followed" in record for record, _ in ends):
+        found = zip(ends, await tr.get_many(keys), strict=True)
+        ends = [(record | json.loads(entry), outcome) for (record, outcome), entry in found if entry is not None]
     else:
         tr.set_read_version(version)
         for key in keys:
             tr.add_read_conflict_key(key)
-    store.move(tr, [(record, ended(store, tr, record, outcome)) for record, outcome in ends])
+    store.move(tr, moves := [(record, ended(store, tr, record, outcome)) for record, outcome in ends])
+    if followed := [new for _, new in moves if "followed" in new and new["state"] == "done"]:
+        await joins.tell(store, tr, {each["id"]: each for each in followed})
+
+
+def end_with(store: Store, tr: Transaction, record: Record, outcome: Outcome) -> bool:
+    """
+    End a job in its task's transaction, which requires its entry; returns whether the commit must read that entry.
+
+    A follower that comes while the job runs changes the entry. The commit then reads it, and the task is not run again.
+    """
+    key = store.entry(record)
+    is_followed = "followed" in record or tr.written(key)[0]
+    store.move(tr, [(record, done := ended(store, tr, record, outcome))])
+
+    async def look(required: bytes, entry: bytes) -> None:
+        if required == key and (is_followed or "followed" in json.loads(entry)):
+            await joins.tell(store, tr, {done["id"]: done})
+
+    tr._on_required = look  # noqa: SLF001 - of this package
+    return is_followed
 
 
 def sign(store: Store, tr: Transaction, worker: str, lease: int, about: dict[str, Any]) -> None:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvorum_client.database import KvorumError
 from kvorum_client.recipes import jobs
-from kvorum_client.tasks import totals
+from kvorum_client.tasks import joins, totals
 from kvorum_client.tasks.records import (
     FINISHED,
     KEEP_S,
@@ -107,6 +107,8 @@ class Store:
                 counts[old["queue"], old["state"]] -= old["state"] in COUNTED
                 if "key" in old and old["state"] in UNFINISHED and (new is None or new["state"] in FINISHED):
                     tr.compare_and_clear(self._unique(old), encode(old["id"]))  # its successor may have the key
+                if count and "followed" in old and (new is None or new["state"] in {"dead", "cancelled"}):
+                    joins.review_at(self, tr, old["id"])
                 if new is None:
                     for key in (self.key("job", old["id"]), *self._large(old)):
                         tr.delete(key)
@@ -140,7 +142,8 @@ class Store:
         stored, ttl_s = encode(record), None if record["state"] in COUNTED else record["keep"]
         tr.set(self.key("job", record["id"]), stored, ttl_s=ttl_s)
         is_next = record["state"] == "waiting"  # a claim then needs no second read
-        tr.set(self.entry(record), stored if is_next else encode({"id": record["id"]}), ttl_s=ttl_s)
+        brief = {"id": record["id"], "followed": True} if "followed" in record else {"id": record["id"]}
+        tr.set(self.entry(record), stored if is_next else encode(brief), ttl_s=ttl_s)
         for key in self._large(record) if ttl_s else ():
             tr.expire(key, ttl_s)
 
@@ -206,18 +209,26 @@ class Store:
         await self.check_format(tr, mark=True)
         record = fields | {"id": fields.get("id") or jobs.new_id(), "attempts": 0}
         caller = record.pop("behind", None)
+        before = await joins.predecessors(self, tr, record) if "after" in record else None
         if "key" in record:
             holder = await self._holder(tr, record)
             if holder is not None and holder["id"] != caller:
                 for each in (holder, await self._predecessor(tr, holder)):
                     if each is not None and await self._is_stranded(tr, each, record):
                         tr.add_read_conflict_key(self.key("job", each["id"]))
-                        self.move(tr, [(each, each | {"queue": record["queue"], "lane": record["lane"]})])
+                        lane = each["lane"] if each["lane"].endswith(joins.LANE) else record["lane"]
+                        self.move(tr, [(each, each | {"queue": record["queue"], "lane": lane})])
                 return holder["id"]
             if holder is not None:
                 record |= {"state": "delayed", "behind": holder["id"]}
             tr.set(self._unique(record), encode(record["id"]))
-        self.move(tr, [(None, self.attach(tr, record, "arguments", arguments))])
+        record = self.attach(tr, record if before is None else joins.held(record), "arguments", arguments)
+        self.move(tr, [(None, record)])
+        if "expires" in record:
+            joins.review_at(self, tr, record["id"], record["expires"], "expires")
+        if before is not None:
+            joins.review_again(self, tr, record)
+            await joins.link(self, tr, record, before)
         return record["id"]
 
     async def read_keys(self, tr: Transaction, records: list[Record]) -> None:
@@ -251,7 +262,7 @@ class Store:
         """Whether a job is in another queue than the wanted one, and no worker there takes it."""
         if holder["queue"] == wanted["queue"] or holder["state"] == "running":
             return False
-        was_set_aside = holder["lane"] != COMMON and wanted["lane"] == COMMON
+        was_set_aside = holder["lane"] == holder["task"] and wanted["lane"] == COMMON
         return was_set_aside or not any(
             each.alive and holder["queue"] in each.queues for each in await self.workers(tr)
         )
@@ -290,11 +301,15 @@ class Store:
         record = await self.record(tr, job_id)
         if record is None or record["state"] in FINISHED:
             return False
-        self.move(tr, [(record, record | {"state": "cancelled", "finished": jobs.wall()})])
-        await self._hand_back_keys(tr, [record])
+        await self._drop(tr, record)
         if record["state"] == "running":
             tr.set(self.key("worker", record["worker"], "check"), b"true")
         return True
+
+    async def _drop(self, tr: Transaction, record: Record, why: str | None = None) -> None:
+        new = record | {"state": "cancelled", "finished": jobs.wall()}
+        self.move(tr, [(record, new if why is None else new | {"error": why, "error_type": None})])
+        await self._hand_back_keys(tr, [record])
 
     async def retry(self, tr: Transaction, job_id: str) -> bool:
         """Line up a dead or cancelled job with all its attempts, or a delayed one now; not if another has its key."""
@@ -303,8 +318,14 @@ class Store:
             return False
         if await self.unfinished(tr, old.get("behind")) is not None:
             return False
-        new = old | {"state": "waiting", "due": jobs.wall()}
+        new, before = old | {"state": "waiting", "due": jobs.wall()}, None
+        if "held" in old or "broken" in old:
+            if old["state"] == "delayed" or (before := await joins.retry(self, tr, job_id)) is None:
+                return False
+            new = joins.held(new) | {"held": jobs.wall()}
+            new.pop("broken", None)
         if old["state"] in FINISHED:
+            new.pop("expires", None)
             if "key" in new:
                 if await self._holder(tr, new) is not None:
                     return False
@@ -316,6 +337,8 @@ class Store:
             for key in self._large(new):
                 tr.expire(key, None)
         self.move(tr, [(old, new)])
+        if before is not None:
+            await joins.link(self, tr, new, before)
         return True
 
     async def pause(self, tr: Transaction, queue: str, *, paused: bool = True) -> None:
