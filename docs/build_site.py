@@ -41,7 +41,8 @@ site_dir = "site"
 extra_css = ["site.css"]
 nav = [
   { "Start" = ["index.md", { "First steps" = "start.md" }] },
-  { "Use" = ["client.md", "tasks.md", "workers.md", "hooks.md", "schedules.md",
+  { "Use" = ["client.md", "tasks.md", "workers.md", "workflows.md",
+    "hooks.md", "schedules.md",
     "queues.md", "recipes.md", "frameworks.md", "data-modelling.md",
     "migrate.md", "reference.md", "contract.md"] },
   { "Operate" = ["command.md", "console.md", OPERATIONS, "security.md"] },

@@ -35,7 +35,7 @@ FOLLOWERS: Final = 200
 """Of one job, that one commit tells of its end."""
 FULL: Final = (5000, 4 * 1024 * 1024)
 """With so many writes or bytes a commit tells no further follower, because one may double them."""
-REVIEW_S: Final = (2.0, 600.0)
+REVIEW_S: Final = (5.0, 600.0)
 """The shortest and the longest time between two reviews of a follower."""
 EXPIRED: Final = "it expired before it began"
 
@@ -239,5 +239,5 @@ async def _look(store: Store, tr: Transaction, job_id: str, job: Record | None, 
 def review_again(store: Store, tr: Transaction, follower: Record) -> None:
     """A follower has one such review ahead until it is done or gone. The older it is, the rarer they are."""
     now = jobs.wall()
-    pause_s = min(max((now - follower["enqueued"]) / 4, REVIEW_S[0]), REVIEW_S[1])
+    pause_s = min(max(now - follower["enqueued"], REVIEW_S[0]), REVIEW_S[1])
     review_at(store, tr, follower["id"], now + pause_s, "again")

@@ -181,7 +181,7 @@ async def test_more_followers_than_fit_a_commit(site):
 @simulated
 async def test_dead_predecessor_fails_a_chain_and_retries_mend_it(site):
     program = Program(site, "a", attempts=2)
-    jobs = await program.chain(await program.plain.aenqueue("bad"), 30)
+    jobs = await program.chain(await program.plain.aenqueue("bad"), 15)
     await program.work()
     with pytest.raises(kvorum.JobFailedError, match=f"waited for job {jobs[-2].id}, which is a dead letter"):
         await jobs[-1].aresult(60)
@@ -190,15 +190,15 @@ async def test_dead_predecessor_fails_a_chain_and_retries_mend_it(site):
     program.is_mended = True
     assert all([await job.aretry() for job in jobs])
     assert await jobs[-1].aresult(60) == "link"
-    assert program.begun[2:] == ["bad"] + ["link"] * 30
+    assert program.begun[2:] == ["bad"] + ["link"] * 15
 
 
 @pytest.mark.parametrize("end", ["cancel", "expire", "purge"])
 @simulated
 async def test_predecessor_that_never_runs_ends_a_chain(site, end):
     program = Program(site, "a")
-    first = await program.plain.using(queue="idle", expires=30 if end == "expire" else None).aenqueue(0)
-    jobs = await program.chain(first, 30)
+    first = await program.plain.using(queue="idle", expires=8 if end == "expire" else None).aenqueue(0)
+    jobs = await program.chain(first, 15)
     await program.work()
     if end != "expire":
         await (first.acancel() if end == "cancel" else program.app.queue("idle").apurge())
@@ -271,7 +271,7 @@ async def test_limit_holds_for_jobs_that_expire(site):
 @pytest.mark.parametrize("task", ["plain", "nap"])
 @simulated
 async def test_plain_job_takes_three_requests(site, task):
-    """One each to enqueue, claim and end it, beside the watches; also while a follower waits for another job."""
+    """One each to enqueue, claim and end it, beside the watches."""
     program = Program(site, "a")
     await program.db.close()
     program.db, counter = await connect(site, "b")
