@@ -369,6 +369,9 @@ class Tasks(ScheduleCalls):
     def _rule_of(self, name: str, task: Any, **given: Any) -> tuple[Task[..., Any], str | float] | None:
         """Check a schedule; returns its task, and its cron line or interval. A framework returns None to ignore it."""
         must_be(task, Task, "a schedule needs a function with @app.task")
+        if task._using.get("after"):  # noqa: SLF001 - of this module
+            msg = "using(after=...) is for one job, not for a schedule"
+            raise ValueError(msg)
         args, cron, every = given["args"], given["cron"], given["every"]
         if not isinstance(args, list | tuple):
             msg = f"args must be a list or a tuple, not {type(args).__name__}"

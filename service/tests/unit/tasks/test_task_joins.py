@@ -286,10 +286,11 @@ async def test_plain_job_takes_three_requests(site, task):
 
     methods = await counter.of(one())
     assert program.begun == [0, 1]
-    assert [each for each in methods if "watch" not in each.lower()] == ["commit"] * 3
+    assert [each for each in methods if "watch" not in each.lower()] == ["atomicCommit"] * 3
 
 
-def test_joins_work_in_tests_and_bad_input_stores_nothing():
+def test_joins_work_in_tests_and_bad_input_stores_nothing(monkeypatch):
+    monkeypatch.undo()  # the simulated clock
     with kvorum.connect("memory:") as db:
         app = kvorum.Tasks(db)
         echo = app.task(name="echo")(lambda value: value)
@@ -302,6 +303,8 @@ def test_joins_work_in_tests_and_bad_input_stores_nothing():
                 total.using(**options).enqueue()
         with pytest.raises(kvorum.JobNotFoundError):
             total.using(after=["unknown"], key=1).enqueue()
+        with pytest.raises(ValueError, match="not for a schedule"):
+            app.schedule("nightly", total.using(after=["id"]), every=60)
         assert not [*db.keys("kvorum.tasks")]
         job = total.using(after=[echo.using(delay=60).enqueue(n) for n in (1, 2)]).enqueue()
         empty, dropped = total.using(after=[]).enqueue(), echo.enqueue(0)
