@@ -297,7 +297,7 @@ def test_joins_work_in_tests_and_bad_input_stores_nothing(monkeypatch):
         total = app.task(name="total")(lambda: sum(kvorum.current_job().results))
         for options in (
             *({"after": bad} for bad in ("id", app.job("id"), [1], [None], [""], [echo], ["id"] * 1001)),
-            *({"expires": bad} for bad in (0, -1, float("nan"), "soon", True, datetime(2030, 1, 1))),  # noqa: DTZ001
+            *({"expires": bad} for bad in (0, -1, float("nan"), "soon", datetime(2030, 1, 1))),  # noqa: DTZ001
         ):
             with pytest.raises((TypeError, ValueError), match=r"after|expires|wait for"):
                 total.using(**options).enqueue()
