@@ -13,7 +13,7 @@ from types import ModuleType
 from typing import Final
 
 import kvorum
-from bench import job_queue_soak
+from bench import job_queue_soak, join_soak
 from bench.clusters import Kvorum
 from bench.job_queue_soak import BATCH, TTL_S, commit, ended_by_themselves, soak
 from bench.runner import Harness, Parser
@@ -30,7 +30,9 @@ def produce(db: kvorum.Database, tasks: ModuleType, jobs: int) -> None:
     def enqueue(first: int, tr: kvorum.Transaction) -> None:
         if tr.get(("ids", first)) is None:
             kinds = [(n, tasks.KINDS[n % len(tasks.KINDS)]) for n in range(first, min(first + BATCH, jobs))]
-            tr.set(("ids", first), [task.using(tr=tr, delay=0 if n % 21 else 1).enqueue(n).id for n, task in kinds])
+            ids = [task.using(tr=tr, delay=0 if n % 21 else 1).enqueue(n).id for n, task in kinds]
+            tr.set(("ids", first), ids)
+            join_soak.enqueue(tr, tasks, first, ids)
 
     for first in range(0, jobs, BATCH):
         commit(db, partial(enqueue, first))
@@ -71,14 +73,16 @@ def run(harness: Harness) -> None:
     stats, most = queue.stats(), max(map(int, (harness.folder / "running").read_text().split()))
     print(f"done in a later attempt: {sum(job.attempts > 1 for job in done.values())}; {stats}")
     due_times = [count for _, count in db.items("due")]
+    of_joins, more_done = join_soak.judge(db, tasks)
     harness.verdicts += [
+        *of_joins,
         at_least("due times of changed schedules that got a job", len(due_times), 1),
         at_most("due times that got two jobs", sum(count > 1 for count in due_times), 0),
         at_most("jobs lost", options.jobs - len(done), 0),
         at_most("wrong results", sum(job.result != number**2 for number, job in done.items()), 0),
         at_most("writes not made exactly once", sum(effects.get(n, 0) != count for n, count in writes.items()), 0),
         at_most("jobs of the limited task that ran at once", most, tasks.LIMIT),
-        at_most("error of the count of finished jobs", abs(stats.done - options.jobs), 0),
+        at_most("error of the count of finished jobs", abs(stats.done - more_done - options.jobs), 0),
         at_most("workers that ended by themselves", ended, 0),
         at_least("kinds of faults", len(faults), len(FAULTS)),
     ]

@@ -151,8 +151,8 @@ def _release(store: Store, tr: Transaction, follower: Record, broken: str | None
 
 async def tell(store: Store, tr: Transaction, ends: dict[str, Record | None]) -> None:
     """Tell the followers of jobs that have finished or are gone. `review` tells those that don't fit the commit."""
-    spans = [store.space.range(("follower", each)) for each in ends]
-    links = await asyncio.gather(*(tr.get_keys(*span, limit=FOLLOWERS + 1) for span in spans))
+    reads = [tr.get_keys(*store.space.range(("follower", each)), limit=FOLLOWERS + 1) for each in ends]
+    links = await asyncio.gather(*reads) if len(reads) > 1 else [await reads[0]]  # a blocking task has no loop
     followers = await _read(store, tr, sorted({store.parts(key)[2] for keys in links for key in keys}))
     news: dict[str, dict[str, Record | None]] = {}
     later = {each for each, keys in zip(ends, links, strict=True) if len(keys) > FOLLOWERS}

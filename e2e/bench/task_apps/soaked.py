@@ -58,6 +58,19 @@ def scheduled(tr: kvorum.Transaction, name: str, every: int) -> None:
     tr.add(("due", name, int((kvorum.current_job().enqueued_at + 1e-6) // every * every)))
 
 
+@app.task(**RETRIES)
+def joined(tr: kvorum.Transaction, first: int) -> int:
+    """It follows a group of the jobs above."""
+    tr.add(("ran", first))
+    return sum(kvorum.current_job().results)
+
+
+@app.task(**RETRIES)
+def hurried(tr: kvorum.Transaction, name: str) -> None:
+    """Its jobs expire."""
+    tr.add(("ran", name))
+
+
 @contextmanager
 def counted() -> Iterator[int]:
     """Lock the first free one of numbered files. The kernel is the witness: the lock of a killed process is free."""

@@ -20,6 +20,7 @@ from kvorum_client.recipes import jobs
 from kvorum_client.tasks import JobHandle, JobInfo, Tasks, current_job, engine, running, stored_schedules
 from kvorum_client.tasks.store import inline
 from kvorum_sim.programs.databases import CODEC, NEVER, SPACE, open_database, versions
+from kvorum_sim.programs.joins import Joins
 from kvorum_sim.programs.schedules import ScheduleChanges
 from kvorum_sim.programs.workers import DRAIN_S, EPOCH
 
@@ -48,6 +49,7 @@ class TaskWorkers:
         self._ids = itertools.count()
         self._stopping = False
         self._produced = asyncio.Event()
+        self._joins = Joins(world)
         self._producer = self._open("producer")
         self._schedules = ScheduleChanges(world, self._producer)
         self._workers: dict[int, tuple[str, engine.Engine, asyncio.Task[None]]] = {}
@@ -62,6 +64,7 @@ class TaskWorkers:
         app = Tasks(open_database(self._world, place))
         app.task(name="free", attempts=1000, backoff=0.01, keep=1)(self._free)
         app.task(name="limited", attempts=1000, backoff=0.01, keep=1, limit=LIMIT)(self._with_limit)
+        self._joins.define(app)
         return app
 
     async def _free(self, tr: AsyncTransaction, number: int) -> int:
@@ -112,11 +115,12 @@ class TaskWorkers:
         app, chance, numbers = self._producer, self._chance, itertools.count()
 
         async def order(tr: AsyncTransaction) -> list[JobHandle[Any]]:
-            tasks = chance.choices([*app.tasks.values()], k=chance.choice((1, 1, 8)))
+            tasks = chance.choices([app.tasks["free"], app.tasks["limited"]], k=chance.choice((1, 1, 8)))
             tasks = [task.using(queue=chance.choice("ab")) for task in tasks]
             return [await task.using(tr=tr, delay=chance.choice((0, 0, 0.5))).aenqueue(next(numbers)) for task in tasks]
 
         changing = asyncio.create_task(self._schedules.run(lambda: self._stopping))
+        joining = asyncio.create_task(self._joins.produce(app, self._accepted, lambda: self._stopping))
         while not self._stopping:
             batch = []
             with contextlib.suppress(KvorumError):
@@ -126,7 +130,7 @@ class TaskWorkers:
             if batch and chance.random() < 0.5:
                 await self._cancel(chance.choice(batch))
         try:
-            await changing
+            await asyncio.gather(changing, joining)
         finally:
             self._produced.set()
 
@@ -182,6 +186,7 @@ class TaskWorkers:
         if self._too_many and not self._revoking:
             self._world.violated(self._too_many)
         self._schedules.judge(reference)
+        self._joins.judge(reference)
         space, ends = SPACE / "kvorum.tasks", dict[str, Any]()
         for _, _, stored in sorted(reference.changes(*space.range("job"), 0, NEVER)):
             if stored is not None:
@@ -193,6 +198,7 @@ class TaskWorkers:
             self._world.violated(f"jobs {lost} were acknowledged, and are not in the log")
         for name, record in ends.items():
             state, effects = record["state"], len(versions(reference, ("effect", name)))
+            effects += state == "done" and record["task"] == "plain part"  # it has no `tr`
             if (state, effects) not in {("cancelled", 0), ("done", 1)} or (name in self._cancelled and effects):
                 self._world.violated(f"job {name} is {state}, and took effect {effects} times")
             info = JobInfo(record, CODEC, inline(record, "arguments"), inline(record, "result"))

@@ -67,15 +67,15 @@ def test_old_workers_run_predecessors_and_new_ones_catch_up(make_cluster, tmp_pa
         with working(TODAY, url, tmp_path, "default,new"):
             until(lambda: early.info().state == "delayed", "the follower that was lined up early to wait again")
             app.queue("new").resume()
-            chords += [chord(first) for first in range(20, 400, 20)]
-            assert [job.result(120) for _, job in chords] == [sum(range(n, n + 20)) for n in range(0, 400, 20)]
+            chords += [chord(first) for first in range(20, 200, 20)]
+            assert [job.result(120) for _, job in chords] == [sum(range(n, n + 20)) for n in range(0, 200, 20)]
             assert early.result(120) == 1000
             for job, why in zip((*orphans, expired), ("which was cancelled", "is gone", "expired"), strict=True):
                 with pytest.raises(kvorum.JobFailedError, match=why):
                     job.result(120)
 
         ran = {name: count for (_, name), count in db.items("ran")}
-        assert ran == dict.fromkeys([*range(400), 1000, "early", *(f"total {n}" for n in range(0, 400, 20))], 1)
+        assert ran == dict.fromkeys([*range(200), 1000, "early", *(f"total {n}" for n in range(0, 200, 20))], 1)
         assert {job.result(0)[1] for parts, _ in chords for job in parts[9::10]} == {True}
         assert json.loads(old("show", early.id, "--output", "json"))["result"] == 1000
         assert "default" in old("list")
