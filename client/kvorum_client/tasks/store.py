@@ -116,7 +116,7 @@ class Store:
                 if self._stamp is not None:
                     self._stamp(new)
                 if new["state"] == "dead" and (old is None or old["state"] != "dead"):
-                    self.move(tr, [(None, self._hook_job(tr, new, name)) for name in new.get("on_failure", ())])
+                    self._enqueue_hooks(tr, new)
                 self._write(tr, new)
                 counts[new["queue"], new["state"]] += 1
                 counts[new["queue"], "failures"] += new.get("failures", 0) - (old or new).get("failures", 0)
@@ -128,8 +128,11 @@ class Store:
             if amount and count:
                 tr.add(self.key("count", *name), amount)
 
+    def _enqueue_hooks(self, tr: Transaction, failed: Record) -> None:
+        self.move(tr, [(None, self._hook_job(tr, failed, name)) for name in failed.get("on_failure", ())])
+
     def _hook_job(self, tr: Transaction, dead: Record, hook: str) -> Record:
-        """The job that tells a hook of a dead letter."""
+        """The job that tells a hook of a final failure."""
         now = jobs.wall()
         record = cast(
             "Record", {name: dead.get(name) for name in ("queue", "priority", "context", "trace") if name in dead}
@@ -308,7 +311,11 @@ class Store:
 
     async def _drop(self, tr: Transaction, record: Record, why: str | None = None) -> None:
         new = record | {"state": "cancelled", "finished": jobs.wall()}
-        self.move(tr, [(record, new if why is None else new | {"error": why, "error_type": None})])
+        if why is not None:
+            new |= {"error": why, "error_type": None}
+        self.move(tr, [(record, new)])
+        if why is not None:
+            self._enqueue_hooks(tr, new)
         await self._hand_back_keys(tr, [record])
 
     async def retry(self, tr: Transaction, job_id: str) -> bool:

@@ -80,6 +80,21 @@ def test_each_dead_letter_gets_one_job_of_each_hook_and_a_hook_gets_none(app, kv
     assert sorted(each.attempts for each in app.queue("q").jobs("dead")) == [2, 2, 3]
 
 
+def test_the_failure_hook_hears_of_expiry_and_of_failed_predecessors(app, kvorum_tasks):
+    """But not of a job that its caller has cancelled."""
+    heard = []
+    app.on_failure(lambda job: heard.append((job.id, job.state)))
+    divide = app.task(name="divide", attempts=1)(lambda by: 1 / by)
+    dead, cancelled = divide.enqueue(0), divide.enqueue(1)
+    after_dead, after_cancelled = (divide.using(after=[each]).enqueue(1) for each in (dead, cancelled))
+    expired = kvorum.Tasks(app.db).named("divide").using(expires=0.01).enqueue(1)
+    cancelled.cancel()
+    time.sleep(0.02)
+    kvorum_tasks.run(app)
+    ends = {dead: "dead", after_dead: "dead", after_cancelled: "cancelled", expired: "cancelled"}
+    assert sorted(heard) == sorted((job.id, state) for job, state in ends.items())
+
+
 def test_the_context_travels_on_to_later_jobs_and_to_no_other(app, kvorum_tasks):
     """With a context variable and with structlog; too much of it stores nothing."""
     app.carry(request_id)
