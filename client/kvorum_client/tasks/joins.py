@@ -22,6 +22,7 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from kvorum_client import Transaction
+    from kvorum_client.tasks.records import JobInfo
     from kvorum_client.tasks.store import Store
 
 AFTER_MAX: Final = 1000
@@ -63,6 +64,16 @@ async def _read(store: Store, tr: Transaction, ids: Sequence[str]) -> dict[str, 
 
 async def _awaited(store: Store, tr: Transaction, job_id: str) -> list[str]:
     return [store.parts(key)[3] for key, _ in await tr.snapshot.get_range(*store.space.range(("join", job_id, "for")))]
+
+
+async def waits_for(store: Store, tr: Transaction, info: JobInfo) -> list[dict[str, str | None]]:
+    """The id, task and state of each predecessor that is not done; the last two are None for one that is gone."""
+    found = await _read(store, tr, await _awaited(store, tr, info.id)) if info.after else {}
+    return [
+        {"id": each, "task": job["task"] if job else None, "state": job["state"] if job else None}
+        for each, job in found.items()
+        if job is None or job["state"] != "done"
+    ]
 
 
 async def predecessors(store: Store, tr: Transaction, record: Record) -> dict[str, Record | None]:

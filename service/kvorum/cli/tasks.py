@@ -17,7 +17,7 @@ from kvorum.cli.program_keys import ProgramKeys
 from kvorum.cli.queues import BY_URL, COLUMNS, PAGE, WRONG_PATH, Name, cut, print_table, summary
 from kvorum.cli.text import Encoding, for_json
 from kvorum.core.exit_codes import ExitCode
-from kvorum_client.tasks import JobInfo, Tasks, totals
+from kvorum_client.tasks import JobInfo, Tasks, joins, totals
 from kvorum_client.tasks.records import STATES
 from kvorum_client.tasks.store import COUNTED
 
@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 State = Annotated[str, typer.Argument(help=f"One of {', '.join(STATES)}.")]
 FIELDS: Final = (
     *("id", "task", "queue", "state", "priority", "attempts", "error", "worker"),
-    *("enqueued_at", "due_at", "started_at", "finished_at", "run_s", "progress"),
+    *("enqueued_at", "due_at", "started_at", "finished_at", "run_s", "progress", "after", "expires_at"),
 )
 SCAN: Final = 10_000
 Scan = Annotated[int, typer.Option(help="Read at most so many jobs of each state to find a task's; 0: all.", min=0)]
@@ -183,12 +183,13 @@ async def list_jobs(
 
 @command("tasks show", BY_URL)
 async def show(keys: ProgramKeys, job_id: Annotated[str, typer.Argument(metavar="ID")]) -> int:
-    """Show one job as JSON, with its arguments, its error and its result; exit code 3 if it is not there."""
+    """Show one job as JSON, with its arguments, progress, errors and result; exit code 3 if it is not there."""
     async with _opened(keys) as app:
         info = await _run(app, app.store.info, job_id=job_id)
+        awaited = info and await _run(app, partial(joins.waits_for, app.store), info=info)
     if info is None:
         fail(f"there is no job {job_id!r} at this URL; it may have expired", ExitCode.NO_KEY)
-    print_json(_shown(keys, info))
+    print_json(_shown(keys, info) | {"waits_for": awaited})
     return keys.ending
 
 

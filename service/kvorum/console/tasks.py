@@ -13,7 +13,7 @@ from kvorum.console.coordination import readable
 from kvorum.console.question import invalid
 from kvorum_client.database.codecs import CODECS
 from kvorum_client.subspace import Subspace
-from kvorum_client.tasks import totals
+from kvorum_client.tasks import joins, totals
 from kvorum_client.tasks.records import STATES
 from kvorum_client.tasks.store import COUNTED, TASKS, Store
 from kvorum_client.tuples import unpack
@@ -34,7 +34,7 @@ SEARCHED_PAGES: Final = 20
 """Of jobs, in one request."""
 
 _FIELDS: Final = ("id", "task", "queue", "state", "priority", "attempts", "attempts_max", "error", "worker")
-_TIMES: Final = ("enqueued_at", "due_at", "started_at", "finished_at")
+_TIMES: Final = ("enqueued_at", "due_at", "started_at", "finished_at", "expires_at")
 
 
 def _in_transaction(step: Step) -> Callable[[Question], Awaitable[dict[str, Any]]]:
@@ -77,7 +77,11 @@ def _job(question: Question, info: JobInfo, show: Callable[[bytes], dict[str, An
         result = result[1:-1]
     fields: dict[str, Any] = {name: getattr(info, name) for name in _TIMES}
     fields |= {name: None if (field := getattr(info, name)) is None else str(field) for name in _FIELDS}
-    fields["run_s"] = info.run_s
+    fields |= {
+        "run_s": info.run_s,
+        "after": len(info.after),
+        "held": info.state == "delayed" and "held" in info._record,  # noqa: SLF001 - of kvorum
+    }
     fields["progress"] = None if info.progress is None else json.dumps(info.progress, ensure_ascii=False)
     parts = {"arguments": _legible(question, info.stored_arguments), "result": result}
     for name, legible in parts.items():
@@ -149,7 +153,9 @@ async def job(question: Question, store: Store, tr: Transaction) -> dict[str, An
         return {"job": None}
     names = [each.name for each in await store.workers(tr) if each.id == info.worker]
     errors = [(int(number), at and float(at), str(error)) for number, at, error in info.errors]
-    more = {"earlier": errors[:-1], "failures": errors[-1][0] if errors else 0}
+    more: dict[str, Any] = {"earlier": errors[:-1], "failures": errors[-1][0] if errors else 0}
+    awaited = await joins.waits_for(store, tr, info)
+    more |= {"waits_for": awaited[:JOBS_MAX], "awaited": len(awaited)}
     return {"job": _job(question, info, values.shown) | more, "worker": str(names[0]) if names else None}
 
 

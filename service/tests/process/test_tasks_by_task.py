@@ -23,7 +23,7 @@ def test_tasks_are_counted_and_listed_and_a_cut_is_marked(tmp_path):
     with kvorum.connect(url) as db:
         app = kvorum.Tasks(db)
         divide = app.task(name="divide", attempts=2)(lambda number: kvorum.report_progress("half") or 1 / number)
-        divide.enqueue(0), divide.enqueue(1)
+        _, done = divide.enqueue(0), divide.enqueue(1)
         EagerWorker().run(app)
         db.run(lambda tr: [divide.using(tr=tr).enqueue(1) for _ in range(1001)])
         rare = app.task(name=name)(lambda: None).enqueue()
@@ -43,6 +43,9 @@ def test_tasks_are_counted_and_listed_and_a_cut_is_marked(tmp_path):
         missed = run("jobs", "default", "waiting", "--task", name, "--scan", "1001")
         assert (missed.stdout, "--scan 0" in missed.stderr) == ("", True)
         (dead,) = json.loads(run("jobs", "default", "dead", "--task", "divide", "--output", "json").stdout)
+        shown = json.loads(run("show", divide.using(after=[done, rare]).enqueue(1).id).stdout)
+        assert shown["after"] == [done.id, rare.id]
+        assert shown["waits_for"] == [{"id": rare.id, "task": name, "state": "waiting"}]
         assert dead["progress"] == "half"
         assert [(each["number"], "ZeroDivisionError" in each["error"]) for each in dead["errors"]] == [
             (1, True),

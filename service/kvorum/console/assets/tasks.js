@@ -167,7 +167,7 @@ export function jobsView(fields, signal) {
       ],
       attempts(job),
       job.state === "done" ? (job.run_s === null ? `≤ ${exact(job.finished_at - job.started_at)}` : exact(job.run_s)) : job.priority,
-      when(job[timeField], now),
+      job.held ? `after ${counted(job.after, "job")}` : when(job[timeField], now),
     ],
   });
   const tile = (stats, name) =>
@@ -238,10 +238,20 @@ export function jobView({ app, id }, signal) {
       card(h("bdi", job.task), badge(TONES[job.state] + " dot", job.state),
         h("dl.facts",
           fact("Attempts", attempts(job)), fact("Priority", job.priority), fact("Enqueued", when(job.enqueued_at, now)),
-          fact("Due", when(job.due_at, now)), fact("Waited", hasRun && exact(job.started_at - job.due_at)),
+          fact("Due", job.held && job.due_at < now ? `after ${counted(job.after, "job")}` : when(job.due_at, now)),
+          fact("Expires", job.expires_at && job.started_at === null && job.finished_at === null && when(job.expires_at, now)), fact("Waited", hasRun && exact(job.started_at - job.due_at)),
           fact("Started", job.started_at && when(job.started_at, now)),
           job.run_s === null ? fact("Held for", hasRun && exact((job.finished_at ?? now) - job.started_at)) : fact("Ran for", exact(job.run_s)),
           fact("Ended", job.finished_at && when(job.finished_at, now)), fact("Worker", job.worker && h("bdi.mono", worker ?? job.worker)))),
+      job.awaited > 0 && card("Waits for", h("span.muted", `${count(job.awaited)} of ${counted(job.after, "job")} not done`,
+        job.awaited > job.waits_for.length && `; the first ${job.waits_for.length} are shown`),
+        table(["Job.title", "State"], job.waits_for.map((each) => ({
+          key: each.id,
+          cells: [
+            h("a.entry", { href: link("job", { app, id: each.id }) }, h("strong", h("bdi", each.task ?? each.id))),
+            badge(TONES[each.state] ?? "critical", each.state ?? "gone"),
+          ],
+        })))),
       job.progress && card("Progress", null, h("pre.value-box", { tabindex: 0, role: "group", "aria-label": "Progress" }, job.progress)),
       job.error && card("Last error", null, h("pre.value-box", { tabindex: 0, role: "group", "aria-label": "Last error" }, job.error)),
       job.earlier.length > 0 && card("Earlier errors", job.failures > job.earlier.length + 1 && h("span.muted", `of ${counted(job.failures, "failure")}`),

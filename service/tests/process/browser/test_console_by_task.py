@@ -21,10 +21,11 @@ def test_operator_goes_from_a_task_to_the_errors_of_its_job(ops, root):
 
     resize = app.task(name="images.resize")(lambda seconds: time.sleep(seconds) or seconds)
     rare = app.task(name="__proto__")(lambda: None)
-    flaky.enqueue(), resize.enqueue(0.11)
+    flaky.enqueue()
+    done = resize.enqueue(0.11)
     EagerWorker().run(app)
     app.db.run(lambda tr: [resize.using(tr=tr).enqueue(0) for _ in range(1001)])
-    rare.enqueue()
+    follower = app.task(name="sum")(lambda: None).using(after=[done, rare.enqueue()]).enqueue()
 
     def inspect(name, text=MARKUP):
         expect(ops.main).to_contain_text(text)
@@ -54,3 +55,10 @@ def test_operator_goes_from_a_task_to_the_errors_of_its_job(ops, root):
     ops.main.locator("summary", has_text="Failure 1").click()
     expect(ops.main.get_by_role("group", name="Failure 1")).to_contain_text("Traceback")
     inspect("job-with-errors", "call 2")
+
+    ops.follow("Tasks", "By task", "sum")
+    expect(ops.cell("sum", "Due")).to_have_text("after 2 jobs")
+    ops.follow("sum")
+    ops.shows(follower.id)
+    expect(ops.cell("__proto__", "State")).to_have_text("waiting")
+    inspect("job-that-waits", "1 of 2 jobs not done")
