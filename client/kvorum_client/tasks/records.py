@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias, Ty
 
 from kvorum_client.database import TooLargeError
 from kvorum_client.database.codecs import codec_named
-from kvorum_client.tasks import errors
 from kvorum_client.toolkit import decode_value
 
 if TYPE_CHECKING:
@@ -150,6 +149,25 @@ class Outcome(NamedTuple):
     """The last that the task has reported."""
 
 
+class FailedAttempt(NamedTuple):
+    """An attempt of a job that has failed."""
+
+    number: int
+    """1 for the job's first failure. The numbers go on after a retry by hand."""
+    at: float | None
+    """When it failed; None if a worker of 0.4.0 has stored it."""
+    error: str
+
+
+def failed_attempts(record: Record) -> list[FailedAttempt]:
+    """The failures that a job has kept, oldest first."""
+    found = [FailedAttempt(*each[:3]) for each in record.get("earlier", ())]
+    if "error" in record and (number := record.get("failures")):
+        noted, at = record.get("failed", (0, None))
+        found.append(FailedAttempt(number, at if noted == number else None, record["error"]))
+    return found
+
+
 class JobInfo:
     """A job at one moment. Times are as `time.time` counts."""
 
@@ -208,9 +226,9 @@ class JobInfo:
         return self._decoded("result", self.stored_result)[0]
 
     @property
-    def errors(self) -> list[errors.FailedAttempt]:
+    def errors(self) -> list[FailedAttempt]:
         """Its first failed attempt and the latest four, oldest first. All but the last error are shortened."""
-        return errors.of(self._record)
+        return failed_attempts(self._record)
 
     @property
     def run_s(self) -> float | None:

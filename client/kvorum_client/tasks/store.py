@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvorum_client.database import KvorumError
 from kvorum_client.recipes import jobs
-from kvorum_client.tasks import joins, totals
+from kvorum_client.tasks import joins, tally
 from kvorum_client.tasks.records import (
     FINISHED,
     KEEP_S,
@@ -123,7 +123,7 @@ class Store:
                 if old is not None and new["state"] not in {"running", old["state"]}:
                     ends += ((old, new),)
         if ends and count:
-            totals.add(self, tr, ends)
+            tally.add(self.key, tr, ends)
         for name, amount in counts.items():
             if amount and count:
                 tr.add(self.key("count", *name), amount)

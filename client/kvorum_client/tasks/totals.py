@@ -11,43 +11,17 @@ import json
 from collections import Counter, defaultdict
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum_client.tasks.tally import name_of
+
 if TYPE_CHECKING:
     from kvorum_client import Transaction
     from kvorum_client.tasks.records import Record
     from kvorum_client.tasks.store import Store
 
-NAME_CHARACTERS: Final = 500
-"""Of a task's name, in the keys of its totals."""
-LONG_MS: Final = 100
-"""A shorter run is not noted as the longest, which spares quick jobs a write."""
 SCANNED: Final = 1000
 """Jobs that one transaction counts or searches."""
 FORGOTTEN: Final = 5000
 """Totals that one transaction deletes."""
-
-
-def name_of(task: str) -> str:
-    """As much of a task's name as a key can hold."""
-    return task[:NAME_CHARACTERS].encode(errors="replace").decode()
-
-
-def add(store: Store, tr: Transaction, ends: list[tuple[Record, Record]]) -> None:
-    """Count these moves, with one write for each total that they change."""
-    tasks: defaultdict[tuple[str, str], list[tuple[Record, Record]]] = defaultdict(list)
-    for move in ends:
-        tasks[move[1]["queue"], move[1]["task"]] += (move,)
-    for (queue, task), moves in tasks.items():
-        runs = [new["run_us"] for _, new in moves if "run_us" in new]
-        amounts = {"done": len(runs), "run_ms": round(sum(runs) / 1000)}
-        if len(runs) < len(moves):
-            amounts["cancelled"] = sum(new["state"] == "cancelled" for _, new in moves)
-            amounts["failures"] = sum(new.get("failures", 0) - old.get("failures", 0) for old, new in moves)
-        stem = "count", queue, "task", name_of(task)
-        for name, amount in amounts.items():
-            if amount:
-                tr.add(store.key(*stem, name), amount)
-        if (longest_ms := round(max(runs, default=0) / 1000)) >= LONG_MS:
-            tr.max(store.key(*stem, "longest_ms"), longest_ms)
 
 
 async def read(store: Store, tr: Transaction, queue: str) -> dict[str, dict[str, Any]]:

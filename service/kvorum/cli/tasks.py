@@ -17,7 +17,7 @@ from kvorum.cli.program_keys import ProgramKeys
 from kvorum.cli.queues import BY_URL, COLUMNS, PAGE, WRONG_PATH, Name, cut, print_table, summary
 from kvorum.cli.text import Encoding, for_json
 from kvorum.core.exit_codes import ExitCode
-from kvorum_client.tasks import JobInfo, Tasks, joins, totals
+from kvorum_client.tasks import JobInfo, Tasks, joins, tally, totals
 from kvorum_client.tasks.records import STATES
 from kvorum_client.tasks.store import COUNTED
 
@@ -166,7 +166,7 @@ async def list_jobs(
             if task is not None and 0 < scan < (read := read + 1):
                 note(f"only the first {scan:,} {state} jobs were searched: --scan 0 searches all")
                 break
-            if task is not None and totals.name_of(info.task) != totals.name_of(task):
+            if task is not None and tally.name_of(info.task) != tally.name_of(task):
                 continue
             if 0 < limit == len(found):
                 note(f"there are more jobs than these {limit:,}: --limit 0 shows all")

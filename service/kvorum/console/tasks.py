@@ -13,7 +13,7 @@ from kvorum.console.coordination import readable
 from kvorum.console.question import invalid
 from kvorum_client.database.codecs import CODECS
 from kvorum_client.subspace import Subspace
-from kvorum_client.tasks import joins, totals
+from kvorum_client.tasks import joins, tally, totals
 from kvorum_client.tasks.records import STATES
 from kvorum_client.tasks.store import COUNTED, TASKS, Store
 from kvorum_client.tuples import unpack
@@ -132,11 +132,11 @@ async def jobs(question: Question, store: Store, tr: Transaction) -> dict[str, A
         invalid("There is no such state.")
     rows: list[dict[str, Any]] = []
     after = question.hex("from").hex() or None
-    task = totals.name_of(question.text("task"))
+    task = tally.name_of(question.text("task"))
     for _ in range(SEARCHED_PAGES if text or task else 1):
         found, after = await store.page(tr, queue, state, after=after, limit=JOBS_MAX)
         for each in found:
-            if task and totals.name_of(each.task) != task:
+            if task and tally.name_of(each.task) != task:
                 continue
             arguments = (_legible(question, each.stored_arguments) or b"").decode(errors="replace")
             if text in f"{each.task}\n{arguments}\n{each.error or ''}".casefold():

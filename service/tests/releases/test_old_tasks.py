@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import json
+from functools import partial
 import time
 from unittest.mock import patch
 
@@ -12,6 +13,7 @@ import pytest
 import kvorum
 from kvorum.testing import Process
 from kvorum_client.recipes import jobs as clock
+from kvorum_client.tasks import totals
 from tests.releases import mailer
 from tests.releases.old_data import keeping_ttls
 from tests.releases.released import EARLIER, HERE, TODAY, alone, output
@@ -121,3 +123,19 @@ def test_old_worker_obeys_a_pause_and_leaves_stored_schedules(release, make_clus
             found = [(each.name, each.paused, bool(each.job)) for each in app.list_schedules()]
             assert found == [("hourly", True, False), ("nightly", False, True), ("stored", False, False)]
             assert [app.run_schedule(name).result(120) for name in ("hourly", "stored")] == ["hourly", "stored"]
+
+
+def test_totals_leave_out_what_an_old_worker_has_ended(release, make_cluster, tmp_path) -> None:
+    """The job of a worker of 0.4.0 has no run time, and does not lower the mean."""
+    url = alone(make_cluster(1), release) + "?values=cbor&timeout=120"
+    with kvorum.connect(url) as db:
+        app, jobs = mailer.tasks_of(db), []
+        for each in (TODAY, release):
+            with working(each, url, tmp_path):
+                jobs.append(app.tasks["echo"].enqueue(1))
+                jobs[-1].result(120)
+        new, old = (job.info().run_s for job in jobs)
+        found = app.connection.run(db.db.client.run(partial(totals.read, app.store, queue="default")))["echo"]
+
+        assert (app.queue().stats().done, found["done"], old) == (2, 1, None)
+        assert found["mean_s"] == pytest.approx(new, abs=0.001)

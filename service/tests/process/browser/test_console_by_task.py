@@ -6,7 +6,8 @@ from playwright.sync_api import expect
 
 import kvorum
 from kvorum_client.tasks.eager import EagerWorker
-from tests.process.browser.test_console_on_tasks import MARKUP
+
+MARKUP = "\"'><img src=x onerror=alert(1)><b id=planted>" + "_without_any_break" * 6
 
 
 def test_operator_goes_from_a_task_to_the_errors_of_its_job(ops, root):
