@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from typing import TYPE_CHECKING, Any, Final, NamedTuple
+from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.recipes.tracebacks import shortened
 from kvorum_client.tasks.records import failed_attempts
@@ -22,7 +22,8 @@ def before_next(record: Record, now: float) -> Record:
     """The fields that keep a job's errors when another attempt fails."""
     fields: Record = {"failed": (record.get("failures", 0) + 1, now)}
     kept: list[Any] = [
-        each._replace(error=fitted(each.error, EARLIER_CHARACTERS, EARLIER_BYTES_MAX)) for each in failed_attempts(record)
+        each._replace(error=fitted(each.error, EARLIER_CHARACTERS, EARLIER_BYTES_MAX))
+        for each in failed_attempts(record)
     ]
     if kept:
         fields["earlier"] = kept[:1] + kept[1:][1 - EARLIER_MAX :]

@@ -39,5 +39,3 @@ def add(key: Callable[..., bytes], tr: Transaction, ends: list[tuple[Record, Rec
                 tr.add(key(*stem, name), amount)
         if (longest_ms := round(max(runs, default=0) / 1000)) >= LONG_MS:
             tr.max(key(*stem, "longest_ms"), longest_ms)
-
-

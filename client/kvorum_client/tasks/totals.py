@@ -15,7 +15,6 @@ from kvorum_client.tasks.tally import name_of
 
 if TYPE_CHECKING:
     from kvorum_client import Transaction
-    from kvorum_client.tasks.records import Record
     from kvorum_client.tasks.store import Store
 
 SCANNED: Final = 1000

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import json
-from functools import partial
 import time
+from functools import partial
 from unittest.mock import patch
 
 import pytest
