@@ -20,10 +20,9 @@ if TYPE_CHECKING:
     from datetime import tzinfo
 
     from kvorum_client.backends.connection import Connection
-    from kvorum_client.tasks.app import Task
     from kvorum_client.tasks.handles import JobHandle
     from kvorum_client.tasks.records import ScheduleInfo
-    from kvorum_client.tasks.schedules import Schedule
+    from kvorum_client.tasks.schedules import Schedule, _Task
     from kvorum_client.tasks.store import Store
     from kvorum_client.toolkit import Seconds
 
@@ -44,12 +43,12 @@ class ScheduleCalls:
         def store(self) -> Store: ...  # noqa: D102 - of `Tasks`
         def job(self, job_id: str) -> JobHandle[Any]: ...  # noqa: D102 - the same
         async def check_database(self, tr: AsyncTransaction) -> None: ...  # noqa: D102 - the same
-        def _rule_of(self, name: str, task: Any, **given: Any) -> tuple[Task[..., Any], str | float] | None: ...
+        def _rule_of(self, name: str, task: Any, **given: Any) -> tuple[Any, str | float] | None: ...
 
     def set_schedule(
         self,
         name: str,
-        task: Task[..., Any],
+        task: _Task,
         *,
         cron: str | None = None,
         every: Seconds | None = None,
@@ -65,7 +64,7 @@ class ScheduleCalls:
     def aset_schedule(
         self,
         name: str,
-        task: Task[..., Any],
+        task: _Task,
         *,
         cron: str | None = None,
         every: Seconds | None = None,

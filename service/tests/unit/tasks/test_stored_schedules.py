@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections import Counter
-from datetime import UTC, timedelta, timezone  # noqa: F401 - for the refused calls
+from datetime import UTC, datetime, timedelta, timezone  # noqa: F401 - for the refused calls
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -278,3 +278,12 @@ def test_bad_call_is_refused_and_stores_nothing(app, call, said):
     with pytest.raises((TypeError, ValueError, ScheduleNotFoundError), match=said):
         eval(call, globals() | names)
     assert [*app.db.keys()] == []
+
+
+def test_expiry_counts_from_each_job(app, clock):
+    """A fixed time would end all later jobs, and is refused."""
+    app.set_schedule("s", app.tasks["echo"].using(expires=30), every=60)
+    clock.ahead += DAY
+    assert app.run_schedule("s").info().expires_at == clock.ahead + 30
+    with pytest.raises(ValueError, match="for one job"):
+        app.set_schedule("s", app.tasks["echo"].using(expires=datetime(2031, 1, 1, tzinfo=UTC)), every=60)
