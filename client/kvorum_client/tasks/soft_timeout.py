@@ -93,6 +93,7 @@ class SoftTimeout(Stopwatch):
     async def acall(self, function: Callable[..., Awaitable[Any]], /, *args: Any, **kwargs: Any) -> Any:
         """The task sees CancelledError; if it lets that out, the attempt fails with SoftTimeoutError."""
         loop, timeout = asyncio.get_running_loop(), asyncio.timeout(None)
+        timer: asyncio.TimerHandle
 
         def watch() -> None:
             nonlocal timer
@@ -102,7 +103,7 @@ class SoftTimeout(Stopwatch):
                 timeout.reschedule(0)
 
         self.mark("start")
-        timer: asyncio.TimerHandle = loop.call_later(self.seconds, watch)
+        timer = loop.call_later(self.seconds, watch)
         token = _present.set(self)
         _on_loop.add(self)
         try:
