@@ -25,7 +25,7 @@ T = TypeVar("T")
 
 
 class JobNotFoundError(KvorumError):
-    """There is no such job: it has expired or was purged, or its transaction has not committed."""
+    """There is no such job: it was deleted or purged, or its transaction has not committed."""
 
 
 class JobFailedError(KvorumError):
@@ -67,7 +67,7 @@ class JobHandle(Generic[R]):
 
     def _found(self, info: JobInfo | None) -> JobInfo:
         if info is None:
-            msg = f"there is no job {self.id!r}: it has expired or was purged, or its transaction has not committed"
+            msg = f"there is no job {self.id!r}: it was deleted or purged, or its transaction has not committed"
             raise JobNotFoundError(msg)
         return info
 

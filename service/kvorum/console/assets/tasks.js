@@ -231,7 +231,7 @@ export function jobView({ app, id }, signal) {
   const value = (title, shown, isCall) =>
     shown && card(title, h("span.muted", bytes(shown.size), shown.cut && "; the first 128 KiB are shown"), valueBox(shown, shown.form, title, isCall));
   function draw({ job, worker, path, now }) {
-    if (!job) return [crumbs(app, path), card(null, null, empty("There is no such job", "It has expired, was deleted, or is of another subspace."))];
+    if (!job) return [crumbs(app, path), card(null, null, empty("There is no such job", "It was deleted or purged, or is of another subspace."))];
     const hasRun = job.started_at !== null && ["running", "done", "dead"].includes(job.state);
     return [
       crumbs(app, path, h("a", { href: link("jobs", { app, queue: job.queue, state: job.state }) }, h("bdi.names", job.queue)), h("bdi.names", job.id)),
