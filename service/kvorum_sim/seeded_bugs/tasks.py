@@ -8,6 +8,10 @@ from kvorum_sim.seeded_bugs.mutation import Bug, Edit
 
 _TASKS: Final = "kvorum_client.tasks"
 _KINDS: Final = ("killed worker",)
+_UNWATCHED: Final = """\
+    async def _keys(tr, *span, **options):
+        return [key for key, _ in await tr.snapshot.get_range(*span, **options)]
+    job_id, share ="""
 
 BUGS: Final = (
     Bug(
@@ -36,6 +40,18 @@ BUGS: Final = (
         0,
         "A worker that is cut off lets a job run whose slot has become another's.",
         (Edit(f"{_TASKS}.engine:Engine._guard", (("if held.options.limit:", "if False:"),)),),
+        kinds=_KINDS,
+    ),
+    Bug(
+        "last two ends miss each other",
+        0,
+        "The end of a predecessor does not depend on the one that it has seen unfinished.",
+        (
+            Edit(
+                f"{_TASKS}.joins:_settle",
+                (("last = await tr.get_keys(", "last = await _keys(tr, "), ("    job_id, share =", _UNWATCHED)),
+            ),
+        ),
         kinds=_KINDS,
     ),
 )

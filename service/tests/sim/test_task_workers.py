@@ -12,8 +12,9 @@ from kvorum_sim.seeded_bugs.tasks import BUGS
 FINDINGS = {
     "cancelled job commits": (0, r"was cancelled, and then done|jobs are left"),
     "cancelled job runs on": (0, r"still run|jobs ran at once"),
-    "two claims take the last slot": (4, r"jobs ran at once"),
-    "limited job outlives its lease": (7, r"jobs ran at once"),
+    "two claims take the last slot": (5, r"jobs ran at once"),
+    "limited job outlives its lease": (8, r"jobs ran at once"),
+    "last two ends miss each other": (0, r"was released at"),
 }
 """Each with the seed to try first; `make teeth` tries all."""
 

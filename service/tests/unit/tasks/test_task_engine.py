@@ -166,8 +166,9 @@ async def test_jobs_claimed_ahead_of_a_slow_one_go_to_another_worker(site):
 async def test_drain_finishes_what_it_can_and_gives_back_the_rest(site):
     """A second call may shorten the grace."""
     program = await Program(site, "a").work(slots=2)
-    quick, slow, unbegun = [await program.nap.aenqueue(seconds, seconds) for seconds in (2, 60, 0)]
+    quick, slow = [await program.nap.aenqueue(seconds, seconds) for seconds in (2, 60)]
     await site.until(lambda: len(program.inside) == 2)
+    unbegun = await program.nap.aenqueue(0)
     program.engine.stop(30)
     await quick.aresult(3)
     program.engine.stop(1)

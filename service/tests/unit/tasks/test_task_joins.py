@@ -4,16 +4,17 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import json
 from datetime import UTC, datetime
 
 import pytest
 
 import kvorum
-from kvorum_client import WatchRange
+from kvorum_client import Observer, WatchRange
 from kvorum_client.tasks import joins
 from kvorum_client.tasks.eager import EagerWorker
-from tests.unit.database.test_round_trips import connect
+from tests.unit.database import simulation
 from tests.unit.tasks import programs
 from tests.unit.tasks.programs import DAY, simulated
 
@@ -103,6 +104,7 @@ async def test_last_end_and_release_are_one_commit(site, task, state):
 
 @simulated
 async def test_task_enqueues_its_own_follower(site):
+    """The follower and the end of its predecessor are one commit."""
     program = Program(site, "a")
 
     async def first(tr):
@@ -135,6 +137,7 @@ async def test_thousand_predecessors_on_busy_workers(site):
 
 @simulated
 async def test_last_predecessors_end_at_one_moment(site):
+    """Three workers race, and the last commit releases the follower once."""
     workers = [await Program(site, name).work(queues=[name]) for name in "abc"]
     program = workers[0]
     for task in (program.plain, program.nap):
@@ -149,6 +152,7 @@ async def test_last_predecessors_end_at_one_moment(site):
 
 @simulated
 async def test_results_outlast_keep_up_to_their_limit(site):
+    """Above the limit only a follower that reads them fails."""
     program = await Program(site, "a", keep=1).work(slots=2)
     done = await program.plain.aenqueue("x" * 5000)
     await done.aresult(30)
@@ -170,6 +174,7 @@ async def test_results_outlast_keep_up_to_their_limit(site):
 
 @simulated
 async def test_more_followers_than_fit_a_commit(site):
+    """A review releases the rest, each once."""
     program = Program(site, "a")
     first = await program.plain.aenqueue("first")
     jobs = await program.fill(range(250), program.plain.using(after=[first]))
@@ -180,6 +185,7 @@ async def test_more_followers_than_fit_a_commit(site):
 
 @simulated
 async def test_dead_predecessor_fails_a_chain_and_retries_mend_it(site):
+    """No follower's task is called until its predecessor is done."""
     program = Program(site, "a", attempts=2)
     jobs = await program.chain(await program.plain.aenqueue("bad"), 15)
     await program.work()
@@ -196,6 +202,7 @@ async def test_dead_predecessor_fails_a_chain_and_retries_mend_it(site):
 @pytest.mark.parametrize("end", ["cancel", "expire", "purge"])
 @simulated
 async def test_predecessor_that_never_runs_ends_a_chain(site, end):
+    """Its queue has no worker, and still no follower is left waiting."""
     program = Program(site, "a")
     first = await program.plain.using(queue="idle", expires=8 if end == "expire" else None).aenqueue(0)
     jobs = await program.chain(first, 15)
@@ -210,6 +217,7 @@ async def test_predecessor_that_never_runs_ends_a_chain(site, end):
 
 @simulated
 async def test_cancelled_follower_waits_again_after_a_retry_and_a_purged_one_leaves_nothing(site):
+    """A result that came while it was cancelled is kept for it."""
     program = await Program(site, "a", keep=1).work(slots=2)
     jobs = [await program.plain.aenqueue(seconds, seconds) for seconds in (2, 20)]
     last = await program.gather.using(after=jobs).aenqueue()
@@ -243,6 +251,7 @@ async def test_expired_job_never_begins_until_it_is_retried(site):
 
 @simulated
 async def test_job_that_expires_after_its_claim_does_not_begin(site):
+    """Its child may be slow to start."""
     program = Program(site, "a")
     job = await program.plain.using(expires=3).aenqueue(1)
     await program.queue.apause()
@@ -262,6 +271,7 @@ async def test_job_that_expires_after_its_claim_does_not_begin(site):
 
 @simulated
 async def test_limit_holds_for_jobs_that_expire(site):
+    """They have a lane of their own, which a free slot must wake too."""
     workers = [await Program(site, name, limit=1, expires=DAY).work(slots=3) for name in "ab"]
     jobs = await workers[0].fill(range(4), seconds=2)
     while {*await states(jobs)} != {"done"}:
@@ -270,26 +280,27 @@ async def test_limit_holds_for_jobs_that_expire(site):
 
 @pytest.mark.parametrize("task", ["plain", "nap"])
 @simulated
-async def test_plain_job_takes_three_requests(site, task):
+async def test_plain_job_takes_three_requests(site, task, monkeypatch):
     """One each to enqueue, claim and end it, beside the watches."""
-    program = Program(site, "a")
-    await program.db.close()
-    program.db, counter = await connect(site, "b")
-    program.app.connection = kvorum.Tasks(program.db).connection
-    await program.work(ttl=600)
+    methods = []
+
+    class Counter(Observer):
+        def call_begun(self, method, family):
+            methods.append(method)
+
+    monkeypatch.setattr(simulation, "KvorumClient", functools.partial(simulation.KvorumClient, observer=Counter()))
+    program = await Program(site, "a").work(ttl=600)
     await (await program.plain.aenqueue(0)).aresult(30)
     await asyncio.sleep(0.2)
-
-    async def one():
-        await getattr(program, task).aenqueue(1)
-        await asyncio.sleep(0.4)
-
-    methods = await counter.of(one())
+    methods.clear()
+    await getattr(program, task).aenqueue(1)
+    await asyncio.sleep(0.4)
     assert program.begun == [0, 1]
     assert [each for each in methods if "watch" not in each.lower()] == ["atomicCommit"] * 3
 
 
 def test_joins_work_in_tests_and_bad_input_stores_nothing(monkeypatch):
+    """The worker of `kvorum_tasks` keeps the order, and passes a cancellation on."""
     monkeypatch.undo()  # the simulated clock
     with kvorum.connect("memory:") as db:
         app = kvorum.Tasks(db)
