@@ -109,6 +109,19 @@ class Model:
             job.state, job.attempts = "done", 1 + (job.arguments[0] if job.task == "flaky" else 0)
             self.effects[job.name] += 1 + job.arguments[0] if job.task == "chain" else job.task != "spawn"
 
+    def crash_beside_bystanders(self, gate):
+        """A first round in a fixed order. In the others, a crash may meet a child that has no bystander."""
+        for _ in range(2):
+            self.enqueue("bystander", gate)
+        until(lambda: {job.name for job in self.jobs} <= {*self.lines("runs")})
+        self.enqueue("crash", False)
+        until(lambda: self.jobs[-1].handle.info().state in FINISHED)
+        (self.folder / gate).touch()
+        until(lambda: not any(self.queue.stats()[:3]))
+        for job in self.jobs:
+            self.predict(job)
+        self.compare()
+
     def play(self, gate):
         """One round. The bystanders run until all other jobs have ended."""
         self.queue.pause()
@@ -155,10 +168,11 @@ def examine(folder, seed, *, workers, rounds):
     how = {"env": os.environ | {"KVORUM_URL": url, "MODEL_BUGS": ",".join(bugs)}, "cwd": folder}
     with kvorum.connect(url) as db, ExitStack() as undo:
         model = Model(runpy.run_path(str(PROGRAM), {"db": db}, "model_tasks")["app"], folder, seed)
-        model.queue.pause()
-        for _ in range(workers):
+        for number in range(workers):
             command = [*KVORUM, "worker", "model_tasks:app", "-c", "2", "--lease", "600"]
             undo.callback(undo.enter_context(spawn(command, **how)).kill)
+            if number == 0:
+                model.crash_beside_bystanders("gate")
         for number in range(rounds):
             model.play(f"gate{number}")
 
@@ -175,6 +189,6 @@ def test_tasks_do_what_their_model_says(tmp_path, seed):
     ids=["crash", "key"],
 )
 def test_model_notices_a_bug_of_tasks(tmp_path, bug, finding):
-    """In one round, and for the right reason."""
+    """Soon, and for the right reason."""
     with bug.seeded(), pytest.raises(AssertionError, match=finding):
         examine(tmp_path, 0, workers=1, rounds=1)
