@@ -486,7 +486,7 @@ def _seconds(name: str, given: Any, least: float = 0, most: float = KEY_TTL[1]) 
 
 def _ids(after: Any) -> list[str]:
     is_many = hasattr(after, "__iter__") and not isinstance(after, str | bytes)
-    ids = [each.id if isinstance(each, JobHandle) else each for each in after] if is_many else [None]
+    ids: list[Any] = [each.id if isinstance(each, JobHandle) else each for each in after] if is_many else [None]
     if not all(isinstance(each, str) and 0 < len(each) <= KEY_BYTES_MAX for each in ids):
         msg = f"after needs a list of jobs or of their ids, as in after=[job], not {after!r:.200}"
         raise TypeError(msg)
