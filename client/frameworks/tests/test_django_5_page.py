@@ -4,6 +4,7 @@ import os
 import re
 import subprocess
 import sys
+import time
 from pathlib import Path
 
 import pytest
@@ -65,8 +66,14 @@ def test_the_worker_finds_the_tasks_and_runs_what_was_committed(site):
         with subprocess.Popen([sys.executable, *command.split()]) as worker:
             try:
                 app.job(job.id).result(120)
+                while not (schedules := app.list_schedules()):
+                    assert worker.poll() is None
+                    time.sleep(0.1)
             finally:
                 worker.terminate()
     assert worker.returncode == 0
+    assert [(each.task, each.when) for each in schedules] == [
+        ("news.tasks.forget_unconfirmed", "30 2 * * * Europe/Oslo")
+    ]
     (mail,) = (site / "mails").iterdir()
     assert "To: ana@example.com" in mail.read_text()

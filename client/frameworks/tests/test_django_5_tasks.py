@@ -8,6 +8,7 @@ from django.core import mail
 from django.db import transaction
 from django.test import override_settings
 
+import kvorum
 from kvorum_client.tasks.django import site_tasks
 from kvorum_client.tasks.django.checks import check_settings
 
@@ -70,3 +71,16 @@ def test_the_check_names_settings_without_effect():
             "['QUEUES']",
             "['OPTIONS']['ON_COMMIT']",
         ]
+
+
+def test_a_follower_in_atomic_waits_for_the_job_that_holds_its_predecessors_key(kvorum_tasks):
+    """Only the commit shows that the key is taken, and so which id the predecessor has."""
+    app = site_tasks()
+    echo = app.task(name="echo")(lambda text: text)
+    collect = app.task(name="collect")(lambda: kvorum.current_job().results)
+    echo.using(key="taken").enqueue("holder")
+    with transaction.atomic():
+        before = [echo.using(key=key).enqueue(key) for key in ("taken", "free", "free")]
+        follower = collect.using(after=[*before, echo.enqueue("plain")]).enqueue()
+    kvorum_tasks.run(app)
+    assert follower.result() == ["holder", "free", "free", "plain"]

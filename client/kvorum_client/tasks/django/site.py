@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import contextvars
 import logging
+import weakref
 from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING, Any, Final, ParamSpec, TypeVar
 
@@ -44,6 +45,9 @@ log: Final = logging.getLogger("kvorum")
 _reports: Final = ThreadPoolExecutor(1, "kvorum reports")
 """Receivers and ``mail_admins`` block, and may use the ORM, so they must not run on an event loop."""
 
+_keyed: Final = weakref.WeakValueDictionary[str, JobInfo]()
+"""Jobs with a key, by the id that they have before the SQL commit. The commit may give them the id of the holder."""
+
 
 class SiteTask(Task[P, R]):
     """Its jobs have working SQL connections, and are enqueued when the caller's SQL transaction commits."""
@@ -63,8 +67,13 @@ class SiteTask(Task[P, R]):
             raise TooLargeError(msg)
         fields["id"] = new_id()
         job = JobInfo(fields | {"attempts": 0}, codec, stored)
+        if "key" in fields:
+            _keyed[job.id] = job
+        predecessors = [_keyed.get(each, each) for each in fields.get("after", ())]
 
         def put() -> None:
+            if predecessors:
+                fields["after"] = [each if isinstance(each, str) else each.id for each in predecessors]
             job.id = self.app.connection.run(self._put((fields, stored), None)).id  # another's, if the key is taken
             then(job)
 
