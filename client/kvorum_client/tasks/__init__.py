@@ -8,9 +8,9 @@ that claims jobs from the `line`, and an executor that hands each to `running`. 
 from __future__ import annotations
 
 from kvorum_client.tasks.app import Task, Tasks
-from kvorum_client.tasks.handles import JobFailedError, JobHandle, JobNotFoundError, TaskQueue
+from kvorum_client.tasks.handles import JobFailedError, JobHandle, TaskQueue
 from kvorum_client.tasks.progress import report_progress
-from kvorum_client.tasks.records import JobInfo, ScheduleInfo, TaskQueueStats
+from kvorum_client.tasks.records import JobInfo, JobNotFoundError, ScheduleInfo, TaskQueueStats
 from kvorum_client.tasks.running import RetryTask, current_job
 from kvorum_client.tasks.soft_timeout import SoftTimeoutError
 from kvorum_client.tasks.stored_schedules import ScheduleNotFoundError

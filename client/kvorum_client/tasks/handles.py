@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast
 from kvorum_client.database import HistoryGoneError, KvorumError
 from kvorum_client.recipes.stop import PAUSE_S
 from kvorum_client.tasks import purging, totals, waiters
-from kvorum_client.tasks.records import FINISHED, JobInfo, current
+from kvorum_client.tasks.records import FINISHED, JobInfo, JobNotFoundError, current
 from kvorum_client.tasks.store import Store, inline
 from kvorum_client.toolkit import on_loop, timeout_of
 
@@ -22,10 +22,6 @@ if TYPE_CHECKING:
 
 R = TypeVar("R")
 T = TypeVar("T")
-
-
-class JobNotFoundError(KvorumError):
-    """There is no such job: it was deleted or purged, or its transaction has not committed."""
 
 
 class JobFailedError(KvorumError):

@@ -12,8 +12,7 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.recipes.checks import signature
-from kvorum_client.tasks.handles import JobNotFoundError
-from kvorum_client.tasks.records import current
+from kvorum_client.tasks.records import JobNotFoundError, current
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Callable, Iterator, Mapping

@@ -13,17 +13,17 @@ from __future__ import annotations
 import asyncio
 import json
 import math
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from kvorum_client.recipes import jobs
-from kvorum_client.tasks.records import FINISHED, RESULTS_BYTES_MAX, UNFINISHED, Record
+from kvorum_client.tasks.records import FINISHED, RESULTS_BYTES_MAX, UNFINISHED, JobNotFoundError, Record
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterable, Sequence
 
     from kvorum_client import Transaction
+    from kvorum_client.database import Subspace
     from kvorum_client.tasks.records import JobInfo
-    from kvorum_client.tasks.store import Store
 
 AFTER_MAX: Final = 1000
 NEVER: Final = 32_503_680_000.0
@@ -39,6 +39,28 @@ FULL: Final = (5000, 4 * 1024 * 1024)
 REVIEW_S: Final = (5.0, 600.0)
 """The shortest and the longest time between two reviews of a follower."""
 EXPIRED: Final = "it expired before it began"
+
+
+class Store(Protocol):
+    """What joins need of the store, which calls them in turn."""
+
+    space: Subspace
+
+    def key(self, *parts: Any) -> bytes:
+        """The bytes of a key."""
+
+    def parts(self, key: bytes) -> tuple[Any, ...]:
+        """The elements of a key."""
+
+    def move(self, tr: Transaction, moves: Iterable[tuple[Record | None, Record | None]]) -> None:
+        """Replace records by others."""
+
+    async def attached(self, tr: Transaction, record: Record, part: str) -> bytes | None:
+        """The arguments or the result of a job."""
+
+    def _write(self, tr: Transaction, record: Record) -> None: ...
+
+    async def _drop(self, tr: Transaction, record: Record, why: str | None = None) -> None: ...
 
 
 def review_at(store: Store, tr: Transaction, job_id: str, time: float = 0, why: str = "once") -> None:
@@ -80,8 +102,6 @@ async def predecessors(store: Store, tr: Transaction, record: Record) -> dict[st
     """Those of a new job; raises JobNotFoundError."""
     found = await _read(store, tr, record["after"])
     if missing := [each for each, job in found.items() if job is None]:
-        from kvorum_client.tasks.handles import JobNotFoundError  # noqa: PLC0415 - it imports the store
-
         msg = f"there is no job {missing[0]!r} to wait for: its keep is over, it was purged, or it has not committed"
         raise JobNotFoundError(msg)
     return found

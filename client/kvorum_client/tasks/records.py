@@ -7,7 +7,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias, TypedDict
 
-from kvorum_client.database import TooLargeError
+from kvorum_client.database import KvorumError, TooLargeError
 from kvorum_client.database.codecs import codec_named
 from kvorum_client.toolkit import decode_value
 
@@ -16,6 +16,10 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from kvorum_client.database import Codec
+
+
+class JobNotFoundError(KvorumError):
+    """There is no such job: it was deleted or purged, or its transaction has not committed."""
 
 
 class Record(TypedDict, total=False):

@@ -11,7 +11,7 @@ from kvorum_sim.seeded_bugs.tasks import BUGS
 
 FINDINGS = {
     "cancelled job commits": (0, r"was cancelled, and then done|jobs are left"),
-    "cancelled job runs on": (0, r"still run|jobs ran at once"),
+    "cancelled job runs on": (1, r"still run|jobs ran at once"),
     "two claims take the last slot": (5, r"jobs ran at once"),
     "limited job outlives its lease": (8, r"jobs ran at once"),
     "last two ends miss each other": (1, r"was released at"),

@@ -23,8 +23,8 @@ from kvorum_client.database import TooLargeError
 from kvorum_client.tasks.app import options_of, signature_of
 from kvorum_client.tasks.django.paths import find_task
 from kvorum_client.tasks.django.site import OPTIONS, RULES, SiteTask, site_tasks
-from kvorum_client.tasks.handles import JobFailedError, JobNotFoundError
-from kvorum_client.tasks.records import JobInfo
+from kvorum_client.tasks.handles import JobFailedError
+from kvorum_client.tasks.records import JobInfo, JobNotFoundError
 from kvorum_client.tasks.running import current_job, stored_result
 from kvorum_client.tasks.store import inline
 

@@ -222,7 +222,7 @@ async def test_purge_wins_against_busy_workers(site, operator_pauses):
     if operator_pauses:
         await program.queue.apause()
     assert not purging.done()
-    assert await purging >= waiting > 800
+    assert await purging >= max(waiting, 801)  # the first page may be gone before the count is read
     job = await program.nap.aenqueue("after")
     await asyncio.sleep(15)
     assert (await job.ainfo()).state == ("waiting" if operator_pauses else "done")
