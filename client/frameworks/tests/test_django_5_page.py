@@ -58,6 +58,7 @@ def test_the_tests_of_the_site_pass(site):
 
 
 def test_the_worker_finds_the_tasks_and_runs_what_was_committed(site):
+    """A request that is rolled back sends no mail. The worker has the schedule too."""
     manage("shell", "-c", REQUESTS)
     (command,) = re.findall(r"^    python (manage.py .*)$", SECTION, re.MULTILINE)
     with kvorum.connect("file:./app-data?timeout=60") as db:
