@@ -12,15 +12,18 @@ import asyncio
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from kvorum_client.database.bridge import Bridge
-from kvorum_client.database.codecs import decode_value, encode_value
+from kvorum_client.database.codecs import codec_named, decode_value, encode_value
 from kvorum_client.database.embedded import never_own
 from kvorum_client.database.given import KEY_TTL, LEASE_TTL, Seconds, seconds_of, timeout_of, ttl_of
 from kvorum_client.database.leases import ELECTION, LOCKS, SEMAPHORE, SUBSCRIPTION, AsyncLock, Kind, holder_name
 from kvorum_client.database.renewal import the_loop
 from kvorum_client.database.url import parse
 from kvorum_client.inline import here, next_of, on_loop
+from kvorum_client.inspection import Inspector
 from kvorum_client.interrupts import is_interrupt
 from kvorum_client.subspace import Key
+from kvorum_client.transaction import WATCH_RANGES_MAX
+from kvorum_client.watch import WAIT_S as WATCH_WAIT_S
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine
@@ -34,10 +37,14 @@ __all__ = [
     "LOCKS",
     "SEMAPHORE",
     "SUBSCRIPTION",
+    "WATCH_RANGES_MAX",
+    "WATCH_WAIT_S",
     "Bridge",
+    "Inspector",
     "Key",
     "Seconds",
     "check_url",
+    "codec_named",
     "current_task",
     "decode_value",
     "encode_value",
@@ -54,6 +61,7 @@ __all__ = [
     "the_loop",
     "timeout_of",
     "ttl_of",
+    "values_of",
 ]
 
 T = TypeVar("T")
@@ -77,6 +85,11 @@ def current_task() -> asyncio.Task[Any] | None:
 def check_url(url: str | None) -> None:
     """Raise the ValueError that `connect` would raise for a malformed URL, and open nothing."""
     parse(url)
+
+
+def values_of(url: str | None) -> str:
+    """The name of the codec that a URL chooses, such as ``json``; raises ValueError as `check_url` does."""
+    return parse(url).values
 
 
 def must_be_awaited(tr: AsyncTransaction, name: str, write: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:

@@ -306,6 +306,10 @@ class Transaction:
         reply = await self._read("snapshotGet", {"key": key, "column_family": family}, family)
         return reply.value if reply is not None and reply.found else None
 
+    def size(self) -> tuple[int, int]:
+        """How many writes it has so far, and the bytes of their keys and values."""
+        return len(self._operations), sum(len(each.key) + len(each.value or b"") for each in self._operations)
+
     def written(self, key: Data, *, family: str | None = None) -> tuple[bool, bytes | None]:
         """Whether the writes of this transaction alone decide the value of a key, and then that value."""
         key = as_bytes("key", key)
@@ -730,6 +734,11 @@ class SnapshotReads:
     async def get(self, key: Data, *, family: str | None = None) -> bytes | None:
         """Like `Transaction.get`, without entering the conflict set."""
         return await self._transaction._get(key, family, conflict=False)  # noqa: SLF001 - one class in two faces
+
+    async def get_many(self, keys: Iterable[Data], *, family: str | None = None) -> list[bytes | None]:
+        """Like `Transaction.get_many`, without entering the conflict set."""
+        check_family(family)
+        return await self._transaction._get_many(as_keys(keys), family, keys_only=False, conflict=False)  # noqa: SLF001 - one class in two faces
 
     async def get_range(
         self,

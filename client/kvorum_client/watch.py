@@ -109,7 +109,7 @@ class Watch:
     def close(self) -> None:
         """Give up the connection; an iteration ends."""
         self._closed = True
-        self._hang_up()
+        self.hang_up()
 
     def __aiter__(self) -> Self:
         return self
@@ -158,14 +158,14 @@ class Watch:
             self.version = self._position = int(self._start.result().read_version)
             self._begun = True
 
-    async def _poll(self, ranges: Sequence[WatchRange], from_version: int, wait_s: float) -> tuple[list[Any], int]:
+    async def poll(self, ranges: Sequence[WatchRange], from_version: int, wait_s: float) -> tuple[list[Any], int]:
         """
         Instead of iterating: one reply about any ranges, on the connection of the last call if that was answered.
 
         Returns the events as they arrive, none if ``wait_s`` has passed, and the version up to which they are complete.
         """
         if self._reply is not None:
-            self._hang_up()
+            self.hang_up()
         self._ranges, self._position, self._wait_s = _on_wire(ranges), from_version, wait_s
         self._prefers_leader = True  # a follower hears of a commit one message later
         reply = await self._next_reply()
@@ -192,7 +192,8 @@ class Watch:
         # A client that only watches has to find the cluster, too, when all nodes it was given have been replaced.
         self._caller.nodes.keep_up()
 
-    def _hang_up(self) -> None:
+    def hang_up(self) -> None:
+        """Close the present connection. The watch stays usable, and its next call opens another."""
         _end(self._connection, self._reply)
         self._connection = self._reply = None
 
@@ -212,7 +213,7 @@ class Watch:
                 try:
                     reply = await self._attempt(avoid)
                 except KvorumError as problem:
-                    self._hang_up()
+                    self.hang_up()
                     if caller.closed:
                         text = "the client is closed"
                         raise ClientClosedError(text) from problem
@@ -246,7 +247,7 @@ class Watch:
                 self.endpoint = pool.endpoint
                 self._connection = await pool.connect(deadline)
                 if self._closed:
-                    self._hang_up()
+                    self.hang_up()
                     return None
             self._ask()
         reply = self._reply

@@ -7,8 +7,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar, cast
 
 from kvorum_client.backends.values import Values
 from kvorum_client.database import AsyncDatabase, Database, connect
-from kvorum_client.database.url import parse
-from kvorum_client.toolkit import Bridge
+from kvorum_client.toolkit import Bridge, values_of
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine, Iterator
@@ -37,7 +36,7 @@ def shared_database(url: str | None) -> Database:
 def _in_memory_like(url: str | None) -> str:
     """A stand-in takes the values that the URL's database takes. Tests need no valid URL."""
     try:
-        return f"memory:?values={parse(url).values}"
+        return f"memory:?values={values_of(url)}"
     except ValueError:
         return "memory:"
 

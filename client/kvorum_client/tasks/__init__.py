@@ -10,7 +10,7 @@ from __future__ import annotations
 from kvorum_client.tasks.app import Task, Tasks
 from kvorum_client.tasks.handles import JobFailedError, JobHandle, TaskQueue
 from kvorum_client.tasks.progress import report_progress
-from kvorum_client.tasks.records import JobInfo, JobNotFoundError, ScheduleInfo, TaskQueueStats
+from kvorum_client.tasks.records import JobInfo, JobNotFoundError, ScheduleInfo, TaskQueueStats, WorkerInfo
 from kvorum_client.tasks.running import RetryTask, current_job
 from kvorum_client.tasks.soft_timeout import SoftTimeoutError
 from kvorum_client.tasks.stored_schedules import ScheduleNotFoundError
@@ -28,6 +28,7 @@ __all__ = [
     "TaskQueue",
     "TaskQueueStats",
     "Tasks",
+    "WorkerInfo",
     "current_job",
     "report_progress",
 ]

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from kvorum_client.errors import FutureVersionError, TransactionTooOldError
-from kvorum_client.inspection import Inspector
+from kvorum_client import FutureVersionError, TransactionTooOldError
 from kvorum_client.tasks.joins import LANE
+from kvorum_client.toolkit import Inspector
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -16,9 +16,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client import WatchRange
 from kvorum_client.tasks.records import FINISHED
-from kvorum_client.toolkit import monotonic
-from kvorum_client.transaction import WATCH_RANGES_MAX
-from kvorum_client.watch import WAIT_S
+from kvorum_client.toolkit import WATCH_RANGES_MAX, WATCH_WAIT_S, monotonic
 
 if TYPE_CHECKING:
     from kvorum_client import KvorumClient, Watch
@@ -71,7 +69,7 @@ class _SharedWatch:
 
     def _hang_up(self) -> None:
         self._linger = None
-        self._watch._hang_up()  # noqa: SLF001 - of this package
+        self._watch.hang_up()
 
     def _restart(self) -> None:
         if self._task is not None:
@@ -86,8 +84,8 @@ class _SharedWatch:
                 asked.setdefault(waiter.key, []).append(waiter)
             since, self._is_brief = min(each.version for each in self.waiters), monotonic() < self._busy_until
             try:
-                wait_s = BRIEF_S if self._is_brief else WAIT_S
-                events, version = await self._watch._poll(_covering(sorted(asked)), since, wait_s)  # noqa: SLF001 - of this package
+                wait_s = BRIEF_S if self._is_brief else WATCH_WAIT_S
+                events, version = await self._watch.poll(_covering(sorted(asked)), since, wait_s)
                 self._tell(asked, events, version)
             except Exception as problem:  # noqa: BLE001 - each waiter raises it
                 for waiter in [*self.waiters]:

@@ -108,7 +108,7 @@ def members(kind, *, inherited=True):
         if each.__module__.startswith("kvorum"):
             found |= {*vars(each), *inspect.get_annotations(each)}
             with contextlib.suppress(KeyError, OSError, TypeError):
-                found |= set(re.findall(r"self\.(\w+)(?:: [^=\n]+)? = ", inspect.getsource(vars(each)["__init__"])))
+                found |= set(re.findall(r"self\.(\w+)(?:: [^=]+)? = ", inspect.getsource(vars(each)["__init__"])))
     return sorted(name for name in found if name[0] != "_" or name == "__init__" or PROTOCOLS.fullmatch(name))
 
 
