@@ -278,7 +278,8 @@ class Tasks(ScheduleCalls):
         if function is None:
             return functools.partial(self._task, name=name, **options)
         task = self.task_class(self, function, name or _name_of(function), rules)
-        if (known := self.tasks.get(task.name)) is not None and not _is_reloaded(known.function, function):
+        known = self.tasks.get(task.name)
+        if task.name in self._hooks.failures or (known is not None and not _is_reloaded(known.function, function)):
             msg = f"there is a task {task.name!r} already: give one of them another name, as in task(name=...)"
             raise ValueError(msg)
         self.tasks[task.name] = task
@@ -326,7 +327,9 @@ class Tasks(ScheduleCalls):
             msg = f"this program has only the name of the task {name}: call enqueue"
             raise TypeError(msg)
 
-        return self.tasks.get(must_be_name(name)) or self.task_class(self, elsewhere, name, Options())
+        if (known := self.tasks.get(must_be_name(name))) is None:
+            _short("task name", name.encode())  # a worker that lacks the task puts the name into a key
+        return known or self.task_class(self, elsewhere, name, Options())
 
     def find(self, name: str) -> Task[..., Any] | None:
         """The task of this name, if this program has it."""
@@ -369,8 +372,16 @@ class Tasks(ScheduleCalls):
     def _rule_of(self, name: str, task: Any, **given: Any) -> tuple[Task[..., Any], str | float] | None:
         """Check a schedule; returns its task, and its cron line or interval. A framework returns None to ignore it."""
         must_be(task, Task, "a schedule needs a function with @app.task")
-        if task._using.get("after"):  # noqa: SLF001 - of this module
+        using = task._using  # noqa: SLF001 - of this module
+        if using.get("after"):
             msg = "using(after=...) is for one job, not for a schedule"
+            raise ValueError(msg)
+        expires, delay = using.get("expires", task.options.expires), using.get("delay", 0)
+        if isinstance(expires, datetime):
+            msg = "a datetime as expires is for one job, not for a schedule: give seconds"
+            raise ValueError(msg)  # noqa: TRY004 - as for the other options of one job
+        if expires is not None and expires <= delay:
+            msg = f"the schedule would never run: its jobs expire after {expires:g} s, with a delay of {delay:g} s"
             raise ValueError(msg)
         args, cron, every = given["args"], given["cron"], given["every"]
         if not isinstance(args, list | tuple):

@@ -281,6 +281,8 @@ class Engine:
             await self._store.check_format(tr, mark=True)
             tr.add_read_conflict_key(self._store.key("worker", self.id))
             steps.sign(self._store, tr, self.id, lease, self._about)
+            for queue in self.queues:
+                self._store.name_hooks(tr, queue, [*self._app._hooks.failures])  # noqa: SLF001 - of this package
 
         if self.ready.is_set():
             await self._doubt.wait()

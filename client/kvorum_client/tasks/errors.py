@@ -30,6 +30,14 @@ def before_next(record: Record, now: float) -> Record:
     return fields
 
 
+def dropped(record: Record, why: str) -> Record:
+    """The fields of a job that kvorum cancels. The reason is its error, but no failed attempt."""
+    fields: Record = {"error": why, "error_type": None, "dropped": record.get("failures", 0)}
+    if earlier := before_next(record, 0).get("earlier"):
+        fields["earlier"] = earlier
+    return fields
+
+
 def fitted(error: str, characters: int, size: int) -> str:
     """The head and the tail of an error, in so many characters, and so many bytes of JSON."""
     error = shortened(error, characters)

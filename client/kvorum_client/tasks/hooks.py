@@ -40,12 +40,12 @@ class Hooks:
         self._variables: dict[str, ContextVar[Any]] = {}
         self._carriers: list[tuple[Callable[[], Mapping[str, Any]], Callable[..., AbstractContextManager[Any]]]] = []
 
-    def stamp(self, record: Record) -> None:
-        """Name the hooks in a job of this program, for whichever process makes it a dead letter."""
-        if self.failures or "on_failure" in record:
-            is_ours = record["task"] in self._tasks or record["state"] == "running"
-            if is_ours and record["task"] not in self.failures:
-                record["on_failure"] = [*self.failures]
+    def stamp(self, record: Record) -> bool:
+        """Name the hooks in a job, for whichever process makes it a dead letter; False if it is another program's."""
+        is_ours = record["task"] in self._tasks or record["state"] == "running"
+        if is_ours and (self.failures or "on_failure" in record) and record["task"] not in self.failures:
+            record["on_failure"] = [*self.failures]
+        return is_ours
 
     # --- the context ---
 

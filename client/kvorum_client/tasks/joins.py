@@ -36,6 +36,8 @@ FOLLOWERS: Final = 200
 """Of one job, that one commit tells of its end."""
 FULL: Final = (5000, 4 * 1024 * 1024)
 """With so many writes or bytes a commit tells no further follower, because one may double them."""
+LARGE_READ: Final = 32
+"""Large results that one request reads."""
 REVIEW_S: Final = (5.0, 600.0)
 """The shortest and the longest time between two reviews of a follower."""
 EXPIRED: Final = "it expired before it began"
@@ -126,14 +128,13 @@ async def _settle(
     store: Store, tr: Transaction, follower: Record, found: dict[str, Record | None], *, is_new: bool = False
 ) -> None:
     """Take in the state of some predecessors, and release the follower if it has nothing left to wait for."""
-    job_id, share = follower["id"], RESULTS_BYTES_MAX // len(follower["after"])
+    job_id = follower["id"]
     tr.add_read_conflict_key(store.key("job", job_id))
-    for each, job in found.items():
-        if job is not None and job["state"] == "done":
-            result = await store.attached(tr, job, "result") or b""
-            tr.set(store.key("join", job_id, "result", each), result if len(result) <= share else b"")
-            tr.delete(store.key("join", job_id, "for", each))
-            tr.delete(store.key("follower", each, job_id))
+    done = [job for job in found.values() if job is not None and job["state"] == "done"]
+    for each, result in (await _copies(store, tr, done, RESULTS_BYTES_MAX // len(follower["after"]))).items():
+        tr.set(store.key("join", job_id, "result", each), result)
+        tr.delete(store.key("join", job_id, "for", each))
+        tr.delete(store.key("follower", each, job_id))
     if "held" not in follower or follower["state"] in FINISHED:
         return
     for each, job in found.items():
@@ -153,6 +154,21 @@ async def _settle(
         job = (await _read(store, tr, [witness]))[witness]
         if job is None or job["state"] in FINISHED or "followed" not in job:
             await _settle(store, tr, follower, await _read(store, tr, await _awaited(store, tr, job_id)))
+
+
+async def _copies(store: Store, tr: Transaction, done: list[Record], share: int) -> dict[str, bytes]:
+    """Results by id; empty for one that is too large. The follower then gets none, so no more are read."""
+    large = [job["id"] for job in done if job["result"] is True]
+    found = {job["id"]: await store.attached(tr, job, "result") or b"" for job in done if job["result"] is not True}
+    for start in range(0, len(large), LARGE_READ):
+        ids = large[start : start + LARGE_READ]
+        stored = await tr._get_many([store.key("result", each) for each in ids], None, keys_only=False, conflict=False)
+        found |= {
+            each: value if value and len(value) <= share else b"" for each, value in zip(ids, stored, strict=True)
+        }
+        if b"" in found.values():
+            break
+    return dict.fromkeys(large, b"?") | found
 
 
 def _mark(store: Store, tr: Transaction, follower: str, unmarked: list[Record]) -> None:
@@ -235,8 +251,11 @@ async def results(store: Store, tr: Transaction, record: Record) -> tuple[bytes,
 
 async def review(store: Store, tr: Transaction, now: float) -> float:
     """Expire jobs, pass failures on, catch up with what 0.4.0 has done, and clear up; returns when more is due."""
-    entries = await tr.snapshot.get_range(*store.space.range("review"), limit=FOLLOWERS)
+    entries = await tr.snapshot.get_range(*store.space.range("review"), limit=1)
+    if entries and store.parts(entries[0].key)[3] == "expires":  # many of these share a commit
+        entries = await tr.snapshot.get_range(*store.space.range("review"), limit=FOLLOWERS)
     due = [key for key, _ in entries if store.parts(key)[1] / 1e6 <= now]
+    due = due[: next((n + 1 for n, key in enumerate(due) if store.parts(key)[3] != "expires"), None)]
     found = await _read(store, tr, [store.parts(key)[2] for key in due])
     for key in due:
         _, _, job_id, why = store.parts(key)
@@ -259,12 +278,27 @@ async def _look(store: Store, tr: Transaction, job_id: str, job: Record | None, 
     elif not again:
         await tell(store, tr, {job_id: job})
     if again and (job is None or job["state"] == "done"):
-        for key in await tr.get_keys(*store.space.range(("join", job_id))):
-            tr.delete(key)
-            if (parts := store.parts(key))[2] == "for":
-                tr.delete(store.key("follower", parts[3], job_id))
+        await _clear(store, tr, job_id)
     elif again and job is not None:
         review_again(store, tr, job)
+
+
+async def _clear(store: Store, tr: Transaction, job_id: str) -> None:
+    for key in await tr.get_keys(*store.space.range(("join", job_id))):
+        tr.delete(key)
+        if (parts := store.parts(key))[2] == "for":
+            tr.delete(store.key("follower", parts[3], job_id))
+
+
+async def clear_next(store: Store, tr: Transaction, begin: bytes) -> bytes | None:
+    """Delete what the next follower has left, if it is done or gone; returns the next ``begin``. It only deletes."""
+    first, end = store.space.range("join")
+    if not (keys := await tr.get_keys(max(first, begin), end, limit=1)):
+        return None
+    job_id = store.parts(keys[0])[1]
+    if (job := (await _read(store, tr, [job_id]))[job_id]) is None or job["state"] == "done":
+        await _clear(store, tr, job_id)
+    return store.space.range(("join", job_id))[1]
 
 
 def review_again(store: Store, tr: Transaction, follower: Record) -> None:

@@ -9,6 +9,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Final
 
 from kvorum_client.database import KeptLease, QuotaExceededError
+from kvorum_client.tasks import joins
 from kvorum_client.tasks.store import PAGE, must_be_state
 
 if TYPE_CHECKING:
@@ -35,15 +36,20 @@ async def purge(client: KvorumClient, store: Store, queue: str, states: Sequence
 
 async def _purge_list(client: KvorumClient, store: Store, queue: str, state: str) -> int:
     step, total = partial(store.purge, queue=queue, state=state), 0
+    begin: bytes | None = None
     while True:
         try:
             entries = await client.run(step)
         except QuotaExceededError:
             entries = await client.run(step := partial(step, at_quota=True))
+            begin = b""
         total += len(entries)
         if len(entries) < PAGE:
-            return total
+            break
         step = partial(step, before=entries[-1])
+    while begin is not None:  # at the quota, no worker gets to delete the followers' copies of results
+        begin = await client.run(partial(joins.clear_next, store, begin=begin))
+    return total
 
 
 @contextlib.asynccontextmanager

@@ -50,6 +50,7 @@ class Record(TypedDict, total=False):
     held: float
     broken: str
     followed: bool
+    dropped: int
 
     # From the latest claim.
     worker: str
@@ -166,7 +167,7 @@ class FailedAttempt(NamedTuple):
 def failed_attempts(record: Record) -> list[FailedAttempt]:
     """The failures that a job has kept, oldest first."""
     found = [FailedAttempt(*each[:3]) for each in record.get("earlier", ())]
-    if "error" in record and (number := record.get("failures")):
+    if "error" in record and (number := record.get("failures")) and record.get("dropped") != number:
         noted, at = record.get("failed", (0, None))
         found.append(FailedAttempt(number, at if noted == number else None, record["error"]))
     return found

@@ -66,7 +66,7 @@ class _Attempt:
     def __init__(self, app: Tasks, claim: Claim, db: AsyncDatabase, clock: Callable[[], float]) -> None:
         self._app, self._claim, self._db = app, claim, db
         self._clock, self._called_at = clock, 0.0
-        self._store = Store(db.space, db.codec)
+        self._store = Store(db.space, db.codec, app._hooks.stamp)  # noqa: SLF001 - of this package
         self._job = JobInfo(claim.record, db.codec, claim.arguments)
         self._job._results = claim.results  # noqa: SLF001 - of this package
         self._is_final = True

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from datetime import UTC, datetime
+from datetime import UTC
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -137,7 +137,7 @@ class ScheduleCalls:
             return _nothing
         task, when = found
         using = task._using  # noqa: SLF001 - of this package
-        if once := [key for key, value in using.items() if key in {"tr", "at", "after"} or isinstance(value, datetime)]:
+        if once := [key for key in using if key in {"tr", "at", "after"}]:
             msg = f"using({once[0]}=...) is for one job, not for a schedule" + "; pass tr to this call" * ("tr" in once)
             raise ValueError(msg)
         zone = "UTC" if timezone is UTC else getattr(timezone, "key", None) or getattr(timezone, "zone", timezone)

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvorum_client.database import KvorumError
 from kvorum_client.recipes import jobs
-from kvorum_client.tasks import joins, tally
+from kvorum_client.tasks import errors, joins, tally
 from kvorum_client.tasks.records import (
     FINISHED,
     KEEP_S,
@@ -53,7 +53,7 @@ LISTED_BYTES_MAX: Final = 64 * 1024 * 1024
 class Store:
     """The tasks in the subspace of a database. It needs none of the program's code."""
 
-    def __init__(self, space: Subspace, codec: Codec, stamp: Callable[[Record], None] | None = None) -> None:
+    def __init__(self, space: Subspace, codec: Codec, stamp: Callable[[Record], bool] | None = None) -> None:
         self._stamp = stamp
         self.space = space / TASKS
         self.codec = codec
@@ -312,7 +312,11 @@ class Store:
     async def _drop(self, tr: Transaction, record: Record, why: str | None = None) -> None:
         new = record | {"state": "cancelled", "finished": jobs.wall()}
         if why is not None:
-            new |= {"error": why, "error_type": None}
+            new |= errors.dropped(record, why)
+            if not (self._stamp and self._stamp(new)) and "on_failure" not in new:  # enqueued by its name
+                new["on_failure"] = json.loads(await tr.snapshot.get(self.key("hooks", new["queue"])) or "[]")
+            if new.get("on_failure"):  # the hook's job may stand in a long line
+                new["keep"] = max(new["keep"], KEEP_S)
         self.move(tr, [(record, new)])
         if why is not None:
             self._enqueue_hooks(tr, new)
@@ -333,6 +337,8 @@ class Store:
             new.pop("broken", None)
         if old["state"] in FINISHED:
             new.pop("expires", None)
+            if new.pop("dropped", None) == new.get("failures", 0):
+                del new["error"], new["error_type"]
             if "key" in new:
                 if await self._holder(tr, new) is not None:
                     return False
@@ -395,6 +401,11 @@ class Store:
         await self.must_be_empty(tr, queue)
         for key in (*await tr.get_keys(*self.space.range(("count", queue))), self.pause_key(queue)):
             tr.delete(key)
+        self.name_hooks(tr, queue, [])
+
+    def name_hooks(self, tr: Transaction, queue: str, hooks: list[str]) -> None:
+        """Note the failure hooks of a queue's workers, for a process that cancels a job without having its task."""
+        tr.set(self.key("hooks", queue), encode(hooks)) if hooks else tr.delete(self.key("hooks", queue))
 
     async def recount(self, tr: Transaction, queue: str) -> None:
         """Mend the counts of short lists, which a purge at the quota or an import may have left wrong."""

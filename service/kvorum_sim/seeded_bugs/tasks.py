@@ -11,7 +11,7 @@ _KINDS: Final = ("killed worker",)
 _UNWATCHED: Final = """\
     async def _keys(tr, *span, **options):
         return [key for key, _ in await tr.snapshot.get_range(*span, **options)]
-    job_id, share ="""
+    done = ["""
 
 BUGS: Final = (
     Bug(
@@ -49,7 +49,7 @@ BUGS: Final = (
         (
             Edit(
                 f"{_TASKS}.joins:_settle",
-                (("last = await tr.get_keys(", "last = await _keys(tr, "), ("    job_id, share =", _UNWATCHED)),
+                (("last = await tr.get_keys(", "last = await _keys(tr, "), ("    done = [", _UNWATCHED)),
             ),
         ),
         kinds=_KINDS,
