@@ -116,10 +116,10 @@ class Transaction:
         self._first_reads: list[Read] = []
         self._asking = 0
         """Reads whose answer has not come yet."""
-        self._on_required: Callable[[bytes, bytes], Awaitable[None]] | None = None
+        self.on_required: Callable[[bytes, bytes], Awaitable[None]] | None = None
         """Gets each key of `require` that is read, with its value. It may still read and write."""
-        self._on_read: Callable[[Literal["wait", "resume"]], None] | None = None
-        """Is told when each of them begins and ends."""
+        self.on_read: Callable[[Literal["wait", "resume"]], None] | None = None
+        """Is told when each read begins and ends."""
         self._all_read: asyncio.Future[None] | None = None
         """Set while the commit waits for them."""
         self.on_failure: Callable[[KvorumError], Awaitable[bool]] | None = None
@@ -202,8 +202,8 @@ class Transaction:
     async def _ask(self, method: str, fields: dict[str, object], family: str | None = None) -> Any:
         """Make a call that reads; None if the family did not exist at the read version. A failure is remembered."""
         self._asking += 1
-        if self._on_read is not None:
-            self._on_read("wait")
+        if self.on_read is not None:
+            self.on_read("wait")
         try:
             while True:
                 try:
@@ -218,8 +218,8 @@ class Transaction:
             raise
         finally:
             self._asking -= 1
-            if self._on_read is not None:
-                self._on_read("resume")
+            if self.on_read is not None:
+                self.on_read("resume")
             if not self._asking and self._all_read is not None and not self._all_read.done():
                 self._all_read.set_result(None)
 
@@ -583,10 +583,10 @@ class Transaction:
             if found is None:
                 self._unmet = problem
                 raise problem
-            if self._on_required is not None:
+            if self.on_required is not None:
                 was_closed, self.closed = self.closed, False
                 try:
-                    await self._on_required(place[0], found)
+                    await self.on_required(place[0], found)
                 finally:
                     self.closed = was_closed
 

@@ -33,7 +33,7 @@ def test_every_type_that_a_call_returns_or_raises_is_public():
     assert {"Lock", "AsyncLease", "Changes"} <= returned
     standard = {"Any", "AsyncGenerator", "Callable", "Coroutine", "Iterator", "None", "Self", "Task"}
     raised = {name for name in vars(errors) if name.endswith("Error")}
-    assert not (returned | raised) - standard - {"Key"} - {*kvorum.__all__}  # `Key` is a union of built-in types
+    assert not (returned | raised) - standard - {"Key", "Record"} - {*kvorum.__all__}  # aliases of built-in types
 
 
 def test_import_alone_brings_no_client():
@@ -70,7 +70,7 @@ def test_recipes_and_back_ends_import_only_public_names():
 
 def test_recipes_and_back_ends_use_no_private_attribute_of_the_client():
     """Attributes are known by their names alone, so those of a recipe that the client has too are listed."""
-    of_recipes = {"cache._connection", "queue._queue", "self._queue._work"}
+    of_recipes = {"cache._connection", "queue._queue", "self._queue._work", "self._backend._result", "super()._task"}
     private = {
         name
         for _, node in nodes_of(users=False)

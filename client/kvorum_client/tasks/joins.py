@@ -6,8 +6,6 @@ of those is its witness: whoever takes keys away depends on the witness alone, a
 as ``followed``. So the last end always knows that it is the last, and other ends don't conflict with each other.
 """
 
-# ruff: noqa: SLF001 - a part of `Store`
-
 from __future__ import annotations
 
 import asyncio
@@ -82,7 +80,7 @@ def held(record: Record) -> Record:
 
 async def _read(store: Store, tr: Transaction, ids: Sequence[str]) -> dict[str, Record | None]:
     """Jobs by their ids, without depending on them."""
-    found = await tr._get_many([store.key("job", each) for each in ids], None, keys_only=False, conflict=False)
+    found = await tr.snapshot.get_many(store.key("job", each) for each in ids)
     return {each: json.loads(stored or "null") for each, stored in zip(ids, found, strict=True)}
 
 
@@ -139,7 +137,7 @@ async def _settle(
         return
     for each, job in found.items():
         if job is not None and job["state"] == "cancelled":
-            await store._drop(tr, follower, f"it waited for job {each} of {job['task']}, which was cancelled")
+            await store.drop(tr, follower, f"it waited for job {each} of {job['task']}, which was cancelled")
             return
         if job is None or job["state"] == "dead":
             why = "is gone" if job is None else f"is a dead letter of {job['task']}"
@@ -162,7 +160,7 @@ async def _copies(store: Store, tr: Transaction, done: list[Record], share: int)
     found = {job["id"]: await store.attached(tr, job, "result") or b"" for job in done if job["result"] is not True}
     for start in range(0, len(large), LARGE_READ):
         ids = large[start : start + LARGE_READ]
-        stored = await tr._get_many([store.key("result", each) for each in ids], None, keys_only=False, conflict=False)
+        stored = await tr.snapshot.get_many([store.key("result", each) for each in ids])
         found |= {
             each: value if value and len(value) <= share else b"" for each, value in zip(ids, stored, strict=True)
         }
@@ -182,7 +180,7 @@ def _mark(store: Store, tr: Transaction, follower: str, unmarked: list[Record]) 
             if not is_own:
                 tr.add_read_conflict_key(key)
             if "followed" not in job:
-                store._write(tr, job | {"followed": True})
+                store.write(tr, job | {"followed": True})
     if others > MARKS:
         review_at(store, tr, follower)
 
@@ -218,8 +216,8 @@ async def tell(store: Store, tr: Transaction, ends: dict[str, Record | None]) ->
 
 
 def _is_full(tr: Transaction) -> bool:
-    writes = tr._operations
-    return len(writes) > FULL[0] or sum(len(each.key) + len(each.value or b"") for each in writes) > FULL[1]
+    writes, size = tr.size()
+    return writes > FULL[0] or size > FULL[1]
 
 
 def _latest(store: Store, tr: Transaction, job_id: str, read: Record | None) -> Record | None:
@@ -231,7 +229,7 @@ def _latest(store: Store, tr: Transaction, job_id: str, read: Record | None) -> 
 async def admits(store: Store, tr: Transaction, record: Record) -> bool:
     """Whether a job in line may be claimed; if not, it leaves the line. The caller depends on its entry."""
     if is_expired(record):
-        await store._drop(tr, record, EXPIRED)
+        await store.drop(tr, record, EXPIRED)
     elif "held" in record:  # `retry` of 0.4.0 has lined it up
         store.move(tr, [(record, held(record))])
         review_at(store, tr, record["id"])
@@ -267,7 +265,7 @@ async def review(store: Store, tr: Transaction, now: float) -> float:
             return 0  # it may have filled the commit
         if job is not None and job["state"] in {"waiting", "delayed"} and is_expired(job):
             tr.add_read_conflict_key(store.key("job", job_id))
-            await store._drop(tr, job, EXPIRED)
+            await store.drop(tr, job, EXPIRED)
     return 0 if due else min((store.parts(key)[1] / 1e6 for key, _ in entries), default=math.inf)
 
 

@@ -8,8 +8,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias, TypedDict
 
 from kvorum_client.database import KvorumError, TooLargeError
-from kvorum_client.database.codecs import codec_named
-from kvorum_client.toolkit import decode_value
+from kvorum_client.toolkit import codec_named, decode_value
 
 if TYPE_CHECKING:
     from asyncio import Future

@@ -161,7 +161,7 @@ class _Attempt:
 
         async def body(tr: AsyncTransaction) -> Outcome:
             tr.client.on_failure = self._wait_out
-            tr.client._on_read = self._on_read if self._soft else self._report  # noqa: SLF001 - of this package
+            tr.client.on_read = self._on_read if self._soft else self._report
             if next(tries) and await tr.client.stored(entry) is None:
                 raise lost
             self._mark("start")

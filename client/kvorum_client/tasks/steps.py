@@ -98,7 +98,7 @@ def end_with(store: Store, tr: Transaction, record: Record, outcome: Outcome) ->
         if required == key and (is_followed or "followed" in json.loads(entry)):
             await joins.tell(store, tr, {done["id"]: done})
 
-    tr._on_required = look  # noqa: SLF001 - of this package
+    tr.on_required = look
     return is_followed
 
 

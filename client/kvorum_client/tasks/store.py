@@ -117,7 +117,7 @@ class Store:
                     self._stamp(new)
                 if new["state"] == "dead" and (old is None or old["state"] != "dead"):
                     self._enqueue_hooks(tr, new)
-                self._write(tr, new)
+                self.write(tr, new)
                 counts[new["queue"], new["state"]] += 1
                 counts[new["queue"], "failures"] += new.get("failures", 0) - (old or new).get("failures", 0)
                 if old is not None and new["state"] not in {"running", old["state"]}:
@@ -141,7 +141,8 @@ class Store:
         record |= {"enqueued": now, "due": now, "keep": KEEP_S}
         return self.attach(tr, record, "arguments", encode_value(self.codec, hook, [[dead["id"]], {}]))
 
-    def _write(self, tr: Transaction, record: Record) -> None:
+    def write(self, tr: Transaction, record: Record) -> None:
+        """Store a record and its entry. Only `move` may change its state."""
         stored, ttl_s = encode(record), None if record["state"] in COUNTED else record["keep"]
         tr.set(self.key("job", record["id"]), stored, ttl_s=ttl_s)
         is_next = record["state"] == "waiting"  # a claim then needs no second read
@@ -304,12 +305,13 @@ class Store:
         record = await self.record(tr, job_id)
         if record is None or record["state"] in FINISHED:
             return False
-        await self._drop(tr, record)
+        await self.drop(tr, record)
         if record["state"] == "running":
             tr.set(self.key("worker", record["worker"], "check"), b"true")
         return True
 
-    async def _drop(self, tr: Transaction, record: Record, why: str | None = None) -> None:
+    async def drop(self, tr: Transaction, record: Record, why: str | None = None) -> None:
+        """Cancel an unfinished job. With a reason, the hooks for failures hear of it."""
         new = record | {"state": "cancelled", "finished": jobs.wall()}
         if why is not None:
             new |= errors.dropped(record, why)
@@ -363,7 +365,8 @@ class Store:
         else:
             tr.delete(self.pause_key(queue))
 
-    def _listed(self, queue: str, state: str) -> tuple[bytes, bytes]:
+    def listed(self, queue: str, state: str) -> tuple[bytes, bytes]:
+        """The range of a list's jobs, without the `pause_key`."""
         begin, end = self.span(queue, must_be_state(state))
         return self.pause_key(queue) + b"\x00" if state == "waiting" else begin, end
 
@@ -378,7 +381,7 @@ class Store:
         The quota lets only deletes pass. So the count then stays too high until the last page, which deletes it.
         """
         await self.check_format(tr)
-        begin, end = self._listed(queue, state)
+        begin, end = self.listed(queue, state)
         entries = await tr.snapshot.get_range(begin, end if at_quota else before or end, limit=PAGE, reverse=True)
         records = await self.records(tr, entries)
         self.move(tr, [(record, None) for record in records], count=not at_quota)
@@ -392,7 +395,7 @@ class Store:
     async def must_be_empty(self, tr: Transaction, queue: str) -> None:
         """Raise ValueError if a queue has unfinished jobs or dead letters."""
         await self.check_format(tr)
-        if left := [state for state in COUNTED if await tr.get_keys(*self._listed(queue, state), limit=1)]:
+        if left := [state for state in COUNTED if await tr.get_keys(*self.listed(queue, state), limit=1)]:
             msg = f"the queue {queue!r} still has {' and '.join(left)} jobs: let them finish, or purge them"
             raise ValueError(msg)
 
@@ -412,7 +415,7 @@ class Store:
         for state in COUNTED:
             key, entries = (
                 self.key("count", queue, state),
-                await tr.snapshot.get_range(*self._listed(queue, state), limit=PAGE),
+                await tr.snapshot.get_range(*self.listed(queue, state), limit=PAGE),
             )
             if len(entries) < PAGE and (missing := len(entries) - number(await tr.snapshot.get(key))):
                 tr.add_read_conflict_key(key)
@@ -423,7 +426,7 @@ class Store:
     ) -> tuple[list[JobInfo], str | None]:
         """Jobs in one state, finished ones latest first; and the ``after`` of the next page, if there may be one."""
         await self.check_format(tr)
-        (begin, end), reverse = self._listed(queue, state), state in FINISHED
+        (begin, end), reverse = self.listed(queue, state), state in FINISHED
         stem = self.key("queue", queue, state)
         if after is not None:
             last = stem + bytes.fromhex(after)
@@ -463,7 +466,7 @@ class Store:
         await self.check_format(tr)
         names = TaskQueueStats._fields[:-2]
         *counts, paused = await tr.get_many([*(self.key("count", queue, n) for n in names), self.pause_key(queue)])
-        (begin, end), dues = self._listed(queue, "waiting"), list[float]()
+        (begin, end), dues = self.listed(queue, "waiting"), list[float]()
         while len(dues) < PAGE and (keys := await tr.get_keys(begin, end, limit=1 if len(dues) < 2 else PAGE)):
             ranked = [self.parts(key)[3:6] for key in keys]  # a longer page takes many short lanes at once
             dues += {(lane, priority): due / 1e6 for lane, priority, due in reversed(ranked)}.values()

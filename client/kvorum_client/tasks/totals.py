@@ -45,7 +45,7 @@ async def count(
     store: Store, tr: Transaction, queue: str, state: str, after: bytes = b"", limit: int = SCANNED
 ) -> tuple[Counter[str], bytes | None]:
     """How many of the next jobs of a list each task has; and the ``after`` of the rest, if there is a rest."""
-    (begin, end), stem = store._listed(queue, state), store.key("queue", queue, state)  # noqa: SLF001 - of this package
+    (begin, end), stem = store.listed(queue, state), store.key("queue", queue, state)
     begin = min(max(begin, stem + after + b"\x00"), end)
     found = await tr.snapshot.get_range(begin, end, limit=limit + 1)
     entries = found[:limit]
