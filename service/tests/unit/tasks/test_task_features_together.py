@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import functools
 from datetime import UTC, datetime
 
 import pytest
 
 import kvorum
+from kvorum_client import Observer
 from kvorum_client.tasks.eager import EagerWorker
-from tests.unit.database.test_round_trips import connect
+from tests.unit.database import simulation
 from tests.unit.tasks import programs
 from tests.unit.tasks.programs import DAY, simulated
-from tests.unit.tasks.test_task_joins import Program
+from tests.unit.tasks.workflows import Program
 
 clock = programs.clock
 
@@ -35,16 +37,9 @@ def hear(app):
     return heard
 
 
-async def counted(site, name):
-    program = Program(site, name)
-    await program.db.close()
-    program.db, counter = await connect(site, name + "'")
-    program.app.connection = kvorum.Tasks(program.db).connection
-    return program, counter
-
-
 @simulated
 async def test_hook_hears_of_an_expired_job_although_the_line_outlasts_its_keep(site):
+    """The hook's job stands behind a slow one."""
     program = Program(site, "a", keep=1)
     heard = hear(program.app)
     await program.plain.aenqueue("slow", 20)
@@ -79,8 +74,16 @@ async def test_hook_hears_of_a_job_that_another_program_enqueues_and_cancels(sit
 
 @pytest.mark.parametrize("size", [2000, 100_000])
 @simulated
-async def test_follower_reads_large_results_together_and_only_while_they_fit(site, size):
-    program, counter = await counted(site, "a")
+async def test_follower_reads_large_results_together(site, size, monkeypatch):
+    """Sixty take a few requests, and the error names the first that is too large."""
+    methods = []
+
+    class Counter(Observer):
+        def call_begun(self, method, family):
+            methods.append(method)
+
+    monkeypatch.setattr(simulation, "KvorumClient", functools.partial(simulation.KvorumClient, observer=Counter()))
+    program = Program(site, "a")
 
     async def make():
         return "x" * size
@@ -91,9 +94,9 @@ async def test_follower_reads_large_results_together_and_only_while_they_fit(sit
     for job in jobs:
         await job.aresult(60)
     await program.queue.apause()
-    methods = await counter.of(program.gather.using(after=jobs).aenqueue())
-    assert len(methods) < 15
+    methods.clear()
     last = await program.gather.using(after=jobs).aenqueue()
+    assert 0 < len(methods) < 15
     await program.queue.aresume()
     if size == 2000:
         assert await last.aresult(60) == ["x" * size] * 60
@@ -103,6 +106,7 @@ async def test_follower_reads_large_results_together_and_only_while_they_fit(sit
 
 
 def test_retry_forgets_why_kvorum_cancelled_a_job(app):
+    """A later cancel by hand does not look like an expiry."""
     task = app.task(name="echo")(lambda: 1)
     job = task.using(expires=datetime.fromtimestamp(1, UTC)).enqueue()
     EagerWorker().run(app)
@@ -114,6 +118,7 @@ def test_retry_forgets_why_kvorum_cancelled_a_job(app):
 
 
 def test_cancelled_follower_keeps_the_errors_of_its_attempts(app):
+    """The reason for its cancellation is no failed attempt."""
     first = app.task(name="bad", attempts=1)(lambda: 1 / 0).enqueue()
     last = app.task(name="last")(lambda: 1).using(after=[first]).enqueue()
     EagerWorker().run(app)
@@ -126,6 +131,7 @@ def test_cancelled_follower_keeps_the_errors_of_its_attempts(app):
 
 @pytest.mark.parametrize("call", ["schedule", "set_schedule"])
 def test_schedule_whose_jobs_would_all_expire_is_refused(app, call):
+    """Such a schedule would never run its task."""
     task = app.task(name="echo", expires=60)(lambda: 1)
     for options in ({"expires": datetime(2030, 1, 1, tzinfo=UTC)}, {"delay": 60}, {"delay": 9, "expires": 5}):
         with pytest.raises(ValueError, match="expire"):
@@ -135,6 +141,7 @@ def test_schedule_whose_jobs_would_all_expire_is_refused(app, call):
 
 
 def test_context_and_hooks_follow_a_failing_chain(app):
+    """Each hook runs once, with the context of its own job."""
     request, seen = contextvars.ContextVar("request"), []
     app.carry(request)
     app.on_failure(lambda job: seen.append((job.id, request.get())), name="hook")
@@ -149,6 +156,7 @@ def test_context_and_hooks_follow_a_failing_chain(app):
 
 @simulated
 async def test_successor_waits_for_its_caller_and_its_predecessor(site):
+    """It has the key of its caller, which ends last."""
     program = await Program(site, "a").work(slots=3)
     made = []
 
@@ -167,6 +175,7 @@ async def test_successor_waits_for_its_caller_and_its_predecessor(site):
 
 
 def test_name_that_no_worker_could_set_aside_or_that_hides_a_hook_is_refused(app):
+    """The error comes before any job is stored."""
     for name in ("x" * 20_000, "\ud800"):
         with pytest.raises(ValueError, match=r"1000 bytes|surrogates"):
             app.named(name)
@@ -177,6 +186,7 @@ def test_name_that_no_worker_could_set_aside_or_that_hides_a_hook_is_refused(app
 
 @simulated
 async def test_purge_at_the_quota_frees_copies_of_results_and_ends_followers_afterwards(site):
+    """Workers can write no review at the quota, so the purge clears up."""
     program = await Program(site, "a").work()
     done, never = await program.plain.aenqueue("x" * 5000), await program.plain.using(queue="idle").aenqueue(0)
     await done.aresult(30)
@@ -195,6 +205,7 @@ async def test_purge_at_the_quota_frees_copies_of_results_and_ends_followers_aft
 
 @simulated
 async def test_schedule_is_deleted_after_a_minute_at_the_quota(site):
+    """Until then, the delete would write the last due time."""
     program = await Program(site, "a").work()
     await program.app.aset_schedule("often", program.plain, every=1, args=[0])
     await site.until(lambda: program.begun)
