@@ -58,9 +58,11 @@ class Store(Protocol):
     async def attached(self, tr: Transaction, record: Record, part: str) -> bytes | None:
         """The arguments or the result of a job."""
 
-    def _write(self, tr: Transaction, record: Record) -> None: ...
+    def write(self, tr: Transaction, record: Record) -> None:
+        """Store a job and its entry."""
 
-    async def _drop(self, tr: Transaction, record: Record, why: str | None = None) -> None: ...
+    async def drop(self, tr: Transaction, record: Record, why: str | None = None) -> None:
+        """Cancel a job."""
 
 
 def review_at(store: Store, tr: Transaction, job_id: str, time: float = 0, why: str = "once") -> None:
