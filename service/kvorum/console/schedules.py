@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 @_in_transaction
 async def listing(question: Question, store: Store, tr: Transaction) -> dict[str, Any]:
     """A page of the schedules whose names begin with a text, each with the state of its latest job."""
-    found = await stored_schedules.page(store, tr, question.text("text"), question.text("after") or None, JOBS_MAX + 1)
+    found = await stored_schedules.page(store, tr, question.text("text"), question.text("from") or None, JOBS_MAX + 1)
     shown = found[:JOBS_MAX]
     latest = await tr.get_many(store.key("job", each.job) for each in shown)
     rows = [

@@ -51,5 +51,5 @@ export function schedulesView(fields, signal) {
         : empty("No schedules", fields.text ? "No name begins so." : "One of app.set_schedule() appears at once, and one of app.schedule() once a worker runs it."),
     ];
   };
-  return section("schedules", "schedules", fields, signal, draw, { after: fields.from, text: fields.text });
+  return section("schedules", "schedules", fields, signal, draw, { from: fields.from, text: fields.text });
 }
