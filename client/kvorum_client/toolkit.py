@@ -26,8 +26,9 @@ from kvorum_client.transaction import WATCH_RANGES_MAX
 from kvorum_client.watch import WAIT_S as WATCH_WAIT_S
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine
+    from collections.abc import Coroutine, Sequence
 
+    from kvorum_client.client import KvorumClient
     from kvorum_client.database import AsyncDatabase, AsyncTransaction
 
 __all__ = [
@@ -40,9 +41,9 @@ __all__ = [
     "WATCH_RANGES_MAX",
     "WATCH_WAIT_S",
     "Bridge",
-    "Inspector",
     "Key",
     "Seconds",
+    "changes_since",
     "check_url",
     "codec_named",
     "current_task",
@@ -90,6 +91,11 @@ def check_url(url: str | None) -> None:
 def values_of(url: str | None) -> str:
     """The name of the codec that a URL chooses, such as ``json``; raises ValueError as `check_url` does."""
     return parse(url).values
+
+
+async def changes_since(client: KvorumClient, ranges: Sequence[tuple[bytes, bytes]], version: int, limit: int) -> Any:
+    """The reply of a watch that does not wait, with its ``events``, ``resume_version`` and ``has_more``."""
+    return await Inspector(client).changes(ranges, version, limit)
 
 
 def must_be_awaited(tr: AsyncTransaction, name: str, write: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:

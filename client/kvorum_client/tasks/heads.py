@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum_client import FutureVersionError, TransactionTooOldError
 from kvorum_client.tasks.joins import LANE
-from kvorum_client.toolkit import Inspector
+from kvorum_client.toolkit import changes_since
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -65,7 +65,7 @@ class Heads:
     """
 
     def __init__(self, client: KvorumClient, store: Store, queues: Sequence[str]) -> None:
-        self._inspector, self._store, self._queues = Inspector(client), store, queues
+        self._client, self._store, self._queues = client, store, queues
         self.spans = [store.space.range("slot"), *(store.span(queue, "waiting") for queue in queues)]
         self.version = 0
         self._lanes: dict[str, dict[str, Lane] | None] = {}
@@ -113,7 +113,7 @@ class Heads:
         if (reads := self._reads + (self._slots is not None)) <= 2 or self._flooded >= 0:
             return False
         try:
-            reply = await self._inspector.changes(self.spans, self.version, reads * EVENTS_PER_READ)
+            reply = await changes_since(self._client, self.spans, self.version, reads * EVENTS_PER_READ)
         except (TransactionTooOldError, FutureVersionError):
             return False
         if reply.has_more or any(event.type == "clear" for event in reply.events):
