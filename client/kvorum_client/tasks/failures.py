@@ -39,7 +39,17 @@ class Failure(NamedTuple):
         then = "it is now a dead letter" if pause_s is None else f"it is tried again in {pause_s:.1f} s"
         text, error = "attempt %d of job %s of %s failed; %s", (type(problem), problem, problem.__traceback__)
         logger.disabled = False  # by a task that has called dictConfig
+        logger.addFilter(_make_printable)
         logger.log(level, text, record["attempts"], record["id"], record["task"], then, exc_info=error)
+
+
+def _make_printable(record: logging.LogRecord) -> bool:
+    """A file's name in a traceback may hold a lone surrogate, and a handler that meets one loses the whole record."""
+    if record.exc_info and not record.exc_text:
+        text = logging.Formatter().formatException(record.exc_info)
+        if (printable := text.encode(errors="replace").decode()) != text:
+            record.exc_text = printable
+    return True
 
 
 def log_failure(record: Record, outcome: Outcome, problem: BaseException | None = None, app: object = None) -> Outcome:

@@ -100,8 +100,8 @@ def test_retries_back_off_with_jitter_until_the_job_is_dead(kvorum_tasks, app):
     ids=lambda each: type(each).__name__,
 )
 @pytest.mark.parametrize("is_async", [False, True])
-def test_what_a_task_raises_decides_its_next_attempt(kvorum_tasks, app, raised, states, is_async):
-    """Its writes are dropped, and the stored error is short."""
+def test_what_a_task_raises_decides_its_next_attempt(kvorum_tasks, app, caplog, raised, states, is_async):
+    """Its writes are dropped, the stored error is short, and the log can be written as UTF-8."""
 
     def task(tr):
         tr.set("written", True)
@@ -115,6 +115,7 @@ def test_what_a_task_raises_decides_its_next_attempt(kvorum_tasks, app, raised, 
     assert app.db.get("written") is None
     assert len(str(app.db.get(("kvorum.tasks", "job", job.id))).encode()) < 7000
     assert job.info().error.encode()
+    assert b"dead letter" in caplog.text.encode()
 
 
 def test_writes_result_and_new_jobs_are_one_commit(kvorum_tasks, app, echo):
