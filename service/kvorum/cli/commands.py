@@ -31,7 +31,7 @@ PAGE: Final = {
     },
     "Queues, locks and leases": {
         "worker": ("worker", "Run the tasks and schedules of a program."),
-        "tasks": ("tasks", "The jobs of tasks: list, stats, jobs, show, retry, cancel, pause, resume, purge."),
+        "tasks": ("tasks", "The jobs of tasks: list, stats, jobs, show, retry, cancel, pause, resume, purge, delete."),
         "schedules": ("schedules", "The schedules of tasks: list, pause, resume, run, delete."),
         "queue": ("queues", "The job queues of programs: list, dead, retry, discard."),
         "lock": ("locked_run", "Run a command while holding a lock."),
