@@ -123,7 +123,9 @@ def test_each_end_of_a_job_is_told_once_and_as_it_is_stored(cluster, tmp_path, d
     ends += [f"finished {job.id} FAILED {int(name == 'hangs')}" for name, job in zip(FAILING[:-1], bad, strict=False)]
     assert sorted(line for line in printed.splitlines() if line.startswith("finished ")) == sorted(ends), logged
     for job in bad:
-        last_words = [line for line in logged.splitlines() if job.id in line and ("FAILED" in line or "dead" in line)]
+        last_words = [
+            line for line in logged.splitlines() if job.id in line and ("FAILED" in line or "dead letter" in line)
+        ]
         assert len(last_words) == 1, logged
         assert debug or " ERROR django.tasks " in last_words[0]
     assert printed.count("Subject: [Django] ERROR") == (0 if debug else len(FAILING))

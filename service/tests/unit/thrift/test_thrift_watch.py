@@ -387,6 +387,7 @@ async def test_answered_watch_leaves_nothing_to_the_garbage_collector(edge, wire
         put(edge, b"%d" % number, bytes(100_000))
     edge.server.edge.backlog.budget.used = edge.server.edge.backlog.budget.bytes_max
     gc.collect()
+    of_other_tests = [call for call in gc.get_objects() if isinstance(call, watch.WatchCall)]
     gc.disable()
     try:
         line.send(wire.message("watch", ranges=EVERYTHING, from_version=0, timeout_ms=0))
@@ -397,7 +398,7 @@ async def test_answered_watch_leaves_nothing_to_the_garbage_collector(edge, wire
 
     assert 0 < len(reply.response.events) < 10
     assert reply.response.has_more
-    assert [] == left
+    assert [] == [call for call in left if call not in of_other_tests]
 
 
 async def test_defect_in_the_common_work_ends_the_watches(edge, wire) -> None:
