@@ -28,8 +28,10 @@ ELSEWHERE = {
 }
 """Pages of the repository outside of docs/, and where they are on the site."""
 
-FIRST = {"install.md"}
-"""Pages that come before the others of their folder."""
+GENERATED = {"Python API": ("reference.md", reference)}
+"""Pages that only the site has, by their title in the table of contents: their path, and what writes them."""
+
+ENTRY = re.compile(r"^- \[([^\]\n]+)\]\(([^)]+)\)", re.MULTILINE)
 
 LINK = re.compile(r"\[([^\]\n]+)\]\(([^)#\s]*)(#[^)\s]*)?\)")
 SETTINGS = """
@@ -39,16 +41,7 @@ site_description = "A transactional key-value store for Kubernetes"
 docs_dir = "pages"
 site_dir = "site"
 extra_css = ["site.css"]
-nav = [
-  { "Start" = ["index.md", { "First steps" = "start.md" }] },
-  { "Use" = ["client.md", "tasks.md", "workers.md", "workflows.md",
-    "hooks.md", "schedules.md",
-    "queues.md", "recipes.md", "frameworks.md", "data-modelling.md",
-    "migrate.md", "reference.md", "contract.md"] },
-  { "Operate" = ["command.md", "console.md", OPERATIONS, "security.md"] },
-  { "Evaluate" = ["guarantees.md", "performance.md", "benchmark.md", "testing.md", "changes.md"] },
-  { "Develop" = ["contributing.md", "architecture.md", "design.md", "glossary.md", { "Formats" = [FORMATS] }] },
-]
+nav = [NAVIGATION]
 
 [project.theme]
 font = false
@@ -88,10 +81,13 @@ def with_site_links(text: str, page: Path, pages: dict[Path, Path]) -> str:
     return LINK.sub(moved, text)
 
 
-def listed(pages: dict[Path, Path], folder: str) -> str:
-    """The pages of one folder of the site, as TOML."""
-    names = [place for place in pages.values() if place.parent.name == folder and place.suffix == ".md"]
-    return ", ".join(f'"{place}"' for place in sorted(names, key=lambda place: (place.name not in FIRST, place)))
+def navigation(contents: str) -> str:
+    """The table of contents as TOML: a tab for each of its headings, with the pages listed below the heading."""
+    tabs = ['{ "Contents" = "index.md" }']
+    for part in contents.split("\n## ")[1:]:
+        entries = ", ".join(f'{{ "{title}" = "{place}" }}' for title, place in ENTRY.findall(part))
+        tabs.append(f'{{ "{part.splitlines()[0]}" = [{entries}] }}')
+    return ", ".join(tabs)
 
 
 def main() -> int:
@@ -105,10 +101,12 @@ def main() -> int:
             shutil.copy(page, PAGES / place)
             continue
         (PAGES / place).write_text(with_site_links(page.read_text(encoding="utf-8"), page, pages), encoding="utf-8")
-    (PAGES / "reference.md").write_text(reference(), encoding="utf-8")
-    settings = SETTINGS
-    for folder in ("operations", "formats"):
-        settings = settings.replace(folder.upper(), listed(pages, folder))
+    contents = (PAGES / "index.md").read_text(encoding="utf-8")
+    for title, (name, write) in GENERATED.items():
+        (PAGES / name).write_text(write(), encoding="utf-8")
+        contents = contents.replace(f"- {title} (`make docs` generates it)", f"- [{title}]({name})")
+    (PAGES / "index.md").write_text(contents, encoding="utf-8")
+    settings = SETTINGS.replace("NAVIGATION", navigation(contents))
     (ROOT / "build" / "zensical.toml").write_text(settings, encoding="utf-8")
     built = subprocess.run(
         [sys.executable, "-m", "zensical", "build", "--strict", "--clean"], cwd=ROOT / "build", check=False

@@ -24,6 +24,7 @@ GUIDES: Final = (
     "docs/recipes.md",
     "docs/data-modelling.md",
     "docs/migrate.md",
+    *(str(page.relative_to(ROOT)) for part in ("python", "tasks") for page in sorted(ROOT.glob(f"docs/{part}/*.md"))),
 )
 PROGRAM: Final = re.compile(r"^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 PYRIGHT: Final = "pyright@1.1.414"
@@ -35,7 +36,7 @@ def main() -> int:
     files = []
     for guide in GUIDES:
         for number, program in enumerate(PROGRAM.findall((ROOT / guide).read_text(encoding="utf-8")), 1):
-            files.append(EXAMPLES / f"{Path(guide).stem.replace('-', '_').lower()}_{number}.py")
+            files.append(EXAMPLES / f"{re.sub('[-/]', '_', guide.removesuffix('.md')).lower()}_{number}.py")
             files[-1].write_text(program, encoding="utf-8")
     checks = [[sys.executable, "-m", "mypy", "--strict", *map(str, files)]]
     if "--pyright" in sys.argv:

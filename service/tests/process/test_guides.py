@@ -23,18 +23,24 @@ PROGRAM = re.compile(r"^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 LOCAL = re.compile(r"localhost(:9090)?")
 PRINTS = re.compile(r"^ *print\(.*\)  # (.+)", re.MULTILINE)
 """A comment behind a print says what it prints."""
+WITH_OUTPUT = re.compile(r"^```python\n(.*?)^```$(?:\n\n```text\n(.*?)^```$)?", re.MULTILINE | re.DOTALL)
+"""A block of text directly below a program is all that the program prints."""
+OWN_TESTS = set()
+"""Pages whose programs need another environment, and run in client/frameworks."""
+GUIDES = [
+    *("client.md", "tasks.md", "schedules.md", "queues.md", "recipes.md", "data-modelling.md", "migrate.md"),
+    *(str(page.relative_to(DOCS)) for part in ("python", "tasks") for page in sorted(DOCS.glob(f"{part}/*.md"))),
+]
 
 
-@pytest.mark.parametrize(
-    "guide", ["client.md", "tasks.md", "schedules.md", "queues.md", "recipes.md", "data-modelling.md", "migrate.md"]
-)
+@pytest.mark.parametrize("guide", [guide for guide in GUIDES if guide not in OWN_TESTS])
 async def test_programs_of_a_guide_run_as_they_stand(make_cluster: Callable[..., Cluster], guide: str) -> None:
     """Only the port is another one. They run one after the other on the same data, as a reader runs them."""
-    programs = PROGRAM.findall((DOCS / guide).read_text(encoding="utf-8"))
+    programs = WITH_OUTPUT.findall((DOCS / guide).read_text(encoding="utf-8"))
     assert programs
     cluster = make_cluster(1)
     await cluster.serve()
-    for program in programs:
+    for program, output in programs:
         ended = await asyncio.to_thread(
             subprocess.run,
             [sys.executable, "-c", LOCAL.sub(cluster.nodes[0].endpoint, program)],
@@ -43,6 +49,8 @@ async def test_programs_of_a_guide_run_as_they_stand(make_cluster: Callable[...,
         assert ended.returncode == 0, f"{program}\n{ended.stderr}"
         for line in PRINTS.findall(program):
             assert line in ended.stdout.splitlines(), program
+        if output:
+            assert ended.stdout == output, program
 
 
 @pytest.mark.parametrize("library", ["redis-py", "python-etcd3"])

@@ -221,11 +221,10 @@ def test_house_no_test_file_imports_another() -> None:
 
 
 def test_house_pages_are_listed() -> None:
-    """Every page of the manual is linked from its index and from the README."""
+    """Every page of the manual is linked from the table of contents."""
     pages = [path for path in _files(".md") if path.startswith("docs/") and path != "docs/index.md"]
 
     assert [page for page in pages if f"({page.removeprefix('docs/')})" not in _text("docs/index.md")] == []
-    assert [page for page in pages if f"({page})" not in _text("README.md")] == []
 
 
 def test_house_guarantees_name_tests_that_exist() -> None:
