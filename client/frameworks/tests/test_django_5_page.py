@@ -1,4 +1,4 @@
-"""The site of "Tasks on Django 5.2" in docs/frameworks.md, in a project as `startproject` makes it."""
+"""The site of docs/tasks/django-5.md, in a project as `startproject` makes it."""
 
 import os
 import re
@@ -12,8 +12,7 @@ from django.core.management import call_command
 
 import kvorum
 
-PAGE = (Path(__file__).parents[3] / "docs/frameworks.md").read_text(encoding="utf-8")
-SECTION = PAGE.partition("\n## Tasks on Django 5.2\n")[2].partition("\n## ")[0]
+PAGE = (Path(__file__).parents[3] / "docs/tasks/django-5.md").read_text(encoding="utf-8")
 REQUESTS = """
 from django.core.management import call_command
 from django.db import transaction
@@ -37,7 +36,7 @@ def site(tmp_path, monkeypatch):
     (tmp_path / "news").mkdir()
     (tmp_path / "news/__init__.py").touch()
     mails = 'EMAIL_BACKEND = "django.core.mail.backends.filebased.EmailBackend"\nEMAIL_FILE_PATH = "mails"\n'
-    for name, text in [*re.findall(r"```py\n# (\S+)\n(.*?)```", SECTION, re.DOTALL), ("mysite/settings.py", mails)]:
+    for name, text in [*re.findall(r"```py\n# (\S+)\n(.*?)```", PAGE, re.DOTALL), ("mysite/settings.py", mails)]:
         with (tmp_path / name).open("a", encoding="utf-8") as file:
             file.write(text)
     return tmp_path
@@ -60,7 +59,7 @@ def test_the_tests_of_the_site_pass(site):
 def test_the_worker_finds_the_tasks_and_runs_what_was_committed(site):
     """A request that is rolled back sends no mail. The worker has the schedule too."""
     manage("shell", "-c", REQUESTS)
-    (command,) = re.findall(r"^    python (manage.py .*)$", SECTION, re.MULTILINE)
+    (command,) = re.findall(r"^    python (manage.py .*)$", PAGE, re.MULTILINE)
     with kvorum.connect("file:./app-data?timeout=60") as db:
         app = kvorum.Tasks(db)
         (job,) = app.queue().jobs("waiting")

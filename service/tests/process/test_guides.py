@@ -25,7 +25,7 @@ PRINTS = re.compile(r"^ *print\(.*\)  # (.+)", re.MULTILINE)
 """A comment behind a print says what it prints."""
 WITH_OUTPUT = re.compile(r"^```python\n(.*?)^```$(?:\n\n```text\n(.*?)^```$)?", re.MULTILINE | re.DOTALL)
 """A block of text directly below a program is all that the program prints."""
-OWN_TESTS = set()
+OWN_TESTS = {"tasks/celery.md", "tasks/django.md", "tasks/django-5.md"}
 """Pages whose programs need another environment, and run in client/frameworks."""
 GUIDES = [
     *("client.md", "tasks.md", "schedules.md", "queues.md", "recipes.md", "data-modelling.md", "migrate.md"),

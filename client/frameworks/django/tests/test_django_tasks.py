@@ -22,7 +22,7 @@ import kvorum
 from kvorum_client.tasks.django import TasksMixin, site_tasks
 
 BACKEND = "kvorum_client.tasks.django.KvorumBackend"
-PAGE = (Path(__file__).parents[4] / "docs/frameworks.md").read_text(encoding="utf-8")
+PAGE = (Path(__file__).parents[4] / "docs/tasks/django.md").read_text(encoding="utf-8")
 app = site_tasks()
 
 

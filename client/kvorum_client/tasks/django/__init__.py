@@ -1,5 +1,5 @@
 """
-Tasks in a Django site; docs/frameworks.md is the manual.
+Tasks in a Django site; docs/tasks/django.md is the manual.
 
 ::
 
