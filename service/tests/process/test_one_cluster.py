@@ -73,6 +73,7 @@ async def test_first_node_forms_no_second_cluster_when_it_has_lost_its_disk(
     cluster = make_cluster()
     first, second, third = cluster.nodes
     written = await write(await cluster.serve(), 20)
+    await cluster.holds(written)  # a majority acknowledges, and the third node alone is to keep everything
     cluster_id = first.page()["cluster_id"]
     cluster.kill()
     for number in (0, 1):
