@@ -2,9 +2,9 @@
 #
 #   docker build -t kvorum:dev .
 #
-# You can replace both base images by others with the same Python at the same path.
-ARG BASE_BUILD=python:3.11-slim-bookworm
-ARG BASE_RUN=python:3.11-slim-bookworm
+# You can replace both base images by others with Python 3.11 to 3.14. Both need the same Python at the same path.
+ARG BASE_BUILD=python:3.14-slim-bookworm
+ARG BASE_RUN=python:3.14-slim-bookworm
 
 # --- build: a virtual environment; both stages have its Python at /usr/local/bin/python ---------------------------------
 FROM ${BASE_BUILD} AS build
@@ -24,7 +24,7 @@ RUN pip --disable-pip-version-check --python /opt/kvorum/bin/python install --no
 
 # Delete what isn't needed at run time: tests, sources of compiled modules, and the asyncio version of the Kubernetes
 # client (68 MB).
-RUN cd /opt/kvorum/lib/python3.11/site-packages \
+RUN cd /opt/kvorum/lib/python3.*/site-packages \
     && rm -r kubernetes/aio \
     && find . -depth -type d -name tests -exec rm -rf {} + \
     && find . -type f \( -name '*.pyx' -o -name '*.pxd' -o -name '*.pxi' -o -name '*.c' -o -name '*.h' \) -delete
