@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo quick test frameworks django limits coverage e2e e2e-kind check fix bench programs queue queue-soak tasks tasks-soak moments archive strategies calls steady endurance restart sim crash teeth abuse lock docs aiorocksdb raftos clean
+.PHONY: help install demo quick test frameworks django limits coverage e2e e2e-kind check fix bench programs failover queue queue-soak tasks tasks-soak moments archive strategies calls steady endurance restart sim crash teeth abuse lock docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -104,6 +104,9 @@ bench: $(READY) ## measure the speed of three nodes, and of etcd if it is instal
 
 programs: $(READY) ## measure the calls of Python programs beside etcd, Redis and diskcache; PROGRAMS=--help
 	@$(MEASURE) programs $(PROGRAMS)
+
+failover: $(READY) ## measure a writer's pause when the leader is killed or frozen, beside etcd; FAILOVER=--help
+	@$(MEASURE) failover $(FAILOVER)
 
 queue: $(READY) ## measure the job queue beside RQ on Redis; QUEUE=--help
 	@$(MEASURE) job-queue $(QUEUE)

@@ -72,6 +72,10 @@ class Cluster:
         """Endpoint of the node that leads, or None."""
         raise NotImplementedError
 
+    def serves(self, endpoint: str) -> bool:
+        """Whether a node has caught up with a leader."""
+        raise NotImplementedError
+
     def grant_lease(self, seconds: int) -> int:
         """A new lease; its id."""
         raise NotImplementedError
@@ -205,6 +209,10 @@ class Kvorum(Cluster):
 
         return asyncio.run(grant())
 
+    def serves(self, endpoint: str) -> bool:
+        """Ask its readiness probe."""
+        return self.nodes[self.endpoints.index(endpoint)].ready()
+
     def find_leader(self) -> str | None:
         """Ask each node whether it leads."""
         return next((node.endpoint for node in self.nodes if node.leads()), None)
@@ -267,8 +275,20 @@ class Etcd(Cluster):
                 return endpoint
         return None
 
+    def serves(self, endpoint: str) -> bool:
+        """Ask it for a linearizable read."""
+        return bool(self._asked(endpoint, "/v3/kv/range", {"key": "AA=="}))
+
+    def put(self, endpoint: str, key: bytes, value: bytes, timeout_s: float) -> bool:
+        """Whether a node acknowledges a write in time."""
+        body = {"key": b64encode(key).decode(), "value": b64encode(value).decode()}
+        try:
+            return bool(self._asked(endpoint, "/v3/kv/put", body, timeout_s))
+        except TimeoutError:
+            return False
+
     def grant_lease(self, seconds: int) -> int:
-        """The same way."""
+        """A new lease; its id."""
         return int(self._asked(self.leader, "/v3/lease/grant", {"TTL": str(seconds)})["ID"])
 
     def fill(self, numbers: range, pair: Callable[[int], Pair], batch: int) -> None:

@@ -27,7 +27,7 @@ import kvorum
 from bench import programs_page
 from bench.clusters import BenchError, Cluster, Etcd, Kvorum, Redis, settle
 from bench.machine import ROOT
-from bench.programs_load import CALLS, Run, connect, do, random_text
+from bench.programs_load import CALLS, LEADER_READ, Run, connect, do, random_text
 from bench.programs_stores import FILL_BATCH, PAGE
 from bench.runner import Harness, Parser, Result, alternate
 
@@ -38,6 +38,8 @@ SERVERS: Final = {
     "redis": ("redis-server", (7, 2), "conda-forge has it"),
 }
 WARM_UP_S: Final = 0.1
+PUBLISHED_S_MIN: Final = 2.0
+"""A shorter run misses the stores' background work, such as flushes and sweeps."""
 
 
 def server_version(program: str) -> str:
@@ -136,11 +138,11 @@ class Store:
         }
 
 
-def compare(stores: list[Store], count: int, options: argparse.Namespace) -> Iterator[dict[str, Any]]:
+def compare(stores: list[Store], count: int, calls: list[str], options: argparse.Namespace) -> Iterator[dict[str, Any]]:
     """A row of the report for each call."""
     with ExitStack() as stack:
         sides = [(store, stack.enter_context(store.programs(count))) for store in stores]
-        for call in options.only:
+        for call in calls:
             for store, programs in sides:
                 store.run(programs, call, WARM_UP_S)
             once = {store.name: partial(store.run, programs, call, options.seconds) for store, programs in sides}
@@ -157,8 +159,8 @@ def add_options(parser: Parser) -> None:
     add("--against", nargs="+", choices=list(PACKAGES), default=list(PACKAGES))
     add("--programs", nargs="+", type=int, default=[1, 8], metavar="N", help="that use a cluster at once (1 8)")
     parser.number("--keys", 1_000_000, "in each store")
-    parser.number("--rounds", 5)
-    parser.number("--seconds", 0.4, "of one run")
+    parser.number("--rounds", 3)
+    parser.number("--seconds", PUBLISHED_S_MIN, "of one run")
 
 
 def run(harness: Harness) -> None:
@@ -168,11 +170,13 @@ def run(harness: Harness) -> None:
         raise BenchError(f"--programs must be positive, and --keys a multiple of {PAGE}")
     if options.publish and (options.only, options.against, options.programs) != ([*CALLS], [*PACKAGES], [1, 8]):
         raise BenchError("--publish needs all rows: leave out --only, --against and --programs")
+    if options.publish and options.seconds < PUBLISHED_S_MIN:
+        raise BenchError(f"--publish needs runs of at least {PUBLISHED_S_MIN:g} s")
     if lacking := list(missing(options.against)):
         raise BenchError("\n  ".join(["install first, or leave a store out with --against:", *lacking]))
     folder = (options.dir or harness.folder).absolute() / f"{options.keys}-keys"
     folder.mkdir(exist_ok=True)
-    report |= circumstances(options) | {"rows": [], "memory_mib": {}}
+    report |= circumstances(options) | {"rows": [], "leader_reads": [], "memory_mib": {}}
     groups = [
         [Store(name, folder, options.keys) for name in (ours, *chosen)]
         for ours, rivals in RIVALS.items()
@@ -186,7 +190,9 @@ def run(harness: Harness) -> None:
                 stack.enter_context(store.started())
             settle([store.cluster for store in stores if store.cluster])
             for count in options.programs if stores[0].cluster else [1]:
-                report["rows"] += compare(stores, count, options)
+                report["rows"] += compare(stores, count, options.only, options)
+                if "get" in options.only and stores[-1].name == "redis":
+                    report["leader_reads"] += compare([stores[0], stores[-1]], count, [LEADER_READ], options)
             report["memory_mib"] |= {each.name: max(each.cluster.resident_mib()) for each in stores if each.cluster}
 
 

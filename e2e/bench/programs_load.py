@@ -11,6 +11,8 @@ from typing import Any, Final
 from bench.programs_stores import FILL_BATCH, PAGE, STORES, TTL_S, Record
 
 CALLS: Final = ("get", "set", "set-ttl", "add", "transfer", "lock", "scan-100", "write-100")
+LEADER_READ: Final = "get-leader"
+"""A get that asks no quorum. It counts in no mean, because only Redis reads that way."""
 TEXT_LENGTH: Final = 200
 ACCOUNTS: Final = 2000
 READ_BACK: Final = 20
@@ -98,6 +100,10 @@ class Program:
     def _get(self, _: Run, number: int) -> None:
         if _number_of(record := self.store.record(number)) != number:
             _expect(record, f"record {number}", "get")
+
+    def _get_leader(self, _: Run, number: int) -> None:
+        if _number_of(record := self.store.record_at_leader(number)) != number:
+            _expect(record, f"record {number}", LEADER_READ)
 
     def _set(self, run: Run, number: int) -> None:
         self.store.set(run.name, number, {"text": run.text, "n": number}, None)

@@ -57,7 +57,8 @@ def _table(head: list[str], body: list[list[str]]) -> str:
     return "\n".join([first, "|" + "---|" * len(head), *others])
 
 
-def _rates(report: Report, rows: list[Row]) -> str:
+def _rates(rows: list[Row], report: Report | None = None) -> str:
+    """With a report, its means are the last line."""
     ours, *rivals = stores = list(rows[0]["runs"])
     head = ["call", "programs", *(f"{NAMES[store]}, per second" for store in stores)]
     body = [
@@ -66,8 +67,10 @@ def _rates(report: Report, rows: list[Row]) -> str:
         + [f"{_ratio(row, rival):.2f}" for rival in rivals]
         for row in rows
     ]
-    means = ["geometric mean", "", *[""] * len(stores), *(f"**{_mean(report, rival):.2f}**" for rival in rivals)]
-    return _table(head + [f"{NAMES[ours]} / {NAMES[rival]}" for rival in rivals], [*body, means])
+    if report:
+        means = (f"**{_mean(report, rival):.2f}**" for rival in rivals)
+        body.append(["geometric mean", "", *[""] * len(stores), *means])
+    return _table(head + [f"{NAMES[ours]} / {NAMES[rival]}" for rival in rivals], body)
 
 
 def _costs(rows: list[Row]) -> str:
@@ -88,7 +91,9 @@ def section(report: Report) -> str:
             f"other programs used {report['load']['during']:.2f} cores. Commit {report['commit']}."
         )
     ]
-    parts += [_rates(report, rows) for ours in ("kvorum", "file") if (rows := _rows(report, ours))]
+    parts += [_rates(rows, report) for ours in ("kvorum", "file") if (rows := _rows(report, ours))]
+    if rows := report.get("leader_reads"):
+        parts += ["With `consistency=leader`, a get asks no quorum, as with Redis. No mean counts it:", _rates(rows)]
     if alone := [row for row in _rows(report, "kvorum") if row["programs"] == 1]:
         parts += ["CPU time for one call of one program, in µs, in its client and in all three nodes:", _costs(alone)]
     if report["memory_mib"]:

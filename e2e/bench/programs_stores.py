@@ -33,9 +33,14 @@ class KvorumStore:
         import kvorum
 
         self.db = kvorum.connect(url)
+        self.leader = kvorum.connect(f"{url}?consistency=leader") if url.startswith("kvorum:") else self.db
 
     def close(self) -> None:
         self.db.close()
+        self.leader.close()
+
+    def record_at_leader(self, number: int) -> Record:
+        return self.leader.get(("records", number // PAGE, number))
 
     def record(self, number: int) -> Record:
         return self.db.get(("records", number // PAGE, number))
@@ -141,6 +146,8 @@ class RedisStore:
 
     def record(self, number: int) -> Record:
         return json.loads(self.db.hget(f"records/{number // PAGE}", number) or "null")
+
+    record_at_leader = record
 
     def scan(self, page: int) -> list[Record]:
         return [json.loads(value) for value in self.db.hgetall(f"records/{page}").values()]

@@ -32,9 +32,9 @@ Result = dict[str, Any]
 """What `--json` keeps."""
 
 NAMES: Final = (
-    "against", "archive", "backups", "calls", "clear", "client-cpu", "console", "endurance", "engines", "footprint",
-    "handshakes", "idle", "job-queue", "job-queue-soak", "moments", "programs", "protection", "restart", "steady",
-    "strategies", "tasks", "tasks-soak", "throughput", "used-store",
+    "against", "archive", "backups", "calls", "clear", "client-cpu", "console", "endurance", "engines", "failover",
+    "footprint", "handshakes", "idle", "job-queue", "job-queue-soak", "moments", "programs", "protection", "restart",
+    "steady", "strategies", "tasks", "tasks-soak", "throughput", "used-store",
 )  # fmt: skip
 _DEFAULT: Final = " (default: %(default)s)"
 

@@ -10,7 +10,7 @@ from xml.etree import ElementTree as ET
 import pytest
 
 from bench import programs, programs_page, runner
-from bench.programs_load import CALLS, Program, Run, WrongAnswerError, random_text
+from bench.programs_load import CALLS, LEADER_READ, Program, Run, WrongAnswerError, random_text
 
 ROOT = Path(__file__).resolve().parents[3]
 PAGES = ("README.md", "docs/performance.md")
@@ -29,8 +29,9 @@ def _report():
         for call in CALLS
     ]
     rows += [{"call": call, "programs": 1, "runs": {"file": runs(1), "diskcache": runs(20)}} for call in CALLS]
+    at_leader = [{"call": LEADER_READ, "programs": 1, "runs": {"kvorum": runs(900), "redis": runs(1000)}}]
     machine = {"cpu": "Z80", "cores": 2, "memory_gib": 8, "fsync_ms": 0.25, "memory_mib": {"kvorum": 90}}
-    machine |= {"load": {"during": 0.01}, "commit": "abc1234"}
+    machine |= {"load": {"during": 0.01}, "commit": "abc1234", "leader_reads": at_leader}
     return machine | {"versions": {"etcd": "3.7.1"}, "keys": 1000, "rounds": 3, "seconds": 1, "rows": rows}
 
 
@@ -50,6 +51,7 @@ def test_publishing_replaces_the_marked_sections_and_nothing_else(root):
     readme, page = ((root / name).read_text() for name in PAGES)
     assert "**2.00 times the rate of etcd 3.7.1** from three nodes (1.00 to 4.00" in readme
     assert "| get | 1 | 800 | 400 | 1,600 | 4.00 | 0.50 |" in page
+    assert "| get-leader | 1 | 900 | 1,000 | 0.90 |" in page
     assert "| lock | 70 | 70 | 70 | 300 | 300 | 300 |" in page
     assert "Z80" in page
     assert "Z81" not in page
@@ -96,7 +98,7 @@ def program():
     program.close()
 
 
-@pytest.mark.parametrize("call", CALLS)
+@pytest.mark.parametrize("call", [*CALLS, LEADER_READ])
 def test_a_call_passes_its_check_until_the_data_is_lost(program, call):
     """Each call works with today's client, and its check notices missing keys; a lock leaves none."""
     run = Run(call, "run", random_text(), 0, 0)
@@ -107,4 +109,4 @@ def test_a_call_passes_its_check_until_the_data_is_lost(program, call):
 
     if call != "lock":
         with pytest.raises(WrongAnswerError):
-            program.repeat(run) if call in ("get", "scan-100") else program.read_back(run, numbers)
+            program.repeat(run) if call in ("get", LEADER_READ, "scan-100") else program.read_back(run, numbers)
