@@ -1,4 +1,4 @@
-"""With `[restore] from`, a new cluster is formed from a backup, and from nothing else (docs/operations/recover.md)."""
+"""With `[restore] from`, a new cluster is formed from a backup, and from nothing else (docs/operations/restore.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a restore does to jobs, locks and watches (docs/operations/recover.md#what-programs-see)."""
+"""What a restore does to jobs, locks and watches (docs/operations/after-restore.md)."""
 
 from __future__ import annotations
 

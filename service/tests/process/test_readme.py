@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 README = Path(__file__).parents[3] / "README.md"
 OPERATIONS = README.parent / "docs" / "operations"
-PAGES = [OPERATIONS / name for name in ("recover.md", "scale.md")]
+PAGES = [OPERATIONS / name for name in ("lost-quorum.md", "scale.md")]
 BLOCK = re.compile(r"^```(\w+)\n(.*?)^```$|((?:^ {4}[^\n]*\n|^\n(?= {4}))+)", re.MULTILINE | re.DOTALL)
 ELSEWHERE = re.compile(r"\s*(make|docker|kubectl|helm|export PATH=)")
 """Blocks that need Kubernetes, call this very test, or say where the commands are."""
@@ -84,6 +84,7 @@ def test_readme_blocks_run_as_they_stand(tmp_path: Path) -> None:
     script += programs_on("file:./again") + programs_on("kvorum://localhost:9090,localhost:9091,localhost:9092/again")
     script += "".join(blocks((OPERATIONS / "operate.md").read_text(encoding="utf-8")))
     script += "".join(blocks((OPERATIONS / "backup.md").read_text(encoding="utf-8")))
+    script += "".join(blocks((OPERATIONS / "restore.md").read_text(encoding="utf-8")))
     script += "".join(map(on_what_is_left, PAGES))
     assert script.count("\nkvorum ") >= COMMANDS_MIN
     named = sorted(set(PORT.findall(script)))

@@ -1,4 +1,4 @@
-"""A mistake is undone from a real archive (docs/operations/backup.md#undo-a-mistake)."""
+"""A mistake is undone from a real archive (docs/operations/undo.md)."""
 
 import re
 import shlex
@@ -10,7 +10,7 @@ from kvorum.testing.process import wait_for
 from tests.support.fork_server import KVORUM
 from tests.support.harness import kvorum, says
 
-PAGE = Path(__file__).parents[3] / "docs/operations/backup.md"
+PAGE = Path(__file__).parents[3] / "docs/operations/undo.md"
 
 
 async def test_one_application_gets_its_keys_back_as_the_page_says(make_cluster, tmp_path):
@@ -25,7 +25,7 @@ async def test_one_application_gets_its_keys_back_as_the_page_says(make_cluster,
         assert ended.returncode == 0, ended.stderr
         return ended.stdout
 
-    find, export, put_back = re.search(r"```sh\n(kvorum history.*?)```", PAGE.read_text(), re.DOTALL)[1].splitlines()
+    find, export, put_back = re.findall(r"```sh\n(.*)\n```", PAGE.read_text())[:3]
     with library.connect(f"kvorum://{node.endpoint}?timeout=60") as root:
         shop, other = root / "shop", root / "other"
         archiver.start()
@@ -42,7 +42,7 @@ async def test_one_application_gets_its_keys_back_as_the_page_says(make_cluster,
         assert "    set\tprice\t7\n" in listed
         assert listed.endswith("    delete\tprice\n    delete\t('session', 'ana')\n")
         [before] = re.findall(r"2 delete; before: (.*)", listed)
-        run(export.replace("--at-version 1798", before))
+        run(re.sub(r"--at-version \d+", before, export))
         run(put_back)
         assert (dict(shop.items()), other.get("since")) == ({"price": 7, ("session", "ana"): ["tea"]}, 1)
         assert 400 < shop.ttl(("session", "ana")) <= 1001
