@@ -36,10 +36,13 @@ if TYPE_CHECKING:
 SWITCH_INTERVAL_S: Final = 0.0005
 """With CPython's default of 5 ms, a busy event loop would delay the report of a finished fsync by that long."""
 
-GC_THRESHOLD: Final = (5_000, 10, 100)
+GC_THRESHOLD: Final = (5_000, 1, 400)
 """
 With the default of 700 the collector would run hundreds of times a second. A far higher number costs memory: libraries
 leave reference cycles after malformed requests, and these hold the bytes that were received.
+
+Under writes, the middle generation fills with the log's cached entries. With the default of 10, its collection would
+stop the loop for 10 to 30 ms.
 """
 
 MMAP_BYTES: Final = 64 * 1024
