@@ -18,6 +18,7 @@ EXAMPLES: Final = ROOT / "build" / "examples"
 GUIDES: Final = (
     "README.md",
     "docs/client.md",
+    "docs/urls-and-errors.md",
     "docs/queues.md",
     "docs/tasks.md",
     "docs/schedules.md",

@@ -1,29 +1,55 @@
-"""The examples of docs/frameworks.md."""
+"""The examples on the pages of the back ends, with only their URL changed."""
 
 import re
 from pathlib import Path
 
-import pytest
+from django.test import override_settings
 from flask import Flask
 
 from kvorum_client.backends.django import KvorumCache
 
-PAGE = (Path(__file__).parents[3] / "docs/frameworks.md").read_text(encoding="utf-8")
+PAGES = Path(__file__).parents[3] / "docs" / "python"
 
 
-@pytest.mark.parametrize("extra", ["django", "langgraph", "key-value", "limits"])
-def test_the_example_runs(url, extra):
-    """With only its URL changed."""
-    (example,) = re.findall(rf"```python\n(#[^\n]* extra: {extra}\n.*?)```", PAGE, re.DOTALL)
+def examples(page):
+    return re.findall(r"```py\n(.*?)```", (PAGES / page).read_text(encoding="utf-8"), re.DOTALL)
+
+
+def run(example, url, capsys):
+    """The names that it defines. It must print what its comments say."""
     made = {}
     uri = url.replace("file:", "kvorum+file:")
     exec(example.replace("file:./app-data", url).replace("kvorum://localhost/app", uri), made)
-    if extra == "django":
-        assert made["CACHES"]["default"]["BACKEND"] == f"{made['SESSION_ENGINE']}.KvorumCache"
-        assert made["SESSION_ENGINE"] == KvorumCache.__module__
-    elif extra == "limits":
-        made["limiter"].init_app(Flask("shop"))
-        assert made["limiter"].storage.check()
-    elif extra == "langgraph":
-        (kept,) = made["saver"].list(None)
-        assert [message.content for message in kept.checkpoint["channel_values"]["messages"]] == ["hi", "hello"]
+    assert capsys.readouterr().out.splitlines() == re.findall(r"^print\(.*\)  # (.+)", example, re.MULTILINE)
+    return made
+
+
+def test_the_settings_for_django_give_a_cache_that_counts(url, capsys):
+    """The second example runs with the settings of the first."""
+    settings, use = examples("django.md")
+    made = run(settings, url, capsys)
+    assert made["CACHES"]["default"]["BACKEND"] == f"{made['SESSION_ENGINE']}.KvorumCache"
+    assert made["SESSION_ENGINE"] == KvorumCache.__module__
+    with override_settings(CACHES=made["CACHES"]):
+        run(use, url, capsys)
+
+
+def test_the_graph_keeps_its_latest_checkpoint(url, capsys):
+    """The example prunes the others."""
+    (example,) = examples("langgraph.md")
+    (kept,) = run(example, url, capsys)["saver"].list(None)
+    assert [message.content for message in kept.checkpoint["channel_values"]["messages"]] == ["hi", "hello"]
+
+
+def test_fastmcp_takes_the_store(url, capsys):
+    """The example makes a server."""
+    (example,) = examples("fastmcp.md")
+    assert run(example, url, capsys)["mcp"].name == "shop"
+
+
+def test_the_limiter_reaches_its_storage(url, capsys):
+    """Flask-Limiter connects when it gets its app."""
+    (example,) = examples("limits.md")
+    limiter = run(example, url, capsys)["limiter"]
+    limiter.init_app(Flask("shop"))
+    assert limiter.storage.check()

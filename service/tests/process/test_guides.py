@@ -26,15 +26,19 @@ PRINTS = re.compile(r"^ *print\(.*\)  # (.+)", re.MULTILINE)
 WITH_OUTPUT = re.compile(r"^```python\n(.*?)^```$(?:\n\n```text\n(.*?)^```$)?", re.MULTILINE | re.DOTALL)
 """A block of text directly below a program is all that the program prints."""
 OWN_TESTS = {"tasks/celery.md", "tasks/django.md", "tasks/django-5.md"}
-"""Pages whose programs need another environment, and run in client/frameworks."""
+OWN_TESTS |= {f"python/{page}.md" for page in ("django", "fastmcp", "langgraph", "limits", "shell", "shop")}
+"""Pages without whole programs: client/frameworks and test_python_guides.py run their examples."""
 GUIDES = [
+    "urls-and-errors.md",
     *("client.md", "tasks.md", "schedules.md", "queues.md", "recipes.md", "data-modelling.md", "migrate.md"),
     *(str(page.relative_to(DOCS)) for part in ("python", "tasks") for page in sorted(DOCS.glob(f"{part}/*.md"))),
 ]
 
 
 @pytest.mark.parametrize("guide", [guide for guide in GUIDES if guide not in OWN_TESTS])
-async def test_programs_of_a_guide_run_as_they_stand(make_cluster: Callable[..., Cluster], guide: str) -> None:
+async def test_programs_of_a_guide_run_as_they_stand(
+    make_cluster: Callable[..., Cluster], guide: str, tmp_path: Path
+) -> None:
     """Only the port is another one. They run one after the other on the same data, as a reader runs them."""
     programs = WITH_OUTPUT.findall((DOCS / guide).read_text(encoding="utf-8"))
     assert programs
@@ -44,7 +48,7 @@ async def test_programs_of_a_guide_run_as_they_stand(make_cluster: Callable[...,
         ended = await asyncio.to_thread(
             subprocess.run,
             [sys.executable, "-c", LOCAL.sub(cluster.nodes[0].endpoint, program)],
-            capture_output=True, text=True, timeout=120, check=False,
+            cwd=tmp_path, capture_output=True, text=True, timeout=120, check=False,
         )  # fmt: skip
         assert ended.returncode == 0, f"{program}\n{ended.stderr}"
         for line in PRINTS.findall(program):
@@ -53,10 +57,10 @@ async def test_programs_of_a_guide_run_as_they_stand(make_cluster: Callable[...,
             assert ended.stdout == output, program
 
 
-@pytest.mark.parametrize("library", ["redis-py", "python-etcd3"])
-def test_what_stands_beside_the_calls_of_another_library_runs(library: str) -> None:
+@pytest.mark.parametrize(("library", "guide"), [("redis-py", "migrate.md"), ("python-etcd3", "python/from-etcd.md")])
+def test_what_stands_beside_the_calls_of_another_library_runs(library: str, guide: str) -> None:
     """Each line of its table, one after the other on the same data, with the functions that stand below."""
-    _, _, section = (DOCS / "migrate.md").read_text(encoding="utf-8").partition(f"## From {library}\n")
+    _, _, section = (DOCS / guide).read_text(encoding="utf-8").partition(f"## From {library}\n")
     lines = re.findall(r"^\| .* \| `([^`|]+)` \|$", section.partition("\n## ")[0], re.MULTILINE)
     assert len(lines) > 8
     with kvorum.connect("memory:") as db:
