@@ -47,7 +47,7 @@ def _pickled(value: Any) -> bytes:
 
 
 def _unpickled(value: bytes) -> Any:
-    return pickle.loads(value)  # noqa: S301 - as all of Django's caches do; docs/frameworks.md says whom that trusts
+    return pickle.loads(value)  # noqa: S301 - as all of Django's caches do; docs/python/django.md says whom that trusts
 
 
 _open_before: Final[list[set[str | None]]] = []
