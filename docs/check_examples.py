@@ -17,6 +17,8 @@ ROOT: Final = Path(__file__).resolve().parents[1]
 EXAMPLES: Final = ROOT / "build" / "examples"
 GUIDES: Final = (
     "README.md",
+    "docs/tutorial.md",
+    "docs/concepts.md",
     "docs/client.md",
     "docs/urls-and-errors.md",
     "docs/queues.md",
@@ -28,6 +30,8 @@ GUIDES: Final = (
     *(str(page.relative_to(ROOT)) for part in ("python", "tasks") for page in sorted(ROOT.glob(f"docs/{part}/*.md"))),
 )
 PROGRAM: Final = re.compile(r"^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
+NAMED: Final = re.compile(r"# (\w+\.py)\n")
+"""The programs of the tutorial name their files in their first lines, and import each other."""
 PYRIGHT: Final = "pyright@1.1.414"
 
 
@@ -37,13 +41,17 @@ def main() -> int:
     files = []
     for guide in GUIDES:
         for number, program in enumerate(PROGRAM.findall((ROOT / guide).read_text(encoding="utf-8")), 1):
-            files.append(EXAMPLES / f"{re.sub('[-/]', '_', guide.removesuffix('.md')).lower()}_{number}.py")
+            name = f"{re.sub('[-/]', '_', guide.removesuffix('.md')).lower()}_{number}.py"
+            if guide == "docs/tutorial.md" and (named := NAMED.match(program)):
+                name = named[1]
+            files.append(EXAMPLES / name)
             files[-1].write_text(program, encoding="utf-8")
     checks = [[sys.executable, "-m", "mypy", "--strict", *map(str, files)]]
     if "--pyright" in sys.argv:
         checks.append(["npx", "--yes", PYRIGHT, "--pythonpath", sys.executable, *map(str, files)])
     # Pyright does not follow how kvorum is installed for developers.
     environment = os.environ | {"PYTHONPATH": f"{ROOT / 'client'}{os.pathsep}{ROOT / 'service'}"}
+    environment["MYPYPATH"] = str(EXAMPLES)
     return max(subprocess.run(check, cwd=ROOT, env=environment, check=False).returncode for check in checks)
 
 

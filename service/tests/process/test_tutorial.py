@@ -4,6 +4,7 @@ The tutorial works as it stands: its files and commands, in order, in one shell,
 Only the ports differ. kvorum is not installed again, and the commands that need Kubernetes are not run.
 """
 
+import base64
 import os
 import re
 import shutil
@@ -122,8 +123,9 @@ def test_chart_takes_the_values_of_the_tutorial(reader):
         reader.follow(*block)
 
     (command,) = re.findall(r"^helm install (.*)", install, re.MULTILINE)
-    notes = """'extraObjects=[{"notes": "{{ include \\"kvorum/templates/NOTES.txt\\" . | toJson }}"}]'"""
-    assert url.strip() in reader.type(f"helm template {command} --set-json {notes}\n")
+    notes = """'extraObjects=[{"notes": "{{ include \\"kvorum/templates/NOTES.txt\\" . | b64enc }}"}]'"""
+    rendered = reader.type(f"helm template {command} --set-json {notes}\n")
+    assert url.strip() in base64.b64decode(re.search(r"^notes: (.+)", rendered, re.MULTILINE)[1]).decode()
 
 
 def test_program_of_the_concepts_prints_what_it_says():
