@@ -8,7 +8,7 @@ import inspect
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from kvorum_client.counters import CounterOverflowError, NotACounterError
-from kvorum_client.database.aio_transaction import AsyncTransaction
+from kvorum_client.database.aio_transaction import AsyncTransaction, _add_at_once
 from kvorum_client.database.changes import AsyncChanges
 from kvorum_client.database.codecs import (
     as_codec,
@@ -250,6 +250,8 @@ class AsyncDatabase:
         Raises:
             TypeError: The key holds something else.
         """
+        if await _add_at_once(self.client, self.space, self.codec, key, amount):
+            return
 
         async def added(tr: AsyncTransaction) -> None:
             tr.add(key, amount)

@@ -7,6 +7,7 @@ import contextlib
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeAlias
 
+from kvorum_client.batches import operation
 from kvorum_client.database.codecs import (
     as_codec,
     decode_pair,
@@ -22,11 +23,13 @@ from kvorum_client.database.pending import to_await, writes_if_awaited
 from kvorum_client.database.swap import Swap
 from kvorum_client.errors import InvalidRequestError
 from kvorum_client.inline import on_loop
-from kvorum_idl.values import COUNTER_LIMIT
+from kvorum_client.transaction import takes_one_request
+from kvorum_idl.values import COUNTER_BYTES, COUNTER_LIMIT
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+    from kvorum_client.client import KvorumClient
     from kvorum_client.database.codecs import Codec
     from kvorum_client.database.given import HasId, Pairs, Seconds
     from kvorum_client.subspace import Key, Subspace
@@ -244,6 +247,16 @@ class AsyncTransaction(AsyncReadTransaction):
     def cancel(self) -> None:
         """Write nothing."""
         self.client.cancel()
+
+
+async def _add_at_once(client: KvorumClient, space: Subspace, codec: Codec, key: Key, amount: int) -> bool:
+    """Add to a counter without a transaction. After False nothing was done: a transaction adds, or says why not."""
+    must_count(codec)
+    fits = type(amount) is int and -COUNTER_LIMIT <= amount < COUNTER_LIMIT
+    if not (fits and _counts_as_the_cluster(codec) and takes_one_request(client._caller)):  # noqa: SLF001 - of this package
+        return False
+    step = operation("ADD_TO_COUNTER", space.pack(key), amount.to_bytes(COUNTER_BYTES, "little", signed=True), None)
+    return not (await client._commit([step], None)).unmet  # noqa: SLF001 - of this package
 
 
 def _counts_as_the_cluster(codec: Any) -> bool:
