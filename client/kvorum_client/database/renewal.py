@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import functools
 import logging
 import math
 import os
@@ -33,6 +34,45 @@ def the_loop() -> asyncio.AbstractEventLoop:
     return asyncio.get_running_loop() if here.host is None else here.host.loop
 
 
+class _NewLeases:
+    """
+    The leases of blocking callers that have no timer yet.
+
+    Most locks are released at once, and waking the loop to set and to cancel a timer would cost as much as a request.
+    So the loop looks here after `PAUSE_S`, before which no renewal is due.
+    """
+
+    def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
+        self._loop = loop
+        self._timers: dict[KeptLease, Callable[[], None]] = {}
+        """What sets the timer of each lease."""
+        self._will_look = False
+
+    def add(self, lease: KeptLease, set_timer: Callable[[], None]) -> None:
+        """Have the loop set the timer of a lease in time; for any thread."""
+        self._timers[lease] = set_timer
+        if not self._will_look:
+            self._loop.call_soon_threadsafe(self._look_later)
+
+    def withdraw(self, lease: KeptLease) -> bool:
+        """Take a lease back, from any thread; True if it has got no timer, and now never will."""
+        return self._timers.pop(lease, None) is not None
+
+    def _look_later(self) -> None:
+        if not self._will_look:
+            self._will_look = True
+            self._loop.call_later(PAUSE_S, self._look)
+
+    def _look(self) -> None:
+        self._will_look = False  # first: whoever has seen True has added its lease by now
+        for lease in self._timers.copy():
+            if (set_timer := self._timers.pop(lease, None)) is not None:
+                set_timer()
+
+
+_new_leases_of: Final = functools.cache(_NewLeases)
+
+
 class KeptLease:
     """
     A lease that is renewed through any outage, until it is stopped or the cluster says that it has ended.
@@ -58,6 +98,8 @@ class KeptLease:
         """When the next renewal is to be sent."""
         self._stall = ""
         """For errors: that this process has kept a renewal from being sent."""
+        self._among = None if here.host is None else _new_leases_of(self._loop)
+        """Where the lease waits for its first timer, if a blocking caller has made it."""
         if here.host is None:
             self._renew_in_time()
 
@@ -111,8 +153,11 @@ class KeptLease:
             self._timer = self._loop.call_at(when, work)
 
     def _renew_in_time(self) -> None:
-        due = self._plan_renewal()
-        self._soon(lambda: self._set_timer(due, self._start))
+        set_timer = functools.partial(self._set_timer, self._plan_renewal(), self._start)
+        if self._among is None:
+            self._soon(set_timer)
+        else:
+            self._among.add(self, set_timer)
 
     def _start(self) -> None:
         self._task = asyncio.create_task(self._keep())
@@ -123,7 +168,8 @@ class KeptLease:
         if not self._stopped:
             self._notice_stall()
         self._stopped = True
-        self._soon(self._cancel)
+        if self._among is None or not self._among.withdraw(self):
+            self._soon(self._cancel)
 
     def _cancel(self) -> None:
         for pending in (self._timer, self._task):

@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import ctypes
+import functools
 
 import pytest
 
 import kvorum
+from kvorum_client.database import renewal
 from kvorum_client.database.joining import Joining
-from kvorum_client.database.loop_thread import LoopThread
+from kvorum_client.database.loop_thread import LoopThread, loop_thread
 from tests.support.locks import _patient_locks  # noqa: F401 - a fixture
+from tests.support.waiting import until
 
 
 @pytest.fixture
@@ -57,3 +62,28 @@ def hold_interpreter(db):
     ctypes.PyDLL(None).usleep(1_500_000)
     with db.lock("job", timeout=60):  # until the cluster has noticed
         pass
+
+
+def test_free_locks_wake_the_loop_once_for_all(db, monkeypatch):
+    """No look for leases without a timer comes between them here."""
+    monkeypatch.setattr(renewal, "PAUSE_S", 600)
+    monkeypatch.setattr(renewal, "_new_leases_of", functools.cache(renewal._NewLeases))
+    thread, woken = loop_thread(), []
+    wake = thread.loop.call_soon_threadsafe
+    with db.lock("job", ttl=600):
+        thread.call(asyncio.sleep(0))
+    monkeypatch.setattr(thread.loop, "call_soon_threadsafe", lambda *work: woken.append(repr(work)) or wake(*work))
+    for _ in range(5):
+        with db.lock("job", ttl=600):
+            pass
+    assert not [work for work in woken if "Lease" in work]
+
+
+def test_locks_that_are_held_are_renewed_until_their_release(db):
+    """Those of one look of the loop, and one that comes after it."""
+    for names in (["a", "b"], ["c"]):
+        with contextlib.ExitStack() as held:
+            leases = [held.enter_context(db.lock(name, ttl=30)).lock._lease for name in names]
+            until(lambda leases=leases: all(lease._timer for lease in leases), "each lease has a timer")
+            assert [lease._timer.when() for lease in leases] == [lease._due for lease in leases]
+        until(lambda leases=leases: all(lease._timer.cancelled() for lease in leases), "the timers are cancelled")
