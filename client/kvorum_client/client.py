@@ -135,7 +135,7 @@ class KvorumClient(Reads, Inquiries):
             strategy=_strategy(strategy),
             request_bytes_max=request_bytes_max,
         )
-        self._caller = DirectCaller(
+        self._caller = self._new_caller(
             endpoints,
             self._settings,
             connector=connector or (None if tls is None else connect_tls(tls)),
@@ -147,6 +147,9 @@ class KvorumClient(Reads, Inquiries):
         )
         self._contention = Contention()
         self._moments = Moments(self._caller)
+
+    def _new_caller(self, *arguments: Any, **options: Any) -> DirectCaller:
+        return DirectCaller(*arguments, **options)
 
     async def __aenter__(self) -> Self:
         return self

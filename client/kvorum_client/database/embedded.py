@@ -8,22 +8,23 @@ import sys
 import threading
 import weakref
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, NoReturn, Protocol, cast
+from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, Protocol, cast
 
+from kvorum_client.calls import NOTHING_NEW
 from kvorum_client.database import beside_gevent
 from kvorum_client.database.owned import OwnedClient
+from kvorum_client.direct import DirectCaller
 from kvorum_client.errors import DatabaseFailedError, DatabaseInUseError, KvorumError
 from kvorum_client.inline import here
 from kvorum_client.tokens import Token
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
+    from collections.abc import Callable, Coroutine
     from types import ModuleType
 
     from kvorum_client.arguments import Data
     from kvorum_client.calls import Caller
     from kvorum_client.database.url import Address
-    from kvorum_client.direct import DirectCaller
     from kvorum_client.observer import Observer
 
 ENDPOINT = "embedded:1"
@@ -50,6 +51,10 @@ class EmbeddedNode(Protocol):
 
     def read(self, key: bytes) -> bytes | None:
         """Newest value of a key, in the calling thread; raises LookupError if the node has to be asked."""
+        ...
+
+    def read_at(self, key: bytes, version: int | None) -> tuple[bytes | None, int]:
+        """The same with its version, if the newest is this one; None is any."""
         ...
 
     async def close(self) -> None:
@@ -123,6 +128,46 @@ def _open(directory: str | None, opener: Callable[[ModuleType], object]) -> Embe
         raise KvorumError(str(error)) from None
 
 
+class _Found(NamedTuple):
+    """The fields of a node's reply that a read of one key needs."""
+
+    found: bool
+    value: bytes | None
+    read_version: int
+
+
+class _StoreCaller(DirectCaller):
+    """Has the store answer a transaction's read of one key, if the store is in this process and at that version."""
+
+    def __init__(self, node: EmbeddedNode, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self._node = node
+        self.holds_up_node = is_thread_of_node
+
+    def call(self, name: str, fields: dict[str, object], **options: Any) -> Coroutine[Any, Any, Any]:
+        """See `Caller.call`."""
+        names_version = name == "snapshotGet" or (name == "get" and fields.get("consistency") == "read_index")
+        if names_version and not fields.get("column_family") and self._observer is None:
+            return self._read(name, fields, options)
+        return super().call(name, fields, **options)
+
+    async def _read(self, name: str, fields: dict[str, Any], options: dict[str, Any]) -> Any:
+        if here.host is None:
+            await asyncio.sleep(0)  # as in `EmbeddedClient.get`
+        self.check_process()
+        if self.takes_calls:
+            try:
+                value, version = self._node.read_at(fields["key"], fields.get("read_version"))
+            except LookupError as error:
+                if type(error) is not LookupError:  # that of a signal handler
+                    raise
+            else:
+                if name not in NOTHING_NEW:
+                    self.news += 1
+                return _Found(value is not None, value, version)
+        return await super().call(name, fields, **options)
+
+
 class EmbeddedClient(OwnedClient):
     """A client of one embedded node, which ends with it."""
 
@@ -133,9 +178,8 @@ class EmbeddedClient(OwnedClient):
         connector = functools.partial(_connect, node)
         super().__init__([ENDPOINT], timeout_s=timeout_s, connector=connector, token=Token(), observer=observer)
 
-    def _open(self) -> None:
-        super()._open()
-        cast("DirectCaller", self._caller).holds_up_node = is_thread_of_node
+    def _new_caller(self, *arguments: Any, **options: Any) -> DirectCaller:
+        return _StoreCaller(self._node, *arguments, **options)
 
     async def get(self, key: Data, *, max_age_s: float | None = None, **options: Any) -> bytes | None:
         """See `KvorumClient.get`. Where the store is in this process, the caller reads it."""

@@ -34,6 +34,7 @@ from kvorum.config.sources import build_sections, read_environment
 from kvorum.core.errors import KvorumError, StartupError
 from kvorum.core.limits import KEY_BYTES_MAX
 from kvorum.embedded.owner_socket import Claim, Listener, close_inherited, is_served, no_fork
+from kvorum.statemachine.layout import STATE_KEY, unpack_state
 from kvorum.storage.data_directory import DirectoryInUseError, is_data_directory
 
 if TYPE_CHECKING:
@@ -279,6 +280,29 @@ class EmbeddedNode:
                 # The engine is closed by now, or has failed; or a large value was swept between its two rows.
                 if not _is_of_the_store(error):
                     raise
+        raise LookupError
+
+    def read_at(self, key: bytes, version: int | None) -> tuple[bytes | None, int]:
+        """
+        Do `read` for a transaction: give the value, and the version that it is of.
+
+        Raises:
+            LookupError: As for `read`; or the newest version is not the one asked for, or has changed meanwhile.
+        """
+        node = self._node
+        assert node is not None, "it was opened"
+        applied = node.executor.applied_index
+        if version is None or version == applied:
+            value = self.read(key)
+            try:
+                # Safety: the engine has a group of writes before the executor counts it, so ask the engine.
+                state = node.engine.get(STATE_KEY)
+            except Exception as error:
+                if not _is_of_the_store(error):
+                    raise
+            else:
+                if state is not None and unpack_state(state).applied_index == applied:
+                    return value, applied
         raise LookupError
 
     def _serves(self) -> bool:

@@ -229,6 +229,12 @@ class SharedNode:
             raise LookupError
         return self._node.read(key)
 
+    def read_at(self, key: bytes, version: int | None) -> tuple[bytes | None, int]:
+        """See `EmbeddedNode.read_at`; that works only in the owner's process."""
+        if self._node is None or self._process != os.getpid():
+            raise LookupError
+        return self._node.read_at(key, version)
+
     def _dial(self) -> socket.socket | None:
         try:
             return dial(self._path) if self._is_there() else None
