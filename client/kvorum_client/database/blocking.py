@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import os
 import sys
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
@@ -11,8 +12,8 @@ from kvorum_client.database.aio import AsyncDatabase, connect_async
 from kvorum_client.database.aio_transaction import AsyncTransaction
 from kvorum_client.database.blocking_leases import Lease, Lock
 from kvorum_client.database.blocking_transaction import OneAtATime, Transaction
-from kvorum_client.database.codecs import decode_page, encode_pairs, encode_value
-from kvorum_client.database.embedded import is_thread_of_node
+from kvorum_client.database.codecs import decode_page, decode_value, encode_pairs, encode_value
+from kvorum_client.database.embedded import EmbeddedClient, is_thread_of_node
 from kvorum_client.database.given import age_of, keys_of, lifetime, pairs_of, timeout_of
 from kvorum_client.database.loop_thread import loop_thread
 from kvorum_client.database.swap import Swap
@@ -119,7 +120,12 @@ class Database:
 
     def get(self, key: Key, default: Any = None, *, max_age: Seconds | None = None) -> Any:
         """Value of a key; ``default`` if there is none. ``max_age``: how many seconds old it may be."""
-        return self._run(self.db.get(key, default, max_age=max_age))
+        db = self.db
+        if max_age is None and isinstance(db.client, EmbeddedClient) and self._first_thread.process == os.getpid():
+            found = db.client._from_store(db.space.pack(key))  # noqa: SLF001 - coroutines would cost as much as the read
+            if found is not False:
+                return default if found is None else decode_value(db.codec, key, found)
+        return self._run(db.get(key, default, max_age=max_age))
 
     def exists(self, key: Key) -> bool:
         """Whether there is such a key; its value is not fetched."""

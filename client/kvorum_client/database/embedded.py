@@ -8,7 +8,7 @@ import sys
 import threading
 import weakref
 from importlib import import_module
-from typing import TYPE_CHECKING, Any, NamedTuple, NoReturn, Protocol, cast
+from typing import TYPE_CHECKING, Any, Literal, NamedTuple, NoReturn, Protocol, cast
 
 from kvorum_client.calls import NOTHING_NEW
 from kvorum_client.database import beside_gevent
@@ -183,18 +183,25 @@ class EmbeddedClient(OwnedClient):
 
     async def get(self, key: Data, *, max_age_s: float | None = None, **options: Any) -> bytes | None:
         """See `KvorumClient.get`. Where the store is in this process, the caller reads it."""
-        if max_age_s is None and not options and type(key) is bytes and not self._observed and self._caller.takes_calls:
+        if max_age_s is None and not options and type(key) is bytes and not self._observed:
             if here.host is None:
                 await asyncio.sleep(0)  # a task that asks in a loop must not keep the others from running
-            try:
-                value = self._node.read(key)
-            except LookupError as error:
-                if type(error) is not LookupError:  # that of a signal handler
-                    raise
-            else:
-                self._caller.news += 1
+            if (value := self._from_store(key)) is not False:
                 return value
         return await super().get(key, max_age_s=max_age_s, **options)
+
+    def _from_store(self, key: bytes) -> bytes | Literal[False] | None:
+        """Do `get` in the calling thread, without a request; False if the node has to be asked."""
+        if self._observed or not self._caller.takes_calls:
+            return False
+        try:
+            value = self._node.read(key)
+        except LookupError as error:
+            if type(error) is not LookupError:  # that of a signal handler
+                raise
+            return False
+        self._caller.news += 1
+        return value
 
     async def close(self) -> None:
         """Close the connections, then the node. Others in this process may share it, so it is left only once."""
