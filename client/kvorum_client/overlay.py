@@ -342,6 +342,8 @@ class ConflictSet:
         Overlapping and touching ranges are joined, keys inside a range are dropped, and a key of another family
         becomes the range that holds only it.
         """
+        if not self._ranges and self._keys.keys() <= {DEFAULT_FAMILY}:
+            return sorted(self._keys.get(DEFAULT_FAMILY, ())), []
         keys: list[bytes] = []
         ranges: list[tuple[str, bytes, bytes]] = []
         for family in sorted(self._keys.keys() | self._ranges.keys()):

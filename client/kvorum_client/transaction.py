@@ -31,7 +31,7 @@ from kvorum_client.overlay import (
     family_name,
     must_be_stampable,
 )
-from kvorum_client.wire import new_struct
+from kvorum_client.wire import new_struct, struct_type
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Iterable
@@ -413,6 +413,12 @@ class Transaction:
         ends = binding(lease, ttl_s, keep_ttl=keep_ttl)
         self._overlay.write(family_name(family), key, value)
         self._operations.append(operation("SET_KEEP_TTL" if keep_ttl else "set", key, value, family, **ends))
+
+    def _set_plain(self, key: bytes, value: bytes) -> None:
+        """Do `set` without options, for a key and a value that need no check."""
+        self._must_be_open()
+        self._overlay.write(DEFAULT_FAMILY, key, value)
+        self._operations.append(struct_type("Operation")("set", key, value))
 
     def expire(self, key: Data, ttl_s: float | None, *, family: str | None = None) -> None:
         """Do `KvorumClient.expire` at commit; nothing happens if there is no such key then."""

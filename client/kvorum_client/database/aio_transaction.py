@@ -169,6 +169,9 @@ class AsyncTransaction(AsyncReadTransaction):
         self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: HasId | None = None, keep_ttl: bool = False
     ) -> None:
         """Write a key; see `AsyncDatabase.set`."""
+        if ttl is None and lease is None and not keep_ttl:
+            self.client._set_plain(self.space.pack(key), encode_value(self.codec, key, value))  # noqa: SLF001 - of this package
+            return
         ends = lifetime(ttl, lease, keep_ttl=keep_ttl)
         self.client.set(self.space.pack(key), encode_value(self.codec, key, value), **ends)
 

@@ -305,6 +305,7 @@ class Database:
         async def finished() -> None:
             await transaction.check_numbers()
             await transaction.client.finish()
+            attempts.leave()
 
         async def left() -> None:
             attempts.leave()
@@ -314,10 +315,10 @@ class Database:
             while True:
                 try:
                     result = body(Transaction(transaction, thread))
-                    if inspect.isawaitable(result):
+                    if result is not None and inspect.isawaitable(result):
                         msg = f"{body!r} is async: use connect_async, or pass an ordinary function"
                         raise TypeError(msg)
-                    if inspect.isgeneratorfunction(body):
+                    if result is not None and inspect.isgeneratorfunction(body):
                         msg = f"{body!r} is a generator: it would run after the transaction has ended; return a list"
                         raise TypeError(msg)
                     thread.run(finished())
@@ -326,8 +327,9 @@ class Database:
                     transaction = thread.run(begun_again(problem))
                 else:
                     return result
-        finally:
+        except BaseException:
             thread.run(left())
+            raise
 
     # --- what ends by itself ------------------------------------------------------------------------------------------
 
