@@ -36,7 +36,9 @@ REQUEST_BYTES_MAX: Final = 16 * 1024 * 1024
 """A node's default for the largest message, ``[limits] max_message_bytes``."""
 
 LOOK_S: Final = 0.5
-"""A connection counts as silent when calls wait on it and no bytes came for so long, or up to twice that."""
+"""A connection counts as silent when calls wait on it and no bytes came for so long."""
+LOOKS: Final = 5
+"""How often the calls are looked at within that time."""
 
 LARGE_BYTES: Final = 32 * 1024
 UPLOAD_BYTES_PER_S: Final = 8 * 1024
@@ -224,13 +226,13 @@ class Connection(asyncio.Protocol):
         return reply
 
     def _wake_at(self, due: float) -> None:
-        """Look at the calls when the next one is due, and until then every `look_s`."""
+        """Look at the calls when the next one is due, and until then `LOOKS` times in every `look_s`."""
         if self._alarm is not None:
             self._alarm.cancel()
             self._alarm = None
         self._alarm_at = due
         if due < math.inf:
-            self._alarm_at = min(due, self._loop.time() + self.look_s)
+            self._alarm_at = min(due, self._loop.time() + self.look_s / LOOKS)
             self._alarm = self._loop.call_at(self._alarm_at, self._look)
 
     def _look(self) -> None:

@@ -11,6 +11,8 @@ after the other. `identity` says which of them are really of its cluster.
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import math
 from enum import StrEnum
 from typing import TYPE_CHECKING, Final
 
@@ -20,7 +22,7 @@ from kvorum_client.identity import Identity
 from kvorum_client.survey import Survey, knowledge
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+    from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
     from random import Random
 
     from kvorum_client.pool import NodePool
@@ -29,6 +31,17 @@ if TYPE_CHECKING:
 
 LEARNED_ENDPOINTS_MAX: Final = 16
 """Endpoints taken over from hints and member lists; members come and go, so the list must not grow for ever."""
+
+
+PROBE_S: Final = 1.0
+"""So often a node is asked for its status, if watches wait there and nothing else is heard of it."""
+
+DEPOSED_S: Final = 0.2
+"""Time that a silent leader has for its status once another one leads. Any other node has a status call's time."""
+
+ASK_AGAIN_S: Final = 0.025
+ASK_AGAIN_SHARE: Final = 0.125
+"""Waiting for an election, a round asks again after `ASK_AGAIN_S`, or after this share of the time without a leader."""
 
 
 class Strategy(StrEnum):
@@ -73,8 +86,8 @@ class LeaderTracker:
         self._turn = 0
         self._last: NodePool | None = None
         self._on_leader = on_leader
-        self._told: str | None = None
-        """The leader of whom the application was told last."""
+        self._latest: str | None = None
+        """The leader that was believed last, also if it is in doubt now."""
         self._silence_s = silence_s
         """As long may a node take to answer a call; one that was heard later than that is there, if slow."""
         self.configured: tuple[str, ...] = tuple(dict.fromkeys(endpoint.strip() for endpoint in endpoints))
@@ -92,6 +105,12 @@ class LeaderTracker:
         self._discovery: asyncio.Task[None] | None = None
         self._discover_after = 0.0
         self._look_after = 0.0
+        self._found = asyncio.Event()
+        """Set when the round under way has found a leader, or has ended."""
+        self._sought_since: float | None = None
+        """When the first of the rounds began that have found no leader."""
+        self._probe_timer: asyncio.TimerHandle | None = None
+        self._probes: dict[str, asyncio.Task[None]] = {}
 
     # --- what calls teach -----------------------------------------------------------------------------------------
 
@@ -117,9 +136,10 @@ class LeaderTracker:
         if not self._learn(endpoint):
             return
         self.leader = endpoint
-        if self._on_leader is not None and endpoint != self._told:
-            self._told = endpoint
-            self._on_leader(endpoint)
+        if endpoint != self._latest:
+            self._latest = endpoint
+            if self._on_leader is not None:
+                self._on_leader(endpoint)
         self._believed_until = asyncio.get_running_loop().time() + self._refresh_s
 
     def _learn(self, endpoint: str) -> bool:
@@ -189,6 +209,8 @@ class LeaderTracker:
             self.keep_up()  # to know all nodes, also when those that it was given are gone
         candidates = self._untried(avoid) or list(self.pools.values())
         rested = [pool for pool in candidates if pool.rest_s <= 0] or self.take_spares()
+        if prefer_leader:  # a dial to a machine that is gone would outlast the election
+            rested = [pool for pool in rested if not pool.has_failed] or rested
         if rested:
             return self._pick(rested)
         return min(candidates, key=lambda pool: pool.rest_s)
@@ -219,6 +241,26 @@ class LeaderTracker:
         if len(self.pools) > 1 and now >= self._look_after:
             self._look_after = now + LOOK_S
             self._begin_discovery(now)
+
+    def keep_probing(self) -> None:
+        """A watch waits, and cannot tell a node that hangs from one without news. One timer serves all watches."""
+        if self._probe_timer is None and len(self.pools) > 1:
+            self._probe_timer = asyncio.get_running_loop().call_later(PROBE_S, self._begin_probes)
+
+    def _begin_probes(self) -> None:
+        self._probe_timer = None
+        for endpoint, pool in self.pools.items():
+            if pool.watches:
+                self.keep_probing()
+                if pool.is_silent and endpoint not in self._probes:
+                    self._probes[endpoint] = asyncio.create_task(self._probe(endpoint), name=f"probe {endpoint}")
+
+    async def _probe(self, endpoint: str) -> None:
+        try:
+            if await self._status_or_none(endpoint) is None:
+                self.look_around()
+        finally:
+            del self._probes[endpoint]
 
     def _pick(self, pools: list[NodePool]) -> NodePool:
         strategy = self.strategy
@@ -252,7 +294,9 @@ class LeaderTracker:
             return
         self._begin_discovery(now)
         if self._discovery is not None and self.leader is None:
-            await asyncio.wait((self._discovery,), timeout=max(0.0, deadline.remaining))
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(max(0.0, deadline.remaining)):
+                    await self._found.wait()
 
     async def look(self) -> Survey | None:
         """Ask all nodes now, or wait for the round that is under way."""
@@ -266,11 +310,13 @@ class LeaderTracker:
             self._discover_after = now + self._discovery_interval_s
             # An old belief is renewed while other calls still follow it.
             self._believed_until = now + self._refresh_s
+            self._found.clear()
             self._discovery = asyncio.create_task(self._discover(), name="kvorum client leader discovery")
             self._discovery.add_done_callback(self._discovered)
 
     def _discovered(self, task: asyncio.Task[None]) -> None:
         self._discovery = None
+        self._found.set()
         if not task.cancelled() and (problem := task.exception()) is not None:
             raise problem
 
@@ -282,27 +328,19 @@ class LeaderTracker:
             for endpoint in self.pools
             if endpoint not in resting or self.pools[endpoint].is_silent
         }
-        best: tuple[int, bool] = (-1, False)
-        leader: str | None = None
-        answers: list[NodeStatus] = []
+        begun, believed = asyncio.get_running_loop().time(), self._latest
+        if self._sought_since is None:
+            self._sought_since = begun
         try:
-            for answered in asyncio.as_completed(tasks.values()):
-                status = await answered
-                if status is None:
-                    continue
-                if status.endpoint in self.configured:
-                    self.greeted(status)  # it may have joined its cluster only after the connection was opened
-                answers.append(status)
-                leads = status.role == "leader"
-                named = status.endpoint if leads else status.leader_endpoint
-                if named and (status.term, leads) > best and not self._rests(named):
-                    best, leader = (status.term, leads), named
-                # A node that hangs must not hold up the others' answer.
-                if best[1] and len(answers) * 2 > len(self.pools):
-                    break
-            if leader is not None and best[1] and len(self.pools) > 1:
+            answers = await self._answers(tasks, self._sought_since)
+            leader, leads = self._named(answers)
+            if leads:
+                self._sought_since = None
+            if leader is not None and len(self.pools) > 1:
                 self.lead_by(leader)
-                await self._leave_hung(tasks)
+                self._found.set()
+                if leads:
+                    await self._leave_hung(tasks, None if believed == leader else believed, begun)
             silent = {endpoint for endpoint in resting if self.pools[endpoint].unreachable}
             silent |= {
                 endpoint
@@ -319,22 +357,68 @@ class LeaderTracker:
             for task in tasks.values():
                 task.cancel()
             await asyncio.gather(*tasks.values(), return_exceptions=True)
-        if leader is not None and len(self.pools) > 1:
-            self.lead_by(leader)
         if told := [status for status in answers if status.members]:
             self._follow(max(told, key=knowledge))
 
-    async def _leave_hung(self, asked: Mapping[str, asyncio.Task[NodeStatus | None]]) -> None:
+    async def _answers(self, tasks: dict[str, asyncio.Task[NodeStatus | None]], since: float) -> list[NodeStatus]:
         """
-        Another node leads: have calls go there that wait for nodes which hang.
+        Wait until a majority has answered and one of them leads, or until every node has answered or failed.
 
-        A node that is only busy says its status within `LOOK_S`; it keeps its calls.
+        While a node keeps the round waiting, the others may elect a leader. So those that answered are asked again.
         """
-        silent = {endpoint: task for endpoint, task in asked.items() if self.pools[endpoint].is_silent}
-        if silent:
-            await asyncio.wait(silent.values(), timeout=LOOK_S)
-        for endpoint, task in silent.items():
-            if (not task.done() or task.result() is None) and endpoint in self.pools:
+        loop = asyncio.get_running_loop()
+        answers: dict[str, NodeStatus] = {}
+        unheard, again_at = {*tasks}, math.inf
+        while unheard and not (len(answers) * 2 > len(self.pools) and self._named(answers.values())[1]):
+            under_way = [task for task in tasks.values() if not task.done()]
+            await asyncio.wait(under_way, timeout=min(again_at - loop.time(), 60), return_when=asyncio.FIRST_COMPLETED)
+            now = loop.time()
+            for endpoint, task in tasks.items():
+                if not task.done():
+                    continue
+                unheard.discard(endpoint)
+                if (status := task.result()) is not None and status is not answers.get(endpoint):
+                    if endpoint in self.configured:
+                        self.greeted(status)  # it may have joined its cluster only after the connection was opened
+                    answers[endpoint] = status
+                    pause_s = max(ASK_AGAIN_S, (now - since) * ASK_AGAIN_SHARE, self._content_s(status))
+                    again_at = min(again_at, now + pause_s)
+            if now >= again_at:
+                again_at = math.inf
+                for endpoint in answers:
+                    if tasks[endpoint].done() and not self._named(answers.values())[1]:
+                        tasks[endpoint] = asyncio.create_task(self._status_or_none(endpoint), name=f"ask {endpoint}")
+        return [*answers.values()]
+
+    def _content_s(self, status: NodeStatus) -> float:
+        """How long a node that still hears our leader will not want another one. A busy leader causes few questions."""
+        heard = [member.last_contact_ms for member in status.members if member.kv_endpoint == self.leader]
+        return LOOK_S - heard[0] / 1000 if heard and heard[0] is not None else 0.0
+
+    def _named(self, answers: Iterable[NodeStatus]) -> tuple[str | None, bool]:
+        """The leader of the highest term, and whether it says so itself."""
+        best, leader = (-1, False), None
+        for status in answers:
+            leads = status.role == "leader"
+            named = status.endpoint if leads else status.leader_endpoint
+            if named and (status.term, leads) > best and not self._rests(named):
+                best, leader = (status.term, leads), named
+        return leader, best[1]
+
+    async def _leave_hung(
+        self, asked: Mapping[str, asyncio.Task[NodeStatus | None]], deposed: str | None, begun: float
+    ) -> None:
+        """
+        Another node leads: have calls and watches go there that wait for nodes which hang.
+
+        A node that is only busy says its status in time; it keeps its calls.
+        """
+        loop = asyncio.get_running_loop()
+        silent = [endpoint for endpoint in asked if endpoint != self.leader and self.pools[endpoint].is_silent]
+        for endpoint in sorted(silent, key=lambda endpoint: endpoint != deposed):
+            task = asked[endpoint]
+            await asyncio.wait((task,), timeout=begun + DEPOSED_S - loop.time() if endpoint == deposed else None)
+            if not task.done() or task.result() is None:
                 self.pools[endpoint].give_up_silent()
 
     def _is_silent(self, pool: NodePool) -> bool:
@@ -353,5 +437,7 @@ class LeaderTracker:
 
     def abort(self) -> list[asyncio.Future[None]]:
         """End the discovery and every connection; gives what is done when they are gone."""
+        if self._probe_timer is not None:
+            self._probe_timer.cancel()
         ending = [each for pool in self.pools.values() for each in pool.abort()]
-        return [*ending, self._discovery] if self._discovery is not None and self._discovery.cancel() else ending
+        return [*ending, *(task for task in (self._discovery, *self._probes.values()) if task and task.cancel())]

@@ -20,7 +20,7 @@ import socket
 import ssl
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
-from kvorum_client.connection import Connection
+from kvorum_client.connection import LOOK_S, Connection
 from kvorum_client.errors import ClientClosedError, KvorumError, UnavailableError
 from kvorum_client.line import Lines
 from kvorum_client.lookup import in_own_thread
@@ -165,6 +165,11 @@ class NodePool:
     def rest_s(self) -> float:
         """Seconds until it makes sense to dial again; zero or less if it does now."""
         return self.rest_until - asyncio.get_running_loop().time()
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether it has not answered since its last failure."""
+        return self._failures > 0
 
     @property
     def connections(self) -> int:
@@ -410,11 +415,23 @@ class NodePool:
 
     @property
     def is_silent(self) -> bool:
-        """Whether calls wait on a connection on which nothing has come for a while."""
-        return any(connection.is_silent for connection in self._asked())
+        """Whether calls or watches wait on a connection on which nothing has come for a while."""
+        return any(connection.is_silent for connection in self._asked()) or bool(self._silent_watches())
+
+    @property
+    def watches(self) -> list[Connection]:
+        """The connections on which a watch waits."""
+        return [each for each in self._private if each.look_s == math.inf and each.in_flight]
+
+    def _silent_watches(self) -> list[Connection]:
+        """A watch waits in silence by design, so it counts only if the node's other connections are quiet too."""
+        since = asyncio.get_running_loop().time() - LOOK_S
+        return [each for each in self.watches if max(each.heard_at, self.heard_at) <= since]
 
     def give_up_silent(self) -> None:
-        """The node hangs: have the calls go elsewhere that wait on silent connections."""
+        """The node hangs: have the calls and watches go elsewhere that wait on silent connections."""
+        for connection in self._silent_watches():
+            connection.abort()
         for connection in self._asked():
             if connection.is_silent:
                 connection.give_up()

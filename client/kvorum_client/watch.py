@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     from kvorum_client.results import WatchRange
 
 WAIT_S: Final = 10.0
-"""Longest wait for a change in one call: a node that stands still is noticed after this time and `SLACK_S`."""
+"""Longest wait for a change in one call: a connection that is dead is noticed after this time and `SLACK_S`."""
 
 SLACK_S: Final = 2.0
 """How much later than that an answer may come."""
@@ -191,6 +191,7 @@ class Watch:
         self._reply.add_done_callback(look_at)
         # A client that only watches has to find the cluster, too, when all nodes it was given have been replaced.
         self._caller.nodes.keep_up()
+        self._caller.nodes.keep_probing()
 
     def hang_up(self) -> None:
         """Close the present connection. The watch stays usable, and its next call opens another."""

@@ -351,7 +351,7 @@ async def test_set_silent_node_is_unknown_when_time_is_up(nodes):
     async with KvorumClient([node.endpoint for node in nodes], timeout_s=1.0) as client:
         with pytest.raises(OutcomeUnknownError, match="did not answer"):
             await client.set(b"k", b"v")
-        assert client._caller.nodes.pools[nodes[0].endpoint].connections == 0
+        assert all(each.retired for each in client._caller.nodes.pools[nodes[0].endpoint]._asked() if each.in_flight)
 
 
 @pytest.mark.parametrize(
