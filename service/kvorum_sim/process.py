@@ -179,6 +179,10 @@ class _WatchedHandler:
     def link_down(self, peer: NodeId, reason: str) -> None:
         self._process.loop.now_or_held(self._handler.link_down, peer, reason)
 
+    def peer_gone(self, peer: NodeId, round_trip_s: float) -> None:
+        if not self._process.earlier:
+            self._process.loop.now_or_held(self._handler.peer_gone, peer, round_trip_s)
+
     def frame_received(self, peer: NodeId, incarnation: Incarnation, kind: int, payload: bytes) -> None:
         loop, handler = self._process.loop, self._handler.frame_received
         if kind != frames.MACHINE:

@@ -194,6 +194,10 @@ class Peers:
         self._logger.debug("frames to this peer may be lost", peer=peer, reason=reason)
         self._consensus.manager.link_changed(peer, up=False)
 
+    def peer_gone(self, peer: NodeId, round_trip_s: float) -> None:
+        """The process of a peer seems to have ended."""
+        self._consensus.manager.peer_gone(peer, round_trip_s)
+
     def frame_received(self, peer: NodeId, incarnation: Incarnation, kind: int, payload: bytes) -> None:
         """One frame from an admitted peer."""
         consensus, standing = self._consensus, self._standing

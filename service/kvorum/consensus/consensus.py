@@ -53,6 +53,10 @@ REST_S: Final = 0.1
 REST_READS_MAX: Final = 2
 """Reads in one tick that leave a node at rest: one in a closed cluster makes a few a second itself."""
 
+TAKE_OVER_S: Final = 0.04
+TAKE_OVER_TICK_S: Final = 0.004
+"""Ticks are this short for so long after an election: reads, renewals and the new leader's clock go on with a tick."""
+
 FORGET_S: Final = 1.0
 """How often the log is asked to drop what is past retention."""
 
@@ -92,6 +96,8 @@ class Consensus:
         manager.connect(self.applier, self.proposals, self.reads, self.snapshots.offer)
         self.entrance = Entrance(standing, manager, self.applier, dependencies)
         self.ticker = Ticker(dependencies.loop, self.clock, self._tick)
+        manager.on_leader = self._leader_known
+        self._taken_over_at = 0.0
         self._expire_at = 0.0
         self._seen = (0, 0)
         """Applied index and reads, as of the last tick."""
@@ -243,6 +249,12 @@ class Consensus:
                 self.manager.feed(PeerWaits(peer))
             self._takers[kind](peer, payload)
 
+    def _leader_known(self) -> None:
+        if self.standing.has_peers:
+            self._taken_over_at = self.clock() + TAKE_OVER_S
+            self._expire_at = 0.0  # asks again for the renewals that went to the last leader
+            self.ticker.hurry(TAKE_OVER_TICK_S)
+
     def _tick(self, now: float) -> float:
         """Returns the time until the next one."""
         manager, standing = self.manager, self.standing
@@ -261,6 +273,8 @@ class Consensus:
             self.applier.tick(now)
             self.snapshots.tick(now)
             self.after_tick(now)
+        if now < self._taken_over_at:
+            return TAKE_OVER_TICK_S
         timings = self.settings.timings
         if not self._is_at_rest(now, timings.heartbeat_s):
             return TICK_S

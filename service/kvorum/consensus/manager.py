@@ -22,6 +22,7 @@ from kvorum.core.machine import (
     Apply,
     DropReads,
     LeadershipChanged,
+    PeerGone,
     PeerReset,
     Persist,
     Persisted,
@@ -91,9 +92,13 @@ class ConsensusManager:
         self._ticket_base: Ticket = 0
         """Tickets of the log that others than the present machine issued."""
         self._undurable_since: float | None = None
+        self._sync_s = 0.0
+        """How long the last sync took."""
         self._hard_state = HardState()
         self._reset: tuple[Ticket, Callable[[], None]] | None = None
         self._last_leader: NodeId | None = None
+        self.on_leader: Callable[[], None] = lambda: None
+        """Called when a leader has become known."""
         self.leader_changes_total = 0
         self.commit_times = CommitTimes()
         self.heartbeat_failures: dict[NodeId, int] = {}
@@ -186,8 +191,9 @@ class ConsensusManager:
         elif isinstance(effect, ServeReads):
             self._reads.confirmed(effect.requests, effect.index)
         elif isinstance(effect, Remind):
-            if self._reminder is None:
-                self._reminder = self._loop.call_later(effect.after_s, self._reminded)
+            if self._reminder is not None:
+                self._reminder.cancel()
+            self._reminder = self._loop.call_later(effect.after_s, self._reminded)
         elif isinstance(effect, DropReads):
             self._reads.dropped(effect.requests)
         elif isinstance(effect, SendSnapshot):
@@ -231,6 +237,7 @@ class ConsensusManager:
             if change.leader != self._last_leader:
                 self._last_leader = change.leader
                 self.leader_changes_total += 1
+            self.on_leader()
         self.commit_times.forget()
         self._proposals.leadership_changed()
         self._reads.ask_again()
@@ -250,7 +257,9 @@ class ConsensusManager:
         if ticket <= 0 or self._standing.machine is None:
             return
         self._durable = ticket
-        self._undurable_since = None if ticket == self._appended else self._clock()
+        now = self._clock()
+        self._sync_s = now - (self._undurable_since or now)
+        self._undurable_since = None if ticket == self._appended else now
         if not self._standing.is_participating and self._standing.log_hangs:
             self._standing.end_silence(Silence.SYNC_HANGS)
             self._logger.info("the log syncs again: taking part once more")
@@ -303,6 +312,12 @@ class ConsensusManager:
             self._proposals.link_restored(peer)
         if up or peer == self._standing.leader:
             self._reads.ask_again()
+
+    def peer_gone(self, peer: NodeId, round_trip_s: float) -> None:
+        """The process of a peer seems to have ended; if it led, the election need not wait for the timeout."""
+        standing = self._standing
+        if standing.machine is not None and standing.is_participating and not standing.listens:
+            self.feed(PeerGone(peer, round_trip_s + self._sync_s))
 
     # --- silence ---
 

@@ -1,4 +1,4 @@
-"""Tells the others of time, up to fifty times a second, but never before the messages of a pause were taken."""
+"""Tells the others of time, mostly 10 to 50 times a second, but never before the messages of a pause were taken."""
 
 from __future__ import annotations
 
@@ -31,19 +31,30 @@ class Ticker:
         self._pause_s = TICK_S
         self._postponed = False
         self._stopped = False
+        self._timer: asyncio.TimerHandle | None = None
+        """None before the start, and during a tick."""
         self.lag = LatencyHistogram(0.001, 14)
         """How late the loop ran a tick."""
 
     def start(self) -> None:
         """Begin to tick."""
         self._last = self._clock()
-        self._loop.call_later(TICK_S, self._tick)
+        self._timer = self._loop.call_later(TICK_S, self._tick)
+
+    def hurry(self, within_s: float) -> None:
+        """Have the next tick come within this time."""
+        pause_s = self._clock() + within_s - self._last
+        if self._timer is not None and not self._postponed and pause_s < self._pause_s:
+            self._timer.cancel()
+            self._pause_s = pause_s
+            self._timer = self._loop.call_later(within_s, self._tick)
 
     def stop(self) -> None:
         """Tick no more."""
         self._stopped = True
 
     def _tick(self) -> None:
+        self._timer = None
         if self._stopped:
             return
         now = self._clock()
@@ -58,4 +69,4 @@ class Ticker:
             return
         self._postponed = False
         self._pause_s = self._tell(now)
-        self._loop.call_later(self._pause_s, self._tick)
+        self._timer = self._loop.call_later(self._pause_s, self._tick)

@@ -98,6 +98,19 @@ class PeerReset:
     reachable: bool
 
 
+@dataclass(frozen=True, slots=True)
+class PeerGone:
+    """
+    The process of this peer seems to have ended: it closed its connections, and nobody answers at its address.
+
+    An optional hint, which may be wrong: without it the machine finds out by silence.
+    """
+
+    peer: NodeId
+    exchange_s: float
+    """How long a message, a sync of the log and an answer have taken lately."""
+
+
 @dataclass(slots=True)
 class PeerWaits:
     """Clients of this peer wait for entries or for the commit index. An optional hint: nothing is kept from it."""
@@ -160,6 +173,7 @@ Event: TypeAlias = (
     | Persisted
     | AppliedUpTo
     | PeerReset
+    | PeerGone
     | PeerWaits
     | Reminded
     | TransferAsked
@@ -241,7 +255,7 @@ class SendSnapshot:
 
 @dataclass(slots=True)
 class Remind:
-    """Report `Reminded` after this time, which is shorter than a tick. If it is lost, a later tick makes up for it."""
+    """Report `Reminded` after this time, instead of an earlier reminder. If it is lost, later ticks make up for it."""
 
     after_s: float
 

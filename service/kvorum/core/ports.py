@@ -316,6 +316,14 @@ class PeerHandler(Protocol):
         """Our outgoing link broke; frames given to it since may be lost."""
         ...
 
+    def peer_gone(self, peer: NodeId, round_trip_s: float) -> None:
+        """
+        The peer has closed its connection to us, our link to it is down, and dials find no process there.
+
+        ``round_trip_s`` is the longest of the last round trips to all peers.
+        """
+        ...
+
     def frame_received(self, peer: NodeId, incarnation: Incarnation, kind: int, payload: bytes) -> None:
         """One frame from an admitted peer."""
         ...

@@ -85,6 +85,8 @@ class FramedConnection(asyncio.BufferedProtocol):
         """Done with the reason once the connection is gone."""
         self.greeting: Greeting | None = None
         """What the peer said about itself; None until it is admitted."""
+        self.hung_up = False
+        """The other side has closed or reset the connection; this side did not give it up."""
         self.frames_received = 0
         self.bytes_received = 0
         self._view = memoryview(bytearray(RECEIVE_BUFFER_BYTES))
@@ -129,6 +131,7 @@ class FramedConnection(asyncio.BufferedProtocol):
         if self._timeout is not None:
             self._timeout.cancel()
         if self._reason is None:
+            self.hung_up = not isinstance(exc, TimeoutError)
             self._reason = f"connection lost: {exc}" if exc is not None else "connection closed by the peer"
         if not self.over.done():
             self.over.set_result(self._reason)

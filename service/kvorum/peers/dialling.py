@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import socket
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 if TYPE_CHECKING:
     import asyncio
@@ -19,11 +19,13 @@ async def dial(
     host: str,
     port: int,
     tls: ssl.SSLContext | None = None,
+    connected: Callable[[], None] = lambda: None,
 ) -> tuple[asyncio.BaseTransport, P]:
     """
     Resolve a name, try its addresses in turn, and return what `create_connection` returns.
 
     With ``tls`` the connection is encrypted, and the other side's certificate must be valid for ``host``.
+    ``connected`` is called when TCP has connected, before the handshake of TLS.
 
     Raises:
         OSError: The name has no address, or none can be reached; this is the last one's error.
@@ -34,10 +36,23 @@ async def dial(
     """
     addresses = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     problem: OSError | None = None
-    for *_, address in addresses:
+    name = None if tls is None else host.rstrip(".")  # certificates name hosts without the final dot
+    for family, *_, address in addresses:
         try:
-            name = None if tls is None else host.rstrip(".")  # certificates name hosts without the final dot
-            return await loop.create_connection(new_protocol, str(address[0]), port, ssl=tls, server_hostname=name)
+            sock = await _connect(loop, family, address)
+            connected()
+            return await loop.create_connection(new_protocol, sock=sock, ssl=tls, server_hostname=name)
         except OSError as failure:
             problem = failure
     raise problem or OSError(f"{host} has no address")
+
+
+async def _connect(loop: asyncio.AbstractEventLoop, family: int, address: tuple[Any, ...]) -> socket.socket:
+    sock = socket.socket(family, socket.SOCK_STREAM)
+    try:
+        sock.setblocking(False)
+        await loop.sock_connect(sock, address)
+    except BaseException:
+        sock.close()
+        raise
+    return sock

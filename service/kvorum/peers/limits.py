@@ -16,6 +16,13 @@ BACKOFF_S_MIN: Final = 0.05
 BACKOFF_S_MAX: Final = 1.0
 """Longest pause. A peer that comes back waits at most this long; a dead one costs one attempt a second."""
 
+REDIAL_PAUSES_S: Final = (0.0, 0.01)
+"""Pauses before the first dials after the other side has closed a link. If these dials fail, nobody listens there."""
+
+SILENT_S_MIN: Final = 0.05
+SILENT_CONNECTS: Final = 4
+"""An address is silent if TCP takes so many times longer to connect than last time, and at least `SILENT_S_MIN`."""
+
 STEADY_S: Final = 1.0
 """After a link was up for this long, the pauses start from the shortest one again."""
 

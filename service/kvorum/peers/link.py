@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
+import ssl
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
@@ -21,13 +22,15 @@ from kvorum.peers.limits import (
     BACKOFF_S_MIN,
     CONNECT_TIMEOUT_S,
     FRAME_OVERHEAD_BYTES,
+    REDIAL_PAUSES_S,
+    SILENT_CONNECTS,
+    SILENT_S_MIN,
     STEADY_S,
     STOP_FLUSH_S,
 )
 
 if TYPE_CHECKING:
     import random
-    import ssl
     from collections.abc import Callable, Mapping, Sequence
 
     from kvorum.core.ids import NodeId
@@ -59,7 +62,8 @@ class OutgoingLink:
         handler: PeerHandler,
         chance: random.Random,
         log: QuietLog,
-        tls: Callable[[], ssl.SSLContext | None] = lambda: None,
+        tls: Callable[[], ssl.SSLContext | None],
+        on_unanswered: Callable[[NodeId], None],
     ) -> None:
         self._peer = peer
         self._endpoints = endpoints
@@ -67,6 +71,13 @@ class OutgoingLink:
         self._chance = chance
         self._log = log
         self._tls = tls
+        self._on_unanswered = on_unanswered
+        self.is_unanswered = False
+        """The link is down, and dials find no process: they are refused, closed before the handshake, or unheard."""
+        self._redials: list[float] = []
+        """What is left of `REDIAL_PAUSES_S`."""
+        self._connect_s = 0.0
+        """How long the last dial took to find the address and to connect TCP."""
         self._loop = asyncio.get_running_loop()
         self._connection: DialledConnection | None = None
         self._transport: asyncio.Transport | None = None
@@ -89,7 +100,7 @@ class OutgoingLink:
         self.dns_failures = dict.fromkeys(DNS_REASONS.values(), 0)
         """Dials that failed because the peer's name was not found, by reason."""
         self._links_lost = 0
-        self._round_trip_s = 0.0
+        self.round_trip_s = 0.0
         self.round_trips = LatencyHistogram(0.00005, 16)
 
     # --- sending ---
@@ -141,6 +152,8 @@ class OutgoingLink:
         assert self._up_since is None
         self._transport = connection.transport
         self._up_since = self._loop.time()
+        self.is_unanswered = False
+        self._redials = []
         self._log.forget(f"link {self._peer}")
         self._log.info("peer link up", peer=self._peer, endpoint=self._dialled)
         self._handler.link_up(self._peer, greeting)
@@ -164,8 +177,8 @@ class OutgoingLink:
 
     def answered(self, sent_at: float) -> None:
         """Measure a round trip."""
-        self._round_trip_s = self._loop.time() - sent_at
-        self.round_trips.observe(self._round_trip_s)
+        self.round_trip_s = self._loop.time() - sent_at
+        self.round_trips.observe(self.round_trip_s)
 
     # --- dialling ---
 
@@ -192,6 +205,9 @@ class OutgoingLink:
                 peer=self._peer,
                 endpoint=self._dialled,
             )
+            if self._redials:
+                await asyncio.sleep(self._redials.pop(0))
+                continue
             pause = self._backoff_s * (0.5 + 0.5 * self._chance.random())
             self._backoff_s = min(2 * self._backoff_s, BACKOFF_S_MAX)
             # Always sleep a little, so that two nodes that call `hurry` on each other do not spin.
@@ -238,8 +254,7 @@ class OutgoingLink:
         try:
             self._dialled = self._endpoints[self._peer]
             host, port = split_endpoint(self._dialled)
-            async with asyncio.timeout(CONNECT_TIMEOUT_S):
-                _, connection = await dial(self._loop, self._new_connection, host, port, self._tls())
+            connection = await self._dial(host, port)
         except TimeoutError:
             self._dials_failed += 1
             return f"no connection within {CONNECT_TIMEOUT_S} s"
@@ -247,6 +262,8 @@ class OutgoingLink:
             self._dials_failed += 1
             if isinstance(error, socket.gaierror):
                 self.dns_failures[DNS_REASONS.get(error.errno, "other")] += 1
+            if not isinstance(error, ssl.SSLCertVerificationError):  # that comes from a process
+                self._found_nobody()
             return f"cannot connect: {error}"
         if self._dialled != self._endpoints[self._peer]:
             connection.fail("the peer moved while it was dialled")
@@ -256,23 +273,52 @@ class OutgoingLink:
         except asyncio.CancelledError:
             connection.finish("this node stops")
             raise
-        self._ended(reason)
+        self._ended(reason, hung_up=connection.hung_up)
         return reason
+
+    async def _dial(self, host: str, port: int) -> DialledConnection:
+        """Connect. Only TCP is timed: a kernel answers at once, however slow its process is with the handshakes."""
+        began = self._loop.time()
+        silent = self._loop.call_later(max(SILENT_S_MIN, SILENT_CONNECTS * self._connect_s), self._unanswered)
+
+        def connected() -> None:
+            silent.cancel()
+            self.is_unanswered = False
+            self._connect_s = self._loop.time() - began
+
+        try:
+            async with asyncio.timeout(CONNECT_TIMEOUT_S):
+                return (await dial(self._loop, self._new_connection, host, port, self._tls(), connected))[1]
+        finally:
+            silent.cancel()
+
+    def _found_nobody(self) -> None:
+        if not self._redials:
+            self._unanswered()
+
+    def _unanswered(self) -> None:
+        self.is_unanswered = True
+        self._on_unanswered(self._peer)
 
     def _new_connection(self) -> DialledConnection:
         self._connection = DialledConnection(self._peer, self._handler, self)
         return self._connection
 
-    def _ended(self, reason: str) -> None:
+    def _ended(self, reason: str, *, hung_up: bool) -> None:
         self._connection = None
         self._forget_transport()
         since, self._up_since = self._up_since, None
         if since is None:
             self._dials_failed += 1
+            if hung_up:  # as a proxy does that accepts, and then finds nobody behind it
+                self._found_nobody()
             return
         self._links_lost += 1
-        if self._loop.time() - since >= STEADY_S:
+        lasted_s = self._loop.time() - since
+        if lasted_s >= STEADY_S:
             self._backoff_s = BACKOFF_S_MIN
+        if hung_up and lasted_s >= BACKOFF_S_MIN:  # else a peer that closes every link would be dialled without a pause
+            self._redials = list(REDIAL_PAUSES_S)
         self._handler.link_down(self._peer, reason)
 
     async def drained(self) -> None:
@@ -296,5 +342,5 @@ class OutgoingLink:
             "dials_failed": self._dials_failed,
             "links_lost": self._links_lost,
             "bytes_waiting": self._waiting_bytes,
-            "round_trip_s": self._round_trip_s,
+            "round_trip_s": self.round_trip_s,
         }

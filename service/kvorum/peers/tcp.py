@@ -91,6 +91,8 @@ class TcpPeerLinks:
         self._strangers: set[AcceptedConnection] = set()
         """Connections without a finished handshake, or refused and closing."""
         self._callers: dict[NodeId, AcceptedConnection] = {}
+        self._hung_up: set[NodeId] = set()
+        """Peers that have closed their connection to this node and opened no other, until they are reported gone."""
         self._frames_received: dict[NodeId, int] = {}
         self._bytes_received: dict[NodeId, int] = {}
         self.encryption: PeerEncryption | None = None
@@ -145,7 +147,10 @@ class TcpPeerLinks:
         """Dial a peer from now on."""
         if peer == self._node_id:
             return
-        link = OutgoingLink(peer, self._endpoints, self._handler, self._chance, self._log, self._dialling_tls)
+        link = OutgoingLink(
+            peer, self._endpoints, self._handler, self._chance, self._log, self._dialling_tls, self._report_if_gone
+        )
+        self._hung_up.discard(peer)
         self._links[peer] = link
         before = self._dialling.get(peer)
         self._dialling[peer] = self._begin(_run_after(before, link), f"peers-dial-{peer}")
@@ -275,6 +280,7 @@ class TcpPeerLinks:
         peer = greeting.node_id
         older = self._callers.get(peer)
         self._callers[peer] = connection
+        self._hung_up.discard(peer)
         if older is not None:
             self._count(peer, older)
             older.fail("the peer dialled anew")
@@ -314,6 +320,16 @@ class TcpPeerLinks:
             del self._callers[peer]
             if not self._stopping:
                 self._log.warning("caller gone", subject=f"caller {peer}", reason=reason, peer=peer)
+            if connection.hung_up and peer in self._links:
+                self._hung_up.add(peer)
+                self._report_if_gone(peer)
+
+    def _report_if_gone(self, peer: NodeId) -> None:
+        """A peer is gone when both directions say so. Its last frame has been read then."""
+        link = self._links.get(peer)
+        if link is not None and link.is_unanswered and peer in self._hung_up and not self._stopping:
+            self._hung_up.discard(peer)
+            self._handler.peer_gone(peer, max(each.round_trip_s for each in self._links.values()))
 
     # --- streams to peers ---
 

@@ -3,15 +3,18 @@ Elections: PreVote, votes, and who becomes leader (Raft paper 5.2 and 5.4.1, dis
 
 A node that hears no leader first asks whether it *would* be elected; only with a majority of such answers does it raise
 its term. So a node that was cut off comes back with the term it left with and disturbs nobody (catalogue bug 9).
+
+A node whose links report that the leader is gone does not wait for the timeout. It forgets the leader, and asks when it
+is its turn. The others still refuse, unless they have lost the leader too.
 """
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from kvorum.core.machine import Role
+from kvorum.core.machine import Remind, Role
 from kvorum.raft.messages import VoteReply, VoteRequest
-from kvorum.raft.settings import FIRST_STAND_JITTER_S, FIRST_STAND_S, FIRST_STAND_STAGGER_S
+from kvorum.raft.settings import FIRST_STAND_JITTER_S, FIRST_STAND_S, FIRST_STAND_STAGGER_S, TURN_S_MIN
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -35,6 +38,8 @@ class Elections:
         """Per voter, its answer to the candidacy under way; a repeated grant counts once (catalogue bug 5)."""
         self._asked_at = 0.0
         self._timer_armed = False
+        self._round_s = 0.0
+        """After the leader was reported gone: the time in which each voter has one turn. 0: only the timeout counts."""
         self.stood_total = 0
         self.won_total = 0
         self.lost_total = 0
@@ -81,6 +86,43 @@ class Elections:
         rank = sum(voter < state.node_id for voter in state.voters)
         delay_s = FIRST_STAND_S + rank * FIRST_STAND_STAGGER_S + state.drawn * FIRST_STAND_JITTER_S
         state.election_deadline = min(delay_s, state.election_deadline)
+
+    def peer_gone(self, peer: NodeId, exchange_s: float) -> None:
+        """If that peer is the leader: protect it no longer, and stand after the voters with lower node ids."""
+        state = self._state
+        if peer != state.leader:
+            return
+        state.become_follower(state.term, None, f"node {peer} is gone")
+        if state.may_stand:
+            # An election takes two exchanges. The first voter waits a little, until the others have the news too.
+            turn_s = min(max(TURN_S_MIN, 2 * exchange_s), state.settings.heartbeat_s)
+            others = state.voters - {peer, state.node_id}
+            self._round_s = turn_s * (len(others) + 1)
+            state.effects.append(Remind(turn_s * (sum(voter < state.node_id for voter in others) + 0.25)))
+
+    def reminded(self) -> None:
+        """It is this node's turn. Each round is twice as long as the last, until the timeout takes over."""
+        state = self._state
+        if state.leader is not None or not state.may_stand or self._round_s > state.settings.election_timeout_s:
+            self._round_s = 0.0
+        if not self._round_s:
+            return
+        state.effects.append(Remind(self._round_s))
+        self._round_s *= 2
+        # Votes that are only slow must not be thrown away: an election is repeated once a voter has refused.
+        if state.role != Role.CANDIDATE or self._prevote or not all(self._answers.values()):
+            self._stand()
+            if state.role == Role.CANDIDATE:
+                state.reason = "the leader is gone"
+
+    def _give_way(self, sender: NodeId, request: VoteRequest) -> None:
+        """A PreVote was granted. Of two nodes that ask at once, only the better one goes on: no vote is split."""
+        state, log = self._state, self._state.log
+        if self.is_asking:
+            if (request.last_term, request.last_index, -sender) < (log.last_term, log.last_index, -state.node_id):
+                return
+            state.become_follower(state.term, None, f"gives way to node {sender}")
+        state.effects.append(Remind(self._round_s))
 
     def _stand(self) -> None:
         """Ask everyone whether they would vote for this node."""
@@ -151,6 +193,7 @@ class Elections:
 
     def _win(self) -> None:
         self.won_total += 1
+        self._round_s = 0.0
         self._lead()
 
     # --- voting -----------------------------------------------------------------------------------
@@ -167,6 +210,8 @@ class Elections:
             granted = request.term > state.term and not state.trusts_leader and self._may_lead(request)
             term = request.term if granted else state.term
             state.send(sender, self._answer(term, prevote=True, granted=granted), urgent=True)
+            if granted and self._round_s:
+                self._give_way(sender, request)
             return
         if request.term > state.term:
             if state.trusts_leader and not request.transfer:
@@ -182,6 +227,7 @@ class Elections:
         if granted:
             state.vote_for(sender)
             state.restart_election_timer()
+            self._round_s = 0.0  # if the vote is split, its candidates repeat it
         state.send(sender, self._answer(state.term, prevote=False, granted=granted), urgent=True)
 
     def vote_answered(self, sender: NodeId, reply: VoteReply) -> None:

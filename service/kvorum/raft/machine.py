@@ -15,6 +15,7 @@ from kvorum.core.machine import (
     DropReads,
     LeadershipChanged,
     LogCut,
+    PeerGone,
     PeerReset,
     PeerWaits,
     Persisted,
@@ -117,6 +118,7 @@ class RaftMachine(RaftState):
             ReadAsked: self._read_asked,
             Ticked: self._ticked,
             PeerReset: self._peer_reset,
+            PeerGone: self._peer_gone,
             PeerWaits: self._peer_waits,
             Reminded: self._reminded,
             TransferAsked: self._transfer_asked,
@@ -229,6 +231,10 @@ class RaftMachine(RaftState):
         elif event.reachable:
             self._elections.peer_reachable(event.peer)
 
+    def _peer_gone(self, event: PeerGone) -> None:
+        if self.role != Role.LEADER:
+            self._elections.peer_gone(event.peer, event.exchange_s)
+
     def _peer_waits(self, event: PeerWaits) -> None:
         if self.role == Role.LEADER:
             self._replicator.peer_waits(event.peer)
@@ -236,6 +242,8 @@ class RaftMachine(RaftState):
     def _reminded(self, _: Reminded) -> None:
         if self.role == Role.LEADER:
             self._replicator.reminded()
+        else:
+            self._elections.reminded()
 
     def _transfer_asked(self, event: TransferAsked) -> None:
         if self.role == Role.LEADER:

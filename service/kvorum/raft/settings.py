@@ -19,6 +19,9 @@ FIRST_STAND_STAGGER_S: Final = 0.150
 FIRST_STAND_JITTER_S: Final = 0.020
 """Spread of the first stand, in case two files disagree about the ranks."""
 
+TURN_S_MIN: Final = 0.008
+"""When the leader is gone, the voters stand one after the other. A turn is at least this long."""
+
 
 @dataclass(frozen=True, slots=True)
 class RaftSettings:

@@ -40,6 +40,7 @@ class Recorder:
         self.refusal: str | None = None
         self.up: list[tuple[int, Greeting]] = []
         self.down: list[int] = []
+        self.gone: list[int] = []
         self.away: list[tuple[int, str]] = []
         self.order: list[str] = []
         self.frames: list[tuple[int, int, int, bytes]] = []
@@ -64,6 +65,9 @@ class Recorder:
         assert not self.sending
         self.up.append((peer, greeting))
         self.order.append("up")
+
+    def peer_gone(self, peer: int, round_trip_s: float) -> None:
+        self.gone.append(peer)
 
     def link_down(self, peer: int, reason: str) -> None:
         assert not self.sending

@@ -26,6 +26,7 @@ class Owner:
         self.node_id = node_id
         self.up = 0
         self.down: list[float] = []
+        self.gone: list[int] = []
         self.frames: list[bytes] = []
 
     def greet(self) -> Greeting:
@@ -40,6 +41,9 @@ class Owner:
     def link_up(self, peer: int, greeting: Greeting) -> None:
         assert peer == greeting.node_id
         self.up += 1
+
+    def peer_gone(self, peer: int, round_trip_s: float) -> None:
+        self.gone.append(peer)
 
     def link_down(self, peer: int, reason: str) -> None:
         assert reason

@@ -51,13 +51,16 @@ def test_dial_goes_on_to_the_next_address():
 
     class Loop:
         async def getaddrinfo(self, host, port, *, type):  # noqa: A002 - asyncio calls it so
-            return [(0, 0, 0, "", (address, port)) for address in addresses]
+            return [(socket.AF_INET, 0, 0, "", (address, port)) for address in addresses]
 
-        async def create_connection(self, _, host, port, **_tls):
-            tried.append((host, port))
-            if host != "10.0.0.2":
-                raise OSError(host)
-            return host, None
+        async def sock_connect(self, _, address):
+            tried.append(address)
+            if address[0] != "10.0.0.2":
+                raise OSError(address[0])
+
+        async def create_connection(self, _, *, sock, **_tls):
+            sock.close()
+            return tried[-1][0], None
 
     addresses = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
     assert asyncio.run(dial(Loop(), asyncio.Protocol, "peer", 7)) == ("10.0.0.2", None)

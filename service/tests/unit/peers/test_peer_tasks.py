@@ -28,6 +28,9 @@ class FailingHandler:
     def link_up(self, _peer: int, _greeting: Greeting) -> None:
         self.linked.set()
 
+    def peer_gone(self, _peer: int, _round_trip_s: float) -> None:
+        return
+
     def link_down(self, _peer: int, _reason: str) -> None:
         msg = "a broken invariant"
         raise AssertionError(msg)

@@ -36,6 +36,7 @@ class Owner:
         self.frames: list[tuple[int, bytes]] = []
         self.up: list[int] = []
         self.down: list[str] = []
+        self.gone: list[int] = []
 
     def greet(self) -> Greeting:
         return greeting_of(self.node_id)
@@ -49,6 +50,9 @@ class Owner:
     def link_up(self, peer: int, greeting: Greeting) -> None:
         assert peer == greeting.node_id
         self.up.append(peer)
+
+    def peer_gone(self, peer: int, round_trip_s: float) -> None:
+        self.gone.append(peer)
 
     def link_down(self, peer: int, reason: str) -> None:
         assert peer in self.up
