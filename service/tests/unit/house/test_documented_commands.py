@@ -18,7 +18,7 @@ ROOT = Path(__file__).resolve().parents[4]
 CLI = typer.main.get_command(app)
 COMMAND = re.compile(r"(?:^|-- |[;&|:] |\$\(|KVORUM_\w+=\S+ |bin/) *kvorum +(?=(\S.*))", re.MULTILINE)
 """The word where a shell takes it for a program, and not for a release or a container."""
-PLACEHOLDER = re.compile(r"\b(ID|INDEX|N|ORDINAL)\b|\{\{.*?\}\}")
+PLACEHOLDER = re.compile(r"\b(ID|INDEX|N|ORDINAL)\b|\$(n|LEADER|BEFORE)\b|\{\{.*?\}\}")
 
 
 def commands(code):
