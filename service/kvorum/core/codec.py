@@ -226,8 +226,11 @@ class _Cursor:
 
     def finish(self) -> None:
         if self.at != len(self.data):
-            msg = f"operation ends at byte {self.at} of {len(self.data)}"
-            raise LocalError(msg)
+            raise _wrong_end(self.at, self.data)
+
+
+def _wrong_end(at: int, data: bytes) -> LocalError:
+    return LocalError(f"operation ends at byte {at} of {len(data)}")
 
 
 def identity_of(data: bytes, offset: int = 0) -> tuple[bytes, int] | None:
@@ -261,18 +264,19 @@ def decode_operation(data: bytes, offset: int = 0) -> WriteOperation:
 
 def decode_in_steps(data: bytes, offset: int = 0) -> Generator[None, None, WriteOperation]:
     """As `decode_operation`; yields where others may be served, for a commit may have 100,000 items."""
-    opcode = data[offset]
-    cursor = _Cursor(data, offset + 1)
+    opcode, at = data[offset], offset + 1
     if opcode & IDENTIFIED:
         opcode &= ~IDENTIFIED
-        cursor.at += IDENTITY_BYTES
+        at += IDENTITY_BYTES
+    if opcode == OPCODE_COMMIT:
+        return (yield from _decode_commit(data, at))
     if opcode in _MUTATION_KINDS:
-        family = cursor.take(cursor.u8())
-        key = cursor.take(cursor.u32())
-        value = data[cursor.at :]
-        cursor.at = max(cursor.at, len(data))
-        cursor.finish()
-        return Mutation(opcode, family, key, value)
+        family_end = at + 1 + data[at]
+        key_end = family_end + 4 + _unpack_u32(data, family_end)[0]
+        if key_end > len(data):
+            raise _wrong_end(key_end, data)
+        return _new(Mutation, (opcode, data[at + 1 : family_end], data[family_end + 4 : key_end], data[key_end:]))
+    cursor = _Cursor(data, at)
     if opcode in (OPCODE_GRANT, OPCODE_REVOKE):
         number = int.from_bytes(cursor.take(_U64.size), "big")
         cursor.finish()
@@ -285,18 +289,16 @@ def decode_in_steps(data: bytes, offset: int = 0) -> Generator[None, None, Write
         return _decode_queued(cursor)
     if opcode == OPCODE_ACCESS:
         return _decode_access(cursor)
-    if opcode != OPCODE_COMMIT:
-        msg = f"log entry holds operation {opcode}, which this release does not know; run the release that wrote it"
-        raise LocalError(msg)
-    return (yield from _decode_commit(cursor))
+    msg = f"log entry holds operation {opcode}, which this release does not know; run the release that wrote it"
+    raise LocalError(msg)
 
 
-def _decode_commit(cursor: _Cursor) -> Generator[None, None, AtomicCommit]:
-    data = cursor.data
-    flags, read_version, count = _COMMIT_HEAD.unpack_from(data, cursor.at)
-    at = cursor.at + _COMMIT_HEAD.size
+def _decode_commit(data: bytes, at: int) -> Generator[None, None, AtomicCommit]:
+    """Without a cursor: every node does this for every key that is read or written."""
+    flags, read_version, count = _COMMIT_HEAD.unpack_from(data, at)
+    at += _COMMIT_HEAD.size
     mutations = []
-    for position in range(1, count + 1):  # without the cursor: every node does this for every key that is written
+    for position in range(1, count + 1):
         family_end = at + 2 + data[at + 1]
         key_end = family_end + 4 + _unpack_u32(data, family_end)[0]
         end = key_end + 4 + _unpack_u32(data, key_end)[0]
@@ -305,21 +307,28 @@ def _decode_commit(cursor: _Cursor) -> Generator[None, None, AtomicCommit]:
         at = end
         if position % STEP_ITEMS == 0:
             yield
-    cursor.at = at
     keys = []
-    for position in range(1, cursor.u32() + 1):
-        keys.append(cursor.take(cursor.u32()))
+    (count,), at = _unpack_u32(data, at), at + 4
+    for position in range(1, count + 1):
+        end = at + 4 + _unpack_u32(data, at)[0]
+        keys.append(data[at + 4 : end])
+        at = end
         if position % STEP_ITEMS == 0:
             yield
     ranges = []
-    for position in range(1, cursor.u32() + 1):
-        family = cursor.take(cursor.u8())
-        begin = cursor.take(cursor.u32())
-        ranges.append(KeyRange(family, begin, cursor.take(cursor.u32())))
+    (count,), at = _unpack_u32(data, at), at + 4
+    for position in range(1, count + 1):
+        family_end = at + 1 + data[at]
+        begin_end = family_end + 4 + _unpack_u32(data, family_end)[0]
+        end = begin_end + 4 + _unpack_u32(data, begin_end)[0]
+        ranges.append(KeyRange(data[at + 1 : family_end], data[family_end + 4 : begin_end], data[begin_end + 4 : end]))
+        at = end
         if position % STEP_ITEMS == 0:
             yield
-    cursor.finish()
-    return AtomicCommit(read_version, tuple(mutations), tuple(keys), tuple(ranges), bool(flags & _EXISTING_STYLE))
+    if at != len(data):
+        raise _wrong_end(at, data)
+    existing_style = bool(flags & _EXISTING_STYLE)
+    return _new(AtomicCommit, (read_version, tuple(mutations), tuple(keys), tuple(ranges), existing_style))
 
 
 def _decode_queued(cursor: _Cursor) -> GrantLease:

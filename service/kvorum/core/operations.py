@@ -8,7 +8,6 @@ result. The byte form is in `codec`.
 from __future__ import annotations
 
 import heapq
-from dataclasses import dataclass
 from operator import itemgetter
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
@@ -185,8 +184,7 @@ def merged(ranges: Sequence[KeyRange]) -> Generator[None, None, list[KeyRange]]:
     return result
 
 
-@dataclass(frozen=True, slots=True)
-class AtomicCommit:
+class AtomicCommit(NamedTuple):
     """A transaction: conflict set checked against ``read_version``, then all mutations at one version, in order."""
 
     read_version: int

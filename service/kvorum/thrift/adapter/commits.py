@@ -56,6 +56,7 @@ DELETE: Final = b"delete"
 STAMPED_KEY: Final = b"SET_VERSIONSTAMPED_KEY"
 STAMPED_VALUE: Final = b"SET_VERSIONSTAMPED_VALUE"
 CLEAR_RANGE: Final = b"CLEAR_RANGE"
+ADD_TO_COUNTER: Final = b"ADD_TO_COUNTER"
 
 _KINDS: Final = {
     SET: MutationKind.SET,
@@ -70,7 +71,7 @@ _KINDS: Final = {
     b"SET_KEEP_TTL": MutationKind.SET_KEEP_TTL,
     b"REMOVE": MutationKind.REMOVE,
     b"EXPIRE": MutationKind.EXPIRE,
-    b"ADD_TO_COUNTER": MutationKind.ADD_TO_COUNTER,
+    ADD_TO_COUNTER: MutationKind.ADD_TO_COUNTER,
 }
 _WITHOUT_VALUE: Final = (MutationKind.DELETE, MutationKind.IF_ABSENT, MutationKind.REMOVE, MutationKind.EXPIRE)
 _INTEGERS: Final = (MutationKind.ADD, MutationKind.MIN, MutationKind.MAX)
@@ -109,7 +110,8 @@ class CommitCall(ForWriters, LongWriteCall, method="atomicCommit", fault=FaultTa
         """Judge and hand to routing."""
         check_required(request)
         for name in ("operations", "read_conflict_ranges"):
-            items = getattr(request, name)
+            if not (items := getattr(request, name)):
+                continue
             if isinstance(items, LongList):
                 items = yield from items.read()
                 request = request._replace(**{name: items})
@@ -160,14 +162,18 @@ def judge_commit(request: Request, settings: ThriftSettings, cluster_version: in
     Raises:
         RequestRefusedError: The first check that failed.
     """
-    mutations, operations, plain_bytes = yield from _take_plain(_items(request.operations), settings)
+    mutations, operations, plain_bytes = yield from _take_plain(_items(request.operations), settings, cluster_version)
     read_version, conflict_keys = request.read_version, tuple(_items(request.read_conflict_keys))
-    conflict_ranges = yield from _each(_conflict_range, enumerate(_items(request.read_conflict_ranges)))
-    yield from _each(_family, operations)
+    conflict_ranges: tuple[KeyRange, ...] = ()
+    if request.read_conflict_ranges:
+        conflict_ranges = yield from _each(_conflict_range, enumerate(_items(request.read_conflict_ranges)))
+    if operations:
+        yield from _each(_family, operations)
     identity = checked_identity(request.client_id, request.request_id)
     if conflict_keys or conflict_ranges or OVERSIZED in (request.read_conflict_keys, request.read_conflict_ranges):
         check_version(read_version)
-    yield from _check_keys(operations, conflict_keys, settings)
+    if operations or conflict_keys:
+        yield from _check_keys(operations, conflict_keys, settings)
     yield from _check_sizes(request, operations, conflict_keys, conflict_ranges, settings, total=plain_bytes)
     if identity is None and len(conflict_ranges) > 1:
         # An identified commit stays as it came: sent again, perhaps through another release, it must be the same bytes.
@@ -177,12 +183,14 @@ def judge_commit(request: Request, settings: ThriftSettings, cluster_version: in
         mutations[i] = bind_checked(made, operation.lease_id, operation.ttl_ms, cluster_version, f"operations[{i}].")
         if done % STEP_ITEMS == _LAST:
             yield
-    return AtomicCommit(read_version, tuple(mutations), conflict_keys, conflict_ranges, existing_style=identity is None)
+    return _new(AtomicCommit, (read_version, tuple(mutations), conflict_keys, conflict_ranges, identity is None))
 
 
-def _take_plain(operations: Sequence[Request], settings: ThriftSettings) -> Steps[tuple[list[Any], _Numbered, int]]:
+def _take_plain(
+    operations: Sequence[Request], settings: ThriftSettings, cluster_version: int
+) -> Steps[tuple[list[Any], _Numbered, int]]:
     """
-    Make mutations of the sets and deletes that no check can refuse, which most operations are.
+    Make mutations of the sets, deletes and additions that no check can refuse, which most operations are.
 
     Returns:
         All mutations, with None in the place of the other operations; those others; the bytes of the plain ones.
@@ -200,6 +208,14 @@ def _take_plain(operations: Sequence[Request], settings: ThriftSettings) -> Step
             elif name == DELETE:
                 made = _new(Mutation, (MutationKind.DELETE, DEFAULT_FAMILY, key, b""))
                 total += len(key)
+            elif (
+                name == ADD_TO_COUNTER
+                and value is not None
+                and len(value) == COUNTER_BYTES <= value_max
+                and cluster_version >= ONE_REQUEST
+            ):
+                made = _new(Mutation, (MutationKind.ADD_TO_COUNTER, DEFAULT_FAMILY, key, value))
+                total += len(key) + len(value)
         mutations.append(made)
         if made is None:
             others.append((i, operation))

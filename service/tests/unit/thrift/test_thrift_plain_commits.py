@@ -1,8 +1,10 @@
-"""Plain sets and deletes of a commit skip the checks one by one; that changes no outcome."""
+"""Plain sets, deletes and additions of a commit skip the checks one by one; that changes no outcome."""
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from kvorum.core.cluster_version import ONE_REQUEST
 from kvorum.core.codec import decode_operation, encode_operation
 from kvorum.core.errors import RequestRefusedError
 from kvorum.core.steps import finished
@@ -24,11 +26,11 @@ OPERATIONS = st.fixed_dictionaries(
 )
 
 
-def judged(operations, family):
+def judged(operations, family, limits=LIMITS, cluster_version=7):
     made = [tuple_type(Operation)(**operation, column_family=family) for operation in operations]
     request = tuple_type(AtomicCommitRequest)(1, made, [b"k"], 60, None, None, None, None, appended=False)
     try:
-        commit = finished(judge_commit(request, LIMITS, 7))
+        commit = finished(judge_commit(request, limits, cluster_version))
     except RequestRefusedError as refused:
         return refused.refusal.code, str(refused)
     assert decode_operation(encode_operation(commit)) == commit
@@ -40,3 +42,13 @@ def judged(operations, family):
 def test_commit_is_judged_alike_whether_or_not_it_names_the_default_family(operations):
     """Operations that name their family go through every check; the mutations, or the refusal, are the same."""
     assert judged(operations, b"") == judged(operations, b"default")
+
+
+@pytest.mark.parametrize("cluster_version", [ONE_REQUEST - 1, ONE_REQUEST])
+@pytest.mark.parametrize(
+    "limits", [ThriftSettings(), ThriftSettings(value_bytes_max=7), ThriftSettings(transaction_bytes_max=9)]
+)
+@pytest.mark.parametrize("value", [None, bytes(7), bytes(8), bytes(9)])
+def test_addition_is_judged_alike_whether_or_not_it_names_the_default_family(value, limits, cluster_version):
+    operations = [{"type": b"ADD_TO_COUNTER", "key": b"a", "value": value, "lease_id": None, "ttl_ms": None}]
+    assert judged(operations, b"", limits, cluster_version) == judged(operations, b"default", limits, cluster_version)
