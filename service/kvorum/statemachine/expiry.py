@@ -62,6 +62,9 @@ if TYPE_CHECKING:
 SLICE_ROWS: Final = 250
 """Keys looked at between two yields: a few milliseconds."""
 
+ENDED_AT_ONCE: Final = 16
+"""So many keys end without a yield, which would cost the release of a lock a turn of the loop."""
+
 LEASES_MAX: Final = 200_000
 """Leases at a time: some 60 MB on every node, and as much again on the leader. Part of the format."""
 
@@ -459,7 +462,7 @@ class StagedLifetimes:
                 lease = self._lease(binding.number)
                 assert lease is not None, "`refusal` has seen it"
                 look = (self._rows.get(LEASE_PREFIX + pack_u64(binding.number)) or b"")[_LEASE.size :]
-                self._put_lease(binding.number, lease._replace(keys=lease.keys + 1), look)
+                self._put_lease(binding.number, Lease(lease.ttl_ms, lease.keys + 1), look)
                 self._add_long_bytes(binding.number, self._counted(len(key) - FAMILY_ID_BYTES))
             else:
                 self._retire_row(row, before)
@@ -672,7 +675,8 @@ class StagedLifetimes:
                 note(record + sized_key)  # `layout.change_record`
             self.keys_expired += len(keys)
             ended.update(keys.items())
-            yield
+            if len(ending) > ENDED_AT_ONCE:
+                yield
         return ended
 
     def _still_bound(self, keys: Sequence[tuple[bytes, bytes]]) -> dict[bytes, bytes]:

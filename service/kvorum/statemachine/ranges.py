@@ -6,7 +6,6 @@ A scan holds one iterator, so it sees one state of the store however long it tak
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.core.limits import KEY_BYTES_CEILING
@@ -43,8 +42,7 @@ DEFAULT_END: Final = b"\xff"
 """Upper bound of a range without an end: keys that start with ff are legal but outside the default range."""
 
 
-@dataclass(frozen=True, slots=True)
-class RangeQuery:
+class RangeQuery(NamedTuple):
     """A range as the client asked for it; the defaults are the contract's."""
 
     family: bytes = DEFAULT_FAMILY

@@ -31,7 +31,7 @@ from kvorum.thrift.protocol.codec import (
     encode_reply,
     payload,
 )
-from kvorum.thrift.protocol.replies import renew_reply
+from kvorum.thrift.protocol.replies import REVOKE_HEAD, REVOKE_TAIL, place_reply, renew_reply
 from kvorum_idl.values import HOLDER_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -78,9 +78,10 @@ class GrantLeaseCall(ForWriters, WriteCall, method="grantLease"):
     def success_reply(self, index: Index, applied: Applied) -> bytes:
         """Encode the new lease."""
         lease_id = applied.version or index
-        fields: Fields = {"success": True, "lease_id": lease_id, "ttl_ms": self.number}
         if self.queue is not None:
-            fields["place"], fields["first"] = place_of(lease_id), self._is_first(self.queue, lease_id)
+            first = self._is_first(self.queue, lease_id)
+            return place_reply(self.seqid, lease_id, self.number, place_of(lease_id), first=first)
+        fields: Fields = {"success": True, "lease_id": lease_id, "ttl_ms": self.number}
         return encode_reply(self.method.name, self.seqid, fields)
 
     def _is_first(self, queue: bytes, lease_id: Index) -> bool | None:
@@ -116,7 +117,7 @@ class RevokeLeaseCall(ForWriters, LongWriteCall, method="revokeLease"):
 
     def success_reply(self, index: Index, applied: Applied) -> bytes:  # noqa: ARG002 - the reply carries neither
         """Encode success."""
-        return encode_reply(self.method.name, self.seqid, {"success": True})
+        return REVOKE_HEAD + self.seqid + REVOKE_TAIL
 
 
 class RenewLeaseCall(Call, method="renewLease"):

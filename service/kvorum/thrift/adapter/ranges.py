@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from kvorum.core.errors import ErrorCode, Refusal
@@ -170,7 +169,7 @@ class RangeCall(ReadCall, method="getRange", fault=FaultTarget.RANGE):
             return
         query = self.query
         limit = query.limit - count if query.limit > 0 else query.limit
-        self.query = replace(query, begin=next_key, begin_or_equal=True, offset=0, limit=limit)
+        self.query = query._replace(begin=next_key, begin_or_equal=True, offset=0, limit=limit)
         assert self.version is not None
         # The version may have become unreadable if its retention is shorter than this scan.
         if edge.routing.read_at(self.version, self, self.received, self.deadline):

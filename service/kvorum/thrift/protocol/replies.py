@@ -61,6 +61,16 @@ COMMIT_HEAD, _COMMIT_MIDDLE, _COMMIT_TAIL = _cut(
 _RENEW_HEAD, _RENEW_MIDDLE, _RENEW_TAIL = _cut(
     encode_reply("renewLease", _SEQID, {"success": True, "ttl_ms": _MARK_VERSION}), _SEQID, _i64(_MARK_VERSION)
 )
+REVOKE_HEAD, REVOKE_TAIL = _cut(encode_reply("revokeLease", _SEQID, {"success": True}), _SEQID)
+_PLACE_MARKS: Final = {"lease_id": _MARK_VERSION, "ttl_ms": _MARK_VERSION + 1, "place": _MARK_VERSION + 2}
+_PLACE_TEMPLATES: Final = {
+    first: _cut(
+        encode_reply("grantLease", _SEQID, {"success": True, **_PLACE_MARKS, "first": first}),
+        _SEQID,
+        *map(_i64, _PLACE_MARKS.values()),
+    )
+    for first in (True, False, None)
+}
 
 
 def found_reply(seqid: bytes, value: bytes, head: bytes = GET_HEAD) -> bytes:
@@ -81,6 +91,12 @@ def commit_reply(seqid: bytes, version: int) -> bytes:
 def renew_reply(seqid: bytes, ttl_ms: int) -> bytes:
     """Reply of renewLease."""
     return b"".join((_RENEW_HEAD, seqid, _RENEW_MIDDLE, _i64(ttl_ms), _RENEW_TAIL))
+
+
+def place_reply(seqid: bytes, lease_id: int, ttl_ms: int, place: int, *, first: bool | None) -> bytes:
+    """Reply of grantLease for a lease that has joined a queue."""
+    head, at_id, at_ttl, at_place, tail = _PLACE_TEMPLATES[first]
+    return b"".join((head, seqid, at_id, _i64(lease_id), at_ttl, _i64(ttl_ms), at_place, _i64(place), tail))
 
 
 class RangeTemplate:

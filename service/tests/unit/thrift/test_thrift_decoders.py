@@ -104,6 +104,10 @@ def test_reply_templates_equal_the_general_encoder(seqid: int, value: bytes, ver
     ) == replies.commit_reply(raw, version)
     renewed = codec.encode_reply("renewLease", raw, {"success": True, "ttl_ms": version})
     assert renewed == replies.renew_reply(raw, version)
+    assert codec.encode_reply("revokeLease", raw, {"success": True}) == replies.REVOKE_HEAD + raw + replies.REVOKE_TAIL
+    for first in (True, False, None):
+        fields = {"success": True, "lease_id": version, "ttl_ms": 1000, "place": 7, "first": first}
+        assert codec.encode_reply("grantLease", raw, fields) == replies.place_reply(raw, version, 1000, 7, first=first)
 
 
 @given(
