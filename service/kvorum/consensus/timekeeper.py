@@ -143,7 +143,9 @@ class Timekeeper:
     def is_current(self, now: float) -> bool:
         """Whether this node leads, and nothing shows that ran out while nobody counted; only then may it serve."""
         standing = self._standing
-        if now < standing.current_until and standing.may_serve:
+        # No monotonic clock shows the jumps of a machine's clock.
+        judged = now < standing.current_until and (not self._settings.machine_clock or self.is_still_current())
+        if judged and standing.may_serve:
             return True
         if not self.counts() or not (self._took_over or self._take_over()):
             return False
@@ -162,9 +164,8 @@ class Timekeeper:
                 return False
             self._behind_ms, self.has_backlog = None, False
             self._on_current()
-        if not self._settings.machine_clock:  # whose jumps no monotonic clock shows
-            standing.current_until = now + LOOK_S
-        else:
+        standing.current_until = now + LOOK_S
+        if self._settings.machine_clock:
             self._current_at = now, self._wall.machine_ms()
         return True
 
