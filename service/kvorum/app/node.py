@@ -224,7 +224,7 @@ class Node:
             self.directory.log_path,
             # All nodes write the same: with segments of one size they would all stop for a new file in the same moment.
             segment_bytes=int(settings.wal.segment_bytes * (1 - head_start(settings.node_id) / 8)),
-            run_on_loop=self._loop.call_soon_threadsafe,
+            run_on_loop=lambda report: self._loop.call_soon_threadsafe(self.server.flush_after, report),
             fail=self._fail,
             installed=self.directory.installed,
         )

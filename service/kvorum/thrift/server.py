@@ -123,6 +123,7 @@ class ThriftServer:
         self._connections: dict[Connection, None] = {}
         """All that are open, oldest first: a set's order would differ from run to run."""
         self._marked: list[Connection] = []
+        self._will_flush = False
         self._loop: asyncio.AbstractEventLoop | None = None
         self._empty = asyncio.Event()
         self._empty.set()
@@ -312,12 +313,22 @@ class ThriftServer:
 
     def mark(self, connection: Connection) -> None:
         """Flush a connection when the present group of completions is over."""
-        if not self._marked:
+        if not self._marked and not self._will_flush:
             self.loop.call_soon(self.flush)
         self._marked.append(connection)
 
+    def flush_after(self, work: Callable[[], None]) -> None:
+        """Do what may decide requests, and write their replies in the same turn of the loop."""
+        self._will_flush = True
+        try:
+            work()
+        finally:
+            self._will_flush = False
+        if self._marked:
+            self.flush()
+
     def flush(self) -> None:
-        """Write what is decided, one write per connection. Whoever completes a group may call it to save a turn."""
+        """Write what is decided, one write per connection."""
         marked, self._marked = self._marked, []
         now = self.edge.clock()
         # Making many replies and then sending them all is faster than changing between Python and the kernel for each.
