@@ -138,8 +138,6 @@ class Transaction:
         """Final values of the versionstamped values, in the order of the calls, after the commit."""
         self.incremented: tuple[int, ...] = ()
         """What the increments came to, in the order of the calls, after the commit."""
-        self.snapshot: Final = SnapshotReads(self)
-        """The same reads, without entering the conflict set."""
 
     async def __aenter__(self) -> Self:
         return self
@@ -151,6 +149,11 @@ class Transaction:
             await self.commit()
         else:
             self.cancel()
+
+    @property
+    def snapshot(self) -> SnapshotReads:
+        """The same reads, without entering the conflict set."""
+        return SnapshotReads(self)  # not kept: in a cycle, all written values would wait for the garbage collector
 
     @property
     def cluster_version(self) -> int | None:

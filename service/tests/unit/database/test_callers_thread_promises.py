@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import signal
 import threading
+import weakref
 
 import pytest
 
@@ -89,3 +91,14 @@ def test_commit_waits_for_the_confirm_of_another_thread(monkeypatch):
     with kvorum.connect("memory:") as db, db.lock("job", ttl=600) as lock:
         db.run(body).join()
         assert db.get("colour") == "red"
+
+
+def test_finished_transaction_is_freed_without_the_garbage_collector():
+    """It holds every value that it wrote."""
+    with kvorum.connect("memory:") as db:
+        gc.disable()
+        try:
+            gone = db.run(lambda tr: tr.set("k", tr.snapshot.get("k", 1)) or weakref.ref(tr.transaction.client))
+            assert gone() is None
+        finally:
+            gc.enable()
