@@ -24,6 +24,8 @@ GUIDES: Final = (
     "docs/queues.md",
     "docs/tasks.md",
     "docs/schedules.md",
+    "docs/workflows.md",
+    "docs/hooks.md",
     "docs/recipes.md",
     "docs/data-modelling.md",
     "docs/migrate.md",
@@ -31,7 +33,7 @@ GUIDES: Final = (
 )
 PROGRAM: Final = re.compile(r"^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 NAMED: Final = re.compile(r"# (\w+\.py)\n")
-"""The programs of the tutorial name their files in their first lines, and import each other."""
+"""Programs that import each other name their files in their first lines."""
 PYRIGHT: Final = "pyright@1.1.414"
 
 
@@ -40,9 +42,11 @@ def main() -> int:
     EXAMPLES.mkdir(parents=True, exist_ok=True)
     files = []
     for guide in GUIDES:
-        for number, program in enumerate(PROGRAM.findall((ROOT / guide).read_text(encoding="utf-8")), 1):
+        text = (ROOT / guide).read_text(encoding="utf-8")
+        for number, program in enumerate(PROGRAM.findall(text), 1):
             name = f"{re.sub('[-/]', '_', guide.removesuffix('.md')).lower()}_{number}.py"
-            if guide == "docs/tutorial.md" and (named := NAMED.match(program)):
+            named = NAMED.match(program)
+            if named and (guide == "docs/tutorial.md" or f"\nfrom {named[1].removesuffix('.py')} import " in text):
                 name = named[1]
             files.append(EXAMPLES / name)
             files[-1].write_text(program, encoding="utf-8")

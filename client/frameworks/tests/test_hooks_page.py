@@ -1,4 +1,4 @@
-"""The examples of docs/hooks.md that need other projects."""
+"""The examples of docs/tasks/sqlalchemy.md and docs/workers.md that need other projects."""
 
 import os
 import re
@@ -14,13 +14,13 @@ from sqlalchemy.orm import Session
 
 import kvorum
 
-PAGE = (Path(__file__).parents[3] / "docs/hooks.md").read_text(encoding="utf-8")
+DOCS = Path(__file__).parents[3] / "docs"
 WAIT_S = 90
 
 
 def test_only_committed_work_is_enqueued(tmp_path):
     """Rollbacks, savepoints and a closed session drop their jobs."""
-    (example,) = re.findall(r"```py\n(from sqlalchemy.*?)```", PAGE, re.DOTALL)
+    (example,) = re.findall(r"```py\n(from sqlalchemy.*?)```", (DOCS / "tasks/sqlalchemy.md").read_text(), re.DOTALL)
     exec(example, made := {"kvorum": kvorum})
     engine, later = create_engine(f"sqlite:///{tmp_path}/shop.db"), made["enqueue_on_commit"]
     with kvorum.connect("memory:") as db, Session(engine) as session:
@@ -53,7 +53,7 @@ def test_only_committed_work_is_enqueued(tmp_path):
 
 def test_a_changed_task_is_reloaded(tmp_path):
     """With the page's own command."""
-    (command,) = re.findall(r"```sh\n(watchfiles .*)\n", PAGE)
+    (command,) = re.findall(r"```sh\n(watchfiles .*)\n", (DOCS / "workers.md").read_text())
     program, url = "import kvorum\napp = kvorum.Tasks()\napp.task(name='v')(lambda: {!r})\n", f"file:{tmp_path}/data"
     (tmp_path / "shop.py").write_text(program.format("old"))
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"

@@ -253,7 +253,7 @@ class Tasks(ScheduleCalls):
         self.resolve: Callable[[str], Task[..., Any] | None] = lambda _: None
         """Asked for a task that is not registered; None leaves its jobs to other workers."""
         self.task: Decorator = self._task
-        """Makes a function a task, as ``@app.task`` or ``@app.task(attempts=3)``; docs/tasks.md has the options."""
+        """Makes a function a task, as ``@app.task`` or ``@app.task(attempts=3)``; see docs/tasks/define.md."""
         self._hooks = Hooks(self.tasks)
         self._store: tuple[AsyncDatabase, Store] | None = None
         self._scheduled: dict[str, object] = {}

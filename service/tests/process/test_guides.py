@@ -25,14 +25,14 @@ PRINTS = re.compile(r"^ *print\(.*\)  # (.+)", re.MULTILINE)
 """A comment behind a print says what it prints."""
 WITH_OUTPUT = re.compile(r"^```python\n(.*?)^```$(?:\n\n```text\n(.*?)^```$)?", re.MULTILINE | re.DOTALL)
 """A block of text directly below a program is all that the program prints."""
-OWN_TESTS = {"tasks/celery.md", "tasks/django.md", "tasks/django-5.md"}
-OWN_TESTS |= {f"python/{page}.md" for page in ("django", "fastmcp", "langgraph", "limits", "shell", "shop")}
+OWN_TESTS = {f"python/{page}.md" for page in ("django", "fastmcp", "langgraph", "limits", "shell", "shop")}
 """Pages without whole programs: client/frameworks and test_python_guides.py run their examples."""
 GUIDES = [
     "urls-and-errors.md",
-    *("client.md", "tasks.md", "schedules.md", "queues.md", "recipes.md", "data-modelling.md", "migrate.md"),
-    *(str(page.relative_to(DOCS)) for part in ("python", "tasks") for page in sorted(DOCS.glob(f"{part}/*.md"))),
+    *("client.md", "queues.md", "recipes.md", "data-modelling.md", "migrate.md"),
+    *(str(page.relative_to(DOCS)) for page in sorted(DOCS.glob("python/*.md"))),
 ]
+"""test_task_guides.py has the guides on tasks, which need workers."""
 
 
 @pytest.mark.parametrize("guide", [guide for guide in GUIDES if guide not in OWN_TESTS])

@@ -7,6 +7,7 @@ A ``console`` block has commands with what they print. A ``log`` block has lines
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import os
 import re
@@ -47,7 +48,8 @@ class Reader:
 
     def run(self, *words):
         ended = subprocess.run(
-            words, cwd=self.directory, env=self.environment, capture_output=True, text=True, timeout=PATIENCE_S, check=False
+            words, cwd=self.directory, env=self.environment,
+            capture_output=True, text=True, timeout=PATIENCE_S, check=False
         )  # fmt: skip
         assert ended.returncode == 0, f"{words}\n{ended.stdout}{ended.stderr}"
         return ended.stdout
@@ -81,14 +83,12 @@ class Reader:
             assert lines(self.run(*words)) == lines(shown), command
 
 
-@pytest.mark.parametrize("page", sorted(PAGES))
-def test_a_guide_on_tasks_shows_what_happens(tmp_path, page):
-    """Its files and commands are used as they stand."""
+def follow(page, directory):
     with contextlib.ExitStack() as stack:
-        reader = Reader(tmp_path, stack)
-        for language, text in BLOCK.findall((DOCS / page).read_text(encoding="utf-8")):
+        reader = Reader(directory, stack)
+        for language, text in BLOCK.findall(page):
             if name := re.match(r"# (\w+\.py)\n", text):
-                (tmp_path / name[1]).write_text(text, encoding="utf-8")
+                (directory / name[1]).write_text(text, encoding="utf-8")
             elif language == "python":
                 assert reader.run("python", "-c", text).splitlines() == PRINTED.findall(text)
             elif language == "log":
@@ -96,3 +96,15 @@ def test_a_guide_on_tasks_shows_what_happens(tmp_path, page):
             elif language == "console":
                 for command, shown in COMMAND.findall(text):
                     reader.type(command, shown)
+
+
+@pytest.mark.parametrize("page", sorted(PAGES))
+async def test_a_guide_on_tasks_shows_what_happens(make_cluster, tmp_path, page):
+    """The first page runs as it stands. The others get a node's URL, so that no process has to start an engine."""
+    text = (DOCS / page).read_text(encoding="utf-8")
+    if page != "tasks.md":
+        cluster = make_cluster(1)
+        await cluster.serve()
+        text = text.replace("file:./app-data", f"kvorum://{cluster.nodes[0].endpoint}/app")
+    (directory := tmp_path / "reader").mkdir()
+    await asyncio.to_thread(follow, text, directory)
