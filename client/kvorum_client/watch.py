@@ -94,6 +94,9 @@ class Watch:
         self._closed = False
         self._wait_s = WAIT_S
         self._prefers_leader = False
+        self._polled: Sequence[WatchRange] | None = None
+        self._tried_leader: str | None = None
+        """`poll` moves to each new leader once; one that refuses the connection is not asked at every call."""
 
     async def __aenter__(self) -> Self:
         """Wait until the cluster has said at which version the watch starts."""
@@ -163,14 +166,24 @@ class Watch:
         Instead of iterating: one reply about any ranges, on the connection of the last call if that was answered.
 
         Returns the events as they arrive, none if ``wait_s`` has passed, and the version up to which they are complete.
+        A call that was cancelled is taken up again if it covers this one. It may then end early, without events.
         """
-        if self._reply is not None:
+        is_same, leader = ranges == self._polled, self._caller.nodes.leader
+        covers = is_same and (self._position or 0) <= from_version and self._wait_s <= wait_s
+        if self._reply is not None and not covers:
             self.hang_up()
-        self._ranges, self._position, self._wait_s = _on_wire(ranges), from_version, wait_s
+        if self._reply is None and leader not in {None, self._tried_leader}:
+            self._tried_leader = leader
+            if leader != self.endpoint:
+                self.hang_up()
+        if not is_same:
+            self._polled, self._ranges = [*ranges], _on_wire(ranges)
+        self._position, self._wait_s = from_version, wait_s
         self._prefers_leader = True  # a follower hears of a commit one message later
         reply = await self._next_reply()
-        self._caller.news += bool(reply.events)
-        return reply.events, reply.resume_version
+        events = [event for event in reply.events if event.version > from_version]
+        self._caller.news += bool(events)
+        return events, max(reply.resume_version, from_version)
 
     # --- calls --------------------------------------------------------------------------------------------------------
 

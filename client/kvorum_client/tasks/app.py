@@ -25,7 +25,7 @@ from kvorum_client.tasks.records import KEEP_S, Options, current
 from kvorum_client.tasks.schedule_calls import ScheduleCalls
 from kvorum_client.tasks.schedules import Schedule
 from kvorum_client.tasks.store import COMMON, Store
-from kvorum_client.toolkit import KEY_TTL, check_url, current_task, encode_value, must_be_awaited, seconds_of
+from kvorum_client.toolkit import KEY_TTL, check_url, current_task, encode_value, monotonic, must_be_awaited, seconds_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
@@ -33,6 +33,7 @@ if TYPE_CHECKING:
     from contextvars import ContextVar
     from datetime import tzinfo
 
+    from kvorum_client import Transaction as ByteTransaction
     from kvorum_client.tasks.records import JobInfo, Record, WorkerInfo
     from kvorum_client.toolkit import Key, Seconds
 
@@ -161,8 +162,16 @@ class Task(Generic[P, R]):
 
     async def _put(self, job: tuple[Record, bytes], tr: AsyncTransaction | None) -> JobHandle[R]:
         store, client = self.app.store, self.app.connection.db.client
+
+        async def put(own: ByteTransaction) -> tuple[str, ByteTransaction]:
+            return await store.put(own, *job), own
+
         if tr is None:
-            return JobHandle(self.app, await client.run(lambda own: store.put(own, *job)))
+            job_id, own = await client.run(put)
+            handle: JobHandle[R] = JobHandle(self.app, job_id)
+            if own.committed_version and job[0].keys().isdisjoint(("key", "after")):  # so it is new, and unfinished
+                handle._enqueued = store, own.committed_version, monotonic()  # noqa: SLF001 - of this package
+            return handle
         if not client.owns(tr.client):
             await self.app.check_database(tr)
         return JobHandle(self.app, await store.put(tr.client, *job))

@@ -377,6 +377,7 @@ class Engine:
             async with self._claiming:
                 if self._has_room():
                     await self._commit_claim()
+            await asyncio.sleep(0)  # the jobs leave for their children before the next request
         except ConflictError:
             self._line.raced(won=False)
         except KvorumError:
@@ -405,7 +406,8 @@ class Engine:
             tr.add_read_conflict_key(store.key("worker", self.id))
             tr.set(store.key("claiming", self.id), b"true", lease=self._lease.id)  # so it fails without the lease
         version = await tr.commit()
-        self._line.raced(won=True)
+        if tr.committed_version is not None:
+            self._line.raced(won=True)
         now = monotonic()
         for (_, rules), (_, running), stored, given in zip(chosen, moves, arguments, results, strict=True):
             held = self._held[running["claim"]] = Held(Claim(running, stored, version, results=given), *rules, now)

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar, cast
 
 from kvorum_client.database import HistoryGoneError, KvorumError
 from kvorum_client.recipes.stop import PAUSE_S
 from kvorum_client.tasks import purging, totals, waiters
 from kvorum_client.tasks.records import FINISHED, JobInfo, JobNotFoundError, current
 from kvorum_client.tasks.store import Store, inline
-from kvorum_client.toolkit import on_loop, timeout_of
+from kvorum_client.toolkit import monotonic, on_loop, timeout_of
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
@@ -22,6 +22,9 @@ if TYPE_CHECKING:
 
 R = TypeVar("R")
 T = TypeVar("T")
+
+FRESH_S: Final = 0.1
+"""So soon after its enqueue, a job's result is awaited without a read. Later, a watch would have much to catch up."""
 
 
 class JobFailedError(KvorumError):
@@ -54,6 +57,8 @@ class JobHandle(Generic[R]):
     def __init__(self, app: _App, job_id: str) -> None:
         self.id = job_id
         self._app = app
+        self._enqueued: tuple[Store, int, float] | None = None
+        """Where, at which version and when this handle's enqueue has made the job."""
 
     def __repr__(self) -> str:
         return f"JobHandle({self.id!r})"
@@ -69,6 +74,11 @@ class JobHandle(Generic[R]):
 
     async def _finished(self) -> JobInfo:
         client, store = self._app.connection.db.client, self._app.store
+        enqueued, self._enqueued = self._enqueued, None
+        if enqueued is not None and enqueued[0] is store and monotonic() < enqueued[2] + FRESH_S:
+            record = await waiters.end_of(client, store, self.id, enqueued[1], is_behind=True)
+            if record is not None and record["state"] == "done" and record.get("result") is not True:
+                return JobInfo(record, store.codec, None, inline(record, "result"))
         while True:
             tr = client.transaction()
             if (info := self._found(await store.info(tr, self.id))).state in FINISHED:

@@ -2,23 +2,22 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 import math
 import random
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client import WatchRange
 from kvorum_client.recipes import jobs
 from kvorum_client.tasks.heads import WINDOW_MAX, Heads, first
 from kvorum_client.tasks.joins import LANE
 from kvorum_client.tasks.store import COMMON, PAGE
-from kvorum_client.toolkit import monotonic
+from kvorum_client.toolkit import WATCH_WAIT_S, monotonic
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
 
-    from kvorum_client import KvorumClient, Transaction, Watch, WatchEvent
+    from kvorum_client import KvorumClient, Transaction, Watch
     from kvorum_client.tasks.heads import Lane
     from kvorum_client.tasks.records import Record
     from kvorum_client.tasks.slots import Rules, Slots
@@ -26,8 +25,8 @@ if TYPE_CHECKING:
 
 PATIENCE_S_MAX: Final = 0.05
 """How long an idle worker that keeps losing the race for new jobs lets the others go first."""
-ALONE_S: Final = 0.001
-"""A job that comes after such a wait is taken to be the only one."""
+PATIENCE_S_MIN: Final = 0.001
+"""A watch cannot wait for less."""
 STALE_S: Final = 1.0
 """What a watch has missed in this time is not worth reading."""
 
@@ -49,7 +48,8 @@ class Line:
         self._spread = 1.0
         """Among how many batches at the head it picks one; this grows with conflicts."""
         self._patience_s = 0.0
-        self._looked_at = self._watched_at = -math.inf
+        self._looked_at = -math.inf
+        self._ranges = [WatchRange(*span) for span in self._heads.spans]
         self._watch: Watch | None = None
         self._is_current = False
         """The watch has just brought the heads up to date."""
@@ -173,30 +173,39 @@ class Line:
             self._patience_s = min(self._patience_s * 2 + PATIENCE_S_MAX / 16, PATIENCE_S_MAX)
 
     async def wait(self) -> None:
-        """Wait until there may be a job to claim. It may be cancelled."""
-        heads, began = self._heads, monotonic()
-        if began > self._looked_at + STALE_S:
-            return
-        if self._watch is None or began > self._watched_at + STALE_S:
-            self._close_watch()
-            ranges = [WatchRange(*span) for span in heads.spans]
-            self._watch = self._client.watch(ranges=ranges, from_version=heads.version)
-        watch = self._watch
-        async for event in watch:
-            if event.version <= heads.version:
-                continue
-            is_news, self._watched_at = self._is_news(event), monotonic()
-            if is_last := (watch.version or 0) >= event.version:  # of its commit
-                heads.version = event.version
-            if is_news:
-                self._dry = set()
-                if self._patience_s:
-                    await asyncio.sleep(self._patience_s * self._random.uniform(0.5, 1))
-                else:
-                    self._is_current = is_last and monotonic() > began + ALONE_S
-                return
+        """
+        Wait until there may be a job to claim. It may be cancelled.
 
-    def _is_news(self, event: WatchEvent) -> bool:
+        A worker that has lost races watches a little longer. It then sees the winner's claim, and makes none itself.
+        """
+        if monotonic() > self._looked_at + STALE_S:
+            return
+        news: set[bytes] = set()
+        while not await self._follow(news, WATCH_WAIT_S):
+            pass
+        self._dry = set()
+        until = monotonic() + self._patience_s * self._random.uniform(0.5, 1)
+        while news and (left_s := until - monotonic()) >= PATIENCE_S_MIN:
+            await self._follow(news, left_s)
+        self._is_current = True
+
+    async def _follow(self, news: set[bytes], wait_s: float) -> bool:
+        """Apply one reply of the watch. ``news`` has the keys that are worth a look; returns whether there are any."""
+        heads = self._heads
+        if self._watch is None:
+            self._watch = self._client.watch(ranges=self._ranges, from_version=heads.version)
+        events, heads.version = await self._watch.poll(self._ranges, heads.version, wait_s)
+        if len(events) > 2 * WINDOW_MAX:  # reading the heads anew is cheaper
+            heads.forget()
+            return True
+        for event in events:
+            if self._is_news(event):
+                news.add(event.key)
+            elif event.value is None:  # another worker has taken the job
+                news.discard(event.key)
+        return bool(news)
+
+    def _is_news(self, event: Any) -> bool:
         """Apply a change to the heads, and say whether to look at them."""
         if event.type == "clear":
             self._heads.forget()
@@ -209,13 +218,10 @@ class Line:
         self._dry.discard(rules.slots)
         return bool(rules.slots.wanted) or not rules.slots.is_slow
 
-    def _close_watch(self) -> None:
+    def close(self) -> None:
+        """Give up the watch, and what it knew of the store."""
         if self._watch is not None:
             self._watch.close()
         self._watch = None
-
-    def close(self) -> None:
-        """Give up the watch, and what it knew of the store."""
-        self._close_watch()
         self._heads.forget()
         self._is_current, self._dry = False, set()

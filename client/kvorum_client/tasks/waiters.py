@@ -37,6 +37,8 @@ class _Waiter:
     version: int
     """Up to this version the job has not finished."""
     end: asyncio.Future[Record | None]
+    is_behind: bool = False
+    """The version is from before the wait. An end in the first reply may then be undone by a later event."""
 
 
 class _SharedWatch:
@@ -49,8 +51,8 @@ class _SharedWatch:
         self._is_brief = False
         """Whether the call under way ends soon by itself. Any other is given up for a new waiter."""
 
-    async def wait(self, key: bytes, version: int) -> Record | None:
-        waiter = _Waiter(key, version, asyncio.get_running_loop().create_future())
+    async def wait(self, key: bytes, version: int, *, is_behind: bool) -> Record | None:
+        waiter = _Waiter(key, version, asyncio.get_running_loop().create_future(), is_behind)
         if self.waiters:
             self._busy_until = monotonic() + BUSY_S
         if self._linger is not None:
@@ -102,10 +104,10 @@ class _SharedWatch:
             for waiter in told if record is None or record["state"] in FINISHED else ():
                 if event.version > waiter.version and not waiter.end.done():
                     del self.waiters[waiter]
-                    waiter.end.set_result(record)
+                    waiter.end.set_result(None if waiter.is_behind and event is not events[-1] else record)
         for waiters in asked.values():
             for waiter in waiters:
-                waiter.version = max(waiter.version, version)
+                waiter.version, waiter.is_behind = max(waiter.version, version), False
 
 
 def _covering(keys: list[bytes]) -> list[WatchRange]:
@@ -119,7 +121,9 @@ _watches: Final = weakref.WeakValueDictionary[object, _SharedWatch]()
 """Each is kept alive by its waiters, and then for `LINGER_S`."""
 
 
-async def end_of(client: KvorumClient, store: Store, job_id: str, version: int) -> Record | None:
+async def end_of(
+    client: KvorumClient, store: Store, job_id: str, version: int, *, is_behind: bool = False
+) -> Record | None:
     """Wait, on the client's loop, for a job that was unfinished at a version. None: it may be gone, so read it."""
     # A forked process has another loop. Two subspaces share no range, because rights may end between them.
     loop = asyncio.get_running_loop()
@@ -129,4 +133,4 @@ async def end_of(client: KvorumClient, store: Store, job_id: str, version: int) 
         if not watch.waiters:
             break
     assert watch is not None
-    return await watch.wait(store.key("job", job_id), version)
+    return await watch.wait(store.key("job", job_id), version, is_behind=is_behind)

@@ -1,0 +1,117 @@
+"""The requests between the enqueue of a single job and its result."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+
+import pytest
+
+import kvorum
+from kvorum_client.connection import Connection
+from kvorum_client.tasks import handles
+from tests.unit.tasks import programs
+from tests.unit.tasks.programs import Program, simulated
+
+clock = programs.clock
+
+
+@pytest.fixture
+def sent(monkeypatch):
+    """Requests by method, without renewals and questions about the nodes."""
+    counts, call = Counter(), Connection.call
+
+    def counting(connection, method, *arguments, **options):
+        if method.name not in {"getStatus", "renewLease"}:
+            counts[method.name] += 1
+        return call(connection, method, *arguments, **options)
+
+    monkeypatch.setattr(Connection, "call", counting)
+    return counts
+
+
+@pytest.fixture
+def fresh(monkeypatch):
+    """Each handle that an enqueue has given waits from that version."""
+    monkeypatch.setattr(handles, "FRESH_S", 3600)
+
+
+async def call_often(program, times):
+    for number in range(times):
+        await asyncio.sleep(0.2)
+        assert await (await program.nap.aenqueue(number)).aresult(1) == number
+
+
+@pytest.mark.parametrize("workers", [1, 3])
+@simulated
+async def test_single_job_takes_three_commits_and_no_read(site, sent, workers):
+    """Idle workers that have lost the race for a job let the winner go first."""
+    for number in range(workers):
+        await Program(site, f"w{number}").work()
+    program = Program(site, "a")
+    await call_often(program, 20)
+    sent.clear()
+
+    await call_often(program, 20)
+
+    assert sent["atomicCommit"] <= 3 * 20 + 2 * (workers - 1)
+    assert sent["watch"] <= (2 + 2 * workers) * 20 + workers
+    assert sent.total() - sent["atomicCommit"] - sent["watch"] < 20
+
+
+@simulated
+async def test_patient_worker_takes_the_jobs_that_the_winner_leaves(site):
+    workers = [await Program(site, name).work() for name in "vw"]
+    program = Program(site, "a")
+    await call_often(program, 20)
+    winner, other = sorted(workers, key=lambda each: each.engine._line._patience_s)
+    assert other.engine._line._patience_s > 0
+
+    await winner.kill()
+
+    await call_often(program, 3)
+
+
+@simulated
+async def test_worker_watches_at_each_new_leader(site):
+    program = await Program(site, "a").work()
+    for _ in range(2):
+        await call_often(program, 3)
+        status = await program.db.client.status(program.engine._line._watch.endpoint)
+        assert status.role == "leader"
+        site.world.crash(status.node_id)
+        await asyncio.sleep(3)
+        site.world.start(status.node_id)
+        await asyncio.sleep(7)
+
+
+@simulated
+async def test_result_of_a_fresh_job_tells_no_end_that_was_undone(site, fresh):
+    program = Program(site, "a")
+    retried = await program.nap.aenqueue("retried")
+    assert await retried.acancel()
+    assert await retried.aretry()
+    with pytest.raises(TimeoutError):
+        await retried.aresult(1)
+
+    await program.work()
+    purged = await program.nap.aenqueue("purged")
+    await asyncio.sleep(1)
+    assert await program.queue.apurge("done") == 2
+    with pytest.raises(kvorum.JobNotFoundError):
+        await purged.aresult(1)
+
+
+@simulated
+async def test_result_of_a_fresh_job_that_has_ended_already(site, fresh):
+    """Done with a small or a large result, or cancelled; also at the second call."""
+    program = Program(site, "a")
+    cancelled = await program.nap.aenqueue("cancelled")
+    await cancelled.acancel()
+    await program.work()
+    jobs = {value: await program.nap.aenqueue(value) for value in ("small", "large" * 250)}
+    await asyncio.sleep(1)
+    for _ in range(2):
+        assert [await job.aresult(1) for job in jobs.values()] == [*jobs]
+        with pytest.raises(kvorum.JobFailedError, match="was cancelled"):
+            await cancelled.aresult(1)
