@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo quick test frameworks django limits coverage e2e e2e-kind check fix bench programs failover queue queue-soak tasks tasks-soak moments archive strategies calls steady endurance restart sim crash teeth abuse lock docs aiorocksdb raftos clean
+.PHONY: help install demo quick test frameworks django limits coverage e2e e2e-kind check fix bench programs failover queue queue-soak tasks tasks-soak moments archive strategies calls steady endurance restart sim crash teeth abuse lock docs metrics-docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -212,6 +212,9 @@ docs: $(READY) ## build the documentation site in build/site
 
 chart-docs: $(READY) ## update the table of values in helm/kvorum/README.md
 	@$(BIN)/python helm/values_table.py
+
+metrics-docs: $(READY) ## update the tables in docs/operations/metrics.md
+	@$(BIN)/python docs/metrics_tables.py
 
 aiorocksdb: $(READY) ## install another storage engine to try: kvorum demo --engine aiorocksdb
 	@$(BIN)/python .ci/aiorocksdb

@@ -71,9 +71,21 @@ class DeclaredAccess(Follower):
 
     def metrics(self) -> Iterable[Metric]:
         """The same for Prometheus."""
-        yield gauge("kvorum_access_closed", "1 if requests need rights.", int(self._administration.closed()))
-        yield gauge("kvorum_access_closed_wanted", "1 if the settings ask for that.", int(self._wants_closed()))
-        yield gauge("kvorum_access_problems", "Parts of the declaration that cannot be applied.", len(self._all()))
+        yield gauge(
+            "kvorum_access_closed",
+            "1 if requests need permissions, as far as this node has applied the log.",
+            int(self._administration.closed()),
+        )
+        yield gauge(
+            "kvorum_access_closed_wanted",
+            "1 if `cluster.form_closed` or the declaration of users asks for a closed cluster.",
+            int(self._wants_closed()),
+        )
+        yield gauge(
+            "kvorum_access_problems",
+            "Parts of the declaration of users that cannot be applied. `kvorum status` names them.",
+            len(self._all()),
+        )
 
     def _all(self) -> list[str]:
         return [*self._problems, *(self._copies.problems if self._copies is not None else ())]

@@ -81,12 +81,15 @@ class Encryption:
         yield Metric(
             "kvorum_tls_certificate_expiry_timestamp_seconds",
             "gauge",
-            "Unix time at which the first certificate of a file expires.",
+            (
+                "Unix time at which the first certificate in a file expires. `file` is `certificate` (this "
+                "node's) or `authority` (the CA's)."
+            ),
             list(expires),
         )
         yield counter(
             "kvorum_tls_reload_failures_total",
-            "Changed certificate files that could not be used.",
+            "Changed certificate files that could not be used. The former certificate stays in use.",
             self.credentials.reload_failures,
         )
         ports = {"client": self.clients, "peer": self.peers, "http": self.http}
@@ -95,7 +98,15 @@ class Encryption:
             for port, found in ports.items()
             for result, count in found.counts.items()
         ]
-        yield Metric("kvorum_tls_handshakes_total", "counter", "TLS handshakes with callers.", list(handshakes))
+        yield Metric(
+            "kvorum_tls_handshakes_total",
+            "counter",
+            (
+                "TLS handshakes with callers. `result` is `ok`, `failed`, or `refused` (too many handshakes were "
+                "under way)."
+            ),
+            list(handshakes),
+        )
 
 
 def files_of(tls: Tls) -> Files | None:

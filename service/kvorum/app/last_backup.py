@@ -197,17 +197,29 @@ class BackupRecord:
         """The figures of `status`."""
         last, failure, archive = self._own() or {}, self._own("failure") or {}, self._archive() or {}
         window = archive.get("window") or {}
-        for name, time_ms, text in (
-            ("last_backup_timestamp", last.get("time_ms"), "When the last good backup of this cluster began"),
-            ("last_backup_duration", last.get("duration_ms"), "How long the last good backup took"),
-            ("backup_failure_timestamp", failure.get("time_ms"), "When a save failed since the last good one"),
-            ("archive_report_timestamp", archive.get("time_ms"), "When an archiver last reported"),
-            ("archive_gap_timestamp", archive.get("gap_ms"), "When the archiver last met a gap"),
-            ("archive_behind", archive.get("behind_ms"), "The span of commits that a restore would lose now"),
-            ("restorable_since_timestamp", window.get("since_ms"), "The first moment of the archive's newest window"),
-            ("restorable_until_timestamp", window.get("until_ms"), "The last moment of the archive's newest window"),
-        ):
-            yield gauge(f"kvorum_{name}_seconds", f"{text}; 0 if there was none.", (time_ms or 0) / 1000)
+
+        def seconds(report: dict[str, Any], key: str) -> float:
+            return float(report.get(key) or 0) / 1000
+
+        text = "When the last good backup of this cluster began. 0 if there was none."
+        yield gauge("kvorum_last_backup_timestamp_seconds", text, seconds(last, "time_ms"))
+        text = "How long the last good backup took. 0 if there was none."
+        yield gauge("kvorum_last_backup_duration_seconds", text, seconds(last, "duration_ms"))
+        text = "When a save into a prefix failed. 0 if none has failed since the last good backup."
+        yield gauge("kvorum_backup_failure_timestamp_seconds", text, seconds(failure, "time_ms"))
+        text = "When an archiver last reported. 0 if no archiver has reported."
+        yield gauge("kvorum_archive_report_timestamp_seconds", text, seconds(archive, "time_ms"))
+        text = "When the archiver last found a gap. 0 if it never found one."
+        yield gauge("kvorum_archive_gap_timestamp_seconds", text, seconds(archive, "gap_ms"))
+        text = "Age of the oldest write that a restore would lose. 0 if there is none, or if no archiver ever ran."
+        yield gauge("kvorum_archive_behind_seconds", text, seconds(archive, "behind_ms"))
+        text = "Start of the archive's newest recovery window. 0 without a window."
+        yield gauge("kvorum_restorable_since_timestamp_seconds", text, seconds(window, "since_ms"))
+        text = (
+            "End of the archive's newest recovery window. 0 without a window. While nobody writes, the end "
+            "moves every ten minutes."
+        )
+        yield gauge("kvorum_restorable_until_timestamp_seconds", text, seconds(window, "until_ms"))
         yield gauge("kvorum_last_backup_bytes", "Size of the last good backup as stored.", last.get("bytes", 0))
         yield gauge(
             "kvorum_archive_failing", "1 if the archiver last reported a failure.", int(bool(archive.get("failure")))

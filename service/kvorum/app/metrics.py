@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from kvorum.consensus.upkeep import Upkeep
     from kvorum.core.ids import Incarnation
     from kvorum.core.ports import StorageEngine
+    from kvorum.observe.metrics import Sample
     from kvorum.peers.tcp import TcpPeerLinks
     from kvorum.statemachine.executor import KvStoreExecutor
     from kvorum.statemachine.expiry import Lifetimes
@@ -52,7 +53,9 @@ def store_metrics(
     figures = engine.statistics()
     yield gauge("kvorum_backend_size_bytes", "Bytes of the store on disk.", figures.bytes_on_disk)
     yield gauge(
-        "kvorum_backend_quota_bytes", "Size of the store from which on only deletes are taken.", quota.limit_bytes
+        "kvorum_backend_quota_bytes",
+        "The store's quota. A store of this size accepts only deletes. 0 without a quota.",
+        quota.limit_bytes,
     )
     yield gauge("kvorum_backend_keys", "Rows of the store, estimated.", figures.keys)
     yield gauge(
@@ -64,7 +67,7 @@ def store_metrics(
     yield Metric(
         "kvorum_backend_written_bytes_total",
         "counter",
-        "Bytes that RocksDB has written to disk, by cause.",
+        "Bytes that RocksDB has written to disk. `cause` is `flush` or `compaction`.",
         [({"cause": "flush"}, figures.flushed_bytes), ({"cause": "compaction"}, figures.compacted_bytes)],
     )
     yield counter("kvorum_backend_sweeps_total", "Sweeps that began; a compaction follows each.", upkeep.sweeps_total)
@@ -75,7 +78,11 @@ def store_metrics(
     yield Metric(
         "kvorum_limit_used_ratio",
         "gauge",
-        "Part of a limit that all clients of the cluster share, from 0 to 1.",
+        (
+            "Used part of a limit that all clients of the cluster share, from 0 to 1. `limit` is `leases` "
+            "(200,000), `families` (100,000) or `clears` (in five minutes, 1,000 deletions of ranges with "
+            "more than 1,000 keys)."
+        ),
         [({"limit": name}, share) for name, share in executor.limits_used().items()],
     )
     yield gauge("kvorum_sessions", "Clients whose latest writes are remembered.", state.sessions)
@@ -86,45 +93,58 @@ def store_metrics(
 
 def lease_metrics(lifetimes: Lifetimes, renewed_total: int) -> Iterable[Metric]:
     """Leases, and keys that expire."""
-    yield gauge("kvorum_leases", "Leases that have not ended.", len(lifetimes.leases))
-    yield counter("kvorum_leases_ended_total", "Leases that ended, or were revoked.", lifetimes.leases_ended_total)
+    yield gauge("kvorum_leases", "Leases that are alive.", len(lifetimes.leases))
+    yield counter("kvorum_leases_ended_total", "Leases that expired or were revoked.", lifetimes.leases_ended_total)
     text = "Renewals by this node's clients that were acknowledged."
     yield counter("kvorum_lease_renewals_total", text, renewed_total)
-    text = "Keys with a time to live of their own; those written since count until it is over."
+    text = "Keys with a TTL of their own. A key that was written again still counts until its former TTL is over."
     yield gauge("kvorum_keys_with_deadline", text, lifetimes.deadlines)
-    text = "Keys that ended with a lease or their time."
+    text = "Keys that expired, by their TTL or with their lease."
     yield counter("kvorum_keys_expired_total", text, lifetimes.keys_expired_total)
 
 
 def volume_metrics(path: Path) -> Iterable[Metric]:
     """The volume that holds the data directory."""
     volume = os.statvfs(path)
-    yield gauge("kvorum_volume_free_bytes", "Bytes the node may still use.", volume.f_bavail * volume.f_frsize)
+    yield gauge(
+        "kvorum_volume_free_bytes",
+        "Bytes that the node may still use. Space that is reserved for the superuser does not count.",
+        volume.f_bavail * volume.f_frsize,
+    )
     yield gauge("kvorum_volume_size_bytes", "Bytes of the data directory's volume.", volume.f_blocks * volume.f_frsize)
 
 
 def link_metrics(links: TcpPeerLinks) -> Iterable[Metric]:
     """The links to the peers."""
     peers = links.statistics()
+
+    def by_peer(key: str) -> list[Sample]:
+        return [({"peer": str(peer)}, figures[key]) for peer, figures in peers.items()]
+
+    yield Metric("kvorum_peer_link_up", "gauge", "1 while the connection to a peer is up.", by_peer("up"))
+    yield Metric("kvorum_peer_sent_bytes_total", "counter", "Bytes sent to a peer.", by_peer("bytes_sent"))
     yield Metric(
-        "kvorum_peer_link_up",
-        "gauge",
-        "1 while the connection to a peer is up.",
-        [({"peer": str(peer)}, figures["up"]) for peer, figures in peers.items()],
+        "kvorum_peer_received_bytes_total", "counter", "Bytes received from a peer.", by_peer("bytes_received")
     )
-    for name, key, text in (
-        ("kvorum_peer_sent_bytes_total", "bytes_sent", "Bytes sent to a peer."),
-        ("kvorum_peer_received_bytes_total", "bytes_received", "Bytes received from a peer."),
-        ("kvorum_peer_send_failures_total", "frames_refused", "Frames that could not be sent to a peer."),
-        ("kvorum_peer_dial_failures_total", "dials_failed", "Failed attempts to connect to a peer."),
-        ("kvorum_peer_links_lost_total", "links_lost", "Connections to a peer that were lost."),
-    ):
-        samples = [({"peer": str(peer)}, figures[key]) for peer, figures in peers.items()]
-        yield Metric(name, "counter", text, list(samples))
+    yield Metric(
+        "kvorum_peer_send_failures_total",
+        "counter",
+        "Frames that could not be sent to a peer.",
+        by_peer("frames_refused"),
+    )
+    yield Metric(
+        "kvorum_peer_dial_failures_total", "counter", "Failed attempts to connect to a peer.", by_peer("dials_failed")
+    )
+    yield Metric(
+        "kvorum_peer_links_lost_total", "counter", "Connections to a peer that were lost.", by_peer("links_lost")
+    )
     yield Metric(
         "kvorum_peer_dns_failures_total",
         "counter",
-        "Failed attempts to connect because the peer's name was not found, by reason.",
+        (
+            "Failed attempts to connect because the peer's name was not found. `reason` is `unknown_name`, "
+            "`try_again` or `other`."
+        ),
         [
             ({"peer": str(peer), "reason": reason}, count)
             for peer, reasons in links.dns_failures().items()

@@ -117,10 +117,17 @@ class _Waiting:
         yield Metric(
             "kvorum_alarm_active",
             "gauge",
-            "1 while this node takes no writes for this reason.",
+            (
+                "1 while this node takes no writes. `type` is `nospace` (the disk is full) or `log_hangs` (a sync"
+                " of the log does not end)."
+            ),
             [({"type": "nospace"}, 1.0)],
         )
-        yield gauge("kvorum_volume_free_bytes", "Bytes the node may still use.", self.space.free_bytes)
+        yield gauge(
+            "kvorum_volume_free_bytes",
+            "Bytes that the node may still use. Space that is reserved for the superuser does not count.",
+            self.space.free_bytes,
+        )
 
     # --- observe.admin.AdminOperations ---
 

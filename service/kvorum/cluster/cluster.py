@@ -129,7 +129,8 @@ class Cluster:
     def metrics(self) -> Iterable[Metric]:
         """The source of this room's metrics (docs/operations/metrics.md)."""
         yield from self.membership.metrics()
-        peers, text = self.peers, "Committed configurations seen by this process."
+        peers = self.peers
+        text = "Committed configurations seen by this process."
         yield counter("kvorum_raft_configuration_changes_total", text, peers.configurations_total)
         text = "Frames that were dropped because no correct peer sends them."
         yield counter("kvorum_peer_frames_dropped_total", text, peers.dropped_total)

@@ -303,5 +303,8 @@ class Membership:
         """The source of this room's metrics (docs/operations/metrics.md)."""
         yield self.handover.metric()
         changes = [({"op": op, "result": result}, float(n)) for (op, result), n in self._changes.items()]
-        text = "Changes of the members by this leader, on request or by itself, by operation and result."
+        text = (
+            "Membership changes by this leader, requested or automatic. `op` is `add`, `promote`, `remove` or"
+            " `replace`. `result` is `done` or `failed` (refused, or not committed in time)."
+        )
         yield Metric("kvorum_raft_membership_changes_total", "counter", text, list(changes))

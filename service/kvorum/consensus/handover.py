@@ -81,5 +81,8 @@ class Handover:
     def metric(self) -> Metric:
         """How often, by reason and result (docs/operations/metrics.md)."""
         rows = [({"reason": why, "result": result}, float(n)) for (why, result), n in self._total.items()]
-        text = "Transfers of leadership away from this node, by reason and result."
+        text = (
+            "Transfers of leadership away from this node. `reason` is `manual`, `removal` (the leader removes"
+            " itself) or `shutdown`. `result` is `done` or `failed`."
+        )
         return Metric("kvorum_raft_leader_transfers_total", "counter", text, list(rows))

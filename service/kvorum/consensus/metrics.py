@@ -45,7 +45,15 @@ def _leadership(consensus: Consensus, report: NodeReport, figures: Mapping[str, 
     )
     present = PRECANDIDATE if figures.get("is_asking") else report.role
     roles = [({"role": role}, float(role == present)) for role in ROLES]
-    yield Metric("kvorum_raft_role", "gauge", "1 for the role of this node.", list(roles))
+    yield Metric(
+        "kvorum_raft_role",
+        "gauge",
+        (
+            "1 for the role of this node: `leader`, `follower`, `candidate`, `precandidate` or `learner`. A "
+            "precandidate asks whether it would win an election before it starts one."
+        ),
+        list(roles),
+    )
     yield gauge("kvorum_raft_term", "Current term.", report.term)
     yield counter(
         "kvorum_raft_leader_changes_total", "Leader changes seen by this node.", consensus.manager.leader_changes_total
@@ -57,7 +65,13 @@ def _leadership(consensus: Consensus, report: NodeReport, figures: Mapping[str, 
     )
     elections = [({"result": result}, _whole(figures.get(key))) for result, key in ELECTIONS.items()]
     yield Metric(
-        "kvorum_raft_elections_total", "counter", "Elections in which this node stood, by result.", list(elections)
+        "kvorum_raft_elections_total",
+        "counter",
+        (
+            "Elections in which this node stood. `result` is `won`, `lost` (a majority refused), `timeout` "
+            "(nobody won in time) or `prevote_failed` (the attempt ended before the term rose)."
+        ),
+        list(elections),
     )
 
 
@@ -72,7 +86,7 @@ def _indexes(consensus: Consensus, report: NodeReport) -> Iterable[Metric]:
     yield gauge("kvorum_raft_last_index", "Last entry of the log.", machine.last_index if machine else 0)
     yield gauge(
         "kvorum_raft_snapshot_index",
-        "Last entry that was removed from the log.",
+        "Last entry that was removed from the log. A follower that lacks this entry needs a snapshot.",
         machine.base_index if machine else 0,
     )
     yield gauge(
@@ -80,7 +94,10 @@ def _indexes(consensus: Consensus, report: NodeReport) -> Iterable[Metric]:
         "Entries that the leader reported as committed and this node has not applied.",
         consensus.status.apply_lag(),
     )
-    text = "Version of the rules by which entries are applied."
+    text = (
+        "Version of the rules by which entries are applied. The version rises once every member can apply"
+        " the new rules."
+    )
     yield gauge("kvorum_cluster_version", text, consensus.standing.cluster_version)
     entries, progress = consensus.status.replay()
     yield gauge("kvorum_wal_replay_entries", "Entries that had to be applied again at the start.", entries)
@@ -94,14 +111,21 @@ def _indexes(consensus: Consensus, report: NodeReport) -> Iterable[Metric]:
 def _members(consensus: Consensus, report: NodeReport) -> Iterable[Metric]:
     voters = sum(member.voter for member in report.members)
     members = [({"type": "voter"}, voters), ({"type": "learner"}, len(report.members) - voters)]
-    yield Metric("kvorum_raft_members", "gauge", "Members of the cluster.", list(members))
+    yield Metric(
+        "kvorum_raft_members", "gauge", "Members of the cluster. `type` is `voter` or `learner`.", list(members)
+    )
     yield gauge("kvorum_raft_quorum_size", "Voters that make a majority.", consensus.standing.members.quorum)
     reachable = consensus.status.voters_reachable()
     yield gauge(
-        "kvorum_raft_voters_reachable", "Voters heard within [cluster] node_timeout_ms, this node included.", reachable
+        "kvorum_raft_voters_reachable", "Voters heard within `cluster.node_timeout_ms`, this node included.", reachable
     )
     checks = [({"type": "readyz", "name": name}, float(ok)) for name, ok in consensus.status.readiness()]
-    yield Metric("kvorum_health_check", "gauge", "1 if a named check of /readyz holds.", list(checks))
+    yield Metric(
+        "kvorum_health_check",
+        "gauge",
+        "1 if a check of /readyz passes. `type` is `readyz`, and `name` is as in `/readyz?verbose`.",
+        list(checks),
+    )
 
 
 def _peers(consensus: Consensus, report: NodeReport) -> Iterable[Metric]:
@@ -140,7 +164,10 @@ def _proposals(consensus: Consensus) -> Iterable[Metric]:
     yield Metric(
         "kvorum_raft_proposals_total",
         "counter",
-        "Writes of this node's clients, by outcome.",
+        (
+            "Writes of this node's clients. `result` is `committed`, `refused` (certainly not applied) or "
+            "`timeout` (may still take effect)."
+        ),
         [
             ({"result": "committed"}, proposals.committed_total),
             ({"result": "refused"}, proposals.refused_total),
@@ -160,7 +187,7 @@ def _proposals(consensus: Consensus) -> Iterable[Metric]:
     )
     yield histogram(
         "kvorum_raft_read_index_duration_seconds",
-        "Time until the leader has confirmed the index for linearizable reads.",
+        ("Time until the leader has confirmed the index for linearizable reads. Concurrent reads share one request."),
         consensus.reads.index_times,
     )
     yield histogram(
@@ -195,8 +222,20 @@ def _applying(consensus: Consensus) -> Iterable[Metric]:
         ({"type": "nospace"}, float(not consensus.standing.has_space)),
         ({"type": "log_hangs"}, float(consensus.standing.log_hangs)),
     ]
-    yield Metric("kvorum_alarm_active", "gauge", "1 while this node takes no writes for this reason.", list(alarms))
-    yield histogram("kvorum_event_loop_lag_seconds", "Delay of a timer that is due every 20 ms.", consensus.ticker.lag)
+    yield Metric(
+        "kvorum_alarm_active",
+        "gauge",
+        (
+            "1 while this node takes no writes. `type` is `nospace` (the disk is full) or `log_hangs` (a sync"
+            " of the log does not end)."
+        ),
+        list(alarms),
+    )
+    yield histogram(
+        "kvorum_event_loop_lag_seconds",
+        "Delay of a timer that is due every 20 ms. A node with long delays also sends its heartbeats late.",
+        consensus.ticker.lag,
+    )
 
 
 def _snapshots(consensus: Consensus) -> Iterable[Metric]:
@@ -204,7 +243,7 @@ def _snapshots(consensus: Consensus) -> Iterable[Metric]:
     yield Metric(
         "kvorum_snapshots_total",
         "counter",
-        "Snapshots, by what happened to them.",
+        "Snapshots. `action` is `sent`, `installed`, `failed` or `resumed`.",
         [
             ({"action": "sent"}, snapshots.sent_total),
             ({"action": "installed"}, snapshots.installed_total),
@@ -215,7 +254,7 @@ def _snapshots(consensus: Consensus) -> Iterable[Metric]:
     yield Metric(
         "kvorum_snapshot_bytes_total",
         "counter",
-        "Bytes of snapshots.",
+        "Bytes of snapshots. `direction` is `sent` or `received`.",
         [
             ({"direction": "sent"}, snapshots.sent_bytes_total),
             ({"direction": "received"}, snapshots.received_bytes_total),
@@ -224,6 +263,9 @@ def _snapshots(consensus: Consensus) -> Iterable[Metric]:
     yield Metric(
         "kvorum_snapshot_duration_seconds",
         "histogram",
-        "Time of each successful step.",
+        (
+            "Time of each successful step. `op` is `send`, `receive` or `install`. A node serves nothing "
+            "during an install, which usually takes much less than a second."
+        ),
         [({"op": step}, duration) for step, duration in snapshots.durations.items()],
     )

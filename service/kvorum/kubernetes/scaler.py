@@ -459,4 +459,12 @@ class Scaler:
         yield gauge("kvorum_scale_surplus_members", "Members that are no longer wanted.", surplus)
         counts = {} if self._api is None else self._api.errors
         errors = [({"reason": str(reason)}, float(counts.get(reason, 0))) for reason in Reason]
-        yield Metric("kvorum_k8s_api_errors_total", "counter", "Calls of the Kubernetes API that failed.", list(errors))
+        yield Metric(
+            "kvorum_k8s_api_errors_total",
+            "counter",
+            (
+                "Calls of the Kubernetes API that failed. `reason` is `forbidden`, `missing`, `conflict`, "
+                "`invalid`, `server`, `unreachable`, `configuration` or `busy`."
+            ),
+            list(errors),
+        )

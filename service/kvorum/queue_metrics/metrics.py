@@ -11,7 +11,7 @@ import hashlib
 import math
 import time
 from importlib import import_module
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Literal
 
 import structlog
 
@@ -31,15 +31,30 @@ STALE_S: Final = 30.0
 """A node that has heard no leader for this long says nothing, so that its old figures do not win a ``max``."""
 LABEL_CHARACTERS: Final = 100
 
-_HELP: Final = {
-    "kvorum_queue_jobs": "Jobs by state.",
-    "kvorum_queue_finished_total": "Jobs that have succeeded since the queue was made.",
-    "kvorum_queue_oldest_job_age_seconds": "How long the oldest job that is due has waited.",
-    "kvorum_queue_workers": "Living workers.",
-    "kvorum_queue_paused": "1 while the queue is paused.",
-    "kvorum_schedule_last_run_timestamp_seconds": "When the schedule last put a job.",
-    "kvorum_schedule_next_run_timestamp_seconds": "The first due time that has no job yet.",
+_OF_QUEUE: Final = ("kind", "queue", "subspace")
+_OF_SCHEDULE: Final = ("kind", "queue", "schedule", "subspace")
+DECLARED: Final[dict[str, tuple[Literal["gauge", "counter"], tuple[str, ...], str]]] = {
+    "kvorum_queue_jobs": (
+        "gauge",
+        ("kind", "queue", "state", "subspace"),
+        "Jobs that are `waiting`, `delayed`, `running` or `dead`.",
+    ),
+    "kvorum_queue_finished_total": ("counter", _OF_QUEUE, "Jobs that have succeeded since the queue was created."),
+    "kvorum_queue_oldest_job_age_seconds": (
+        "gauge",
+        _OF_QUEUE,
+        "How long the oldest due job has waited, even if the job still counts as delayed. 0 if no job is due.",
+    ),
+    "kvorum_queue_workers": ("gauge", _OF_QUEUE, "Workers that are alive."),
+    "kvorum_queue_paused": ("gauge", _OF_QUEUE, "1 while the queue is paused."),
+    "kvorum_schedule_last_run_timestamp_seconds": ("gauge", _OF_SCHEDULE, "When the schedule last enqueued a job."),
+    "kvorum_schedule_next_run_timestamp_seconds": (
+        "gauge",
+        _OF_SCHEDULE,
+        "The first due time that has no job yet. Only the schedules of tasks have this metric.",
+    ),
 }
+"""Type, labels and help of the metrics that `figures` reads."""
 
 
 class QueueMetrics:
@@ -110,9 +125,7 @@ def _label(name: str, *, named: bool) -> str:
 
 
 def _metrics(figures: Figures | None, *, named: bool, is_complete: bool) -> list[Metric]:
-    found = {
-        name: Metric(name, "counter" if name.endswith("_total") else "gauge", text, []) for name, text in _HELP.items()
-    }
+    found = {name: Metric(name, kind, text, []) for name, (kind, _, text) in DECLARED.items()}
     for name, labels, value in figures.samples if figures else ():
         shown = {key: text if key in {"kind", "state"} else _label(text, named=named) for key, text in labels.items()}
         found[name].samples.append((shown, value))
@@ -122,7 +135,7 @@ def _metrics(figures: Figures | None, *, named: bool, is_complete: bool) -> list
         Metric(
             "kvorum_queue_metrics_omitted",
             "gauge",
-            "Queues and schedules that are left out.",
+            "Queues and schedules that are left out. `reason` is `limit` or `unreadable`.",
             [({"reason": reason}, omitted.get(reason, 0)) for reason in ("limit", "unreadable")],
         ),
         gauge("kvorum_queue_search_complete", "1 once this node has searched all its keys for queues.", is_complete),

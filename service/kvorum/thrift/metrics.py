@@ -34,10 +34,21 @@ def edge_metrics(server: ThriftServer) -> Iterable[Metric]:
     methods = [*server.edge.methods.values(), server.edge.unknown_method]
     codes = [({"method": m.name, "code": "OK"}, m.ok) for m in methods]
     codes += [({"method": m.name, "code": code}, count) for m in methods for code, count in m.failed.items()]
-    yield Metric("kvorum_rpc_requests_total", "counter", "Answered calls, by method and code.", list(codes))
+    yield Metric(
+        "kvorum_rpc_requests_total",
+        "counter",
+        "Answered calls. `code` is `OK`, an error code of the protocol, or `CLIENT_GONE`.",
+        list(codes),
+    )
     latency = [({"method": m.name}, m.latency) for m in methods if m.started]
     yield Metric(
-        "kvorum_rpc_duration_seconds", "histogram", "Time from the last byte of a request to its reply.", list(latency)
+        "kvorum_rpc_duration_seconds",
+        "histogram",
+        (
+            "Time from the last byte of a request to its reply. A `watch` counts from the moment at which "
+            "there is something to answer."
+        ),
+        list(latency),
     )
     waiting = [({"method": m.name}, m.in_flight) for m in methods]
     yield Metric("kvorum_rpc_in_flight", "gauge", "Calls in progress.", list(waiting))
@@ -46,14 +57,31 @@ def edge_metrics(server: ThriftServer) -> Iterable[Metric]:
         for code, reason in _REJECTIONS.items():
             rejected[reason] += method.failed.get(code, 0)
     reasons = [({"reason": reason}, count) for reason, count in rejected.items()]
-    yield Metric("kvorum_rpc_rejected_total", "counter", "Calls that were refused.", list(reasons))
+    yield Metric(
+        "kvorum_rpc_rejected_total",
+        "counter",
+        (
+            "Calls that were refused. `reason` is `no_leader`, `not_leader` (in redirect mode), `overload`, "
+            "`quota`, `deadline` or `stale`."
+        ),
+        list(reasons),
+    )
     commit = server.edge.methods["atomicCommit"]
     results = dict.fromkeys(("committed", "conflict", "too_old", "unknown", "aborted"), 0)
     results["committed"] = commit.ok
     for code, count in commit.failed.items():
         results[_TRANSACTION_RESULTS.get(code, "aborted")] += count
     transactions = [({"result": result}, count) for result, count in results.items()]
-    yield Metric("kvorum_txn_total", "counter", "atomicCommit calls, by result.", list(transactions))
+    yield Metric(
+        "kvorum_txn_total",
+        "counter",
+        "Calls of `atomicCommit`. `result` is `committed`, `conflict`, `too_old`, `unknown` or `aborted`.",
+        list(transactions),
+    )
+    yield from _connections(server)
+
+
+def _connections(server: ThriftServer) -> Iterable[Metric]:
     yield gauge("kvorum_client_connections", "Open client connections.", server.connection_count)
     yield gauge("kvorum_watches", "Open watches.", server.edge.methods["watch"].in_flight)
     yield counter("kvorum_watch_events_total", "Events sent to watchers.", server.edge.watchers.events_total)
@@ -69,7 +97,10 @@ def edge_metrics(server: ThriftServer) -> Iterable[Metric]:
     yield Metric(
         "kvorum_client_connections_cut_total",
         "counter",
-        "Connections closed because they held too much memory, or did not finish a message.",
+        (
+            "Connections that the node closed. `reason` is `memory` (all clients together held more than 128 "
+            "MiB) or `time` (a message was not complete within 30 s)."
+        ),
         list(closed),
     )
     held = sum(each.budget.used for each in backlogs)

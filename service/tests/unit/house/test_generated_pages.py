@@ -1,0 +1,53 @@
+"""The references that are generated from the code are current, complete, and show text as it is."""
+
+import html
+import re
+from importlib import import_module
+from pathlib import Path
+
+import markdown_it
+import pytest
+
+DOCS = Path(__file__).resolve().parents[4] / "docs"
+MARKERS = "<!-- metrics: {} (make metrics-docs) -->\n<!-- metrics: end -->\n"
+
+
+@pytest.fixture
+def script(monkeypatch):
+    """Imports a script of docs/."""
+    monkeypatch.syspath_prepend(DOCS)
+    return import_module
+
+
+def shown(markdown):
+    """The text of each cell, as a browser shows it."""
+    page = markdown_it.MarkdownIt().enable("table").render(markdown)
+    return [html.unescape(re.sub("<.*?>", "", cell)) for cell in re.findall("<td>(.*?)</td>", page)]
+
+
+def test_tables_of_metrics_are_up_to_date(script):
+    """The page is what `make metrics-docs` would write."""
+    assert script("metrics_tables").main(["--check"]) == 0, "run make metrics-docs"
+
+
+def test_metric_goes_into_the_table_with_the_longest_beginning(script):
+    """A metric that no table takes is an error, so none is left out without a sound."""
+    tables = script("metrics_tables")
+    source = """
+def metrics(peers):
+    text = "Links."
+    links = [({"peer": peer, "kind": "tcp"}, 1) for peer in peers]
+    yield Metric("kvorum_peer_links", "gauge", text, list(links))
+"""
+    declared = {*tables.declarations(source)}
+    other, _, own = tables.with_tables(MARKERS.format("p") + MARKERS.format("peer_"), declared).partition("peer_ (")
+
+    assert (shown(other), shown(own)) == ([], ["kvorum_peer_links", "gauge", "kind, peer", "Links."])
+    with pytest.raises(ValueError, match="kvorum_peer_links"):
+        tables.with_tables(MARKERS.format("raft_"), declared)
+
+
+@pytest.mark.parametrize("text", ["<text|json>", "[a](b) [x>=1]", r"*a* _b_ __c__ \xff \*", "&amp; `a|b` ` # {: .x}"])
+def test_text_stays_text_in_a_table(script, text):
+    """Nothing in it becomes a tag, a link, emphasis or another cell."""
+    assert shown(f"| a | b |\n|---|---|\n| {script('markdown_text').as_text(text)} | end |") == [text, "end"]
