@@ -124,6 +124,11 @@ class Applier:
         """Queue one group; `pump` applies it."""
         self._queue.append(batch)
 
+    def prepare(self, batch: EntryBatch) -> None:
+        """Use the wait for the commit of a group: if nothing is to be applied before it, do all but its write."""
+        if not (self._queue or self._halted or self._paused):
+            self._state.prepare(batch.entries)
+
     def pump(self) -> None:
         """Apply one slice now, unless a later turn of the loop is already booked; book one for what remains."""
         if self._queue and not self._scheduled and not self._slicing:

@@ -215,6 +215,8 @@ class ConsensusManager:
             self._hard_state = effect.hard_state
         if effect.batch is not None and self._standing.is_leader:
             self.commit_times.appended(effect.batch.entries[-1].index, now)
+            if effect.batch.entries[0].index == self._standing.applied_index + 1:
+                self._log.tell_of_sync(partial(self._applier.prepare, effect.batch))
         self._log.append(effect.ticket + self._ticket_base, effect.hard_state, effect.batch)
 
     def _transmit(self, send: Send) -> None:

@@ -212,6 +212,10 @@ class Log(Protocol):
         """Queue one `machine.Persist`. Tickets come in order."""
         ...
 
+    def tell_of_sync(self, callback: Callable[[], None]) -> None:
+        """Call back once on the loop, when the next sync begins: the loop can then work without holding it up."""
+        ...
+
     def read(self, first: Index, last: Index, bytes_max: int) -> list[Entry]:
         """Durable entries from ``first`` to at most ``last``, at least one, then until ``bytes_max`` is passed."""
         ...
@@ -380,6 +384,10 @@ class StateMachine(Protocol):
     """Applies committed entries (`statemachine.executor.KvStoreExecutor`)."""
 
     applied_index: Index
+
+    def prepare(self, entries: Sequence[Entry]) -> None:
+        """Do some of the work of `apply` for a group that may never be committed; nothing of that can be seen."""
+        ...
 
     def apply(self, entries: Sequence[Entry]) -> Iterator[list[Applied | Refusal | None] | None]:
         """

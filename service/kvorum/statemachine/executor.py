@@ -9,9 +9,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from itertools import islice
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from kvorum.core.cluster_version import ACCESS_CONTROL, BASE, decode_version, encode_version, too_new
+from kvorum.core.entries import EntryKind
 from kvorum.core.errors import REBUILD, ErrorCode, LocalError, Refusal, StartupError
 from kvorum.core.operations import AccessChange, MutationKind
 from kvorum.statemachine import overdue
@@ -58,6 +59,8 @@ if TYPE_CHECKING:
     from kvorum.core.ports import EngineFiles, StorageEngine, View
     from kvorum.statemachine.expiry import Lease
     from kvorum.statemachine.journal import JournalBounds
+
+_Steps: TypeAlias = "Iterator[list[Applied | Refusal | None] | None]"
 
 EVERYTHING: Final = (b"", b"\xff")
 """Bounds of all rows: every first byte is below ff."""
@@ -125,6 +128,8 @@ class KvStoreExecutor:
         self.cluster_version = _cluster_version(engine)
         """By which rules the next entry is applied (`core.cluster_version`)."""
         self._engine = engine
+        self._prepared: tuple[Sequence[Entry], _Steps] | None = None
+        """Entries that are not committed yet, and the rest of their work."""
         self._read_row = engine.get
         self._families = FamilyCatalogue.load(engine)
         self._sessions = Sessions(engine, self._journal_bounds)
@@ -179,7 +184,22 @@ class KvStoreExecutor:
 
     # --- apply --------------------------------------------------------------------------------------------------------
 
-    def apply(self, entries: Sequence[Entry]) -> Iterator[list[Applied | Refusal | None] | None]:
+    def prepare(self, entries: Sequence[Entry]) -> None:
+        """
+        Do the first slice of a group that is not committed yet, so that `apply` has less to do; nothing is written.
+
+        `apply` must not be under way. If its next group does not begin with these very entries, the work is dropped.
+        """
+        # Safety: the readers of an open backlog hear of an entry while it is staged, and this one may never count.
+        if entries[0].index == self.applied_index + 1 and not self.lifetimes.backlog.is_open:
+            for entry in entries:
+                if entry.kind != EntryKind.COMMAND:
+                    return
+            steps = self._apply(entries, pauses_before_write=True)
+            next(steps)
+            self._prepared = entries, steps
+
+    def apply(self, entries: Sequence[Entry]) -> _Steps:
         """
         Apply one group atomically, in slices: yields None where the caller may serve others, then the outcomes.
 
@@ -190,6 +210,13 @@ class KvStoreExecutor:
             WriteStalledError: Nothing has changed, in the store or here; apply the same group again later.
             LocalError: The entries do not follow the applied index, or an entry cannot be read: the node must stop.
         """
+        if self._prepared is not None:
+            (prepared, steps), self._prepared = self._prepared, None
+            if entries[: len(prepared)] == prepared:
+                return steps
+        return self._apply(entries, pauses_before_write=False)
+
+    def _apply(self, entries: Sequence[Entry], *, pauses_before_write: bool) -> _Steps:
         self._check_sequence(entries)
         group = self._group(entries)
         position, count = 0, len(entries)
@@ -204,7 +231,13 @@ class KvStoreExecutor:
             elif position < count:
                 yield from group.stage_other(entries[position])
                 position = len(group.outcomes)
-        self._finish(group, entries if position == count else entries[:position])
+        if entries:
+            self._check_still_next(entries)
+            group.stage_end(entries[position - 1].index)
+            if pauses_before_write:
+                yield None
+                self._check_still_next(entries)
+            self._finish(group, entries if position == count else entries[:position])
         yield group.outcomes
 
     def apply_group(self, entries: Sequence[Entry]) -> list[Applied | Refusal | None]:
@@ -236,15 +269,15 @@ class KvStoreExecutor:
             msg = f"entries {first} to {last} ({len(entries)}) do not follow applied index {self.applied_index}"
             raise LocalError(msg)
 
-    def _finish(self, group: ApplyGroup, entries: Sequence[Entry]) -> None:
-        """Write the group, then and only then take over what it changed in memory."""
-        if not entries:
-            return
+    def _check_still_next(self, entries: Sequence[Entry]) -> None:
         if entries[0].index != self.applied_index + 1:
             msg = f"another group was applied up to {self.applied_index} while {entries[0].index} was staged"
             raise LocalError(msg)
+
+    def _finish(self, group: ApplyGroup, entries: Sequence[Entry]) -> None:
+        """Write the group, then and only then take over what it changed in memory."""
         rights = self.access.version
-        self._state = group.finish(entries[-1].index)
+        self._state = group.finish()
         self.applied_index = self._state.applied_index
         self.cluster_version = group.cluster_version
         if group.new_families:

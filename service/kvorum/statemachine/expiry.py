@@ -327,6 +327,8 @@ class StagedLifetimes:
         """Those that the group has changed; None: ended."""
         self._owners: dict[Index, bytes] = {}
         """Of those that the group has granted."""
+        self._retired: list[tuple[bytes, bytes]] = []
+        """Rows that it has removed, for `FormerRows`."""
         self._count = len(known.leases)
         self.clock_ms, self._deadlines, self._looked_to = known.clock_ms, known.deadlines, known.looked_to
         self._clock_at_ms, self._backlog = known.clock_at_ms, known.backlog
@@ -525,10 +527,10 @@ class StagedLifetimes:
         """Do `_drop_row` for a write that is over, and remember what it ended with."""
         self._drop_row(row, version)
         if row.startswith(LEASED_PREFIX):
-            self._known.former.note(*_lease_of(row, version))
+            self._retired.append(_lease_of(row, version))
         else:
             deadline = row[len(DEADLINE_PREFIX) : _DEADLINE_KEY_AT]
-            self._known.former.note(EXPIRES_PREFIX + row[_DEADLINE_KEY_AT:], deadline + version)
+            self._retired.append((EXPIRES_PREFIX + row[_DEADLINE_KEY_AT:], deadline + version))
 
     def index_leases(self) -> Generator[None, None, int]:
         """Let the keys that were bound before `RESULTS` know their lease; how many. Only the next group sees it."""
@@ -610,9 +612,9 @@ class StagedLifetimes:
         rows, keys = [row for row, _ in due], [EXPIRES_PREFIX + row[_DEADLINE_KEY_AT:] for row, _ in due]
         self.ended_bytes += sum(map(len, rows))
         self._rows.remove(rows + keys)
-        note, deadline_at = self._known.former.note, len(DEADLINE_PREFIX)
+        note, deadline_at = self._retired.append, len(DEADLINE_PREFIX)
         for key, (row, bound_at) in zip(keys, due, strict=True):
-            note(key, row[deadline_at:_DEADLINE_KEY_AT] + bound_at)
+            note((key, row[deadline_at:_DEADLINE_KEY_AT] + bound_at))
 
     def _tidy(self, begin: bytes) -> None:
         """Remove those of the next deadlines whose keys were deleted or written anew."""
@@ -703,6 +705,8 @@ class StagedLifetimes:
         """The group is written: what it staged counts."""
         known = self._known
         known.owners |= self._owners
+        for key, value in self._retired:
+            known.former.note(key, value)
         for lease_id, lease in self._leases.items():
             if lease is not None:
                 known.leases[lease_id] = lease

@@ -167,7 +167,10 @@ class _Effect:
 
 
 class ApplyGroup:
-    """The entries of one group on their way into the store. Stage every entry in order, then `finish`."""
+    """The entries of one group on their way into the store. Stage every entry, then its end, then `finish`."""
+
+    _change_rows: list[bytes]
+    _ages: Ages | None
 
     def __init__(
         self,
@@ -493,18 +496,13 @@ class ApplyGroup:
         self.work += OTHER_WORK + keys
         self.full = self.full or self._staged_lifetimes().ended_bytes > ENDED_BYTES_MAX
 
-    def finish(self, applied_index: Index) -> StateRow:
-        """
-        Write the batch: data, changes, new families and the state row, all or nothing.
-
-        Raises:
-            WriteStalledError: Nothing was written and nothing may be taken over from this group.
-        """
+    def stage_end(self, applied_index: Index) -> None:
+        """After the last entry: stage changes, new families, sessions, leases and the state row."""
         if applied_index >= VERSION_LIMIT:
             msg = f"log index {applied_index} is not below {VERSION_LIMIT}"
             raise AssertionError(msg)
         put = self._put
-        changes = put_changes(put, self._changes) if self._changes else []
+        self._change_rows = put_changes(put, self._changes) if self._changes else []
         for name, family in self.new_families.items():
             put(FAMILY_PREFIX + name, pack_family(family.family_id, family.created))
         self._sessions.stage_rows(applied_index)
@@ -515,22 +513,32 @@ class ApplyGroup:
             put(CLUSTER_VERSION_KEY, encode_version(self.cluster_version))
         state = StateRow(applied_index, self._last_commit_version, self._low_watermark)
         put(STATE_KEY, pack_state(*state))
-        ages = self._stage_ages()
+        self._ages = self._stage_ages()
+        self._state = state
+
+    def finish(self) -> StateRow:
+        """
+        Write the batch, all or nothing.
+
+        Raises:
+            WriteStalledError: Nothing was written and nothing may be taken over from this group.
+        """
         self._engine.write(self._batch)
-        if ages is not None:
-            self._known_lifetimes.ages = ages
+        applied_index = self._state.applied_index
+        if self._ages is not None:
+            self._known_lifetimes.ages = self._ages
         self._sessions.adopt()
         if self._lifetimes is not None:
             self._lifetimes.adopt()
             self._known_lifetimes.former.trim(applied_index)
-        self._recent.adopt(changes, applied_index)
+        self._recent.adopt(self._change_rows, applied_index)
         if self._staged_clears:
             self._clears.adopt(self._staged_clears)
         if self._access_change is not None:
             self._access.adopt(*self._access_change)
         # These refer to this group, so its entries would stay in memory until the garbage collector runs.
         self._conflicts = self._lifetimes = None
-        return state
+        return self._state
 
     def _stage_ages(self) -> Ages | None:
         """Note when the writes of this group were made, unless the store knows that well enough."""

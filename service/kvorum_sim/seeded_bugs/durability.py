@@ -121,7 +121,7 @@ BUGS: Final = (
         "The applied index is written in a batch of its own, before the data.",
         (
             edit(
-                "statemachine.group:ApplyGroup.finish",
+                "statemachine.group:ApplyGroup.stage_end",
                 (
                     "put(STATE_KEY, pack_state(*state))",
                     (

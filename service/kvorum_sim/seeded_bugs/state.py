@@ -73,6 +73,13 @@ BUGS: Final = (
         tests=("unit/statemachine/test_bounded_work.py",),
     ),
     Bug(
+        "prepared group taken for another",
+        0,
+        "A leader writes the group that it has prepared, although other entries were committed in its place.",
+        (edit("statemachine.executor:KvStoreExecutor.apply", ("entries[: len(prepared)] == prepared", "True")),),
+        tests=("unit/statemachine/test_prepare.py",),
+    ),
+    Bug(
         "retries applied again",
         67,
         "A request whose first reply was lost takes effect a second time.",
@@ -250,7 +257,7 @@ BUGS: Final = (
                 ("if first != self.applied_index + 1 or", "if"),
             ),
             edit(
-                "statemachine.executor:KvStoreExecutor._finish",
+                "statemachine.executor:KvStoreExecutor._check_still_next",
                 ("if entries[0].index != self.applied_index + 1:", "if False:"),
             ),
         ),

@@ -32,7 +32,7 @@ BUGS: Final = (
                 ("self.cluster_version, self._risen = version, True", "self._risen = version"),
             ),
             edit(
-                "statemachine.group:ApplyGroup.finish",
+                "statemachine.group:ApplyGroup.stage_end",
                 ("    if self._risen:\n", "    if self._risen:\n        self.cluster_version = self._risen\n"),
             ),
         ),

@@ -21,13 +21,18 @@ from kvorum.statemachine.group import ApplyGroup
 from kvorum.statemachine.layout import STATE_KEY
 from kvorum_sim.crash import store
 
-finish = ApplyGroup.finish
+stage_end, finish = ApplyGroup.stage_end, ApplyGroup.finish
+held = []
 
-def torn(self, applied_index):
-    put, held = self._put, []
+def stage_without_state(self, applied_index):
+    put = self._put
+    held.clear()
     self._put = lambda key, row: held.append((key, row)) if key == STATE_KEY else put(key, row)
-    state = finish(self, applied_index)
-    if applied_index % 7 == 0:
+    stage_end(self, applied_index)
+
+def torn(self):
+    state = finish(self)
+    if state.applied_index % 7 == 0:
         self._engine.flush()
     while True:
         second = self._engine.batch()
@@ -38,7 +43,7 @@ def torn(self, applied_index):
             continue
         return state
 
-ApplyGroup.finish = torn
+ApplyGroup.stage_end, ApplyGroup.finish = stage_without_state, torn
 sys.exit(store.main(sys.argv[1:]))
 """
 """The store with the applied index in a batch of its own, behind the rows."""

@@ -108,6 +108,7 @@ class SegmentedLog:
         self._queue: SimpleQueue[_Work | None] = SimpleQueue()
         self._thread: threading.Thread | None = None
         self._stopping = threading.Event()
+        self._on_sync: deque[Callable[[], None]] = deque(maxlen=1)
         # The thread's own.
         self._writer = writer
         self._state: StreamState = recovery.state
@@ -193,6 +194,10 @@ class SegmentedLog:
         if batch is not None:
             batch.block  # noqa: B018 - joined here once, so that the thread finds bytes and never races the loop for it
         self._queue.put((ticket, hard_state, batch))
+
+    def tell_of_sync(self, callback: Callable[[], None]) -> None:
+        """See `core.ports.Log.tell_of_sync`; a later callback replaces one that still waits."""
+        self._on_sync.append(callback)
 
     def reset(self, ticket: Ticket, hard_state: HardState, base: Base, configuration: Entry) -> None:
         """Queue the install of a snapshot; see `core.ports.Log.reset`. Read nothing until it is reported durable."""
@@ -393,6 +398,8 @@ class SegmentedLog:
 
     def _write_durably(self, parts: list[bytes], hard_state: HardState) -> tuple[Segment, int, int]:
         offset, end = self._write(parts, hard_state)
+        if self._on_sync:
+            self._run_on_loop(self._on_sync.pop())
         started = perf_counter()
         self._writer.sync()
         self.fsync_histogram.observe(perf_counter() - started)

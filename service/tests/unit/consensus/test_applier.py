@@ -42,6 +42,10 @@ class CountingState:
         self.stalls = 0
         self.refusals = 0
         self.group_max = FLUSH_ENTRIES
+        self.prepared: list[int] = []
+
+    def prepare(self, entries: Sequence[Entry]) -> None:
+        self.prepared.append(entries[0].index)
 
     def apply(self, entries: Sequence[Entry]) -> Iterator[list[object] | None]:
         for _ in range(self.slices):
@@ -80,6 +84,24 @@ def test_pump_applies_one_group_and_books_the_rest():
 
     assert [(1, 3), (4, 5)] == state.groups
     assert applier.idle
+
+
+def test_group_is_prepared_only_while_the_store_is_free():
+    """Not between the slices of another group, nor while the store is being replaced or closed."""
+    loop, state, applier, _ = build()
+    state.slices = 1
+    applier.add(batch(1, 1))
+    applier.pump()
+    applier.prepare(batch(1, 1))
+    loop.turn()
+    applier.prepare(batch(2, 2))
+    applier.pause()
+    applier.prepare(batch(3, 3))
+    applier.go_on()
+    applier.halt()
+    applier.prepare(batch(4, 4))
+
+    assert [2] == state.prepared
 
 
 def test_pump_from_inside_an_outcome_does_not_apply_the_next_group():
