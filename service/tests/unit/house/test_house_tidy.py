@@ -299,6 +299,13 @@ def test_house_no_unfinished_business() -> None:
     assert found == []
 
 
+def test_house_no_markers_of_a_merge_conflict() -> None:
+    """In a page, no linter or interpreter stumbles over them."""
+    marker = re.compile(r"^(<{7}|>{7}) ", re.MULTILINE)
+
+    assert [path for path in _files(".md", ".txt", ".yaml") if marker.search(_text(path))] == []
+
+
 def test_house_no_paths_of_one_machine() -> None:
     """Nothing points outside the repository, to places that exist on one machine only."""
     foreign = re.compile(r"(?<![\w.])/wo" r"rk/|\.\./sha" r"red|/ro" r"ot/")
