@@ -443,11 +443,11 @@ class Engine:
             held.task.cancel()
 
     def _ran(self, held: Held, task: asyncio.Task[Outcome]) -> None:
-        held.slots.leave(held, QUICK_S)
         if task.cancelled():
             outcome = failure(asyncio.CancelledError())
         else:
             outcome = task.result() if (problem := task.exception()) is None else failure(problem)
+        held.slots.leave(held, QUICK_S, outcome.run_us / 1e6 if outcome.kind == "done" else None)
         if outcome.leftovers is not None:
             self._linger(held, outcome.leftovers)
         if outcome.kind in {"failed", "returned"} and held.stopped is not None:

@@ -14,10 +14,12 @@ if TYPE_CHECKING:
 
     from kvorum_client.tasks.records import Claim, Options, Outcome
 
-AHEAD_MAX: Final = 64
+AHEAD_MAX: Final = 128
 """Jobs that a worker claims beyond its slots, while they are quick."""
 AHEAD_S: Final = 0.5
 """A job that was claimed ahead goes back unless it begins within this time."""
+HELD_UP_S: Final = 0.1
+"""A quick task whose job takes longer than this has slow hooks, or a worker that is short of processors."""
 BRISK_PER_S: Final = 500
 """Slots that get through so many jobs clear the line nearly as fast as setting those jobs aside would."""
 
@@ -66,13 +68,21 @@ class Slots:
         self.running.add(held)
         self._used_at = held.began = monotonic()
 
-    def leave(self, held: Held, quick_s: float) -> None:
-        """Take its slot back. Each job that took less than ``quick_s`` lets one more be claimed ahead."""
+    def leave(self, held: Held, quick_s: float, own_s: float | None) -> None:
+        """
+        Take its slot back. Each job that took less than ``quick_s`` lets one more be claimed ahead.
+
+        A slower one halves that number. But the worker's own commits hold up all running jobs at once. So a job counts
+        for nothing if its function was quick, by ``own_s``, and the delay was short.
+        """
         self.running.remove(held)
         self._used_at = monotonic()
         took_s = self._used_at - held.began
         self._mean_s += (took_s - self._mean_s) / 16
-        self.ahead = min(self.ahead + 1, AHEAD_MAX) if took_s < quick_s else self.ahead // 2
+        if took_s < quick_s:
+            self.ahead = min(self.ahead + 1, AHEAD_MAX)
+        elif own_s is None or own_s >= quick_s or took_s >= HELD_UP_S:
+            self.ahead //= 2
 
 
 class Rules(NamedTuple):

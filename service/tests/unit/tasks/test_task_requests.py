@@ -9,7 +9,7 @@ import pytest
 
 import kvorum
 from kvorum_client.connection import Connection
-from kvorum_client.tasks import handles
+from kvorum_client.tasks import handles, slots
 from tests.unit.tasks import programs
 from tests.unit.tasks.programs import Program, simulated
 
@@ -115,3 +115,19 @@ async def test_result_of_a_fresh_job_that_has_ended_already(site, fresh):
         assert [await job.aresult(1) for job in jobs.values()] == [*jobs]
         with pytest.raises(kvorum.JobFailedError, match="was cancelled"):
             await cancelled.aresult(1)
+
+
+@pytest.mark.parametrize(
+    ("took_s", "own_s", "ahead"),
+    [(0.01, 0.001, 41), (0.05, 0.001, 40), (0.05, 0.04, 20), (0.05, None, 20), (0.2, 0.001, 20)],
+    ids=["quick", "held up by the worker", "slow task", "own time unknown", "slow hooks"],
+)
+def test_only_slow_jobs_shrink_the_claims(monkeypatch, took_s, own_s, ahead):
+    monkeypatch.setattr(slots, "monotonic", iter([0, 0, took_s]).__next__)
+    kind = slots.Slots(8, 8)
+    kind.ahead = 40
+    kind.enter(held := slots.Held(None, None, kind, 0))
+
+    kind.leave(held, 0.02, own_s)
+
+    assert kind.ahead == ahead
