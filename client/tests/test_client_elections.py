@@ -80,6 +80,7 @@ def cluster(nodes, status_of):
 @pytest.mark.parametrize("seed", range(4))
 @pytest.mark.parametrize("refuses", [True, False], ids=["port closed", "machine gone"])
 async def test_writer_follows_the_election_after_a_crash(cluster, seed, refuses):
+    """No write waits for a pause, or for a dial to the dead node."""
     async with cluster.client(seed) as client:
         await client.set(b"k", b"v")
         await asyncio.sleep(1)
@@ -100,6 +101,7 @@ async def test_writer_follows_the_election_after_a_crash(cluster, seed, refuses)
 
 @pytest.mark.parametrize(("election_s", "limit_s"), [(0.5, 0.85), (0.7, 0.85), (0.9, 1.0), (1.6, 2.0)])
 async def test_writer_leaves_a_frozen_leader_with_the_election(cluster, election_s, limit_s):
+    """The write goes once to each of the two leaders."""
     async with cluster.client() as client:
         await client.set(b"k", b"1")
         await asyncio.sleep(1)
@@ -114,6 +116,7 @@ async def test_writer_leaves_a_frozen_leader_with_the_election(cluster, election
 
 
 async def test_long_outage_slows_the_questions_down(cluster):
+    """After the first seconds, a follower is asked about once a second."""
     async with cluster.client(timeout_s=30, attempt_timeout_s=30) as client:
         await client.set(b"k", b"1")
         cluster.freeze()
@@ -152,6 +155,7 @@ async def test_slow_leader_gets_each_write_once(cluster, reply_s, questions):
 
 
 async def test_watches_leave_a_frozen_node_without_any_other_call(cluster):
+    """A program that only watches learns of the frozen node too."""
     async with cluster.client() as client:
         watches = [client.watch(from_version=1) for _ in range(12)]
         cluster.nodes[0].on("watch", hang)
@@ -168,6 +172,7 @@ async def test_watches_leave_a_frozen_node_without_any_other_call(cluster):
 
 
 async def test_idle_watches_share_one_question_a_second_to_each_node(cluster):
+    """They stay where they are, however long nothing changes."""
     async with cluster.client() as client:
         events = asyncio.gather(*(anext(client.watch(from_version=1)) for _ in range(30)))
         await asyncio.sleep(2.5)

@@ -61,6 +61,7 @@ async def test_single_job_takes_three_commits_and_no_read(site, sent, workers):
 
 @simulated
 async def test_patient_worker_takes_the_jobs_that_the_winner_leaves(site):
+    """It does not wait for the end of the winner's lease."""
     workers = [await Program(site, name).work() for name in "vw"]
     program = Program(site, "a")
     await call_often(program, 20)
@@ -74,6 +75,7 @@ async def test_patient_worker_takes_the_jobs_that_the_winner_leaves(site):
 
 @simulated
 async def test_worker_watches_at_each_new_leader(site):
+    """A follower would hear of a job one message later."""
     program = await Program(site, "a").work()
     for _ in range(2):
         await call_often(program, 3)
@@ -87,6 +89,7 @@ async def test_worker_watches_at_each_new_leader(site):
 
 @simulated
 async def test_result_of_a_fresh_job_tells_no_end_that_was_undone(site, fresh):
+    """The watch begins before the cancel or the purge, and reports both."""
     program = Program(site, "a")
     retried = await program.nap.aenqueue("retried")
     assert await retried.acancel()
@@ -123,6 +126,7 @@ async def test_result_of_a_fresh_job_that_has_ended_already(site, fresh):
     ids=["quick", "held up by the worker", "slow task", "own time unknown", "slow hooks"],
 )
 def test_only_slow_jobs_shrink_the_claims(monkeypatch, took_s, own_s, ahead):
+    """A quick job adds one, a slow job halves, and a short delay in the worker changes nothing."""
     monkeypatch.setattr(slots, "monotonic", iter([0, 0, took_s]).__next__)
     kind = slots.Slots(8, 8)
     kind.ahead = 40
