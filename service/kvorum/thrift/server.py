@@ -72,6 +72,9 @@ class ThriftServer:
     tls: Handshakes | None = None
     """Makes connections that begin with TLS encrypted ones; None: they are malformed. Set before `start`."""
 
+    _will_flush = False
+    """Within `flush_after`."""
+
     def __init__(
         self,
         routing: Routing,
@@ -123,7 +126,6 @@ class ThriftServer:
         self._connections: dict[Connection, None] = {}
         """All that are open, oldest first: a set's order would differ from run to run."""
         self._marked: list[Connection] = []
-        self._will_flush = False
         self._loop: asyncio.AbstractEventLoop | None = None
         self._empty = asyncio.Event()
         self._empty.set()

@@ -54,6 +54,7 @@ def commits():
         st.lists(mutations(), max_size=5).map(tuple),
         st.lists(st.sampled_from(KEYS), max_size=1).map(tuple),
         st.lists(ranges, max_size=1).map(tuple),
+        existing_style=st.just(value=True),
     )
 
 

@@ -68,6 +68,7 @@ def test_store_that_prepares_equals_one_that_does_not(make_store, seed):
 
 
 def test_prepared_group_does_not_outlive_its_store(store):
+    """After a snapshot was installed, the group goes into the new store."""
     entries = store.entries(store.set(b"k", b"v"))
     store.executor.prepare(entries)
     store.executor.replace(MemoryEngine())
@@ -77,11 +78,13 @@ def test_prepared_group_does_not_outlive_its_store(store):
 
 
 def test_only_writes_of_clients_are_prepared(store, monkeypatch):
+    """An EXPIRY entry tells readers of what it does while it is staged."""
     monkeypatch.setattr(ApplyGroup, "__init__", lambda *_: pytest.fail("a group was begun"))
     store.executor.prepare(store.entries(store.set(b"k", b"v"), Expiry(0, ())))
 
 
 def test_leader_stages_a_lone_write_once_and_before_its_commit(monkeypatch):
+    """The log tells of its sync, and the commit finds the work done."""
     node, staged, stage_end = Alone(), [], ApplyGroup.stage_end
 
     def watched(group, index):

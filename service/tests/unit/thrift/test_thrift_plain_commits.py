@@ -50,5 +50,6 @@ def test_commit_is_judged_alike_whether_or_not_it_names_the_default_family(opera
 )
 @pytest.mark.parametrize("value", [None, bytes(7), bytes(8), bytes(9)])
 def test_addition_is_judged_alike_whether_or_not_it_names_the_default_family(value, limits, cluster_version):
+    """An addition takes the short way only where no check could refuse it."""
     operations = [{"type": b"ADD_TO_COUNTER", "key": b"a", "value": value, "lease_id": None, "ttl_ms": None}]
     assert judged(operations, b"", limits, cluster_version) == judged(operations, b"default", limits, cluster_version)
