@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
+import errno
+import os
 import socket
 from typing import TYPE_CHECKING, Any, TypeVar
 
 if TYPE_CHECKING:
-    import asyncio
     import ssl
     from collections.abc import Callable
 
@@ -19,13 +22,14 @@ async def dial(
     host: str,
     port: int,
     tls: ssl.SSLContext | None = None,
-    connected: Callable[[], None] = lambda: None,
+    silence: tuple[float, Callable[[], None]] | None = None,
 ) -> tuple[asyncio.BaseTransport, P]:
     """
     Resolve a name, try its addresses in turn, and return what `create_connection` returns.
 
     With ``tls`` the connection is encrypted, and the other side's certificate must be valid for ``host``.
-    ``connected`` is called when TCP has connected, before the handshake of TLS.
+    ``silence`` is a time, and a function that is called if TCP has no answer after that time; the dial goes on.
+    Only TCP is timed: a kernel answers at once, however slow its process is with handshakes.
 
     Raises:
         OSError: The name has no address, or none can be reached; this is the last one's error.
@@ -39,20 +43,45 @@ async def dial(
     name = None if tls is None else host.rstrip(".")  # certificates name hosts without the final dot
     for family, *_, address in addresses:
         try:
-            sock = await _connect(loop, family, address)
-            connected()
+            sock = await _connect(loop, family, address, silence)
             return await loop.create_connection(new_protocol, sock=sock, ssl=tls, server_hostname=name)
         except OSError as failure:
             problem = failure
     raise problem or OSError(f"{host} has no address")
 
 
-async def _connect(loop: asyncio.AbstractEventLoop, family: int, address: tuple[Any, ...]) -> socket.socket:
-    sock = socket.socket(family, socket.SOCK_STREAM)
-    try:
+async def _connect(
+    loop: asyncio.AbstractEventLoop,
+    family: int,
+    address: tuple[Any, ...],
+    silence: tuple[float, Callable[[], None]] | None,
+) -> socket.socket:
+    """Not `sock_connect`: uvloop's first waits for a thread of the resolver, and that time is not the network's."""
+    sock = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
+    with contextlib.ExitStack() as on_failure:
+        on_failure.callback(sock.close)
         sock.setblocking(False)
-        await loop.sock_connect(sock, address)
-    except BaseException:
-        sock.close()
-        raise
+        error = sock.connect_ex(address)
+        if error == errno.EINPROGRESS:
+            answered = asyncio.Event()
+            loop.add_writer(sock.fileno(), answered.set)
+            timer = None if silence is None else loop.call_later(silence[0], _unless_connected, sock, silence[1])
+            try:
+                await answered.wait()
+            finally:
+                loop.remove_writer(sock.fileno())
+                if timer is not None:
+                    timer.cancel()
+            error = sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+        if error:
+            raise OSError(error, os.strerror(error))
+        on_failure.pop_all()
     return sock
+
+
+def _unless_connected(sock: socket.socket, silent: Callable[[], None]) -> None:
+    """Ask the kernel: a loop that stood still runs its timers before it hears of the connection."""
+    try:
+        sock.getpeername()
+    except OSError:
+        silent()

@@ -20,8 +20,8 @@ REDIAL_PAUSES_S: Final = (0.0, 0.01)
 """Pauses before the first dials after the other side has closed a link. If these dials fail, nobody listens there."""
 
 SILENT_S_MIN: Final = 0.05
-SILENT_CONNECTS: Final = 4
-"""An address is silent if TCP takes so many times longer to connect than last time, and at least `SILENT_S_MIN`."""
+SILENT_ROUND_TRIPS: Final = 4
+"""An address is silent if TCP has not connected after so many round trips, and at least `SILENT_S_MIN`."""
 
 STEADY_S: Final = 1.0
 """After a link was up for this long, the pauses start from the shortest one again."""

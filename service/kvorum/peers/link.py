@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-import ssl
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
@@ -23,7 +22,7 @@ from kvorum.peers.limits import (
     CONNECT_TIMEOUT_S,
     FRAME_OVERHEAD_BYTES,
     REDIAL_PAUSES_S,
-    SILENT_CONNECTS,
+    SILENT_ROUND_TRIPS,
     SILENT_S_MIN,
     STEADY_S,
     STOP_FLUSH_S,
@@ -31,6 +30,7 @@ from kvorum.peers.limits import (
 
 if TYPE_CHECKING:
     import random
+    import ssl
     from collections.abc import Callable, Mapping, Sequence
 
     from kvorum.core.ids import NodeId
@@ -76,8 +76,6 @@ class OutgoingLink:
         """The link is down, and dials find no process: they are refused, closed before the handshake, or unheard."""
         self._redials: list[float] = []
         """What is left of `REDIAL_PAUSES_S`."""
-        self._connect_s = 0.0
-        """How long the last dial took to find the address and to connect TCP."""
         self._loop = asyncio.get_running_loop()
         self._connection: DialledConnection | None = None
         self._transport: asyncio.Transport | None = None
@@ -254,7 +252,9 @@ class OutgoingLink:
         try:
             self._dialled = self._endpoints[self._peer]
             host, port = split_endpoint(self._dialled)
-            connection = await self._dial(host, port)
+            silence = max(SILENT_S_MIN, SILENT_ROUND_TRIPS * self.round_trip_s), self._unanswered
+            async with asyncio.timeout(CONNECT_TIMEOUT_S):
+                _, connection = await dial(self._loop, self._new_connection, host, port, self._tls(), silence)
         except TimeoutError:
             self._dials_failed += 1
             return f"no connection within {CONNECT_TIMEOUT_S} s"
@@ -262,8 +262,7 @@ class OutgoingLink:
             self._dials_failed += 1
             if isinstance(error, socket.gaierror):
                 self.dns_failures[DNS_REASONS.get(error.errno, "other")] += 1
-            if not isinstance(error, ssl.SSLCertVerificationError):  # that comes from a process
-                self._found_nobody()
+            self._found_nobody()
             return f"cannot connect: {error}"
         if self._dialled != self._endpoints[self._peer]:
             connection.fail("the peer moved while it was dialled")
@@ -276,23 +275,8 @@ class OutgoingLink:
         self._ended(reason, hung_up=connection.hung_up)
         return reason
 
-    async def _dial(self, host: str, port: int) -> DialledConnection:
-        """Connect. Only TCP is timed: a kernel answers at once, however slow its process is with the handshakes."""
-        began = self._loop.time()
-        silent = self._loop.call_later(max(SILENT_S_MIN, SILENT_CONNECTS * self._connect_s), self._unanswered)
-
-        def connected() -> None:
-            silent.cancel()
-            self.is_unanswered = False
-            self._connect_s = self._loop.time() - began
-
-        try:
-            async with asyncio.timeout(CONNECT_TIMEOUT_S):
-                return (await dial(self._loop, self._new_connection, host, port, self._tls(), connected))[1]
-        finally:
-            silent.cancel()
-
     def _found_nobody(self) -> None:
+        """A dial has failed. That counts once the quick ones are used up: a proxy may be back by then."""
         if not self._redials:
             self._unanswered()
 

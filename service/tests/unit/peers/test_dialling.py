@@ -45,26 +45,20 @@ def test_dial_given_up_before_the_resolver_failed_leaves_nothing():
     assert on_uvloop(work) == []
 
 
-def test_dial_goes_on_to_the_next_address():
+async def test_dial_goes_on_to_the_next_address(monkeypatch):
     """Where the first address of a name refuses, the second one is tried; the last one's error is told."""
-    tried = []
+    loop = asyncio.get_running_loop()
 
-    class Loop:
-        async def getaddrinfo(self, host, port, *, type):  # noqa: A002 - asyncio calls it so
-            return [(socket.AF_INET, 0, 0, "", (address, port)) for address in addresses]
+    async def look_up(*_, **__):
+        return [(socket.AF_INET, 0, 0, "", each.getsockname()) for each in found]
 
-        async def sock_connect(self, _, address):
-            tried.append(address)
-            if address[0] != "10.0.0.2":
-                raise OSError(address[0])
-
-        async def create_connection(self, _, *, sock, **_tls):
-            sock.close()
-            return tried[-1][0], None
-
-    addresses = ["10.0.0.1", "10.0.0.2", "10.0.0.3"]
-    assert asyncio.run(dial(Loop(), asyncio.Protocol, "peer", 7)) == ("10.0.0.2", None)
-    assert tried == [("10.0.0.1", 7), ("10.0.0.2", 7)]
-    addresses = ["10.0.0.1", "10.0.0.3"]
-    with pytest.raises(OSError, match=r"10\.0\.0\.3"):
-        asyncio.run(dial(Loop(), asyncio.Protocol, "peer", 7))
+    monkeypatch.setattr(loop, "getaddrinfo", look_up)
+    with socket.socket() as refusing, socket.create_server(("127.0.0.1", 0)) as listening:
+        refusing.bind(("127.0.0.1", 0))
+        found = [refusing, listening, refusing]
+        transport, _ = await dial(loop, asyncio.Protocol, "peer", 7)
+        assert transport.get_extra_info("peername") == listening.getsockname()
+        transport.close()
+        found = [refusing, refusing]
+        with pytest.raises(ConnectionRefusedError):
+            await dial(loop, asyncio.Protocol, "peer", 7)
