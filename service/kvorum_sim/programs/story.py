@@ -79,7 +79,7 @@ class Story:
         # The name of the real process would change the bytes of a history.
         with (
             patch.object(leases, "holder_name", lambda: "a simulated program"),
-            patch.object(logging.getLogger("kvorum"), "disabled", new=True),
+            patch.object(logging.getLogger("kvorum"), "handle", lambda _: None),  # a failed task would undo `disabled`
         ):
             programs = self._holders, self._sessions, self._copies, self._counters, self._workers
             await asyncio.gather(*(each.run() for each in programs), self._direct())
