@@ -28,6 +28,9 @@ if TYPE_CHECKING:
 STOP_S: Final = 20.0
 """A process that hasn't stopped after this time is killed, as Kubernetes does."""
 
+RELINK_S: Final = 1.5
+"""Connections that were reset are back within this time, unless there is another fault."""
+
 TRAP_S: Final = 3.0
 """How long a trap waits for a connection that it can break."""
 
@@ -73,12 +76,33 @@ async def _pause(world: World) -> bool:
 
 
 async def _break_link(world: World) -> bool:
-    """Reset one connection."""
-    one, other = world.chance.sample(world.node_ids, 2)
-    before = world.network.links_broken
-    world.network.break_link(one, other)
-    await asyncio.sleep(0)
-    return world.network.links_broken > before
+    """
+    Reset connections of one node, mostly of the leader, and wait until they are back.
+
+    To one peer: in one direction or both, once or several times, and perhaps dials are rejected for a while. Or all
+    connections of the node at once, as a proxy does.
+    """
+    network, chance, process = world.network, world.chance, victim(world)
+    if process is None:
+        return False
+    one, before = process.node_id, network.links_broken
+    peers = [peer for peer in world.node_ids if peer != one]
+    other = chance.choice(peers)
+    both = [(one, other), (other, one)]
+    every = [pair for peer in peers for pair in ((one, peer), (peer, one))]
+    pairs = chance.choice((both[:1], both[1:], both, both, every))
+    if pairs is not every and chance.random() < 0.5:
+        network.rejected.update(pairs)
+    for _ in range(1 if pairs is every else chance.choice((1, 1, 4))):
+        for pair in pairs:
+            network.break_link(*pair)
+        await asyncio.sleep(chance.uniform(0.02, 0.2))
+    network.rejected.difference_update(pairs)
+    end = world.now() + RELINK_S
+    while world.now() < end and not all(network.is_linked(*pair) for pair in pairs):  # noqa: ASYNC110 - virtual time
+        await asyncio.sleep(0.01)
+    await asyncio.sleep(0.1)
+    return network.links_broken > before
 
 
 async def _hold_cuts(world: World, pairs: list[tuple[NodeId, NodeId]]) -> bool:
@@ -419,6 +443,9 @@ CLIENT_KINDS: Final[dict[str, Strike]] = {
     "torn request": _torn_request,
 }
 """Faults of clients; only for worlds with an edge."""
+
+HARMLESS: Final = frozenset(("broken link", "client cut", "client reset", "torn reply", "torn request"))
+"""With no other faults than these, the leader must stay."""
 
 ALL_KINDS: Final = KINDS | CLIENT_KINDS
 

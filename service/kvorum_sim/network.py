@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum.core.errors import LocalError, RemoteError
 from kvorum.core.limits import PEER_FRAME_BYTES_MAX, PEER_QUEUE_BYTES_MAX
+from kvorum.peers.limits import REDIAL_PAUSES_S, SILENT_S_MIN
 from kvorum_sim.streams import SimulatedStream
 from kvorum_sim.wire import Wire
 
@@ -29,6 +30,8 @@ FIRST_FOREIGN_KIND: Final = 16
 DEAD_S: Final = 5.0
 """After a cut of this length both ends give the connection up, as the pings of real links do."""
 CONNECT_TIMEOUT_S: Final = 3.0
+SYN_AGAIN_S: Final = 1.0
+"""A dial to a machine without power is repeated after this time."""
 BACKOFF_S_MIN: Final = 0.05
 BACKOFF_S_MAX: Final = 1.0
 IN_FLIGHT_BYTES: Final = 512 * 1024
@@ -47,6 +50,10 @@ class SimulatedNetwork(Wire):
         self._streams: list[SimulatedStream] = []
         self.forged: dict[tuple[NodeId, NodeId], str] = {}
         """Forged refusals, by caller and called node: the reason that the caller is given."""
+        self.rejected: set[tuple[NodeId, NodeId]] = set()
+        """Callers and called nodes between which every dial fails at once, as at a proxy that restarts."""
+        self._without_power: dict[NodeId, list[_Channel]] = {}
+        """Machines that answer nothing, and the connections to them that their peers still take for open."""
         self.frames_lost = 0
         self.links_broken = 0
 
@@ -92,11 +99,23 @@ class SimulatedNetwork(Wire):
         for stream in self._streams_between(sender, receiver):
             stream.break_off("connection reset")
 
-    def crash(self, node_id: NodeId) -> None:
-        """The process of this node has ended: reset its connections."""
+    def crash(self, node_id: NodeId, *, power: bool = True) -> None:
+        """The process of this node has ended. With ``power`` its kernel closes the connections; else nobody is told."""
         links = self._nodes.pop(node_id, None)
-        if links is not None:
-            links.vanish("connection reset by the peer")
+        if links is None:
+            return
+        if not power:
+            self._without_power[node_id] = self.into(node_id)
+            for channel in self._without_power[node_id]:
+                channel.vanish()
+                self.loop.call_later(DEAD_S, channel.sender.lost, channel, f"no answer to pings for {DEAD_S:.0f} s")
+            for channel in links.channels():
+                channel.vanish()
+        links.vanish("connection reset by the peer")
+
+    def is_linked(self, sender: NodeId, receiver: NodeId) -> bool:
+        """Whether one node has a connection to another, as far as it knows."""
+        return bool(self._between(sender, receiver))
 
     # --- for links ---
 
@@ -104,6 +123,10 @@ class SimulatedNetwork(Wire):
         """Why the caller is refused; None if it isn't."""
         forged = self.forged.get((caller.node_id, there.node_id))
         return forged or there.handler.admit(caller.handler.greet(), stream=stream)
+
+    def is_silent(self, caller: NodeId, called: NodeId) -> bool:
+        """Whether a dial gets no answer at all."""
+        return called in self._without_power or not self.passes(caller, called)
 
     def node(self, node_id: NodeId) -> SimulatedLinks | None:
         """The links of the process that listens there, if any."""
@@ -113,6 +136,8 @@ class SimulatedNetwork(Wire):
         """A process begins to listen."""
         assert links.node_id not in self._nodes, f"node {links.node_id} listens already"
         self._nodes[links.node_id] = links
+        for channel in self._without_power.pop(links.node_id, ()):  # the new kernel resets what it does not know
+            self.loop.call_later(self.delay(), channel.sender.lost, channel, "connection reset by the peer")
 
     def remove(self, links: SimulatedLinks) -> None:
         """A process stops listening."""
@@ -239,9 +264,9 @@ class _Channel:
             network.loop.schedule(self._flight[0][0], self._arrive, (), None)
 
     def reset(self, reason: str) -> None:
-        """The receiver or the network broke the connection; the sender learns this later."""
+        """The receiver or the network broke the connection; both ends learn this later."""
         if self._open:
-            self._lose()
+            self.close()
             network = self._network
             reachable = not network.is_cut(self.receiver.node_id, self.sender.node_id)
             network.loop.call_later(network.delay() if reachable else DEAD_S, self.sender.lost, self, reason)
@@ -249,12 +274,20 @@ class _Channel:
     def end(self, reason: str) -> None:
         """The sender gives the connection up."""
         if self._open:
-            self._lose()
+            self.close()
             self.sender.forget(self)
             self._network.loop.call_soon(self.sender.lost, self, reason)
 
+    def close(self) -> None:
+        """Lose the connection, and tell the receiver unless the network is cut."""
+        if self._open:
+            self._lose()
+            network = self._network
+            if not network.is_cut(self.sender.node_id, self.receiver.node_id):
+                network.loop.call_later(network.delay(), self.receiver.caller_left, self)
+
     def vanish(self) -> None:
-        """The sender has ended or needs the connection no more; nobody is told."""
+        """Lose the connection; nobody is told."""
         if self._open:
             self._lose()
 
@@ -270,12 +303,15 @@ class _Channel:
 class _Dialler:
     """The state of one process's link to one peer."""
 
-    __slots__ = ("backoff_s", "channel", "counts", "pausing", "reported")
+    __slots__ = ("backoff_s", "channel", "counts", "is_unanswered", "pausing", "redials", "reported", "up_since")
 
     def __init__(self) -> None:
         self.channel: _Channel | None = None
         self.reported: _Channel | None = None
         """The channel that the handler knows to be up."""
+        self.up_since = 0.0
+        self.redials: list[float] = []
+        self.is_unanswered = False
         self.backoff_s = BACKOFF_S_MIN
         self.pausing: asyncio.TimerHandle | None = None
         self.counts = dict.fromkeys(
@@ -292,6 +328,9 @@ class SimulatedLinks:
         self.node_id = node_id
         self._network = network
         self._dials = {peer: _Dialler() for peer in peers}
+        self._callers: dict[NodeId, _Channel] = {}
+        """The newest connection from each peer."""
+        self._hung_up: set[NodeId] = set()
         self._alive = False
 
     # --- core.ports.PeerLinks ---
@@ -410,7 +449,7 @@ class SimulatedLinks:
         self._network.break_streams(self, reason)
         for dial in self._dials.values():
             if dial.channel is not None:
-                dial.channel.vanish()
+                dial.channel.close()
                 dial.channel = None
             if dial.pausing is not None:
                 dial.pausing.cancel()
@@ -432,7 +471,33 @@ class SimulatedLinks:
         dial.reported = None
         dial.counts["links_lost"] += 1
         self.handler.link_down(peer, reason)
+        if self._network.loop.now - dial.up_since >= BACKOFF_S_MIN:
+            dial.redials = list(REDIAL_PAUSES_S)
         self._pause(peer, dial)
+
+    def caller_came(self, channel: _Channel) -> None:
+        """A peer has connected."""
+        self._callers[channel.sender.node_id] = channel
+        self._hung_up.discard(channel.sender.node_id)
+
+    def caller_left(self, channel: _Channel) -> None:
+        """The other side has closed a connection to this process."""
+        peer = channel.sender.node_id
+        if self._callers.get(peer) is channel:
+            self._hung_up.add(peer)
+            self._report_if_gone(peer)
+
+    def _unanswered(self, peer: NodeId, dial: _Dialler) -> None:
+        if dial.channel is None:
+            dial.is_unanswered = True
+            self._report_if_gone(peer)
+
+    def _report_if_gone(self, peer: NodeId) -> None:
+        """By the rule of `peers.tcp`."""
+        dial = self._dials.get(peer)
+        if self._alive and dial is not None and dial.is_unanswered and peer in self._hung_up:
+            self._hung_up.discard(peer)
+            self.handler.peer_gone(peer, self._network.delay() + self._network.delay())
 
     # --- dialling ---
 
@@ -446,8 +511,10 @@ class SimulatedLinks:
         dial.pausing = None
         dial.counts["dials"] += 1
         network = self._network
-        if not network.passes(self.node_id, peer):
-            network.loop.call_later(CONNECT_TIMEOUT_S, self._failed, peer, dial)
+        if network.is_silent(self.node_id, peer):
+            network.loop.call_later(SILENT_S_MIN, self._unanswered, peer, dial)
+            is_cut = not network.passes(self.node_id, peer)
+            network.loop.call_later(CONNECT_TIMEOUT_S if is_cut else SYN_AGAIN_S, self._failed, peer, dial)
         else:
             network.loop.call_later(network.delay(), self._knock, peer, dial)
 
@@ -457,6 +524,9 @@ class SimulatedLinks:
             self._pause(peer, dial)
 
     def _pause(self, peer: NodeId, dial: _Dialler) -> None:
+        if dial.redials:
+            dial.pausing = self._network.loop.call_later(dial.redials.pop(0), self._dial, peer, dial)
+            return
         pause = dial.backoff_s * self._network.chance.uniform(0.5, 1.0)
         dial.backoff_s = min(2 * dial.backoff_s, BACKOFF_S_MAX)
         dial.pausing = self._network.loop.call_later(pause, self._dial, peer, dial)
@@ -467,7 +537,9 @@ class SimulatedLinks:
             return
         network = self._network
         there = network.node(peer)
-        if there is None or not network.passes(self.node_id, peer):
+        if there is None or not network.passes(self.node_id, peer) or (self.node_id, peer) in network.rejected:
+            if not dial.redials:
+                self._unanswered(peer, dial)
             self._failed(peer, dial)
             return
         refused = network.refusal(self, there)
@@ -503,4 +575,6 @@ class SimulatedLinks:
             return
         dial.backoff_s = BACKOFF_S_MIN
         dial.channel = dial.reported = _Channel(network, self, there)
+        dial.up_since, dial.redials, dial.is_unanswered = network.loop.now, [], False
+        there.caller_came(dial.channel)
         self.handler.link_up(peer, greeting)

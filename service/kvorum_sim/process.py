@@ -409,7 +409,7 @@ class Process:
         """End the process; returns the disk for the next one. With ``power`` the page cache survives."""
         assert self.alive, f"{self!r} crashed already"
         self.loop.alive = False
-        self._network.crash(self.node_id)
+        self._network.crash(self.node_id, power=power)
         self.loop.end_tasks()
         chance, disk = self._chance, self.disk
         if power:

@@ -298,6 +298,7 @@ async def _story(world: World, scenario: Scenario, begun: list[Index]) -> str:
     workload = (Applications if scenario.edge else Workload)(world, scenario.pause_s)
     if not await workload.open_accounts():
         world.violated("a fresh cluster does not take its first write")
+    elections = world.elections
     strikes = [
         asyncio.ensure_future(nemesis.play(world, kind, scenario.faults, scenario.gap_s)) for kind in scenario.kinds
     ]
@@ -314,6 +315,8 @@ async def _story(world: World, scenario: Scenario, begun: list[Index]) -> str:
                 raise error
         await asyncio.sleep(0.05)
     took_effect = await everything
+    if world.elections > elections and not scenario.birth and nemesis.HARMLESS.issuperset(scenario.kinds):
+        world.violated(f"a healthy leader was deposed by: {scenario.composition}")
     workload.stopping = True
     if holders is not None:
         holders.stopping = True

@@ -13,7 +13,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from kvorum.core.cluster import Configuration
-from kvorum.core.machine import PeerReset, PeerWaits, Proposed, ReadAsked, Reminded, Role, TransferAsked
+from kvorum.core.machine import PeerGone, PeerReset, PeerWaits, Proposed, ReadAsked, Reminded, Role, TransferAsked
 from kvorum.raft.machine import RaftMachine, RaftSettings
 from kvorum.raft.membership import change_flaw
 from kvorum_sim.cores.world import Letter, World, member
@@ -99,6 +99,8 @@ class Simulation:
         elif draw < 0.95:
             node.durable_applied = chance.randint(node.durable_applied, len(node.applied))
             world.feed(node.node_id, PeerReset(chance.choice(list(world.nodes)), reachable=chance.random() < 0.5))
+            if draw < 0.935 and node.machine.leader is not None:  # mostly a false report, which must be safe too
+                world.feed(node.node_id, PeerGone(node.machine.leader, 0.001))
         elif draw < 0.97:
             self._repartition()
         elif draw < 0.97 + self.crashes:

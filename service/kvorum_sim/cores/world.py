@@ -17,6 +17,7 @@ from kvorum.core.machine import (
     Apply,
     DropReads,
     LogCut,
+    PeerGone,
     PeerReset,
     PeerWaits,
     Persist,
@@ -569,7 +570,7 @@ def show_event(event: Event) -> str:
         return f"installed a snapshot up to {event.index}/{event.term}, {show_configuration(event.configuration)}"
     if isinstance(event, Proposed):
         return f"was proposed: {', '.join(payload.decode() for payload in event.payloads)}"
-    if isinstance(event, PeerWaits | Reminded):
+    if isinstance(event, PeerGone | PeerWaits | Reminded):
         return repr(event)
     assert isinstance(event, PeerReset)
     return f"has its link to {event.peer} {'up' if event.reachable else 'down'}"

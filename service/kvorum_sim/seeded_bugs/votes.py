@@ -146,6 +146,18 @@ BUGS: Final = (
         ),
     ),
     Bug(
+        "one follower deposes the leader",
+        9,
+        "A follower that has lost its connections to the leader raises its term without asking the others.",
+        (
+            edit(
+                "raft.elections:Elections.reminded",
+                ("self._stand()", "state.role = Role.CANDIDATE; self._campaign()"),
+            ),
+        ),
+        kinds=("broken link",),
+    ),
+    Bug(
         "leader without quorum stays",
         12,
         "A leader that lost contact with a majority goes on for ever.",

@@ -85,7 +85,7 @@ async def test_cluster_with_a_long_election_timeout_fails_over(make_cluster: Cal
     leader = await cluster.serve()
     await cluster.all_vote()
     survivor, _ = await cluster.followers()
-    leader.kill()
+    leader.pause()  # a killed leader would be replaced without the timeout
 
     async def written() -> bool:
         return (await survivor.call(set_key(b"after", b"failover"))).ok

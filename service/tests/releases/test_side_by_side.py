@@ -74,6 +74,21 @@ async def test_rolling_upgrade_under_load_loses_nothing(release, make_cluster) -
         assert (await cluster.nodes[0].call(get(key))).value is None
 
 
+async def test_killed_leaders_of_a_mixed_cluster_are_replaced(make_cluster) -> None:
+    """The node of 0.4.0 waits for its election timeout, the others do not; no acknowledged write is lost."""
+    cluster = make_cluster()
+    cluster.nodes[0].program = FOURTH.program
+    await cluster.serve()
+    await cluster.all_vote()
+    async with Writers(cluster.nodes, 2) as writers:
+        for _ in range(2):
+            await writers.acknowledged(10)
+            (await cluster.leader()).kill()
+            await writers.acknowledged(10)
+            await cluster.serve()
+    await cluster.is_one(writers.outcomes.acknowledged)
+
+
 @each_release
 @pytest.mark.parametrize("old", ["client", "node"])
 async def test_client_and_node_of_different_releases_work_together(release, old, make_cluster) -> None:
