@@ -133,7 +133,7 @@ class Consensus:
             partial(dependencies.loop.call_soon, self._serve_waiting),
             lambda: all(each.version == settings.version for each in self.contacts.greetings.values()),
         )
-        self.status.has_backlog = lambda: bool(store.lifetimes.deadlines) and self._leader_is_behind()
+        self.status.has_backlog = lambda: self._may_have_deadlines() and self._leader_is_behind()
         self.stale_deadlines = StaleDeadlines(standing, store, self.timekeeper, self.clock)
         self.proposals = Proposals(
             standing,
@@ -310,6 +310,10 @@ class Consensus:
             self._forget_at = now + FORGET_S
             store = self._store
             self.cutter.forget(store.low_watermark, store.last_commit_version, now, self.upkeep.erase_pause_s())
+
+    def _may_have_deadlines(self) -> bool:
+        """After a restart they may all be in the part of the log that is not applied yet."""
+        return bool(self._store.lifetimes.deadlines) or self.standing.applied_index < self.standing.replay[1]
 
     def _leader_is_behind(self) -> bool:
         """Whether the leader may still have to end keys that ran out during downtime, as far as this node knows."""
