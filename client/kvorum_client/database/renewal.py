@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 import functools
 import logging
 import math
@@ -45,12 +46,12 @@ class _NewLeases:
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         self._timers: dict[KeptLease, Callable[[], None]] = {}
-        """What sets the timer of each lease."""
+        """What sets the timer of each lease. It runs in the holder's context, whose trace the renewals belong to."""
         self._will_look = False
 
     def add(self, lease: KeptLease, set_timer: Callable[[], None]) -> None:
         """Have the loop set the timer of a lease in time; for any thread."""
-        self._timers[lease] = set_timer
+        self._timers[lease] = functools.partial(contextvars.copy_context().run, set_timer)
         if not self._will_look:
             self._loop.call_soon_threadsafe(self._look_later)
 

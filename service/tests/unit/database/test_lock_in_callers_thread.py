@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import contextvars
 import ctypes
 import functools
 
@@ -13,6 +14,7 @@ import kvorum
 from kvorum_client.database import renewal
 from kvorum_client.database.joining import Joining
 from kvorum_client.database.loop_thread import LoopThread, loop_thread
+from kvorum_client.observer import Observer
 from tests.support.locks import _patient_locks  # noqa: F401 - a fixture
 from tests.support.waiting import until
 
@@ -87,3 +89,25 @@ def test_locks_that_are_held_are_renewed_until_their_release(db):
             until(lambda leases=leases: all(lease._timer for lease in leases), "each lease has a timer")
             assert [lease._timer.when() for lease in leases] == [lease._due for lease in leases]
         until(lambda leases=leases: all(lease._timer.cancelled() for lease in leases), "the timers are cancelled")
+
+
+def test_renewal_is_observed_in_the_context_of_its_holder(monkeypatch):
+    """One look of the loop sets the timers of both locks. A tracer finds the parent of a span in that context."""
+    request, renewed, leases = contextvars.ContextVar("request"), set(), renewal._NewLeases(loop_thread().loop)
+
+    class Tracer(Observer):
+        def call_begun(self, method, family):
+            if method == "renewLease":
+                renewed.add(request.get(None))
+
+    leases._will_look = True
+    monkeypatch.setattr(renewal, "_new_leases_of", lambda _: leases)
+    monkeypatch.setattr(renewal.KeptLease, "_plan_renewal", lambda lease: lease._loop.time() + renewal.PAUSE_S)
+    with kvorum.connect("memory:", observer=Tracer()) as db, contextlib.ExitStack() as held:
+        db.ping()
+        for name in ("a", "b"):
+            request.set(name)
+            held.enter_context(db.lock(name, ttl=600))
+        loop_thread().loop.call_soon_threadsafe(leases._look, context=contextvars.Context())
+        until(lambda: renewed >= {"a", "b"} or None in renewed, "both locks are renewed")
+    assert renewed == {"a", "b"}
