@@ -56,8 +56,9 @@ def complaint(words, *, whole):
             if not words:
                 return "no command" if whole else None
             _, command, words = command.resolve_command(context, words)
-    except typer.Exit:  # --help and --version
-        pass
+    except (typer.Exit, SystemExit) as end:  # --help and --version
+        if getattr(end, "code", 0):
+            return f"exit code {end.code}"
     except typer.TyperException as error:
         if whole or not re.search("^Missing |requires an argument", error.format_message()):
             return error.format_message()
@@ -94,3 +95,11 @@ def test_wrong_command_is_noticed(line):
     (words,) = commands(line)
 
     assert complaint(words, whole=True)
+
+
+@pytest.mark.parametrize("line", ["kvorum --version", "kvorum --help", "kvorum member add -h"])
+def test_option_that_ends_the_command_is_accepted(line):
+    """These end the process while the line is parsed."""
+    (words,) = commands(line)
+
+    assert complaint(words, whole=True) is None
