@@ -107,7 +107,7 @@ class Api:
                 self._running.release()
         except KvorumError as problem:
             if problem.code == "UNAUTHENTICATED" and self._source.has_login:
-                raise RefusedError("login", "This needs the rights of a user. Log in with a token.") from None
+                raise RefusedError("login", "This needs the permissions of a user. Log in with a token.") from None
             raise _refusal(problem) from None
 
     async def _turn(self) -> None:

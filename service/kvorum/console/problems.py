@@ -82,11 +82,11 @@ def _of_members(view: dict[str, Any]) -> Iterator[Problem]:
 def _of_store(view: dict[str, Any]) -> Iterator[Problem]:
     share = view["bytes"] / view["quota_bytes"] if view["quota_bytes"] else 0
     if share >= 1:
-        yield CRITICAL, "KvorumQuotaLow", "The store has reached its quota: only deletes are taken."
+        yield CRITICAL, "KvorumQuotaLow", "The store has reached its quota: only deletes are accepted."
     elif share > QUOTA_SHARE:
         yield WARNING, "KvorumQuotaLow", f"The store uses {share:.0%} of its quota."
     if view["closed"] is False and view["closed_wanted"]:
-        yield CRITICAL, "KvorumOpenToEverybody", "The cluster is open, although its settings ask for a closed one."
+        yield CRITICAL, "KvorumOpenToEverybody", "The cluster is open, although its settings ask for a closed cluster."
     if view["access_problems"]:
         yield WARNING, "KvorumAccessNotApplied", "Some declared users cannot be applied; kvorum status names them."
     recent = [sample for sample in view["traffic"][-RECENT_SAMPLES:] if sample]

@@ -73,14 +73,14 @@ async function logIn(event) {
 }
 
 function loginForm(why) {
-  const unsafe = "Others could read a token on its way: open this page with HTTPS, or through a port-forward as localhost.";
+  const unsafe = "Others could read a token in transit. Open this page with HTTPS, or as localhost through a port-forward.";
   return h("form.card.login.stack", { onsubmit: logIn },
     h("h1", { tabindex: -1 }, "Log in"),
     h("p.muted", why),
     isSecureContext
       ? [
           field("Token", h("input", { name: "token", type: "password", autocomplete: "off", required: true }),
-            [h("code", "kvorum user token NAME"), " makes one. It stays in this tab, and is gone when you close it."]),
+            [h("code", "kvorum user token NAME"), " creates a token. The token stays in this tab, and is forgotten when you close the tab."]),
           h("div", { role: "alert" }, loginError && banner("critical", loginError)),
           h("button.primary", "Log in"),
         ]

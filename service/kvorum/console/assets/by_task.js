@@ -35,7 +35,7 @@ export function byTaskView(fields, signal) {
 
   return section("by-task", "task-totals", fields, signal, (data, app) => {
     const { queue, queues } = data;
-    if (queue === null) return empty("No queues", "One appears with its first job or worker.");
+    if (queue === null) return empty("No queues", "A queue appears with its first job or worker.");
     const lists = whole?.lists ?? data.lists;
     const tasks = new Map(data.rows.map((each) => [each.task, { ...each }]));
     for (const name of COUNTED) {
@@ -73,7 +73,7 @@ export function byTaskView(fields, signal) {
         h("input", { type: "search", placeholder: "Name of a task", "aria-label": "Name of a task", oninput: set((value) => (text = value)) })),
       rows.length
         ? table(["Task.title", ...columns.map((title) => `${title}.num`)], rows.slice(0, most).map(row))
-        : empty("No tasks", text ? "None has such a name." : "One appears with its first job."),
+        : empty("No tasks", text ? "No task has such a name." : "A task appears with its first job."),
       rows.length > most && h("p.foot", button(`Show all ${count(rows.length)}`, set(() => (most = Infinity)))),
       (whole || open.length > 0) && h("p.foot",
         `${counted(read, "job")} counted. `,
@@ -81,7 +81,7 @@ export function byTaskView(fields, signal) {
         whole && "These four counts are not refreshed. ",
         open.length > 0 && !whole?.isBusy && [button("Count all", () => countAll(app, { queue, lists })), " "],
         whole && button(whole.isBusy ? "Stop" : "Refresh", set(() => (whole = null)))),
-      h("p.muted.foot", "Done, cancelled, failed attempts and run times are of all time. They leave out what kvorum 0.4.0 has ended."),
+      h("p.muted.foot", "Done, cancelled, failed attempts and run times are all-time figures. They leave out jobs that kvorum 0.4.0 finished."),
     ];
   }, { queue: fields.queue }, 10);
 }

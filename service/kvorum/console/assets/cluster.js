@@ -53,7 +53,7 @@ function tiles(view) {
     !view.embedded && tile("Voters", `${up} of ${voters.length}`, `a quorum is ${Math.floor(voters.length / 2) + 1}`),
     tile("Store", bytes(view.bytes), quota ? [share, `of ${bytes(quota)}`] : view.bytes != null && "without the log", stale),
     !view.embedded && tile("Access", { true: "Closed", false: "Open" }[view.closed] ?? "–",
-      { true: "rights are enforced", false: "no login needed" }[view.closed], stale),
+      { true: "permissions are enforced", false: "no login needed" }[view.closed], stale),
     !view.embedded && tile("Last backup", backup ? ago(backup.time_ms) : "None", backup ? saved : "that the nodes know of", stale),
     span && tile("Restorable", view.archive.behind_ms ? `to ${ago(span.until_ms)}` : view.archive.doubtful ? "by name" : "to now", `from ${ago(span.since_ms)}`, stale));
 }

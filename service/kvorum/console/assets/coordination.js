@@ -27,7 +27,7 @@ export function locksView(fields, signal) {
   const draw = ({ rows, next }) => card(null, null,
     rows.length
       ? table(["Name.title", "Kind", "Held by", "Waiting"], rows.map(row))
-      : empty("Nobody holds a lock", "In the subspaces that you may read, that is. A program takes one with db.lock(name)."),
+      : empty("Nobody holds a lock", "Only the subspaces that you may read were searched. A program takes a lock with db.lock(name)."),
     rows.length > 0 && h("p.muted.foot", "To take a lock from a program that is stuck: ", h("code", "kvorum lease revoke LEASE")),
     pager("locks", fields, next));
   const about = "Locks, semaphores and elections: who holds them, and who waits.";
@@ -40,9 +40,9 @@ export function leasesView(fields, signal) {
   const draw = ({ rows, next }) => card(null, null,
     rows.length
       ? table(["Lease.title", "Time to live.num", "Keys.num"], rows.map(row))
-      : empty("No leases", "Locks, workers and db.lease() make them."),
+      : empty("No leases", "Locks, workers and db.lease() create leases."),
     pager("leases", fields, next));
-  const about = "A lease that is not renewed in time ends, and its keys with it.";
+  const about = "A lease expires unless it is renewed in time. Its keys expire with it.";
   return { main: leases, draw: () => [heading("Leases", about), loaded(leases, draw)] };
 }
 
@@ -68,10 +68,10 @@ export function queuesView({ folder }, signal) {
     queues.length
       ? table(["Queue.title", "Waiting.num", "Oldest job.num", "Delayed.num", "Running.num", "Workers.num", "Done.num", "Dead letters.num"],
           queues.map((each) => queueRow(each, stats.get(each.queue))))
-      : empty("No queues", "A program makes one with kvorum.Queue(db, name)."),
+      : empty("No queues", "A program creates a queue with kvorum.Queue(db, name)."),
     apps.length > 0 && h("p.muted.foot", "The queues of tasks have ", h("a", { href: link("tasks", { folder }) }, "a view of their own"), "."),
     !complete && h("p.muted.foot", "Some subspaces were not searched. If you miss a queue, open its subspace under Keys."));
-  return { main: found, draw: () => [heading("Queues", "Jobs that wait, run, or have failed for good."), loaded(found, draw)] };
+  return { main: found, draw: () => [heading("Queues", "Jobs that wait, run, or have failed permanently."), loaded(found, draw)] };
 }
 
 function queueRow({ queue, name, path }, stats) {
@@ -101,16 +101,16 @@ export function deadLettersView(fields, signal) {
   async function take(name, job, done) {
     const { found } = await ask(name, { queue: fields.queue, id: job.id });
     await letters.load();
-    return found ? done : "Somebody else has taken this dead letter away.";
+    return found ? done : "Somebody else has retried or discarded this dead letter.";
   }
   const retry = (job) => take("retry", job, "The job is back in its queue.").then(notify, (error) => notify(error.text));
-  const retryAll = (jobs) => confirm(`Retry ${counted(jobs.length, "job")}?`, "Retry", h("p", "Those of this page run again."), async () => {
+  const retryAll = (jobs) => confirm(`Retry ${counted(jobs.length, "job")}?`, "Retry", h("p", "The jobs on this page will run again."), async () => {
     for (const job of jobs) await ask("retry", { queue: fields.queue, id: job.id });
     await letters.load();
     return "The jobs are back in their queue.";
   });
   const discard = (job) => confirm("Discard this job?", "Discard",
-    [h("p", "It is deleted, and never runs."), h("p.value-box", preview(job))],
+    [h("p", "The job will be deleted, and will never run."), h("p.value-box", preview(job))],
     () => take("discard", job, "The job was discarded."));
   const row = (job) => ({
     key: job.id,
@@ -127,7 +127,7 @@ export function deadLettersView(fields, signal) {
     card(null, null,
       rows.length
         ? table(["Job.title.job", "Error.grow", "Attempts.num", "Due.num", "Actions.num.bare"], rows.map(row))
-        : empty("No dead letters", "No job of this queue has failed for good."),
+        : empty("No dead letters", "No job of this queue has failed permanently."),
       pager("dead-letters", fields, next)),
   ];
   const hint = () => `Jobs whose last attempt has failed.${state.editing ? "" : " Allow edits to retry them."}`;

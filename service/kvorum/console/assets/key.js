@@ -30,7 +30,7 @@ export function keyView({ key, family }, signal) {
 
 function valueCard(page, { value, ttl_s: ttl, lease }) {
   if (state.editing && state.editors.has(page.id)) return editorCard(page, value);
-  if (!value) return card("Value", null, empty("There is no such key", "It was deleted, has run out, or was never written."));
+  if (!value) return card("Value", null, empty("There is no such key", "The key was deleted, has expired, or was never written."));
   const form = value.forms[page.chosen] == null ? value.form : page.chosen;
   const choose = (name) => () => ((page.chosen = name), state.draw());
   function edit() {
@@ -109,12 +109,12 @@ function historyCard(page, { value }) {
     return [
       all.length
         ? table(["Version.tight", "Value.wide", "Actions.num.bare"], all.map(row))
-        : empty("No earlier values", "History has none of this key."),
+        : empty("No earlier values", "The history has no earlier value of this key."),
       h("p.muted.foot",
         full ? `The latest ${VALUES_SHOWN}.`
-          : complete ? "That is all that history has (mvcc.retention_seconds)." : "Older ones were not searched. ",
+          : complete ? "The history has no older values (mvcc.retention_seconds)." : "Older values were not searched. ",
         !full && !complete && !page.isFar && button("Look further back", further),
-        page.hasGaps && " It changes so fast that some are left out."),
+        page.hasGaps && " The key changes so fast that some values are left out."),
     ];
   };
   return card("History", null, loaded(page.history, draw));

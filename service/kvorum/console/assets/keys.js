@@ -62,8 +62,8 @@ function rows(page, { family, text }, changes) {
   const { rows: found, searched, next } = page.data;
   const fresh = new Set(changes.filter((event) => Date.now() - event.at < FRESH_MS).map(({ path }) => path?.[0]?.key ?? path?.[0]?.folder));
   const scope = text && `Searched ${counted(searched, "key")}${next ? "; there are more." : ", to the end."}`;
-  if (!found.length && text) return empty("Nothing found", scope, " It looks at names, not at values, and * is an ordinary character.");
-  if (!found.length) return empty("No keys here", "They appear as soon as a program writes some.");
+  if (!found.length && text) return empty("Nothing found", scope, " The search looks at names, not at values. * is an ordinary character.");
+  if (!found.length) return empty("No keys here", "Keys appear as soon as a program writes them.");
   const row = (each) => {
     const step = each.path.at(-1);
     const id = step.key ?? step.folder;
@@ -123,7 +123,7 @@ async function clear({ folder, family }, path) {
   notify("");
   const many = found.more ? `more than ${count(found.count)} keys` : counted(found.count, "key");
   const content = [
-    h("p", names(path), " has ", h("strong", many), ". All are deleted, also those that are written until you confirm."),
+    h("p", names(path), " has ", h("strong", many), ". All keys will be deleted, including keys that are written before you confirm."),
     field("Type delete to confirm", h("input", { required: true, pattern: "\\s*[Dd]elete\\s*", autocomplete: "off" })),
   ];
   confirm("Delete this subspace?", `Delete ${many}`, content, async () => {

@@ -86,7 +86,7 @@ export function lifetime(row, found) {
 /** A resource's content; or why there is none; or both, if it is stale. */
 export function loaded(found, draw) {
   const { data, error } = found;
-  const refusal = { hidden: "No data is shown here", denied: "You lack the right to see this" }[error?.code];
+  const refusal = { hidden: "No data is shown here", denied: "You have no permission to see this" }[error?.code];
   if (refusal) return card(null, null, empty(refusal, error.text));
   const outage = found !== state.cluster && found.isPassing() && state.cluster.data?.problems.find(({ level }) => level === "critical");
   const why = outage && [" ", h("a", { href: link("cluster") }, "See what is wrong")];

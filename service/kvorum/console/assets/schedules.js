@@ -15,11 +15,11 @@ function rule(text) {
 
 function actions(list, app, { name, paused, stored }, isLate) {
   const pause = () => atOnce(change(list, "pause-schedule", { app, name, paused: !paused },
-    () => (paused ? "The schedule goes on with its next due time." : "The schedule is paused.")));
+    () => (paused ? "The schedule continues with its next due time." : "The schedule is paused.")));
   const run = () => atOnce(change(list, "run-schedule", { app, name },
     (answer) => (answer.is_new ? "A job was enqueued." : "Nothing was enqueued: the last job has not finished.")));
   const remove = () => confirm("Remove this schedule?", "Remove",
-    h("p", h("bdi", name), stored ? " is deleted, and enqueues no more jobs." : " leaves this list and the metrics. A worker whose code still has it brings it back."),
+    h("p", h("bdi", name), stored ? " is deleted, and enqueues no more jobs." : " leaves this list and the metrics. A worker whose code still declares the schedule creates it again."),
     () => change(list, "forget-schedule", { app, name }, () => "The schedule was removed."));
   return h("div.tools.end",
     action("Run now", run), action(paused ? "Resume" : "Pause", pause), (stored || isLate) && action("Remove", remove, { class: "danger" }));
@@ -48,7 +48,7 @@ export function schedulesView(fields, signal) {
           h("input", { name: "text", type: "search", value: fields.text, placeholder: "Start of a name", "aria-label": "Start of a name" }), h("button", "Filter"))),
       rows.length
         ? table(["Schedule.title", "When", "Last run.num", "Its job", "Next run.num", "Actions.num.bare"], rows.map(row))
-        : empty("No schedules", fields.text ? "No name begins so." : "One of app.set_schedule() appears at once, and one of app.schedule() once a worker runs it."),
+        : empty("No schedules", fields.text ? "No name has this prefix." : "A schedule from app.set_schedule() appears at once. A schedule from app.schedule() appears when a worker runs it."),
     ];
   };
   return section("schedules", "schedules", fields, signal, draw, { from: fields.from, text: fields.text });

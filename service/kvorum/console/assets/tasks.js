@@ -13,10 +13,10 @@ const SECTIONS = { tasks: "Queues of tasks", "by-task": "By task", workers: "Wor
 
 // The request, the states that it is for, what to ask first, and the word for what was done.
 const CHANGES = {
-  Retry: ["retry-jobs", ["dead", "cancelled"], null, "put back in line"],
-  "Run now": ["retry-jobs", ["delayed"], null, "put in line"],
-  Cancel: ["cancel-jobs", ["waiting", "delayed", "running"], "A job that runs is stopped. You can retry it later.", "cancelled"],
-  Discard: ["discard-jobs", ["dead"], "A job that is discarded is deleted, and never runs.", "discarded"],
+  Retry: ["retry-jobs", ["dead", "cancelled"], null, "requeued"],
+  "Run now": ["retry-jobs", ["delayed"], null, "made due now"],
+  Cancel: ["cancel-jobs", ["waiting", "delayed", "running"], "A running job is stopped. You can retry the job later.", "cancelled"],
+  Discard: ["discard-jobs", ["dead"], "A discarded job is deleted, and never runs.", "discarded"],
 };
 
 const capital = (word) => word[0].toUpperCase() + word.slice(1);
@@ -37,7 +37,7 @@ export const atOnce = (promise) => promise.then(notify, (error) => notify(error.
 /** The buttons for jobs in one state. */
 function jobActions(found, app, jobState, ids, more) {
   return Object.entries(CHANGES).filter(([, [, states]]) => states.includes(jobState)).map(([verb, [name, , warning, done]]) => {
-    const say = (answer) => `${counted(answer.count, "job")} ${done}${answer.count < ids.length ? `; ${ids.length - answer.count} had moved on${name === "retry-jobs" ? ", or another job has the same key" : ""}` : ""}.`;
+    const say = (answer) => `${counted(answer.count, "job")} ${done}${answer.count < ids.length ? `; ${ids.length - answer.count} had changed state${name === "retry-jobs" ? ", or another job has the same key" : ""}` : ""}.`;
     const act = () => change(found, name, { app, ids: ids.join(" ") }, say);
     const what = counted(ids.length, "job");
     const click = () => (warning ? confirm(`${verb} ${what}?`, `${verb} ${what}`, h("p", warning), act) : atOnce(act()));
@@ -46,7 +46,7 @@ function jobActions(found, app, jobState, ids, more) {
 }
 
 function pauseAction(found, app, { name, paused }) {
-  const say = () => (paused ? "The queue is resumed." : "The queue is paused. Jobs that run go on.");
+  const say = () => (paused ? "The queue is resumed." : "The queue is paused. Running jobs continue.");
   return action(paused ? "Resume" : "Pause", () => atOnce(change(found, "pause", { app, queue: name, paused: !paused }, say)));
 }
 
@@ -69,7 +69,7 @@ export function section(view, request, fields, signal, draw, asked = { from: Num
   let list = app && watch();
   const here = () => ({ ...fields, app, from: null, queue: null });
   const tab = (name, title, current, to) => h("li", h("a", { href: link(name, { ...here(), ...to }), "aria-current": current ? "page" : null }, title));
-  const none = () => card(null, null, empty("No tasks", "A program makes them with kvorum.Tasks()."));
+  const none = () => card(null, null, empty("No tasks", "A program defines tasks with kvorum.Tasks()."));
   return {
     get main() { return list ?? search; },
     draw: () => [
@@ -81,7 +81,7 @@ export function section(view, request, fields, signal, draw, asked = { from: Num
       list
         ? loaded(list, (data) => card(null, null, draw(data, app, list), pager(view, { ...fields, app }, data.next)))
         : loaded(search, none),
-      search.data?.complete === false && h("p.muted", "Some subspaces were not searched. If you miss one, open it under Keys, then Queues in here."),
+      search.data?.complete === false && h("p.muted", "Some subspaces were not searched. If one is missing, open it under Keys and choose Queues in here."),
     ],
   };
 }
@@ -113,7 +113,7 @@ export function tasksView(fields, signal) {
     const columns = ["Waiting", "Oldest job", "Delayed", "Running", "Workers", "Done", "Rate", "Dead letters", "Actions"];
     return rows.length
       ? table(["Queue.title", ...columns.map((title) => `${title}.num${title === "Actions" ? ".bare" : ""}`)], rows.map(row))
-      : empty("No queues", "One appears with its first job or worker.");
+      : empty("No queues", "A queue appears with its first job or worker.");
   });
 }
 
@@ -132,9 +132,9 @@ export const workersView = (fields, signal) => section("workers", "workers", fie
   return rows.length
     ? [
         table(["Worker.title", "Health", "Queues.grow", "Jobs held.num", "Concurrency.num", "Started.num"], rows.map(row)),
-        rows.some((worker) => !worker.alive) && h("p.muted.foot", "The next worker that runs removes the dead ones, and brings their jobs back."),
+        rows.some((worker) => !worker.alive) && h("p.muted.foot", "The next worker that runs removes the dead workers, and requeues their jobs."),
       ]
-    : empty("No workers", "Start one with kvorum worker MODULE:APP.");
+    : empty("No workers", "Start a worker with kvorum worker MODULE:APP.");
 });
 
 const crumbs = (app, path, ...more) =>
@@ -215,7 +215,7 @@ export function jobsView(fields, signal) {
               rows.map((job) => row(job, now)))
           : empty(`No ${jobState} jobs`, (fields.text || fields.task) && `None ${next ? "of these 1,000 " : ""}${fields.text ? "matches the filter" : "is of this task"}. `,
               next && button(isSearching ? "Searching…" : "Search on", () => searchOn(next), { disabled: isSearching })),
-        ["done", "cancelled"].includes(jobState) && h("p.muted.foot", !fields.task && "The count is of all time. ", "A job is listed for as long as its task keeps it."),
+        ["done", "cancelled"].includes(jobState) && h("p.muted.foot", !fields.task && "The count is an all-time total. ", "A job is listed for as long as its task keeps it."),
         pager("jobs", fields, next)),
     ];
   }
@@ -231,7 +231,7 @@ export function jobView({ app, id }, signal) {
   const value = (title, shown, isCall) =>
     shown && card(title, h("span.muted", bytes(shown.size), shown.cut && "; the first 128 KiB are shown"), valueBox(shown, shown.form, title, isCall));
   function draw({ job, worker, path, now }) {
-    if (!job) return [crumbs(app, path), card(null, null, empty("There is no such job", "It was deleted or purged, or is of another subspace."))];
+    if (!job) return [crumbs(app, path), card(null, null, empty("There is no such job", "The job was deleted or purged, or belongs to another subspace."))];
     const hasRun = job.started_at !== null && ["running", "done", "dead"].includes(job.state);
     return [
       crumbs(app, path, h("a", { href: link("jobs", { app, queue: job.queue, state: job.state }) }, h("bdi.names", job.queue)), h("bdi.names", job.id)),

@@ -348,7 +348,7 @@ def test_a_user_gets_what_the_grants_allow(visitor, root, user):
     visitor.shows("Not allowed")
     expect(visitor.main).not_to_contain_text("secret")
     visitor.follow("Leases")
-    visitor.shows("A lease that is not renewed")
+    visitor.shows("A lease expires unless it is renewed")
     visitor.shows("Not allowed")
     if user == "reader":
         visitor.inspect("denied")

@@ -48,6 +48,6 @@ def test_operator_pages_filters_pauses_runs_and_removes(ops, root, logs):
     expect(ops.rows).to_have_count(1)
     click("report/50", "Remove")
     ops.page.get_by_role("dialog").get_by_role("button", name="Remove").click()
-    ops.shows("No name begins so")
+    ops.shows("No name has this prefix")
     assert [each.name for each in app.list_schedules() if each.paused] == ["nightly"]
     assert (app.queue().stats().waiting, "run-schedule" in logs()) == (2, True)

@@ -66,7 +66,7 @@ def test_operator_follows_a_job_and_retries_cancels_and_pauses(ops, nodes, root,
         ops.follow(MARKUP)
         inspect("job", "Traceback")
         ops.button("Retry").click()
-        ops.shows("1 job put back in line")
+        ops.shows("1 job requeued")
 
         ops.follow(MARKUP)
         show_state(ops, "Waiting")
@@ -104,6 +104,6 @@ def test_reader_sees_the_tasks_of_their_subspace_and_changes_nothing(visitor, no
     visitor.button("Cancel 1 job").click()
     expect(visitor.dialog).to_contain_text("Not allowed")
     visitor.page.goto(f"{visitor.address}#/job?app=t{private.store.space.prefix.hex()}&id={secret.id}")
-    visitor.shows("You lack the right")
+    visitor.shows("You have no permission")
 
     assert (job.info().state, shop.queue().stats().paused) == ("waiting", False)
