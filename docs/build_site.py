@@ -15,6 +15,7 @@ from os.path import relpath
 from pathlib import Path
 
 from api_reference import reference
+from command_reference import commands
 
 ROOT = Path(__file__).resolve().parents[1]
 PAGES = ROOT / "build" / "pages"
@@ -28,7 +29,7 @@ ELSEWHERE = {
 }
 """Pages of the repository outside of docs/, and where they are on the site."""
 
-GENERATED = {"Python API": ("reference.md", reference)}
+GENERATED = {"Python API": ("reference.md", reference), "Commands": ("commands.md", commands)}
 """Pages that only the site has, by their title in the table of contents: their path, and what writes them."""
 
 ENTRY = re.compile(r"^- \[([^\]\n]+)\]\(([^)]+)\)", re.MULTILINE)

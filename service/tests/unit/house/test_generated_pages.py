@@ -7,6 +7,9 @@ from pathlib import Path
 
 import markdown_it
 import pytest
+from typer.main import get_command
+
+from kvorum.cli.commands import app
 
 DOCS = Path(__file__).resolve().parents[4] / "docs"
 MARKERS = "<!-- metrics: {} (make metrics-docs) -->\n<!-- metrics: end -->\n"
@@ -51,3 +54,19 @@ def metrics(peers):
 def test_text_stays_text_in_a_table(script, text):
     """Nothing in it becomes a tag, a link, emphasis or another cell."""
     assert shown(f"| a | b |\n|---|---|\n| {script('markdown_text').as_text(text)} | end |") == [text, "end"]
+
+
+def test_reference_of_commands_has_every_command_and_option(script):
+    """Each command has a heading, and below it a row for each of its parameters but --help."""
+    reference = script("command_reference")
+    sections = dict(re.findall(r"^#+ `(kvorum.*?)`\n(.*?)(?=^#|\Z)", reference.commands(), re.MULTILINE | re.DOTALL))
+    groups = get_command(app).commands
+    found = {f"kvorum {name}": each for name, each in groups.items()}
+    for name, group in groups.items():
+        found |= {f"kvorum {name} {word}": each for word, each in getattr(group, "commands", {}).items()}
+
+    assert {*sections} == {"kvorum", *found}
+    for name, command in found.items():
+        assert len(shown(sections[name].partition("| exit code")[0])) == 2 * len(command.params), name
+    assert "-o, --output <text|json>" in shown(sections["kvorum get"])
+    assert "| 75 |" in sections["kvorum"]
