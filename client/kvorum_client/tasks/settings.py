@@ -31,17 +31,30 @@ def _option(default: Any, text: str, *, short: str = "", within: tuple[float, fl
 class Settings:
     """Each field is an option of the command, and has the type of its default."""
 
-    queue: Sequence[str] = _option((), "Take this queue; may be repeated. Default: all that tasks name.", short="-q")
-    concurrency: int = _option(0, "Blocking jobs at once. 0: one for each CPU, up to 8.", short="-c", within=(0, 200))
-    async_concurrency: int = _option(100, "Async jobs at once.", within=(1, 1000))
-    max_jobs: int = _option(0, "Replace a child process after so many jobs. 0: never.", within=(0, 10**9))
-    grace: float = _option(20.0, "Time that running jobs get after SIGTERM, as 30, 30s or 2m.", within=(0, 10**9))
-    lease: float = _option(10.0, "Time until the jobs of a dead worker come back.", within=LEASE_TTL[:2])
+    queue: Sequence[str] = _option(
+        (), "Run the jobs of this queue. May be repeated. Default: every queue that the app names.", short="-q"
+    )
+    concurrency: int = _option(
+        0, "How many blocking jobs run at once. 0 means one for each CPU, up to 8.", short="-c", within=(0, 200)
+    )
+    async_concurrency: int = _option(100, "How many async jobs run at once.", within=(1, 1000))
+    max_jobs: int = _option(0, "Replace a child process after this many jobs. 0 means never.", within=(0, 10**9))
+    grace: float = _option(
+        20.0, "How long running jobs may continue after SIGTERM, such as 30, 30s or 2m.", within=(0, 10**9)
+    )
+    lease: float = _option(
+        10.0, "How long it takes until the jobs of a dead worker are requeued.", within=LEASE_TTL[:2]
+    )
     no_schedules: bool = _option(False, "Leave the schedules to other workers.")
     health: str = _option("", "Answer /livez and /readyz on this PORT or HOST:PORT.")
-    log_level: str = _option("info", f"One of {', '.join(LEVELS)}.")
+    log_level: str = _option("info", f"The log level: {', '.join(LEVELS)}.")
     start_method: str = _option(
-        "auto", "fork: children share the program's import. spawn: each imports it. auto: spawn if it leaves threads."
+        "auto",
+        (
+            "How child processes start. With fork, the children share one import of the program. With spawn, "
+            "each child imports the program. With auto, children are spawned if the import leaves threads "
+            "running, and forked otherwise."
+        ),
     )
 
     def __post_init__(self) -> None:

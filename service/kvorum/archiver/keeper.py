@@ -181,7 +181,7 @@ class Keeper:
             log.info("retention", deleted=", ".join(deleted))
             listing, _ = self._survey(run)
         if others := self._retention.others(listing, ARCHIVER, now_ms):
-            log.info("retention also honours", policies=", ".join(others))
+            log.info("other retention policies keep more backups than this one", policies=", ".join(others))
         if remark := self._retention.declare(listing, run.cluster_id, ARCHIVER, now_ms):
             log.warning(remark)
 

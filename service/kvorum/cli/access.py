@@ -23,51 +23,70 @@ from kvorum_client.watch import end_of_prefix
 TIMEOUT_S: Final = 15.0
 ANSWER_S: Final = TIMEOUT_S + 5.0
 
-Name = Annotated[str, typer.Argument(help="Its name.")]
-Who = Annotated[str, typer.Argument(help="A user, a role, or anonymous for everybody.")]
-RightName = Annotated[str | None, typer.Argument(metavar="[read|write|backup|admin]", help="What is allowed.")]
+Name = Annotated[str, typer.Argument(help="The name of the user or role.")]
+Who = Annotated[str, typer.Argument(help="A user, a role, or anonymous, which stands for everybody.")]
+RightName = Annotated[str | None, typer.Argument(metavar="[read|write|backup|admin]", help="The permission.")]
 Where = Annotated[
     str | None,
     typer.Argument(
-        help="Subspace as in a URL, for example app or app/orders, with all below it: * is no wildcard. "
-        "For backup and admin leave it out."
+        help=(
+            "The subspace, written as the path of a URL: app or app/orders. The permission covers "
+            "everything below the subspace. * is not a wildcard. The permissions backup and admin take "
+            "no subspace."
+        )
     ),
 ]
-RoleName = Annotated[str | None, typer.Option("--role", help="All that this role may do, instead of a right.")]
-Prefix = Annotated[str | None, typer.Option("--prefix", help="Instead of a subspace: all keys that begin like this.")]
-Everything = Annotated[bool, typer.Option("--everything", help="Instead of a subspace: all keys.")]
+RoleName = Annotated[
+    str | None, typer.Option("--role", help="A role with all its permissions, instead of one permission.")
+]
+Prefix = Annotated[str | None, typer.Option("--prefix", help="All keys with this prefix, instead of a subspace.")]
+Everything = Annotated[bool, typer.Option("--everything", help="All keys, instead of a subspace.")]
 CertificateName = Annotated[
     str | None,
-    typer.Option("--certificate", help="Instead of a token: whoever connects with a certificate for this name."),
+    typer.Option("--certificate", help="Authenticate by a client certificate with this name, instead of a token."),
 ]
 AccountName = Annotated[
     str | None,
-    typer.Option("--service-account", metavar="NAMESPACE/NAME", help="Instead of a token: pods with this one."),
+    typer.Option(
+        "--service-account",
+        metavar="NAMESPACE/NAME",
+        help="Authenticate pods by this service account, instead of a token.",
+    ),
 ]
-FamilyName = Annotated[str | None, typer.Option("--family", "-f", help="Only in this column family; else in all.")]
+FamilyName = Annotated[
+    str | None, typer.Option("--family", "-f", help="Only in this column family. Default: in all families.")
+]
 
 
 @command("access show", cluster())
 def show(target: Target) -> None:
-    """Say whether the cluster is closed, and list users, roles and their rights."""
+    """
+    Show whether the cluster is closed, and list users, roles and their permissions.
+
+    A closed cluster refuses every request that no grant allows.
+    """
     _show(target)
 
 
 @command("access close", cluster())
 def close(target: Target) -> None:
-    """Refuse whatever no grant allows. Without an administrator, make the user admin and print its token."""
+    """
+    Close the cluster: from now on, it refuses every request that no grant allows.
+
+    If there is no administrator yet, the command creates the user admin and prints its token.
+    """
     _change(target, "access/close", "OK: closed")
 
 
 @command("access open", cluster())
 def open_all(target: Target) -> None:
-    """Let everybody who reaches the cluster do everything again; users and roles are kept."""
+    """Open the cluster: everybody who reaches it may do everything again. Users and roles are kept."""
     _change(target, "access/open")
 
 
 @command("user list", cluster())
 def list_users(target: Target) -> None:
-    """List users, roles and their rights."""
+    """List users, roles and their permissions."""
     _show(target)
 
 
@@ -75,38 +94,46 @@ def list_users(target: Target) -> None:
 def add_user(
     target: Target, name: Name, certificate: CertificateName = None, service_account: AccountName = None
 ) -> None:
-    """Make a user and print its token, which nobody can see again. It has no rights yet: kvorum grant."""
+    """
+    Create a user and print its token. The token cannot be shown again.
+
+    A new user has no permissions. Add them with kvorum grant.
+    """
     proofs = {"certificate": certificate, "service_account": service_account}
     _change(target, "users/add", name=name, **{kind: proof for kind, proof in proofs.items() if proof is not None})
 
 
 @command("user token", cluster())
 def new_token(target: Target, name: Name) -> None:
-    """Print a new token of a user. The one before counts until kvorum user end-tokens, or until the next one."""
+    """
+    Create a new token for a user and print it.
+
+    The previous token stays valid until you run kvorum user end-tokens, or create the next token.
+    """
     _change(target, "users/token", name=name)
 
 
 @command("user end-tokens", cluster())
 def end_tokens(target: Target, name: Name) -> None:
-    """End all tokens of a user but the newest one, on open connections too."""
+    """Revoke all tokens of a user except the newest. Open connections are affected too."""
     _change(target, "users/end-tokens", name=name)
 
 
 @command("user remove", cluster())
 def remove_user(target: Target, name: Name) -> None:
-    """Remove a user; its open connections have no rights any more."""
+    """Remove a user. The user's open connections lose all permissions."""
     _change(target, "accounts/remove", name=name)
 
 
 @command("role add", cluster())
 def add_role(target: Target, name: Name) -> None:
-    """Make a role: kvorum grant gives it rights, and gives it to users."""
+    """Create a role. Use kvorum grant to give permissions to the role, and to give the role to users."""
     _change(target, "roles/add", name=name)
 
 
 @command("role remove", cluster())
 def remove_role(target: Target, name: Name) -> None:
-    """Remove a role; users lose what they had from it."""
+    """Remove a role. Its users lose the permissions that the role gave them."""
     _change(target, "accounts/remove", name=name)
 
 
@@ -121,7 +148,11 @@ def grant(
     everything: Everything = False,
     family: FamilyName = None,
 ) -> None:
-    """Allow a user or role something: kvorum grant ana read app, kvorum grant ana --role readers."""
+    """
+    Give a permission to a user or role, or give a role to a user.
+
+    Examples: kvorum grant ana read app, or kvorum grant ana --role readers.
+    """
     check_place(where, prefix)
     arguments = grant_of(who, right, where, role=role, prefix=prefix, everything=everything, family=family)
     _change(target, "grants/add", **arguments)
@@ -138,7 +169,7 @@ def revoke(
     everything: Everything = False,
     family: FamilyName = None,
 ) -> None:
-    """Take back what kvorum grant has given, with the same arguments; it ends on open connections too."""
+    """Take back a grant. The arguments are those of kvorum grant. Open connections are affected too."""
     arguments = grant_of(who, right, where, role=role, prefix=prefix, everything=everything, family=family)
     _change(target, "grants/remove", **arguments)
 

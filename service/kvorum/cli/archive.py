@@ -46,7 +46,10 @@ BackupEvery = Annotated[
     typer.Option(
         "--backup-every",
         metavar="TIME",
-        help="Take a backup when the newest is so old. Default: a day, or a quarter of --keep-for if that is less.",
+        help=(
+            "Take a backup when the newest backup reaches this age. Default: a day, or a quarter of "
+            "--keep-for if that is less."
+        ),
     ),
 ]
 KeepFor = Annotated[
@@ -55,7 +58,10 @@ KeepFor = Annotated[
         "--keep-for",
         envvar="KVORUM_KEEP_FOR",
         metavar="TIME",
-        help="Delete the backups and pieces that no moment of this span needs, for example 7d.",
+        help=(
+            "Keep this span of time restorable, for example 7d. Backups and log segments that the span "
+            "does not need are deleted."
+        ),
     ),
 ]
 CredentialsDirectory = Annotated[
@@ -63,12 +69,14 @@ CredentialsDirectory = Annotated[
     typer.Option(
         "--credentials-directory",
         envvar="KVORUM_CREDENTIALS_DIRECTORY",
-        help="A file for each variable of the store, and for KVORUM_ENCRYPT_TO, as in a mounted Secret. "
-        "Changes need no restart.",
+        help=(
+            "A directory with one file for each environment variable of the object store and for "
+            "KVORUM_ENCRYPT_TO, as in a mounted Secret. Changes need no restart."
+        ),
     ),
 ]
 HealthFile = Annotated[
-    Path | None, typer.Option("--health-file", envvar=VARIABLE, help="Say in this file whether archiving works.")
+    Path | None, typer.Option("--health-file", envvar=VARIABLE, help="Write into this file whether archiving works.")
 ]
 Linger = Annotated[
     str | None,
@@ -76,7 +84,7 @@ Linger = Annotated[
         "--linger",
         envvar="KVORUM_LINGER",
         metavar="TIME",
-        help="After SIGTERM, go on for so long, for nodes that are stopped at the same time.",
+        help="Continue for this long after SIGTERM, for nodes that are stopped at the same time.",
     ),
 ]
 
@@ -84,7 +92,9 @@ Linger = Annotated[
 @command("archive", cluster())
 def archive(
     target: Target,
-    prefix: Annotated[str, typer.Argument(metavar="DEST", help="The backups' directory or prefix, with / at its end.")],
+    prefix: Annotated[
+        str, typer.Argument(metavar="DEST", help="The directory or bucket prefix of the backups. It ends with /.")
+    ],
     every: Annotated[str, typer.Option("--every", metavar="TIME", help="How often new commits are stored.")] = "5s",
     backup_every: BackupEvery = None,
     keep_for: KeepFor = None,
@@ -97,9 +107,10 @@ def archive(
     linger: Linger = None,
 ) -> None:
     """
-    Copy the log to DEST/ until stopped, so that any moment can be restored. It takes the backups that this needs.
+    Copy the log to DEST/ continuously, for point-in-time recovery.
 
-    It waits for nodes and a store that are down. SIGTERM and Ctrl-C store what was acknowledged until then.
+    The archiver also takes the backups from which a recovery starts. If the nodes or the object store are down, the
+    archiver waits. On SIGTERM or Ctrl-C, it stores all writes that were acknowledged until then.
     """
     try:
         every_s = read_duration(every, "--every").total_seconds()

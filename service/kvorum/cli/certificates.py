@@ -24,11 +24,11 @@ T = TypeVar("T")
 
 @command("certificates")
 def certificates(
-    names: Annotated[list[str], typer.Argument(help="Names and addresses for the certificate.")],
+    names: Annotated[list[str], typer.Argument(help="The host names and addresses that the certificate is valid for.")],
     secret: Annotated[str, typer.Option("--secret", help="The Secret for the certificate.")],
-    ca_secret: Annotated[str, typer.Option("--ca-secret", help="The Secret for the CA that signs it.")],
+    ca_secret: Annotated[str, typer.Option("--ca-secret", help="The Secret for the CA that signs the certificate.")],
 ) -> None:
-    """Keep a certificate in a Secret of Kubernetes: make what is missing, and renew it. The Helm chart runs this."""
+    """Create or renew a certificate in a Kubernetes Secret, and create a missing CA. The Helm chart runs this."""
     keep(secret, ca_secret, names)
 
 

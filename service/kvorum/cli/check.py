@@ -203,11 +203,19 @@ async def check(
     access: Annotated[
         bool,
         typer.Option(
-            "--access", help="Also fail if the cluster should be closed and is open, or lacks declared users."
+            "--access",
+            help=(
+                "Also fail if the cluster is open although its settings ask for a closed cluster, or if "
+                "declared users are missing."
+            ),
         ),
     ] = False,
 ) -> int:
-    """Write a key through every voter, and read it through all others; one endpoint is enough to find them."""
+    """
+    Write a key through every voter, and read the key through all other voters.
+
+    One endpoint is enough to find all members.
+    """
     asked = Asked(target)
     reports = await check_cluster(asked, target.timeout)
     voters = [report for report in reports if report.member.voter]

@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Annotated, Any, Final
 
 import typer
-from typer.core import TyperCommand, TyperGroup
+from typer.core import TyperCommand
 
 import kvorum
-from kvorum.cli.declare import Command, command
+from kvorum.cli.declare import Command, Group, command
 from kvorum.cli.output import usage_error
 from kvorum.config.compat import like_first_release
 from kvorum.core.errors import StartupError
@@ -25,7 +25,7 @@ PAGE: Final = {
         "set": ("keys", "Write a key."),
         "delete": ("keys", "Delete a key, or a range of keys."),
         "range": ("keys", "Print the keys and values of a range."),
-        "watch": ("keys", "Print changes as they come."),
+        "watch": ("keys", "Print changes as they happen."),
         "status": ("status", "Show the role and progress of all members."),
         "console": ("console_command", "Show a database in a browser."),
     },
@@ -33,9 +33,9 @@ PAGE: Final = {
         "worker": ("worker", "Run the tasks and schedules of a program."),
         "tasks": ("tasks", "The jobs of tasks: list, stats, jobs, show, retry, cancel, pause, resume, purge, delete."),
         "schedules": ("schedules", "The schedules of tasks: list, pause, resume, run, delete."),
-        "queue": ("queues", "The job queues of programs: list, dead, retry, discard."),
+        "queue": ("queues", "Plain queues (kvorum.Queue): list, dead, retry, discard."),
         "lock": ("locked_run", "Run a command while holding a lock."),
-        "lease": ("leases", "Leases, which end with their keys unless renewed: grant, renew, revoke, list."),
+        "lease": ("leases", "Leases, which expire with their keys unless renewed: grant, renew, revoke, list."),
     },
     "Run a cluster": {
         "demo": ("demo", "Start three nodes, kill the leader, and check the data."),
@@ -47,22 +47,22 @@ PAGE: Final = {
     },
     "Backups": {
         "snapshot": ("snapshot_save snapshots", "Backups of a cluster: save, list, status, prove, restore."),
-        "archive": ("archive", "Copy the log to the backups, for a restore to any moment."),
+        "archive": ("archive", "Copy the log to the backups, for point-in-time recovery."),
         "export": ("exports", "Write the keys of a subspace as JSON Lines."),
         "history": ("history", "List the archived commits that changed a key or subspace."),
         "import": ("imports", "Write the keys of an export into a subspace."),
     },
     "Security": {
-        "access": ("access", "Whether the cluster asks who somebody is, and what they may do: show, close, open."),
-        "user": ("access", "Users, who prove who they are: list, add, token, end-tokens, remove."),
-        "role": ("access", "Roles, whose rights many users can have: add, remove."),
-        "grant": ("access", "Allow a user or role something."),
+        "access": ("access", "Whether the cluster checks users and permissions: show, close, open."),
+        "user": ("access", "Users and their tokens: list, add, token, end-tokens, remove."),
+        "role": ("access", "Roles, which are named sets of permissions: add, remove."),
+        "grant": ("access", "Give a permission to a user or role."),
         "revoke": ("access", "Take a grant back."),
-        "certificates": ("certificates", "Keep a certificate in a Secret of Kubernetes."),
+        "certificates": ("certificates", "Create or renew a certificate in a Kubernetes Secret."),
     },
     "Maintenance": {
         "verify": ("verify", "Compare the data of all members."),
-        "reclaim": ("wal", "Free the disk space of what is past retention."),
+        "reclaim": ("wal", "Free the disk space of history that is past its retention."),
         "wal": ("wal", "A node's consensus log: inspect, repair, compact."),
         "version": ("commands", "Print kvorum's version."),
     },
@@ -70,20 +70,35 @@ PAGE: Final = {
 """By heading and first word: the modules that declare the command or its sub-commands, and its line of help."""
 
 _ROWS: Final = {name: (heading, *row) for heading, rows in PAGE.items() for name, row in rows.items()}
-_EXIT_CODES: Final = "\n".join(["Exit codes:", *(f"{code:>3}  {code.meaning}" for code in ExitCode)])
+_ONLY_OF: Final = {ExitCode.NODE_STOPPED: "serve", ExitCode.LOCK_BUSY: "lock", ExitCode.LOCK_LOST: "lock"}
+_WORKER_CODES: Final = {
+    ExitCode.DONE: "a signal stopped the worker",
+    ExitCode.FAILED: "the import failed, or the worker cannot continue, as without a permission",
+    ExitCode.USAGE: "an option, the name of the app or its URL is wrong",
+    ExitCode.INTERRUPTED: "interrupted while starting",
+}
+"""A worker waits through every outage, so it never has the codes for one."""
 _NEWER_CODES: Final = (ExitCode.NO_KEY, ExitCode.NO_CLUSTER, ExitCode.UNKNOWN, ExitCode.INCOMPLETE)
 """Release 0.1 ended with 1 in all these cases."""
+
+
+def _exit_codes(name: str | None = None) -> str:
+    """The end of a command's help. The front page, which has no name, lists all codes."""
+    codes = {code: code.meaning for code in ExitCode if name is None or _ONLY_OF.get(code, name) == name}
+    lines = (f"{code:>3}  {meaning}" for code, meaning in (_WORKER_CODES if name == "worker" else codes).items())
+    return "\n".join(["Exit codes:", *lines])
 
 
 @cache
 def _load(name: str) -> Any:
     """The parser of a command, or of a group with its sub-commands."""
     _, modules, summary = _ROWS[name]
-    found = typer.Typer(name=name, help=summary, epilog=_EXIT_CODES, no_args_is_help=True, add_completion=False)
+    codes = _exit_codes(name)
+    found = typer.Typer(name=name, cls=Group, help=summary, epilog=codes, no_args_is_help=True, add_completion=False)
     for module in modules.split():
         for each in vars(import_module(f"kvorum.cli.{module}")).values():
             if isinstance(each, Command) and each.words[0] == name:
-                found.command(each.words[-1], cls=each.parser, epilog=_EXIT_CODES)(each.run)
+                found.command(each.words[-1], cls=each.parser, epilog=codes)(each.run)
     return typer.main.get_command(found)
 
 
@@ -98,7 +113,7 @@ class _OnDemand(Mapping[str, Any]):
         return len(_ROWS)
 
 
-class _Commands(TyperGroup):
+class _Commands(Group):
     """Lists commands without loading them, and loads the one that is called."""
 
     def __init__(self, **settings: Any) -> None:
@@ -141,7 +156,7 @@ app = typer.Typer(
     cls=_Commands,
     help="kvorum: a transactional key-value store kept by Raft consensus.",
     no_args_is_help=True,
-    epilog=_EXIT_CODES,
+    epilog=_exit_codes(),
     context_settings={"help_option_names": ["-h", "--help"]},
     pretty_exceptions_enable=False,
 )
@@ -170,15 +185,15 @@ def encrypt(
             "--ca-file", help="Connect to nodes with TLS, and trust the CAs in this file.", show_default=False
         ),
     ] = None,
-    cert_file: Annotated[Path | None, typer.Option("--cert-file", help="Certificate to show to them.")] = None,
-    key_file: Annotated[Path | None, typer.Option("--key-file", help="Its key.")] = None,
+    cert_file: Annotated[Path | None, typer.Option("--cert-file", help="The client certificate for TLS.")] = None,
+    key_file: Annotated[Path | None, typer.Option("--key-file", help="The private key of that certificate.")] = None,
 ) -> None:
     """
     kvorum: a transactional key-value store kept by Raft consensus.
 
-    KVORUM_TLS__CA_FILE, KVORUM_TLS__CERT_FILE and KVORUM_TLS__KEY_FILE stand for the options.
+    KVORUM_TLS__CA_FILE, KVORUM_TLS__CERT_FILE and KVORUM_TLS__KEY_FILE can replace the options.
 
-    KVORUM_COMPAT=0.1 gives the escapes, output and exit codes of that release.
+    KVORUM_COMPAT=0.1 gives the escapes, output and exit codes of release 0.1.
     """
     # The settings of `serve` and the program that `lock` runs get these files too.
     for name, path in (("CA", ca_file), ("CERT", cert_file), ("KEY", key_file)):

@@ -17,17 +17,23 @@ from kvorum.console.local import HOST, LocalSource, serve
 from kvorum_client import KvorumError
 
 PORT = 8070
-Url = Annotated[str, typer.Argument(metavar="URL", envvar="KVORUM_URL", help="As for kvorum.connect.")]
+Url = Annotated[str, typer.Argument(metavar="URL", envvar="KVORUM_URL", help="The database, as for kvorum.connect.")]
 
 
 @command("console", target_from(Parameter("url", Parameter.KEYWORD_ONLY, annotation=Url)))
 def console(
     target: Target,
     port: Annotated[
-        int | None, typer.Option("--port", help=f"Default: {PORT}, or else a free one.", min=0, max=65535)
+        int | None,
+        typer.Option(
+            "--port",
+            help=f"The port of the console. Default: {PORT}, or a free port if that port is taken.",
+            min=0,
+            max=65535,
+        ),
     ] = None,
 ) -> None:
-    """Show a database in a browser, on this machine, with the rights and the subspace of the URL."""
+    """Show a database in a browser on this machine. The console has the permissions and the subspace of the URL."""
     assert target.address is not None
     target.must_exist()
     try:

@@ -3,13 +3,38 @@
 from __future__ import annotations
 
 import inspect
+import re
 from collections.abc import Callable
 from typing import Annotated, Any, NamedTuple
 
 import typer
-from typer.core import TyperCommand
+from typer.core import TyperCommand, TyperGroup
 
 from kvorum.cli.output import run_async
+
+
+def _plain_flags(parameters: list[Any]) -> list[Any]:
+    """Typer's help would show ``<bool>`` after a flag, as if the flag took a value."""
+    for each in parameters:
+        if getattr(each, "is_flag", False):
+            each.metavar = ""
+    return parameters
+
+
+class Parser(TyperCommand):
+    """The parser of a command."""
+
+    def get_params(self, ctx: Any) -> list[Any]:
+        """All parameters, including ``--help``."""
+        return _plain_flags(super().get_params(ctx))
+
+
+class Group(TyperGroup):
+    """The parser of a group of commands."""
+
+    def get_params(self, ctx: Any) -> list[Any]:
+        """All parameters, including ``--help``."""
+        return _plain_flags(super().get_params(ctx))
 
 
 class Shared(NamedTuple):
@@ -24,7 +49,7 @@ class Command(NamedTuple):
 
     words: list[str]
     run: Callable[..., None]
-    parser: type[TyperCommand] | None
+    parser: type[Parser]
 
 
 def option(name: str, kind: object, default: object, *flags: str, **how: Any) -> inspect.Parameter:
@@ -34,7 +59,7 @@ def option(name: str, kind: object, default: object, *flags: str, **how: Any) ->
 
 
 def command(
-    words: str, shared: Shared | None = None, parser: type[TyperCommand] | None = None
+    words: str, shared: Shared | None = None, parser: type[Parser] = Parser
 ) -> Callable[[Callable[..., Any]], Command]:
     """
     Declare ``kvorum WORDS``. The function's docstring is its help, and its parameters are its own options.
@@ -56,7 +81,7 @@ def command(
         parameters += [*own[1:], *shared.options] if shared else own
         run.__signature__ = inspect.Signature(parameters)  # type: ignore[attr-defined]
         run.__annotations__ = {each.name: each.annotation for each in parameters}
-        run.__doc__ = function.__doc__
+        run.__doc__ = re.sub(r"(?<!\n)\n(?!\n)", " ", inspect.getdoc(function) or "")  # the terminal wraps the lines
         return Command(words.split(), run, parser)
 
     return declare

@@ -85,8 +85,10 @@ def key_of(number: int) -> bytes:
 
 @command("demo")
 def demo(
-    writes: Annotated[int, typer.Option("--writes", help="Keys to write.", min=100, max=10_000_000)] = 10_000,
-    writers: Annotated[int, typer.Option("--writers", help="Writers at the same time.", min=1, max=1000)] = 32,
+    writes: Annotated[
+        int, typer.Option("--writes", help="The number of keys to write.", min=100, max=10_000_000)
+    ] = 10_000,
+    writers: Annotated[int, typer.Option("--writers", help="The number of concurrent writers.", min=1, max=1000)] = 32,
     algorithm: Annotated[
         str, typer.Option("--algorithm", help=f"Consensus algorithm: {', '.join(algorithms.ALGORITHMS)}.")
     ] = algorithms.DEFAULT,
@@ -98,8 +100,11 @@ def demo(
         int | None,
         typer.Option(
             "--port",
-            help="Client port of the first node; the others take the next two. HTTP ports are 1000 lower, and peer "
-            "ports 2000 lower. Default: any free ports. All are open to this machine only.",
+            help=(
+                "The client port of the first node. The other nodes take the next two ports. HTTP ports are"
+                " 1000 lower, and peer ports 2000 lower. All ports are open to this machine only. Default: "
+                "any free ports."
+            ),
             min=PEER_PORT_DISTANCE + 1,
             max=PORT_MAX - 2,
         ),

@@ -39,36 +39,58 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 PIPE: Final = "-"
-URL_HELP: Final = "A URL as for kvorum.connect: a cluster with a subspace, or file:DIRECTORY."
+URL_HELP: Final = "The database, as for kvorum.connect: a cluster with a subspace, or file:DIRECTORY."
+FromBackup = Annotated[
+    str | None,
+    typer.Option(
+        "--backup",
+        metavar="SOURCE",
+        help="Export from this backup instead of --url. Name the backup as for snapshot restore.",
+    ),
+]
+OnlySubspace = Annotated[
+    str,
+    typer.Option(
+        "--subspace", help="Export only this subspace, such as shop/eu. It is relative to the path of the URL."
+    ),
+]
+AsOf = Annotated[
+    int | None,
+    typer.Option(
+        "--version",
+        min=0,
+        help="Export the keys as they were at this version. The version must still be in the history.",
+    ),
+]
+ChangesSince = Annotated[
+    Path | None,
+    typer.Option("--changes-since", help="Export only what has changed since the export in this file."),
+]
 
 
 @command("export", target_from(url_option(URL_HELP)))
 def export(
     target: Target,
-    file: Annotated[str, typer.Argument(help="Where to write; - is standard output.")] = "-",
-    backup: Annotated[
-        str | None,
-        typer.Option("--backup", metavar="SOURCE", help="Instead of --url: a backup, as for snapshot restore."),
-    ] = None,
-    subspace: Annotated[
-        str, typer.Option("--subspace", help="Only this subspace, such as shop/eu; below the path of the URL.")
-    ] = "",
-    version: Annotated[
-        int | None, typer.Option("--version", min=0, help="The keys as they were then, if history still has it.")
-    ] = None,
+    file: Annotated[str, typer.Argument(help="The file to write, or - for standard output.")] = "-",
+    backup: FromBackup = None,
+    subspace: OnlySubspace = "",
+    version: AsOf = None,
     list_versions: Annotated[
-        bool, typer.Option("--list-versions", help="Export nothing; list the commits to these keys that history has.")
+        bool,
+        typer.Option(
+            "--list-versions", help="List the commits to these keys that are still in the history, and export nothing."
+        ),
     ] = False,
-    changes_since: Annotated[
-        Path | None,
-        typer.Option("--changes-since", help="An earlier export: write only what an import of it lacks by now."),
-    ] = None,
+    changes_since: ChangesSince = None,
     family: Annotated[
-        str | None, typer.Option("--family", "-f", help="Column family; the default one if absent.")
+        str | None, typer.Option("--family", "-f", help="The column family. Default: the default family.")
     ] = None,
-    force: Annotated[bool, typer.Option("--force", help="Replace a file of that name.")] = False,
+    force: Annotated[bool, typer.Option("--force", help="Overwrite the file if it exists.")] = False,
     scratch: Annotated[
-        Path | None, typer.Option("--scratch", help="Where to unpack a backup; default: the temporary directory.")
+        Path | None,
+        typer.Option(
+            "--scratch", help="The directory in which a backup is unpacked. Default: the temporary directory."
+        ),
     ] = None,
     identity: Identities = None,
     cloud_credentials: CloudCredentials = False,
@@ -76,7 +98,7 @@ def export(
     at_version: AtVersion = None,
     no_archive: NoArchive = False,
 ) -> None:
-    """Write the keys of a subspace as JSON Lines, all of one version, with their times to live."""
+    """Write the keys of a subspace as JSON Lines, with their TTLs. All keys are read at the same version."""
     if (target.address is None) == (backup is None):
         usage_error("give either --url or --backup")
     moment = moment_of(at, at_version, no_archive)

@@ -34,40 +34,61 @@ if TYPE_CHECKING:
 SPAN_MS: Final = 3_600_000
 KEYS_SHOWN: Final = 10
 VALUE_BYTES_SHOWN: Final = 100
+InBackups = Annotated[
+    str,
+    typer.Option(
+        "--backup", metavar="PREFIX", help="The directory or bucket prefix that holds the backups and the archive."
+    ),
+]
+KeyPrefix = Annotated[
+    str | None,
+    typer.Option(
+        "--prefix",
+        help=(
+            "All keys with this prefix, instead of KEY: user: or ('user', 1). In a tuple, only whole elements match."
+        ),
+    ),
+]
+SinceTime = Annotated[
+    str | None,
+    typer.Option(
+        "--since", metavar="TIME", help=f"List commits from this time on: {TIMES}. Default: an hour before the end."
+    ),
+]
+ScratchDirectory = Annotated[
+    Path | None,
+    typer.Option("--scratch", help="The directory in which a backup is unpacked. Default: the temporary directory."),
+]
 
 
 @command("history", target_from(OUTPUT))
 def history(
     target: Target,
-    backup: Annotated[str, typer.Option("--backup", metavar="PREFIX", help="Where backups and archive are.")],
+    backup: InBackups,
     key: Annotated[
-        str | None, typer.Argument(help="A string, or a tuple as in Python; absent: all keys of the subspace.")
-    ] = None,
-    subspace: Annotated[str, typer.Option("--subspace", help="Such as shop/eu; absent: the top level.")] = "",
-    prefix: Annotated[
         str | None,
-        typer.Option(
-            "--prefix",
-            help="Instead of KEY: all that begin like this, as user: or ('user', 1). In a tuple, whole parts count.",
-        ),
+        typer.Argument(help="The key: a string, or a tuple as in Python. Default: all keys of the subspace."),
     ] = None,
-    since: Annotated[
-        str | None, typer.Option("--since", metavar="TIME", help=f"{TIMES}; default: an hour before the end.")
+    subspace: Annotated[
+        str, typer.Option("--subspace", help="The subspace, such as shop/eu. Default: the top level.")
+    ] = "",
+    prefix: KeyPrefix = None,
+    since: SinceTime = None,
+    until: Annotated[
+        str | None,
+        typer.Option("--until", metavar="TIME", help="List commits up to this time. Default: the end of the archive."),
     ] = None,
-    until: Annotated[str | None, typer.Option("--until", metavar="TIME", help="Default: the archive's end.")] = None,
     family: Annotated[
-        str, typer.Option("--family", "-f", help="Column family; the default one if absent.", show_default=False)
+        str, typer.Option("--family", "-f", help="The column family. Default: the default family.", show_default=False)
     ] = "default",
-    scratch: Annotated[
-        Path | None, typer.Option("--scratch", help="Where to unpack a backup; default: the temporary directory.")
-    ] = None,
+    scratch: ScratchDirectory = None,
     identity: Identities = None,
     cloud_credentials: CloudCredentials = False,
 ) -> None:
     """
-    List the archived commits that changed a key or subspace, oldest first, each with the version before it.
+    List the archived commits that changed a key or subspace, oldest first.
 
-    With -o json, each change is a line, with its whole value.
+    Each commit is shown with the version before it. With -o json, each change is one line and has the whole value.
     """
     from kvorum.restore.past_commits import tell_changes
 

@@ -37,16 +37,25 @@ TTL_S_MIN: Final = 0.1
 @command("import", target_from(url_option(URL_HELP, required=True), OUTPUT))
 def import_keys(
     target: Target,
-    file: Annotated[str, typer.Argument(help="An export; - is standard input.")],
-    subspace: Annotated[str, typer.Option("--subspace", help="Into this subspace, below the path of the URL.")] = "",
+    file: Annotated[str, typer.Argument(help="The export to read, or - for standard input.")],
+    subspace: Annotated[
+        str, typer.Option("--subspace", help="Import into this subspace. It is relative to the path of the URL.")
+    ] = "",
     family: Annotated[
-        str | None, typer.Option("--family", "-f", help="Column family; else that of the export.")
+        str | None, typer.Option("--family", "-f", help="The column family. Default: the family of the export.")
     ] = None,
     replace: Annotated[bool, typer.Option("--replace", help="First delete all keys of the subspace.")] = False,
     keep_expired: Annotated[
-        bool, typer.Option("--keep-expired", help="Do not count the time since the export against times to live.")
+        bool,
+        typer.Option(
+            "--keep-expired",
+            help=(
+                "Give each key the TTL that it had left at the export. By default, the time since the "
+                "export is subtracted."
+            ),
+        ),
     ] = False,
-    persist: Annotated[bool, typer.Option("--persist", help="Write all keys without a time to live.")] = False,
+    persist: Annotated[bool, typer.Option("--persist", help="Write all keys without a TTL.")] = False,
 ) -> None:
     """Write the keys of an export into a subspace. An interrupted import can be repeated."""
     Import(file, subspace, family, keep_expired=keep_expired, persist=persist).run(target, replace=replace)

@@ -18,12 +18,12 @@ from kvorum.cli.text import Encoding
 from kvorum.config.compat import like_first_release
 from kvorum.core.exit_codes import ExitCode
 
-Key = Annotated[str, typer.Argument(help="The key. Write -- before one that begins with -.")]
+Key = Annotated[str, typer.Argument(help="The key. Write -- before a key that begins with -.")]
 Consistency = Annotated[
     str | None,
     typer.Option(
         "--consistency",
-        help="Consistency: read_index (linearizable), leader or local; default: as the node is configured.",
+        help=("The consistency of the read: read_index (linearizable), leader or local. Default: the node's setting."),
     ),
 ]
 
@@ -44,13 +44,14 @@ def _notation(context: typer.Context, family: str | None, hexadecimal: bool, bas
 
 
 _URL: Final = url_option(
-    "The keys and values of programs that call kvorum.connect(URL), instead of bytes. A key is a string, or "
-    "a tuple as in Python: \"('user', 42)\". A value is JSON, or else a string."
+    "Use keys and values as programs do that call kvorum.connect(URL), instead of raw bytes. A "
+    "key is a string, or a tuple as in Python: \"('user', 42)\". A value is read as JSON, or as a"
+    " string if it is not JSON."
 )
 _IN_BYTES: Final = (
-    option("family", str | None, None, "--family", "-f", help="Column family; the default one if absent."),
-    option("hexadecimal", bool, False, "--hex", help="Keys and values are hexadecimal: arguments, stdin and output."),
-    option("base64", bool, False, "--base64", help="Keys and values are base64: arguments, stdin and output."),
+    option("family", str | None, None, "--family", "-f", help="The column family. Default: the default family."),
+    option("hexadecimal", bool, False, "--hex", help="Keys and values are hexadecimal in arguments, input and output."),
+    option("base64", bool, False, "--base64", help="Keys and values are base64 in arguments, input and output."),
 )
 _KEYS: Final = Shared(_notation, (_URL, ENDPOINTS, *_IN_BYTES, TIMEOUT, OUTPUT))
 
@@ -58,11 +59,11 @@ _KEYS: Final = Shared(_notation, (_URL, ENDPOINTS, *_IN_BYTES, TIMEOUT, OUTPUT))
 @command("get", _KEYS)
 async def get(keys: Keys, key: Key, consistency: Consistency = None) -> int:
     """
-    Print the value of a key, byte for byte; exit code 3 if there is no such key.
+    Print the value of a key, byte for byte. The exit code is 3 if the key does not exist.
 
-    A terminal gets escapes for bytes that are not printable.
+    On a terminal, bytes that are not printable are escaped.
 
-    With -o json, "encoding" says how key and value are encoded: utf-8, or base64 if one of them is not UTF-8.
+    With -o json, the field "encoding" is utf-8, or base64 if the key or the value is not UTF-8.
     """
     wanted = keys.read(key)
     keys.target.must_exist()
@@ -79,15 +80,20 @@ def set_key(
     value: Annotated[
         str,
         typer.Argument(
-            help="The value, taken as it is; - for what stdin holds. Write -- before one like -5: kvorum set n -- -5"
+            help=(
+                "The value, or - to read the value from standard input. Write -- before a value that begins"
+                " with -: kvorum set n -- -5"
+            )
         ),
     ],
     ttl: Annotated[
-        float | None, typer.Option("--ttl", help="Delete it after so many seconds, unless somebody writes it before.")
+        float | None, typer.Option("--ttl", help="The key expires after this many seconds, unless it is written again.")
     ] = None,
-    lease_id: Annotated[int | None, typer.Option("--lease", help="Delete it when this lease ends, likewise.")] = None,
+    lease_id: Annotated[
+        int | None, typer.Option("--lease", help="The key expires with this lease, unless the key is written again.")
+    ] = None,
 ) -> None:
-    """Write a key. Exit code 0 means that it is on the disks of a majority."""
+    """Write a key. Exit code 0 means that the write is on the disks of a majority of the voters."""
     wanted, given = keys.read(key), keys.read_value(value)  # before the event loop, which would hold back Ctrl-C
 
     async def write() -> None:
@@ -102,15 +108,19 @@ def set_key(
 async def delete(
     keys: Keys,
     key: Annotated[
-        str | None, typer.Argument(help="The key, unless a range is given. Write -- before one that begins with -.")
+        str | None, typer.Argument(help="The key, unless you give a range. Write -- before a key that begins with -.")
     ] = None,
-    prefix: Annotated[str | None, typer.Option("--prefix", help="Delete all keys that begin like this.")] = None,
+    prefix: Annotated[str | None, typer.Option("--prefix", help="Delete all keys with this prefix.")] = None,
     span: Annotated[
         tuple[str, str] | None,
-        typer.Option("--range", metavar="BEGIN END", help="Delete all keys from BEGIN up to but without END."),
+        typer.Option("--range", metavar="BEGIN END", help="Delete all keys from BEGIN (inclusive) to END (exclusive)."),
     ] = None,
 ) -> None:
-    """Delete a key, or all keys of a range at one moment, however many they are; a missing key is no error."""
+    """
+    Delete a key or a range of keys.
+
+    A range of any size is deleted atomically. A missing key is not an error.
+    """
     if [key, prefix, span].count(None) != 2:
         usage_error(keys.WHAT_TO_DELETE)
     if prefix == "":
@@ -129,21 +139,22 @@ async def range_(
     keys: Keys,
     begin: Annotated[
         str,
-        typer.Argument(help="First key, inclusive; absent: from the start. Write -- before one that begins with -."),
+        typer.Argument(help="The first key (inclusive). Default: the start. Write -- before a key that begins with -."),
     ] = "",
-    end: Annotated[str | None, typer.Argument(help="Last key, exclusive; absent: \\xff.")] = None,
+    end: Annotated[str | None, typer.Argument(help="The end of the range (exclusive). Default: \\xff.")] = None,
     prefix: Annotated[
-        str | None, typer.Option("--prefix", help="All keys that begin like this; without BEGIN and END.")
+        str | None, typer.Option("--prefix", help="All keys with this prefix, instead of BEGIN and END.")
     ] = None,
-    limit: Annotated[int, typer.Option("--limit", "-l", help="Most pairs to print; 0: all.", min=0)] = 0,
-    reverse: Annotated[bool, typer.Option("--reverse", "-r", help="In descending order.")] = False,
+    limit: Annotated[int, typer.Option("--limit", "-l", help="Print at most this many keys. 0 means all.", min=0)] = 0,
+    reverse: Annotated[bool, typer.Option("--reverse", "-r", help="Print the keys in descending order.")] = False,
     keys_only: Annotated[bool, typer.Option("--keys-only", help="Print no values.")] = False,
     consistency: Consistency = None,
 ) -> int:
     """
-    Print keys and values of a range, one pair a line: key, tab, value.
+    Print the keys and values of a range. Each line has a key, a tab and a value.
 
-    Where they may hold tabs or line breaks, --hex, --base64 or -o json keep them apart; "encoding" is as with get.
+    If keys or values may contain tabs or line breaks, use --hex, --base64 or -o json. The field "encoding" is as for
+    kvorum get.
     """
     bounds, before = keys.bounds(begin, end, prefix), "[\n  "
     keys.target.must_exist()
@@ -171,19 +182,25 @@ async def watch(
     keys: Keys,
     prefix: Annotated[
         str,
-        typer.Argument(help="Keys that begin like this; absent: all. Write -- before one that begins with -."),
+        typer.Argument(
+            help="Watch the keys with this prefix. Default: all keys. Write -- before a prefix that begins with -."
+        ),
     ] = "",
     from_version: Annotated[
         int | None,
-        typer.Option("--from-version", help="Print what has changed since this version too, as -o json names it."),
+        typer.Option(
+            "--from-version",
+            help="Also print the changes since this version. -o json shows the version of each change.",
+        ),
     ] = None,
 ) -> int:
     """
-    Print changes as they come, one a line, until Ctrl-C: set, tab, key, tab, value; or delete, tab, key.
+    Print changes as they happen, until Ctrl-C. If a node fails, the watch continues on another node.
 
-    A range that was deleted at once is one line: clear, tab, first key, tab, the key after the last one.
+    Each change is one line, with tabs between its fields: "set KEY VALUE", "delete KEY", or "clear BEGIN END" for a
+    deleted range. END is exclusive.
 
-    With -o json each line is an object; "encoding" is as with get. It goes on at another node when one fails.
+    With -o json, each line is an object. The field "encoding" is as for kvorum get.
     """
     try:
         async with aclosing(keys.changes(prefix, from_version)) as changes:

@@ -11,8 +11,8 @@ from kvorum.cli.output import print_json, usage_error
 from kvorum.cli.target import ENDPOINTS, OUTPUT, TIMEOUT, Target, target_from, url_option
 from kvorum_client import KvorumClient
 
-LeaseId = Annotated[int, typer.Argument(help="Its id, as kvorum lease grant printed it.", min=1)]
-_URL: Final = url_option("Instead of --endpoints: a cluster, or a file: directory. Its path does not count.")
+LeaseId = Annotated[int, typer.Argument(help="The id of the lease, as kvorum lease grant printed it.", min=1)]
+_URL: Final = url_option("A cluster or a file: directory, instead of --endpoints. A subspace in the URL is ignored.")
 _LEASES: Final = target_from(_URL, ENDPOINTS, TIMEOUT, OUTPUT)
 
 
@@ -28,9 +28,12 @@ def _client(target: Target) -> KvorumClient:
 @command("lease grant", _LEASES)
 async def grant(
     target: Target,
-    ttl: Annotated[float, typer.Argument(help="Seconds that it lives without being renewed; 1 to a year.", min=1)],
+    ttl: Annotated[
+        float,
+        typer.Argument(help="Seconds until the lease expires unless it is renewed, from 1 second to a year.", min=1),
+    ],
 ) -> None:
-    """Make a lease and print its id: for kvorum set --lease."""
+    """Create a lease and print its id. Attach keys to the lease with kvorum set --lease."""
     async with _client(target) as client:
         lease_id = await client.grant_lease(ttl)
     target.print(lease_id, {"lease_id": lease_id, "ttl_seconds": ttl})
@@ -38,7 +41,7 @@ async def grant(
 
 @command("lease renew", _LEASES)
 async def renew(target: Target, lease_id: LeaseId) -> None:
-    """Give a lease its whole time again; exit code 3 if it has ended."""
+    """Reset a lease to its full TTL. The exit code is 3 if the lease has expired or was revoked."""
     async with _client(target) as client:
         ttl_s = await client.renew_lease(lease_id)
     target.print(f"{ttl_s:g} s", {"lease_id": lease_id, "ttl_seconds": ttl_s})
@@ -46,7 +49,7 @@ async def renew(target: Target, lease_id: LeaseId) -> None:
 
 @command("lease revoke", _LEASES)
 async def revoke(target: Target, lease_id: LeaseId) -> None:
-    """End a lease now, and delete its keys; exit code 3 if it has ended already."""
+    """Revoke a lease and delete its keys. The exit code is 3 if the lease has already expired or was revoked."""
     async with _client(target) as client:
         await client.revoke_lease(lease_id)
     target.print("OK", {"lease_id": lease_id, "ok": True})
@@ -54,7 +57,7 @@ async def revoke(target: Target, lease_id: LeaseId) -> None:
 
 @command("lease list", _LEASES)
 async def list_leases(target: Target) -> None:
-    """Show all leases, one a line: id, its whole time to live, its keys."""
+    """List all leases. Each line has the id, the full TTL and the keys of one lease."""
     async with _client(target) as client:
         leases = await client.list_leases()
     if target.json:

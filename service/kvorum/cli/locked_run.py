@@ -11,9 +11,8 @@ import sys
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
-from typer.core import TyperCommand
 
-from kvorum.cli.declare import command
+from kvorum.cli.declare import Parser, command
 from kvorum.cli.notation import read_key
 from kvorum.cli.output import client_errors, fail, note, say_waiting, usage_error
 from kvorum.cli.target import Target, target_from, url_option
@@ -50,7 +49,7 @@ CANNOT_RUN, NOT_FOUND, BY_SIGNAL = 126, 127, 128
 FORM = "kvorum lock NAME [OPTIONS] -- COMMAND"
 
 
-class LockCommand(TyperCommand):
+class LockCommand(Parser):
     """Runs exactly what follows ``--``: no word of the command is taken for an option or for the name."""
 
     def parse_args(self, ctx: Any, args: list[str]) -> list[str]:
@@ -66,24 +65,35 @@ class LockCommand(TyperCommand):
         return rest
 
 
-@command("lock", target_from(url_option("The database.", required=True, envvar="KVORUM_URL")), LockCommand)
+@command(
+    "lock",
+    target_from(url_option("The database, as for kvorum.connect.", required=True, envvar="KVORUM_URL")),
+    LockCommand,
+)
 def lock(
     target: Target,
-    name: Annotated[str, typer.Argument(help="The lock, as programs name it: a string, or a tuple.")],
-    command: Annotated[list[str], typer.Argument(help="After --: the program and its arguments.")],
-    ttl: Annotated[float, typer.Option("--ttl", help="Seconds until the lock of a dead holder is free.", min=1)] = 10.0,
+    name: Annotated[str, typer.Argument(help="The name of the lock, as programs write it: a string or a tuple.")],
+    command: Annotated[list[str], typer.Argument(help="The program and its arguments, after --.")],
+    ttl: Annotated[
+        float, typer.Option("--ttl", help="Seconds until the lock expires if its holder dies.", min=1)
+    ] = 10.0,
     wait: Annotated[
         float | None,
-        typer.Option("--wait", help="Seconds to wait for the lock; 0: only if it is free. Default: for ever.", min=0),
+        typer.Option(
+            "--wait",
+            help="Seconds to wait for the lock. With 0, take the lock only if it is free. Default: wait forever.",
+            min=0,
+        ),
     ] = None,
     kill_after: Annotated[
         float, typer.Option("--kill-after", help="Seconds from SIGTERM to SIGKILL when the command must end.", min=0)
     ] = 1.0,
 ) -> None:
     """
-    Run a command while holding a lock, and exit with its code.
+    Run a command while holding a lock, and exit with the command's exit code.
 
-    It gets the fencing token in KVORUM_LOCK_TOKEN. If the lock is lost, it is ended with its children.
+    The command finds its fencing token in KVORUM_LOCK_TOKEN. If the lock is lost, the command and its children are
+    stopped.
     """
     try:
         key = read_key(name)

@@ -32,10 +32,12 @@ SILENT_S: Final = 3.0
 
 NodeId = Annotated[int, typer.Argument(help="The node's id, as kvorum member list shows it.", min=0)]
 PeerEndpoint = Annotated[
-    str | None, typer.Option("--peer-endpoint", help="Endpoint for peers, host:port; default: client port - 2000.")
+    str | None,
+    typer.Option("--peer-endpoint", help="The endpoint for peers, as host:port. Default: the client port minus 2000."),
 ]
 Force = Annotated[
-    bool, typer.Option("--force", help="Do it although too few voters answer, or the node is up or far behind.")
+    bool,
+    typer.Option("--force", help="Make the change even if too few voters answer, or if the node is up or far behind."),
 ]
 _QUICK: Final = cluster(timeout_option(10.0, "Seconds the change may take."))
 _CHANGE: Final = cluster(timeout_option(30.0, "Seconds the change may take."))
@@ -43,7 +45,7 @@ _CHANGE: Final = cluster(timeout_option(30.0, "Seconds the change may take."))
 
 @command("member list", _QUICK)
 def list_members(target: Target) -> int:
-    """Show all members with role, health and progress. Exit code 4 if no leader is known."""
+    """List all members with their role, health and progress. The exit code is 4 if no leader is known."""
     document = _members(target)
     if target.json:
         print_json(document)
@@ -55,11 +57,13 @@ def list_members(target: Target) -> int:
 @command("member add", _CHANGE)
 def add_member(
     target: Target,
-    endpoint: Annotated[str, typer.Argument(help="Client endpoint of the new node, host:port.")],
+    endpoint: Annotated[str, typer.Argument(help="The client endpoint of the new node, as host:port.")],
     peer_endpoint: PeerEndpoint = None,
-    node_id: Annotated[int | None, typer.Option("--node-id", "-n", help="Its id; default the next one.", min=0)] = None,
+    node_id: Annotated[
+        int | None, typer.Option("--node-id", "-n", help="The id of the new node. Default: the next id.", min=0)
+    ] = None,
 ) -> None:
-    """Add a node as a learner; it becomes a voter once it has caught up."""
+    """Add a node as a learner, which does not vote. The learner becomes a voter once it has caught up."""
     arguments: dict[str, object] = {"client_endpoint": read_endpoint(endpoint)}
     if peer_endpoint is not None:
         arguments["peer_endpoint"] = read_endpoint(peer_endpoint)
@@ -81,13 +85,13 @@ def add_member(
 
 @command("member promote", _CHANGE)
 def promote_member(target: Target, node_id: NodeId, force: Force = False) -> None:
-    """Make a learner a voter now; the leader also does this by itself once the learner has caught up."""
+    """Make a learner a voter now. The leader also does this automatically once the learner has caught up."""
     _done(target, _change(target, "/admin/members/promote", {"node_id": node_id, "force": force}))
 
 
 @command("member remove", _CHANGE)
 def remove_member(target: Target, node_id: NodeId, force: Force = False) -> None:
-    """Remove a node for good, whether it runs or not. Its data directory cannot be used again."""
+    """Remove a node permanently, whether it runs or not. Its data directory cannot be used again."""
     document = _change(target, "/admin/members/remove", {"node_id": node_id, "force": force})
     _done(target, document, "stop its process and delete its data directory, which cannot be used again")
 
@@ -97,12 +101,13 @@ def replace_member(
     target: Target,
     node_id: NodeId,
     endpoint: Annotated[
-        str | None, typer.Option("--endpoint", help="New client endpoint, host:port; default: the current one.")
+        str | None,
+        typer.Option("--endpoint", help="The new client endpoint, as host:port. Default: the current endpoint."),
     ] = None,
     peer_endpoint: PeerEndpoint = None,
     force: Force = False,
 ) -> None:
-    """Let a node that has lost its disk come back with an empty data directory, as a learner."""
+    """Let a node that has lost its disk rejoin as a learner, with an empty data directory."""
     arguments: dict[str, object] = {"node_id": node_id, "force": force}
     if endpoint is not None:
         arguments["client_endpoint"] = read_endpoint(endpoint)
@@ -119,7 +124,7 @@ def replace_member(
 
 @command("leader show", _QUICK)
 def show_leader(target: Target) -> int:
-    """Show the leader, as the first node that answers knows it. Exit code 4 if no leader is known."""
+    """Show the leader, as known to the first node that answers. The exit code is 4 if no leader is known."""
     document = _members(target)
     leader, term = document.get("leader_id"), document.get("term")
     endpoint = document.get("leader_endpoint")
@@ -136,7 +141,8 @@ def show_leader(target: Target) -> int:
 def move_leader(
     target: Target,
     node_id: Annotated[
-        int | None, typer.Argument(help="Id of the next leader; default: the voter that has most of the log.", min=0)
+        int | None,
+        typer.Argument(help="The id of the next leader. Default: the voter that has the most of the log.", min=0),
     ] = None,
 ) -> None:
     """Move leadership to another voter, without an outage."""

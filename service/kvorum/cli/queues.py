@@ -31,16 +31,16 @@ GROUP_MARGIN: Final = re.compile(r"^ +(?:\| |\+-.*)", re.MULTILINE)
 WRONG_PATH: Final = "its path must be that of the programs"
 COLUMNS: Final = ("name", "waiting", "delayed", "running", "dead", "done", "workers", "oldest_s")
 
-Name = Annotated[str, typer.Argument(help="Of the queue.")]
-Ids = Annotated[list[str] | None, typer.Argument(help="Of dead letters, as kvorum queue dead prints them.")]
+Name = Annotated[str, typer.Argument(help="The name of the queue.")]
+Ids = Annotated[list[str] | None, typer.Argument(help="The ids of dead letters, as kvorum queue dead prints them.")]
 All = Annotated[bool, typer.Option("--all", help="Every dead letter of the queue.")]
-_URL: Final = url_option("The database, as the programs give it to connect.", required=True, envvar="KVORUM_URL")
+_URL: Final = url_option("The database, as for kvorum.connect.", required=True, envvar="KVORUM_URL")
 BY_URL: Final = Shared(lambda context, **options: ProgramKeys(Target.of(context, **options)), (_URL, OUTPUT))
 
 
 @command("queue list", BY_URL)
 async def list_queues(keys: ProgramKeys) -> None:
-    """Show each queue: its jobs by state, its workers, and the age of the first job that waits."""
+    """List the plain queues, each with its jobs by state, its workers, and the age of its first waiting job."""
     keys.target.must_exist()
     rows = []
     async with keys.database() as db:
@@ -58,9 +58,15 @@ async def list_queues(keys: ProgramKeys) -> None:
 
 @command("queue dead", BY_URL)
 async def dead(
-    keys: ProgramKeys, name: Name, limit: Annotated[int, typer.Option(help="At most so many; 0: all.", min=0)] = 100
+    keys: ProgramKeys,
+    name: Name,
+    limit: Annotated[int, typer.Option(help="List at most this many dead letters. 0 means all.", min=0)] = 100,
 ) -> int:
-    """Show dead letters, one a line: id, attempts, value and error. JSON has the whole value, and the traceback."""
+    """
+    List dead letters, which are jobs whose last attempt has failed.
+
+    Each line has the id, the attempts, the value and the error. JSON output has the whole value and the traceback.
+    """
     keys.target.must_exist()
     letters: list[dict[str, Any]] = []
     async with keys.database() as db:
@@ -80,13 +86,13 @@ async def dead(
 
 @command("queue retry", BY_URL)
 async def retry(keys: ProgramKeys, name: Name, ids: Ids = None, every: All = False) -> int:
-    """Put dead letters back into their queue; exit code 3 if one is not there."""
+    """Requeue dead letters. The exit code is 3 if one of them does not exist."""
     return await _unbury(keys, name, ids or [], every=every, again=True)
 
 
 @command("queue discard", BY_URL)
 async def discard(keys: ProgramKeys, name: Name, ids: Ids = None, every: All = False) -> int:
-    """Delete dead letters; exit code 3 if one is not there."""
+    """Delete dead letters. The exit code is 3 if one of them does not exist."""
     return await _unbury(keys, name, ids or [], every=every, again=False)
 
 

@@ -33,15 +33,20 @@ def relocate_members(
         Path | None, typer.Option("--config", "-c", help="TOML configuration file with the new addresses.")
     ] = None,
     node_id: Annotated[
-        int | None, typer.Option("--node-id", "-n", help="Only this node; default: all whose data is here.", min=0)
+        int | None,
+        typer.Option("--node-id", "-n", help="Relocate only this node. Default: all nodes whose data is here.", min=0),
     ] = None,
-    db_path: Annotated[Path | None, typer.Option("--db-path", "-d", help="Its data directory, used as it is.")] = None,
-    force: Annotated[bool, typer.Option("--force", help="Do it although a node answers at an old address.")] = False,
+    db_path: Annotated[
+        Path | None, typer.Option("--db-path", "-d", help="The node's data directory. The path is used as given.")
+    ] = None,
+    force: Annotated[bool, typer.Option("--force", help="Relocate even if a node answers at an old address.")] = False,
 ) -> None:
     """
-    Let a stopped cluster start at new addresses. Run it on the data directory of every member, with the same list.
+    Let a stopped cluster start at new addresses.
 
-    The nodes keep their ids and all data. The cluster gets a new id, so nodes that were not relocated stay out.
+    Run the command on the data directory of every member, with the same list of addresses.
+
+    The nodes keep their ids and all data. The cluster gets a new id, so a node that was not relocated cannot join.
     """
     from kvorum.app.relocate import relocate
 

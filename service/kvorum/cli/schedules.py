@@ -20,7 +20,7 @@ from kvorum_client.tasks.schedule_calls import LISTED_MAX
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator
 
-Name = Annotated[str, typer.Argument(help="Of a schedule.")]
+Name = Annotated[str, typer.Argument(help="The name of the schedule.")]
 LATE_S = 60
 
 
@@ -45,11 +45,15 @@ def _next(each: ScheduleInfo) -> str:
 @command("schedules list", BY_URL)
 async def list_schedules(
     keys: ProgramKeys,
-    prefix: Annotated[str, typer.Argument(help="Only names that begin so.")] = "",
-    late: Annotated[bool, typer.Option("--late", help="Only those that are over a minute late.")] = False,
-    limit: Annotated[int, typer.Option(help="At most so many; 0: all.", min=0)] = 100,
+    prefix: Annotated[str, typer.Argument(help="List only schedules whose names have this prefix.")] = "",
+    late: Annotated[bool, typer.Option("--late", help="List only schedules that are more than a minute late.")] = False,
+    limit: Annotated[int, typer.Option(help="List at most this many schedules. 0 means all.", min=0)] = 100,
 ) -> None:
-    """Show schedules, one a line: name, stored or declared, task, queue, rule, and the next time or "paused"."""
+    """
+    List schedules. Each line has the name, the origin, the task, the queue, the rule, and the next time or "paused".
+
+    The origin is "declared" for app.schedule(), and "stored" for app.set_schedule().
+    """
     found: list[ScheduleInfo] = []
     async with _opened(keys) as app:
         after = None
@@ -70,7 +74,7 @@ async def list_schedules(
 
 @command("schedules pause", BY_URL)
 async def pause(keys: ProgramKeys, name: Name) -> None:
-    """Have a schedule enqueue no more jobs; exit code 3 if it is not there."""
+    """Pause a schedule, so that it enqueues no jobs. The exit code is 3 if the schedule does not exist."""
     async with _opened(keys) as app:
         await app.apause_schedule(name)
     keys.target.print("paused", {"paused": True})
@@ -78,7 +82,7 @@ async def pause(keys: ProgramKeys, name: Name) -> None:
 
 @command("schedules resume", BY_URL)
 async def resume(keys: ProgramKeys, name: Name) -> None:
-    """Undo pause. No job makes up for the due times of the pause."""
+    """Resume a paused schedule. The runs that were due during the pause are skipped."""
     async with _opened(keys) as app:
         await app.aresume_schedule(name)
     keys.target.print("resumed", {"paused": False})
@@ -86,7 +90,11 @@ async def resume(keys: ProgramKeys, name: Name) -> None:
 
 @command("schedules run", BY_URL)
 async def run(keys: ProgramKeys, name: Name) -> None:
-    """Enqueue a schedule's job now, and print its id. If the last job is unfinished, that one's id is printed."""
+    """
+    Enqueue a schedule's job now, and print the job's id.
+
+    If the schedule's last job has not finished, nothing is enqueued, and the id of that job is printed.
+    """
     async with _opened(keys) as app:
         job = await app.arun_schedule(name)
     keys.target.print(job.id, {"job": job.id})
@@ -94,7 +102,11 @@ async def run(keys: ProgramKeys, name: Name) -> None:
 
 @command("schedules delete", BY_URL)
 async def delete(keys: ProgramKeys, name: Name) -> None:
-    """Remove a schedule; exit code 3 if it is not there. A worker whose code declares it brings it back."""
+    """
+    Delete a schedule. The exit code is 3 if the schedule does not exist.
+
+    A worker whose code declares the schedule creates it again.
+    """
     async with _opened(keys) as app:
         if not await app.adelete_schedule(name):
             fail(f"there is no schedule {name!r}", ExitCode.NO_KEY)

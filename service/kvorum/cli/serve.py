@@ -18,8 +18,10 @@ HttpPort = Annotated[
     int | None,
     typer.Option(
         "--http-port",
-        help="Open this port for metrics, health and the console. Without this option, a node with peers opens the "
-        "client port - 1000, and a single node opens none.",
+        help=(
+            "Open this port for metrics, health checks and the console. Without this option, a node "
+            "with peers opens the client port minus 1000, and a single node opens no HTTP port."
+        ),
         min=1,
         max=65535,
     ),
@@ -37,15 +39,18 @@ Listen = Annotated[
 @command("serve")
 def serve(
     port: Annotated[
-        int | None, typer.Option("--port", "-p", help="Client port; THRIFT_PORT wins.", min=1, max=65535)
+        int | None,
+        typer.Option("--port", "-p", help="The client port. THRIFT_PORT overrides this option.", min=1, max=65535),
     ] = None,
     config: Config = None,
     node_id: Annotated[
         int | None, typer.Option("--node-id", "-n", help="This node's index in replica_endpoints.", min=0)
     ] = None,
-    db_path: Annotated[Path | None, typer.Option("--db-path", "-d", help="Data directory, used as it is.")] = None,
+    db_path: Annotated[
+        Path | None, typer.Option("--db-path", "-d", help="The data directory. The path is used as given.")
+    ] = None,
     log_dir: Annotated[
-        Path | None, typer.Option("--log-dir", help="Directory for log files; default logs; - for none.")
+        Path | None, typer.Option("--log-dir", help="The directory for log files, or - for no files. Default: logs.")
     ] = None,
     http_port: HttpPort = None,
     listen: Listen = None,
@@ -54,16 +59,19 @@ def serve(
         list[int] | None,
         typer.Option(
             "--form-without",
-            help="On the first node of a new cluster: form it without this node, which will never start. Any data on "
-            "it is given up. May be repeated, for less than half of the nodes.",
+            help=(
+                "Form a new cluster without this node, which will never start. Give the option to the "
+                "cluster's first node. Any data on the omitted node is lost. May be repeated, for fewer "
+                "than half of the nodes."
+            ),
         ),
     ] = None,
 ) -> int:
     """
     Run one node until SIGTERM.
 
-    Without a configuration file, the node runs alone on port 9090, with its data below the current directory. Peers use
-    the client port - 2000.
+    Without a configuration file, the node runs alone on port 9090 and keeps its data below the current directory. The
+    port for peers is the client port minus 2000.
     """
     from kvorum.app.run import run
     from kvorum.console import on_node
@@ -93,9 +101,9 @@ def check_config(
     ] = None,
 ) -> None:
     """
-    Check whether a node could start with this file and environment; nothing is started or written.
+    Check whether a node could start with this file and environment. Nothing is started or written.
 
-    Its data directory is looked at too, except for a pod: the check may run without the pod's volume.
+    The data directory is checked too, except in a pod, where the check may run without the volume.
     """
     try:
         settings, warnings = load_settings(config_file=config, environment=os.environ, flags=Flags(node_id=node_id))

@@ -39,16 +39,16 @@ if TYPE_CHECKING:
 _INTERRUPTED: Final = "interrupted; no file was written"
 
 
-PLACES = "A file, - or a URL (s3://, gs://, az://, file://)."
+PLACES = "A file, a URL (s3://, gs://, az://, file://), or - for a pipe."
 Dest = Annotated[
-    str, typer.Argument(metavar="DEST", help=f"{PLACES} With / at its end, the backup gets a name of its own there.")
+    str, typer.Argument(metavar="DEST", help=f"{PLACES} If DEST ends with /, the backup gets a generated name there.")
 ]
 CloudCredentials = Annotated[
     bool,
     typer.Option(
         "--cloud-credentials",
         envvar="KVORUM_CLOUD_CREDENTIALS",
-        help="Without keys in the environment, use the cloud's identity of this machine or pod.",
+        help="If the environment has no access keys, use the cloud identity of this machine or pod.",
     ),
 ]
 Recipients = Annotated[
@@ -57,20 +57,26 @@ Recipients = Annotated[
         "--encrypt-to",
         envvar="KVORUM_ENCRYPT_TO",
         metavar="RECIPIENT",
-        help="Encrypt for this public age key; repeat it, or separate several by commas.",
+        help=("Encrypt for this public age key. For several keys, repeat the option or separate the keys by commas."),
     ),
 ]
 TakeOver = Annotated[
     bool,
     typer.Option(
         "--take-over",
-        help="This cluster was restored at other addresses, and replaces the one whose backups are in DEST/.",
+        help=(
+            "Continue the backups of another cluster in DEST/. Use this option when this cluster was "
+            "restored at other addresses and replaces the original."
+        ),
     ),
 ]
 Keep = Annotated[
     int | None,
     typer.Option(
-        "--keep", envvar="KVORUM_KEEP", min=1, help="Afterwards delete this cluster's backups in DEST/ but so many."
+        "--keep",
+        envvar="KVORUM_KEEP",
+        min=1,
+        help="After the save, keep only this many of the cluster's backups in DEST/.",
     ),
 ]
 KeepFor = Annotated[
@@ -79,7 +85,10 @@ KeepFor = Annotated[
         "--keep-for",
         envvar="KVORUM_KEEP_FOR",
         metavar="TIME",
-        help="Afterwards delete those older than this, for example 30d. With --keep, what either keeps stays.",
+        help=(
+            "After the save, delete the backups that are older than this, for example 30d. With --keep,"
+            " a backup stays if either option keeps it."
+        ),
     ),
 ]
 
@@ -92,34 +101,42 @@ def save_snapshot(
     keep: Keep = None,
     keep_for: KeepFor = None,
     cloud_credentials: CloudCredentials = False,
-    force: Annotated[bool, typer.Option("--force", help="Replace a file of that name.")] = False,
+    force: Annotated[bool, typer.Option("--force", help="Overwrite the file if it exists.")] = False,
     take_over: TakeOver = False,
     stale: Annotated[
         bool,
         typer.Option(
             "--stale",
-            help="Save the data of the first node that answers, even if no majority confirms that it is complete: "
-            "acknowledged writes may be missing. For a cluster that has lost its majority.",
+            help=(
+                "Save the data of the first node that answers, even if no majority confirms that the data "
+                "is complete. Acknowledged writes may be missing. Use this option for a cluster that has "
+                "lost its quorum."
+            ),
         ),
     ] = False,
     from_directory: Annotated[
         Path | None,
         typer.Option(
             "--from-directory",
-            help="Read this data directory instead of asking a node; no node may run on it. Everything in its log is "
-            "saved, which may include writes that were never acknowledged.",
+            help=(
+                "Read this data directory instead of asking a node. No node may be running on the "
+                "directory. The whole log is saved, which may include writes that were never acknowledged."
+            ),
         ),
     ] = None,
     up_to: Annotated[
         int | None,
         typer.Option(
             "--up-to",
-            help="With --from-directory: last log entry to include, for a cluster that cannot apply the next one.",
+            help=(
+                "With --from-directory, the last log entry to include. Use this option for a cluster that "
+                "cannot apply the next entry."
+            ),
             min=0,
         ),
     ] = None,
 ) -> None:
-    """Write the data of the cluster to a file or bucket while it goes on serving. All checksums are checked."""
+    """Back up a running cluster to a file or bucket. All checksums are verified."""
     if up_to is not None and from_directory is None:
         usage_error("--up-to needs --from-directory: a running node always saves its current data")
     save = SaveCommand(
@@ -241,7 +258,10 @@ class SaveCommand:
         for deleted in self._retention.apply(listing, saved, SAVE, now_ms, cluster_ms):
             note(f"deleted {deleted}")
         if others := self._retention.others(listing, SAVE, now_ms):
-            note(f"retention also honours {', '.join(others)}; to end a policy, delete its object")
+            note(
+                f"other retention policies keep more backups than this one: {', '.join(others)}. "
+                "To end such a policy, delete the file or object of that name."
+            )
         if declare and (remark := self._retention.declare(listing, saved.cluster_id, SAVE, now_ms)):
             note(remark)
 

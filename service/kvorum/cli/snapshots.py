@@ -45,22 +45,34 @@ if TYPE_CHECKING:
     from kvorum.core.snapshot import Manifest
 
 
-Source = Annotated[str, typer.Argument(metavar="SOURCE", help=f"{PLACES} With / at its end, the newest backup there.")]
+Source = Annotated[
+    str, typer.Argument(metavar="SOURCE", help=f"{PLACES} If the name ends with /, the newest backup there is used.")
+]
 Identities = Annotated[
     list[Path] | None,
     typer.Option(
-        "--identity", envvar="KVORUM_IDENTITY", help="File with the secret age key of an encrypted backup; repeatable."
+        "--identity",
+        envvar="KVORUM_IDENTITY",
+        help="A file with the secret age key of an encrypted backup. May be repeated.",
     ),
 ]
 TIMES = "2030-01-31T14:05:00Z, '2030-01-31 14:05 Europe/Berlin' or '10m ago'"
 At = Annotated[
-    str | None, typer.Option("--at", metavar="TIME", help=f"Replay the archive up to {TIMES}, or to its '{END}'.")
+    str | None,
+    typer.Option(
+        "--at",
+        metavar="TIME",
+        help=(
+            f"Point-in-time recovery: replay the archive up to this time. Examples are {TIMES}. With "
+            f"'{END}', replay the whole archive."
+        ),
+    ),
 ]
 AtVersion = Annotated[
     int | None, typer.Option("--at-version", min=1, help="Replay the archive up to and including this version.")
 ]
 NoArchive = Annotated[
-    bool, typer.Option("--no-archive", help="Take the newest backup of a prefix as it is, and replay nothing.")
+    bool, typer.Option("--no-archive", help="Use the newest backup of a prefix, and do not replay the archive.")
 ]
 
 
@@ -134,7 +146,7 @@ def list_snapshots(
     prefix: Annotated[str, typer.Argument(help="A directory, or the URL of a prefix.")],
     cloud_credentials: CloudCredentials = False,
 ) -> None:
-    """Show the backups that were saved to PREFIX/, oldest first, without reading them."""
+    """List the backups in PREFIX/, oldest first. The backups are not read."""
     with one_line_if_it_fails():
         folder, _ = locate((prefix or ".").removesuffix("/") + "/", cloud_credentials=cloud_credentials)
         print_list(Listing(folder), target.output)
@@ -144,7 +156,7 @@ def list_snapshots(
 def show_snapshot(
     target: Target, file: Source, identity: Identities = None, cloud_credentials: CloudCredentials = False
 ) -> None:
-    """Check a backup completely, and show what it holds. Exit code 1 if it is damaged."""
+    """Verify a whole backup, and show what it holds. The exit code is 1 if the backup is damaged."""
     backup = found(file, identity, cloud=cloud_credentials)
     summary = _verified(backup)
     print_summary(backup.name, backup.size or 0, summary, target.output)
@@ -156,7 +168,7 @@ def prove_snapshot(
     file: Source,
     scratch: Annotated[
         Path | None,
-        typer.Option("--scratch", help="Where to restore for the while; default: the temporary directory."),
+        typer.Option("--scratch", help="The directory for the trial restore. Default: the temporary directory."),
     ] = None,
     identity: Identities = None,
     cloud_credentials: CloudCredentials = False,
@@ -164,7 +176,12 @@ def prove_snapshot(
     at_version: AtVersion = None,
     no_archive: NoArchive = False,
 ) -> None:
-    """Restore in a scratch directory. Exit code 1 unless the hash is the saved one, and the archive replays."""
+    """
+    Test a backup by restoring it in a scratch directory.
+
+    The exit code is 1 if the hash of the restored data differs from the saved hash, or if the archive cannot be
+    replayed.
+    """
     from kvorum.restore.proof import prove
 
     moment = moment_of(at, at_version, no_archive)
@@ -200,21 +217,30 @@ def restore_snapshot(
         Path | None, typer.Option("--config", "-c", help="TOML configuration file of the new node.")
     ] = None,
     node_id: Annotated[
-        int | None, typer.Option("--node-id", "-n", help="Its index in replica_endpoints.", min=0)
+        int | None, typer.Option("--node-id", "-n", help="The new node's index in replica_endpoints.", min=0)
     ] = None,
-    port: Annotated[int | None, typer.Option("--port", "-p", help="Its client port.", min=1, max=65535)] = None,
+    port: Annotated[
+        int | None, typer.Option("--port", "-p", help="The new node's client port.", min=1, max=65535)
+    ] = None,
     db_path: Annotated[
-        Path | None, typer.Option("--db-path", "-d", help="Its data directory, used as it is; missing or empty.")
+        Path | None,
+        typer.Option(
+            "--db-path",
+            "-d",
+            help="The new node's data directory, which must be missing or empty. The path is used as given.",
+        ),
     ] = None,
     force: Annotated[
-        bool, typer.Option("--force", help="Do it although another listed node serves another cluster.")
+        bool, typer.Option("--force", help="Restore even if another listed node serves another cluster.")
     ] = False,
     keep_expired: Annotated[
         bool,
         typer.Option(
             "--keep-expired",
-            help="Let keys go on with the time to live that they had left. By default the time since the snapshot "
-            "counts, and keys that ran out meanwhile are gone.",
+            help=(
+                "Give each key the TTL that it had left at the backup. By default, the time since the "
+                "backup is subtracted, so keys may have expired."
+            ),
         ),
     ] = False,
     at: At = None,
@@ -224,9 +250,10 @@ def restore_snapshot(
     """
     Create a new cluster from a backup, in the empty data directory of one node.
 
-    If SOURCE is a prefix with an archive, that is replayed to its end, or to the moment that you give.
+    If SOURCE is a prefix with an archive, the archive is replayed to its end. For point-in-time recovery, give --at or
+    --at-version.
 
-    Restore on one node only; start the others with empty data directories: they copy the data.
+    Restore on one node only. Start the other nodes with empty data directories, and they copy the data.
     """
     from kvorum.config.settings import Flags
 

@@ -80,9 +80,10 @@ def two_leaders(answers: Answers) -> str | None:
 @command("status", cluster())
 async def status(target: Target) -> int:
     """
-    Show the role, term and progress of all members; one endpoint is enough to find them.
+    Show the role, term and progress of all members. One endpoint is enough to find them.
 
-    Exit code 4 if there is no leader or its disk is full, 1 if the nodes belong to different clusters.
+    The exit code is 4 if there is no leader or the leader's disk is full. It is 1 if the nodes belong to different
+    clusters.
     """
     nodes = await Asked(target).find_nodes()
     answers = {node.endpoint: node.answer for node in nodes}

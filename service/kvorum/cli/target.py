@@ -132,12 +132,12 @@ ENDPOINTS: Final = option(
     "--endpoints",
     "-e",
     envvar="KVORUM_ENDPOINTS",
-    help="Client endpoints of the nodes, host:port separated by commas.",
+    help="The client endpoints of the nodes, as host:port separated by commas.",
 )
 TIMEOUT: Final = timeout_option(TIMEOUT_S, "Seconds that the command may take.", None)
-OUTPUT: Final = option("output", OutputFormat, OutputFormat.TEXT, "--output", "-o", help="Form of the output.")
+OUTPUT: Final = option("output", OutputFormat, OutputFormat.TEXT, "--output", "-o", help="The output format.")
 _CLUSTER_URL: Final = url_option(
-    "Instead of --endpoints: the nodes, certificates and token that this URL names. Its path does not count."
+    "Use the nodes, certificates and token of this URL, instead of --endpoints. The path of the URL is ignored."
 )
 _HTTP_ENDPOINTS: Final = option(
     "http_endpoints",
@@ -145,7 +145,7 @@ _HTTP_ENDPOINTS: Final = option(
     None,
     "--http-endpoints",
     envvar="KVORUM_HTTP_ENDPOINTS",
-    help="HTTP endpoints of these nodes, in the same order; default client port - 1000.",
+    help="The HTTP endpoints of the nodes, in the same order. Default: the client port minus 1000.",
 )
 
 

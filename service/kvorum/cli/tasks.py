@@ -30,7 +30,9 @@ FIELDS: Final = (
     *("enqueued_at", "due_at", "started_at", "finished_at", "run_s", "progress", "after", "expires_at"),
 )
 SCAN: Final = 10_000
-Scan = Annotated[int, typer.Option(help="Read at most so many jobs of each state to find a task's; 0: all.", min=0)]
+Scan = Annotated[
+    int, typer.Option(help="To find the jobs of a task, read at most this many jobs of each state. 0 means all.", min=0)
+]
 
 
 @asynccontextmanager
@@ -77,7 +79,11 @@ def _shown(keys: ProgramKeys, info: JobInfo) -> dict[str, Any]:
 
 @command("tasks list", BY_URL)
 async def list_queues(keys: ProgramKeys) -> None:
-    """Show each queue: its jobs by state, its workers, and the oldest job's age. JSON has workers and schedules too."""
+    """
+    List the queues, each with its jobs by state, its workers, and the age of its oldest job.
+
+    JSON output also lists the workers and the schedules.
+    """
     async with _opened(keys) as app:
         workers, schedules = await _run(app, app.store.workers), await _run(app, app.store.schedules)
         served = Counter(queue for each in workers if each.alive for queue in each.queues)
@@ -123,7 +129,7 @@ async def _by_task(app: Tasks, queue: str, scan: int) -> list[dict[str, Any]]:
 @command("tasks stats", BY_URL)
 async def stats(
     keys: ProgramKeys,
-    name: Annotated[str | None, typer.Argument(help="Of one queue; by default all.")] = None,
+    name: Annotated[str | None, typer.Argument(help="The name of a queue. Default: all queues.")] = None,
     scan: Scan = SCAN,
 ) -> None:
     """Show each task: its jobs by state, its failed attempts, and its mean and longest run time."""
@@ -154,11 +160,15 @@ async def list_jobs(
     keys: ProgramKeys,
     name: Name,
     state: State,
-    limit: Annotated[int, typer.Option(help="At most so many; 0: all.", min=0)] = 100,
+    limit: Annotated[int, typer.Option(help="List at most this many jobs. 0 means all.", min=0)] = 100,
     task: Annotated[str | None, typer.Option(help="Only the jobs of the task with this name.")] = None,
     scan: Scan = SCAN,
 ) -> int:
-    """Show the jobs in one state, one a line: id, task, attempts, arguments unless large, and error or result."""
+    """
+    List the jobs in one state.
+
+    Each line has the id, the task, the attempts, the arguments, and the error or result. Large arguments are left out.
+    """
     found: list[dict[str, Any]] = []
     async with _opened(keys, name) as app:
         read = 0
@@ -183,7 +193,11 @@ async def list_jobs(
 
 @command("tasks show", BY_URL)
 async def show(keys: ProgramKeys, job_id: Annotated[str, typer.Argument(metavar="ID")]) -> int:
-    """Show one job as JSON, with its arguments, progress, errors and result; exit code 3 if it is not there."""
+    """
+    Show one job as JSON, with its arguments, progress, errors and result.
+
+    The exit code is 3 if the job does not exist.
+    """
     async with _opened(keys) as app:
         info = await _run(app, app.store.info, job_id=job_id)
         awaited = info and await _run(app, partial(joins.waits_for, app.store), info=info)
@@ -196,10 +210,23 @@ async def show(keys: ProgramKeys, job_id: Annotated[str, typer.Argument(metavar=
 @command("tasks retry", BY_URL)
 async def retry(
     keys: ProgramKeys,
-    ids: Annotated[list[str] | None, typer.Argument(help="Of jobs that are dead, cancelled or delayed.")] = None,
-    dead: Annotated[str | None, typer.Option("--dead", metavar="QUEUE", help="Every dead letter of a queue.")] = None,
+    ids: Annotated[
+        list[str] | None, typer.Argument(help="The ids of jobs that are dead, cancelled or delayed.")
+    ] = None,
+    dead: Annotated[
+        str | None,
+        typer.Option(
+            "--dead",
+            metavar="QUEUE",
+            help="Retry every dead letter of a queue. A dead letter is a job whose last attempt has failed.",
+        ),
+    ] = None,
 ) -> int:
-    """Line jobs up now; exit code 3 if one is not there, is in another state, or another job has its key."""
+    """
+    Requeue jobs, so that they run now.
+
+    The exit code is 3 if a job does not exist or is in another state, or if another job has the same key.
+    """
     if bool(ids) == (dead is not None):
         usage_error("give the ids of jobs, or --dead QUEUE")
     async with _opened(keys, dead) as app:
@@ -209,8 +236,8 @@ async def retry(
 
 
 @command("tasks cancel", BY_URL)
-async def cancel(keys: ProgramKeys, ids: Annotated[list[str], typer.Argument(help="Of jobs.")]) -> int:
-    """End jobs, also running ones; exit code 3 if one is not there, or has finished."""
+async def cancel(keys: ProgramKeys, ids: Annotated[list[str], typer.Argument(help="The ids of the jobs.")]) -> int:
+    """Cancel jobs, including running jobs. The exit code is 3 if a job does not exist or has finished."""
     async with _opened(keys) as app:
         missed = [each for each in ids if not await app.job(each).acancel()]
     return _report(keys, "cancelled", len(ids), missed, "unfinished")
@@ -225,7 +252,7 @@ def _report(keys: ProgramKeys, done: str, asked: int, missed: list[str], wanted:
 
 @command("tasks pause", BY_URL)
 async def pause(keys: ProgramKeys, name: Name) -> None:
-    """Have workers take no more jobs of a queue; those that run go on."""
+    """Pause a queue, so that workers start none of its jobs. Running jobs continue."""
     async with _opened(keys, name) as app:
         await app.queue(name).apause()
     keys.target.print("paused", {"paused": True})
@@ -233,7 +260,7 @@ async def pause(keys: ProgramKeys, name: Name) -> None:
 
 @command("tasks resume", BY_URL)
 async def resume(keys: ProgramKeys, name: Name) -> None:
-    """Undo pause."""
+    """Resume a paused queue."""
     async with _opened(keys, name) as app:
         await app.queue(name).aresume()
     keys.target.print("resumed", {"paused": False})
@@ -241,7 +268,11 @@ async def resume(keys: ProgramKeys, name: Name) -> None:
 
 @command("tasks purge", BY_URL)
 async def purge(keys: ProgramKeys, name: Name, state: State) -> None:
-    """Delete all jobs of a queue that are in one state, but not running ones. It works at the quota."""
+    """
+    Delete all jobs of a queue that are in one state. Running jobs cannot be purged.
+
+    The command also works when the store has reached its quota.
+    """
     async with _opened(keys, name) as app:
         count = await app.queue(name).apurge(_checked(state, tuple(each for each in STATES if each != "running")))
     keys.target.print(f"{count} deleted", {"purged": count})
@@ -249,7 +280,11 @@ async def purge(keys: ProgramKeys, name: Name, state: State) -> None:
 
 @command("tasks delete", BY_URL)
 async def delete(keys: ProgramKeys, name: Name) -> None:
-    """Remove a queue from lists and metrics, with its results. It must have no unfinished jobs and no dead letters."""
+    """
+    Delete a queue with its results, and remove it from lists and metrics.
+
+    The queue must have no unfinished jobs and no dead letters.
+    """
     async with _opened(keys, name) as app:
         try:
             await app.queue(name).adelete()

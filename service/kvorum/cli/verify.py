@@ -140,9 +140,9 @@ async def _of_each(
 @command("verify", cluster())
 async def verify(target: Target) -> int:
     """
-    Compare the data of all members by a hash at one applied index; one endpoint is enough to find them.
+    Compare the data of all members, by a hash at the same log index. One endpoint is enough to find the members.
 
-    Exit code 1 if they differ, 6 if not every member could be asked.
+    The exit code is 1 if the data differs, and 6 if some member could not be asked.
     """
     nodes = await Asked(target).find_nodes()
     if problem := two_leaders({node.endpoint: node.answer for node in nodes}):

@@ -20,7 +20,9 @@ if TYPE_CHECKING:
     from kvorum.storage.wal.inspect import LogDescription, SegmentDescription
 
 
-Directory = Annotated[Path, typer.Argument(help="The log directory: log below a node's data directory.")]
+Directory = Annotated[
+    Path, typer.Argument(help="The log directory, which is named log and lies in the node's data directory.")
+]
 
 
 @command("wal inspect", target_from(OUTPUT))
@@ -49,10 +51,16 @@ def inspect_wal(target: Target, directory: Directory) -> int:
 def repair_wal(
     directory: Directory,
     drop_last_group: Annotated[
-        bool, typer.Option("--drop-last-group", help="Give up what it holds: a vote, or acknowledged writes.")
+        bool,
+        typer.Option(
+            "--drop-last-group",
+            help=(
+                "Drop the last group of records. The group may hold a vote or acknowledged writes, which are then lost."
+            ),
+        ),
     ] = False,
 ) -> None:
-    """Cut off the damaged end of a node's log, if no majority is left from which to rebuild the node."""
+    """Cut off the damaged end of a node's log. Use this only if no majority is left to rebuild the node from."""
     from kvorum.app.repair import drop_last_group as drop
     from kvorum.core.errors import KvorumError
 
@@ -67,9 +75,9 @@ def repair_wal(
     print("\n".join(notes) or f"{directory} is not damaged; nothing was dropped")
 
 
-@command("wal compact", cluster(timeout_option(30.0, "Seconds for each node.")))
+@command("wal compact", cluster(timeout_option(30.0, "Seconds to wait for each node.")))
 def compact_wal(target: Target) -> int:
-    """Cut the logs of the given nodes as far as possible now; nodes also do this by themselves."""
+    """Shorten the logs of the given nodes as far as possible now. Nodes also do this automatically."""
     text = "the log begins after index {:,}"
     refusals, all_refused = _ask_each(target, "/admin/log/compact", "base_index", text)
     if all_refused and NO_CLUSTER.issuperset(refusals):
@@ -77,9 +85,9 @@ def compact_wal(target: Target) -> int:
     return ExitCode.FAILED if refusals else ExitCode.DONE
 
 
-@command("reclaim", cluster(timeout_option(600.0, "Seconds for each node.")))
+@command("reclaim", cluster(timeout_option(600.0, "Seconds to wait for each node.")))
 def reclaim(target: Target) -> int:
-    """Remove what is past retention from the disks of the given nodes now; they also do this by themselves."""
+    """On the given nodes, free the disk space of expired history now. Nodes also do this automatically."""
     text = "the store has {:,} bytes; it keeps what was deleted within the retention"
     refusals, all_refused = _ask_each(target, "/admin/reclaim", "bytes", text)
     if not NO_CLUSTER.issuperset(refusals):

@@ -29,12 +29,16 @@ def commands(group, path=()):
 
 
 @pytest.mark.parametrize("path", list(commands(typer.main.get_command(app))), ids=" ".join)
-def test_every_command_documents_every_exit_code(path):
-    """Scripts rely on the numbers, so each command's help has them all."""
+def test_help_lists_the_exit_codes_of_its_command_and_no_value_for_a_flag(path):
+    """Scripts rely on the numbers. The front page has them all, and a command those of its kind."""
     shown = CliRunner().invoke(app, [*path, "--help"], env={"COLUMNS": "200"}).output
-    missing = [code for code in ExitCode if f"{code:>3}  {code.meaning}" not in shown]
+    listed = {int(code): text for code, text in re.findall(r"(\d+)  (\S.*\S)", shown.partition("Exit codes:")[2])}
+    usual = {0, 1, 2, 3, 4, 5, 6, 130}
+    own = {(): {*ExitCode}, ("serve",): usual | {70}, ("lock",): usual | {75, 76}, ("worker",): {0, 1, 2, 130}}
 
-    assert missing == []
+    assert {*listed} == own.get(path, usual)
+    assert path == ("worker",) or all(text == ExitCode(code).meaning for code, text in listed.items())
+    assert "<bool>" not in shown
 
 
 def test_interrupt_while_a_class_is_made_is_no_traceback():
