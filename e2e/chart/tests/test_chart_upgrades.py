@@ -237,8 +237,8 @@ def test_chart_names_of_jobs_fit_and_stay_apart():
 
 
 def documented(heading: str) -> list[dict]:
-    """The chart with the values that install.md gives below a heading."""
-    section = (ROOT / "docs" / "operations" / "install.md").read_text().partition(f"### {heading}\n")[2]
+    """The chart with the values that other-tools.md gives below a heading."""
+    section = (ROOT / "docs" / "operations" / "other-tools.md").read_text().partition(f"## {heading}\n")[2]
     return render(JOBS, file=re.search(r"```yaml\n(.*?)```", section, re.DOTALL)[1])
 
 

@@ -1,5 +1,5 @@
 """
-The README and the page for operators work as they stand: their commands, files and Python, in order, in one shell.
+The README and the pages for operators work as they stand: their commands, files and Python, in order, in one shell.
 
 The README's programs also run on a directory and on three nodes, whichever of them they name.
 Afterwards, two more pages save the data of the nodes that were stopped, and create new clusters from it.
@@ -82,9 +82,8 @@ def test_readme_blocks_run_as_they_stand(tmp_path: Path) -> None:
     """Only the ports differ, because those of the README may be in use here. The first command that fails ends it."""
     script = "".join(blocks(README.read_text(encoding="utf-8")))
     script += programs_on("file:./again") + programs_on("kvorum://localhost:9090,localhost:9091,localhost:9092/again")
-    script += "".join(blocks((OPERATIONS / "operate.md").read_text(encoding="utf-8")))
-    script += "".join(blocks((OPERATIONS / "backup.md").read_text(encoding="utf-8")))
-    script += "".join(blocks((OPERATIONS / "restore.md").read_text(encoding="utf-8")))
+    for name in ("operate.md", "disk-space.md", "members.md", "backup.md", "restore.md"):
+        script += "".join(blocks((OPERATIONS / name).read_text(encoding="utf-8")))
     script += "".join(map(on_what_is_left, PAGES))
     assert script.count("\nkvorum ") >= COMMANDS_MIN
     named = sorted(set(PORT.findall(script)))

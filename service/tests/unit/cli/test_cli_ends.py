@@ -54,9 +54,11 @@ def test_interrupt_while_a_class_is_made_is_no_traceback():
 
 
 def test_manual_has_every_exit_code():
-    """Its table says what the help says, and the sentences below it name the other numbers."""
+    """Its table says what the help says, and its last paragraph and the page on older releases name the rest."""
     page = (Path(__file__).parents[4] / "docs/command.md").read_text(encoding="utf-8")
-    *_, of_lock, of_first_release = page.strip().split("\n\n")
+    of_lock = page.strip().rpartition("\n\n")[2]
+    older = (Path(__file__).parents[4] / "docs/compatibility.md").read_text(encoding="utf-8")
+    (of_first_release,) = re.findall(r"^\| Exit codes \|.*", older, re.MULTILINE)
 
     assert re.findall(r"^\| (\d+) \| (.+?) \|", page, re.MULTILINE) == [(str(code), code.meaning) for code in ExitCode]
     assert re.findall(r"\d+", of_lock) == [*map(str, (BY_SIGNAL, CANNOT_RUN, NOT_FOUND))]
