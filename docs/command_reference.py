@@ -22,7 +22,7 @@ This page has the text of `--help` for every command. [The command](command.md) 
 def commands() -> str:
     """The whole page, in the order of `kvorum --help`."""
     root = get_command(app)
-    context = root.context_class(root, info_name="kvorum")
+    context = root.context_class(root, info_name="kvorum", **root.context_settings)
     parts = [INTRODUCTION, *described(context, 2), exit_codes(root)]
     for heading, names in PAGE.items():
         parts.append(f"## {heading}\n")
