@@ -158,7 +158,7 @@ BUGS: Final = (
         (
             Edit(
                 "kvorum_client.leader:LeaderTracker._freshen",
-                (("timeout=max(0.0, deadline.remaining)", "timeout=None"),),
+                (("timeout(max(0.0, deadline.remaining))", "timeout(None)"),),
             ),
         ),
         kinds=("client cut", "crash"),
