@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import ctypes
+import faulthandler
 import gc
 import os
 import signal
@@ -125,6 +126,7 @@ def run(settings: Settings, warnings: Sequence[str] = (), pages: Callable[[Node]
         return ExitCode.FAILED
     try:
         _begin_log(settings)
+        faulthandler.enable(2)  # else a crash in C code would leave no word
         sys.setswitchinterval(SWITCH_INTERVAL_S)
         with contextlib.suppress(AttributeError):  # only glibc has it
             ctypes.CDLL(None).mallopt(_M_MMAP_THRESHOLD, MMAP_BYTES)

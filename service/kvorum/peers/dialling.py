@@ -44,7 +44,13 @@ async def dial(
     for family, *_, address in addresses:
         try:
             sock = await _connect(loop, family, address, silence)
-            return await loop.create_connection(new_protocol, sock=sock, ssl=tls, server_hostname=name)
+            try:
+                return await loop.create_connection(new_protocol, sock=sock, ssl=tls, server_hostname=name)
+            finally:
+                if not isinstance(loop, asyncio.BaseEventLoop):
+                    # Safety: libuv closes the descriptor. If the first write fails, uvloop forgets to tell `sock`,
+                    # which would close the number again later, when it belongs to another connection or to the log.
+                    sock.detach()
         except OSError as failure:
             problem = failure
     raise problem or OSError(f"{host} has no address")

@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import gc
+import os
 import socket
+import ssl
+from pathlib import Path
 
 import pytest
 import uvloop
@@ -62,3 +66,40 @@ async def test_dial_goes_on_to_the_next_address(monkeypatch):
         found = [refusing, refusing]
         with pytest.raises(ConnectionRefusedError):
             await dial(loop, asyncio.Protocol, "peer", 7)
+
+
+def open_sockets():
+    return {path.name for path in Path("/dev/fd").iterdir() if path.is_socket()}
+
+
+@pytest.mark.parametrize("encrypted", [False, True])
+@pytest.mark.parametrize("run", [asyncio.run, uvloop.run], ids=["asyncio", "uvloop"])
+def test_connection_reset_before_its_first_write_is_closed_once(run, encrypted):
+    """A dying peer's kernel still accepts. A second close would hit whatever has the descriptor's number by then."""
+
+    async def work():
+        gc.collect()
+        before = open_sockets()
+        listening = socket.create_server(("127.0.0.1", 0))
+
+        class Greeter(asyncio.Protocol):
+            def __init__(self):
+                listening.close()
+
+            def connection_made(self, transport):
+                transport.write(b"hello")
+
+        tls = ssl.create_default_context() if encrypted else None
+        dialling = asyncio.create_task(dial(asyncio.get_running_loop(), Greeter, *listening.getsockname(), tls))
+        await asyncio.wait([dialling])
+        assert (dialling.exception() is not None) == encrypted
+        for _ in range(5):
+            await asyncio.sleep(0)
+        assert open_sockets() <= before
+        with contextlib.ExitStack() as stack:
+            others = [stack.enter_context(socket.socket()) for _ in range(4)]
+            del dialling
+            gc.collect()
+            assert all(os.fstat(other.fileno()) for other in others)
+
+    run(work())
