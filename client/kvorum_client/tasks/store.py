@@ -317,8 +317,8 @@ class Store:
             new |= errors.dropped(record, why)
             if not (self._stamp and self._stamp(new)) and "on_failure" not in new:  # enqueued by its name
                 new["on_failure"] = json.loads(await tr.snapshot.get(self.key("hooks", new["queue"])) or "[]")
-            if new.get("on_failure"):  # the hook's job may stand in a long line
-                new["keep"] = max(new["keep"], KEEP_S)
+        if "followed" in new or (why is not None and new.get("on_failure")):  # followers and hooks hear of it later
+            new["keep"] = max(new["keep"], KEEP_S)
         self.move(tr, [(record, new)])
         if why is not None:
             self._enqueue_hooks(tr, new)

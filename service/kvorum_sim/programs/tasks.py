@@ -178,6 +178,8 @@ class TaskWorkers:
             await asyncio.sleep(0.5)
             with contextlib.suppress(KvorumError):
                 stats = [count for name in "ab" for count in (await self._producer.queue(name).astats())[:4]]
+        for name in "ab":  # a cancelled predecessor would outlast the history
+            await self._producer.queue(name).apurge("cancelled")
         while self._workers:
             self._workers.popitem()[1][1].stop()
 

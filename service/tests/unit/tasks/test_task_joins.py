@@ -185,6 +185,19 @@ async def test_cancelled_follower_waits_again_after_a_retry_and_a_purged_one_lea
 
 
 @simulated
+async def test_cancellation_reaches_followers_although_no_worker_runs_within_keep(site):
+    """They would find their predecessor gone, and become dead letters."""
+    program = Program(site, "a", keep=1)
+    first = await program.plain.aenqueue(1)
+    last = await program.gather.using(after=[first]).aenqueue()
+    assert await first.acancel()
+    await asyncio.sleep(30)
+    await program.work()
+    with pytest.raises(kvorum.JobFailedError, match="which was cancelled"):
+        await last.aresult(30)
+
+
+@simulated
 async def test_expired_job_never_begins_until_it_is_retried(site):
     """A job that has begun keeps all its attempts."""
     program = await Program(site, "a", expires=3, backoff=10, attempts=2).work()
