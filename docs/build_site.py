@@ -101,12 +101,13 @@ def main() -> int:
         if page.suffix == ".png":
             shutil.copy(page, PAGES / place)
             continue
-        (PAGES / place).write_text(with_site_links(page.read_text(encoding="utf-8"), page, pages), encoding="utf-8")
-    contents = (PAGES / "index.md").read_text(encoding="utf-8")
-    for title, (name, write) in GENERATED.items():
+        text = with_site_links(page.read_text(encoding="utf-8"), page, pages)
+        for title, (name, _) in GENERATED.items():
+            text = text.replace(f"{title} (`make docs` generates it)", f"[{title}]({relpath(name, place.parent)})")
+        (PAGES / place).write_text(text, encoding="utf-8")
+    for name, write in GENERATED.values():
         (PAGES / name).write_text(write(), encoding="utf-8")
-        contents = contents.replace(f"- {title} (`make docs` generates it)", f"- [{title}]({name})")
-    (PAGES / "index.md").write_text(contents, encoding="utf-8")
+    contents = (PAGES / "index.md").read_text(encoding="utf-8")
     settings = SETTINGS.replace("NAVIGATION", navigation(contents))
     (ROOT / "build" / "zensical.toml").write_text(settings, encoding="utf-8")
     built = subprocess.run(
