@@ -220,6 +220,8 @@ def test_survivor_becomes_the_new_cluster(release: Release, tmp_path: Path) -> N
     kubectl, file, there = release.kubectl, tmp_path / "last.snapshot", "/var/lib/kvorum/last.snapshot"
     release.install()
     in_pod(release, "set", "key", "survives")
+    written = release.view(release.leader()).commit_index
+    wait_until(lambda: release.view(f"{NAME}-1").commit_index >= written or not_yet("behind"), "node 1 has it", 60)
     lose_volumes(release, 0, 2)
     release.scale(3)
 
