@@ -138,7 +138,7 @@ class JobHandle(Generic[R]):
         return await self._app.connection.arun(_step(self._app, Store.cancel, self.id))
 
     def retry(self) -> bool:
-        """Line it up now, if it is dead, cancelled or delayed, and no other job has its key; returns whether it did."""
+        """Requeue a dead, cancelled or delayed job now, unless another job has its key. Returns whether it did."""
         return self._app.connection.run(_step(self._app, Store.retry, self.id))
 
     async def aretry(self) -> bool:
