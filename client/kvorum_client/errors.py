@@ -135,7 +135,8 @@ class OutcomeUnknownError(KvorumError):
     """
     A write may or may not have taken effect, or may still do so.
 
-    Read the key to learn more, or repeat the write if doing it twice is harmless.
+    A read can't rule the write out, and a late write can replace a newer value. To repeat a write safely, make it in a
+    transaction that checks and stores an id of its own.
     """
 
     outcome_known = False

@@ -55,9 +55,7 @@ UNCOMMITTED_BYTES_ROOM: Final = UNCOMMITTED_BYTES_MAX // 4
 _SEQUENCE: Final = struct.Struct(">Q")
 _PREFIX_END: Final = HEADER_BYTES + 16
 _FORWARD_ITEMS_MAX: Final = 0xFFFF
-_EXPIRED_TEXT: Final = (
-    "the write was proposed but not decided in time; it may still take effect: read the key before trying again"
-)
+_EXPIRED_TEXT: Final = "the write was proposed but not decided in time; it may still take effect"
 
 
 _FULL_TEXT: Final = (
