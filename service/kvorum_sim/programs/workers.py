@@ -75,7 +75,7 @@ class Workers:
             patch.object(taker, "holder_name", lambda: "a simulated program"),
             patch.object(jobs, "wall", lambda: EPOCH + self._world.now()),
             # A traceback holds the path of the clone, so a history would differ from one machine to the next.
-            patch.object(jobs, "describe", repr),
+            patch.object(jobs, "describe", lambda error: error if isinstance(error, str) else repr(error)),
             patch.object(jobs, "new_id", lambda: f"{next(self._ids):08}"),
         ):
             cron = f"*/{EVERY_S} * * * * *"
