@@ -3,7 +3,6 @@
 import os
 import re
 import shlex
-import signal
 import subprocess
 import sys
 import time
@@ -69,4 +68,4 @@ def test_a_changed_task_is_reloaded(tmp_path):
                 time.sleep(0.05)
             assert app.named("v").enqueue().result(WAIT_S) == "changed"
         finally:
-            watcher.send_signal(signal.SIGINT)
+            watcher.terminate()  # a test run in the background inherits an ignored SIGINT
