@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 import os
 import re
 import shutil
@@ -46,25 +45,6 @@ def _keep_files_in_memory() -> None:
         return
     if shutil.disk_usage(MEMORY).free >= MEMORY_BYTES_MIN:
         os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", str(MEMORY))
-
-
-@pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None]:
-    """Long tests first, so that no worker ends alone; within each kind the order stays random."""
-    yield
-    items.sort(key=lambda item: [not item.get_closest_marker(name) for name in ("process", "slow")])
-
-
-@pytest.hookimpl(wrapper=True)
-def pytest_collection() -> Generator[None, object, object]:
-    """Let one garbage collection walk the million objects of modules and tests, and spare all others."""
-    gc.disable()
-    try:
-        return (yield)
-    finally:
-        gc.collect()
-        gc.freeze()
-        gc.enable()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
