@@ -10,7 +10,7 @@ from cluster.release import ROOT
 if TYPE_CHECKING:
     from pathlib import Path
 
-COMMITS: Final = {"0.1.0": "6885195", "0.2.0": "fff783d", "0.3.0": "c43a298", "0.4.0": "95b1a68"}
+COMMITS: Final = {"0.1.0": "6885195", "0.2.0": "fff783d", "0.3.0": "c43a298", "0.4.0": "95b1a68", "0.5.0": "5649c85"}
 
 
 def unpack(version: str, folder: Path, *parts: str) -> Path:

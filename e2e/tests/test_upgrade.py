@@ -82,7 +82,7 @@ def no_call_failed(running: Writers) -> None:
 
 @pytest.mark.timeout(2400)
 @pytest.mark.parametrize(
-    ("version", "way", "step"), [("0.1.0", "plain", None), ("0.2.0", "reuse", "require"), ("0.4.0", "reuse", "require")]
+    ("version", "way", "step"), [("0.1.0", "plain", None), ("0.2.0", "reuse", "require"), ("0.5.0", "reuse", "require")]
 )
 def test_upgrade_from_an_earlier_release_costs_no_call(
     release: Release, writers: Callable[..., Writers], tmp_path: Path, version: str, way: str, step: str | None
@@ -106,7 +106,7 @@ def test_upgrade_from_an_earlier_release_costs_no_call(
     no_call_failed(running)
     assert {pod["spec"]["containers"][0]["image"] for pod in release.pods().values()} == {release.image}
     assert tls_step(release.kubectl.get("statefulset", NAME)) == step
-    assert ("there is no way back" in notes) is (version != "0.4.0")
+    assert ("there is no way back" in notes) is (version != "0.5.0")
     assert ("running without TLS" in notes) is (step is None)
     before = pod_ids(release)
     assert "there is no way back" not in upgrade(release, "--reuse-values")

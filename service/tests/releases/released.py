@@ -115,7 +115,8 @@ FIRST = Release("0.1.0", "68851957e1615b10471d7ec93d46cd6be315b238", 1)
 SECOND = Release("0.2.0", "fff783d8b40dadbe8b7e3adea6b794319281b152", 5)
 THIRD = Release("0.3.0", "c43a29866b51cde0144fb3b49752e3dbf0aaa906", 8)
 FOURTH = Release("0.4.0", "95b1a683612bd086caf984f9365ebace1d35c255", 8)
-EARLIER = (FIRST, SECOND, THIRD, FOURTH)
+FIFTH = Release("0.5.0", "5649c85628442c83db3b011142deb52b1ec87ab7", 8)
+EARLIER = (FIRST, SECOND, THIRD, FOURTH, FIFTH)
 TODAY = Release(kvorum.__version__, None, None)
 
 
