@@ -238,7 +238,7 @@ class LeaderTracker:
     def look_around(self) -> None:
         """Ask the nodes who leads now, because one of them is silent; nobody waits for it."""
         now = asyncio.get_running_loop().time()
-        if len(self.pools) > 1 and now >= self._look_after:
+        if len(self.pools) > 1 and now >= self._look_after and self._discovery is None:
             self._look_after = now + LOOK_S
             self._begin_discovery(now)
 
@@ -341,6 +341,8 @@ class LeaderTracker:
                 self._found.set()
                 if leads:
                     await self._leave_hung(tasks, None if believed == leader else believed, begun)
+            content_s = min(map(self._content_s, answers), default=0.0)
+            self._look_after = max(self._look_after, asyncio.get_running_loop().time() + content_s)
             silent = {endpoint for endpoint in resting if self.pools[endpoint].unreachable}
             silent |= {
                 endpoint

@@ -99,8 +99,9 @@ async def test_writer_follows_the_election_after_a_crash(cluster, seed, refuses)
         assert client._caller.nodes.leader == cluster.nodes[1].endpoint
 
 
+@pytest.mark.parametrize("start", range(6))  # the name of a test decides where its clock starts
 @pytest.mark.parametrize(("election_s", "limit_s"), [(0.5, 0.85), (0.7, 0.85), (0.9, 1.0), (1.6, 2.0)])
-async def test_writer_leaves_a_frozen_leader_with_the_election(cluster, election_s, limit_s):
+async def test_writer_leaves_a_frozen_leader_with_the_election(cluster, election_s, limit_s, start):
     """The write goes once to each of the two leaders."""
     async with cluster.client() as client:
         await client.set(b"k", b"1")
