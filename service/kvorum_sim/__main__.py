@@ -9,7 +9,6 @@ from typing import TYPE_CHECKING
 from kvorum.core.algorithms import DEFAULT
 from kvorum_sim import births, nemesis
 from kvorum_sim.cores.world import MACHINES
-from kvorum_sim.loop import START_S
 from kvorum_sim.programs import story
 from kvorum_sim.scenario import Scenario, play_out
 from kvorum_sim.world import World
@@ -27,19 +26,19 @@ class _PrintingWorld(World):
     """A world that prints what happens."""
 
     def said(self, process: Process, event: str, fields: dict[str, object]) -> None:
-        _print(f"{self.now() - START_S:10.6f}  {process!r}: {event} {fields}")
+        _print(f"{self.now() - self.loop.start:10.6f}  {process!r}: {event} {fields}")
         super().said(process, event, fields)
 
     def note(self, operation: Operation) -> Operation:
-        _print(f"{self.now() - START_S:10.6f}  {operation}")
+        _print(f"{self.now() - self.loop.start:10.6f}  {operation}")
         return super().note(operation)
 
     def remark(self, text: str) -> None:
-        _print(f"{self.now() - START_S:10.6f}  {text}")
+        _print(f"{self.now() - self.loop.start:10.6f}  {text}")
         super().remark(text)
 
     def crash(self, node_id: int, *, power: bool = False) -> None:
-        _print(f"{self.now() - START_S:10.6f}  crash of node {node_id}{', its power stays' if power else ''}")
+        _print(f"{self.now() - self.loop.start:10.6f}  crash of node {node_id}{', its power stays' if power else ''}")
         super().crash(node_id, power=power)
 
 
@@ -66,7 +65,7 @@ def main(arguments: list[str]) -> None:
     _print(f"faults: {dict(world.faults)}")
     _print(f"probes: {dict(world.probes)}")
     _print(f"refused: {dict(world.refusals)}")
-    _print(f"trace {world.loop.trace_hash()}, {world.loop.steps} steps, {world.now() - START_S:.3f} s")
+    _print(f"trace {world.loop.trace_hash()}, {world.loop.steps} steps, {world.now() - world.loop.start:.3f} s")
 
 
 if __name__ == "__main__":

@@ -37,10 +37,14 @@ STEPS_AT_ONE_TIME_MAX: Final = 1_000_000
 ABANDON_TURNS_MAX: Final = 50
 """How often `abandon` cancels the tasks that are left; each may need several turns to end."""
 
-START_S: Final = 1_000.0
-"""Virtual time at the start. Not zero, so that code which forgets a start value fails."""
+START_S_MAX: Final = 400 * 86_400
 
 _TURN: Final = struct.Struct(">dI")
+
+
+def seeded_start(seed: int | str) -> float:
+    """The uptime of a machine, in whole seconds from one to over a year. Each order of magnitude is equally likely."""
+    return float(round(START_S_MAX ** random.Random(f"start {seed}").random()))
 
 
 def with_room(function: Callable[[*Ts], T], *args: *Ts) -> T:
@@ -102,13 +106,13 @@ class VirtualLoop(BareLoop):
     An event loop on virtual time.
 
     Args:
-        seed: Decides the order of timers that are due at the same time.
+        seed: Decides where the time starts, and the order of timers that are due at the same time.
         shuffle: False: run them in the order in which they were set.
     """
 
     def __init__(self, seed: int = 0, *, shuffle: bool = True) -> None:
-        self.now = START_S
-        """What `time` returns."""
+        self.start = self.now = seeded_start(seed)
+        """`time` returns `now`."""
         self._ready: list[_Handle] = []
         self._timers: list[tuple[float, float, int, _Handle]] = []
         self._chance = random.Random(f"loop {seed}")
@@ -191,7 +195,7 @@ class VirtualLoop(BareLoop):
                     break
             at_once = self._steps - self._steps_before
             if self._steps > STEPS_MAX or at_once > STEPS_AT_ONE_TIME_MAX:
-                msg = f"{self._steps} steps, {at_once} of them at {self.now - START_S:.6f} s: the run runs away"
+                msg = f"{self._steps} steps, {at_once} of them at {self.now - self.start:.6f} s: the run runs away"
                 raise RunawayError(msg)
             if self._failure is not None:
                 raise self._failure
@@ -204,7 +208,7 @@ class VirtualLoop(BareLoop):
             if handle.callback is not None:
                 break
         else:
-            msg = f"nothing is ready and no timer is set at {self.now - START_S:.6f} s, but {story!r} is not done"
+            msg = f"nothing is ready and no timer is set at {self.now - self.start:.6f} s, but {story!r} is not done"
             raise DeadlockError(msg)
         if when > self.now:
             self.now = when
@@ -349,7 +353,7 @@ class VirtualLoop(BareLoop):
         error = context.get("exception")
         if error is None:
             error = SimulationError(context.get("message", "unknown failure"))
-        error.add_note(f"at {self.now - START_S:.6f} s of the simulation: {context.get('message')}")
+        error.add_note(f"at {self.now - self.start:.6f} s of the simulation: {context.get('message')}")
         self.fail(error)
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:

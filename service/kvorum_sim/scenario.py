@@ -22,7 +22,6 @@ from kvorum_sim.applications import Applications
 from kvorum_sim.calls import Violation
 from kvorum_sim.leases import HOLDERS, Holders
 from kvorum_sim.linearizability import Kind, Outcome, check
-from kvorum_sim.loop import START_S
 from kvorum_sim.members import settle_members
 from kvorum_sim.model import Reference, judge
 from kvorum_sim.probes import Probe
@@ -242,7 +241,7 @@ def play_out(
         told = story.Story(world, scenario.kinds, scenario.faults).play() if scenario.programs else None
         return world, world.run(told or _story(world, scenario, begun))
     except Exception as error:
-        error.add_note(f"at {world.now() - START_S:.6f} s; replay with: {replay}")
+        error.add_note(f"at {world.now() - world.loop.start:.6f} s; replay with: {replay}")
         raise
 
 
@@ -277,7 +276,7 @@ def examine(
         verdict.trace = world.loop.trace_hash()
         verdict.steps = world.loop.steps
         verdict.checks = world.inspector.checks
-        verdict.virtual_s = world.now() - START_S
+        verdict.virtual_s = world.now() - world.loop.start
         verdict.outcomes, verdict.faults = dict(world.outcomes), dict(world.faults)
         verdict.probes = dict(world.probes)
     verdict.real_s = time.perf_counter() - started

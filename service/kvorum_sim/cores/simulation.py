@@ -17,6 +17,7 @@ from kvorum.core.machine import PeerGone, PeerReset, PeerWaits, Proposed, ReadAs
 from kvorum.raft.machine import RaftMachine, RaftSettings
 from kvorum.raft.membership import change_flaw
 from kvorum_sim.cores.world import Letter, World, member
+from kvorum_sim.loop import seeded_start
 
 if TYPE_CHECKING:
     from kvorum_sim.cores.world import Snapshot
@@ -47,7 +48,7 @@ class Simulation:
             busy_from=0 if seed % 2 else 4,
         )
         learners = self.random.choice((0, 0, 1))
-        self.world = World(voters, learners, settings, FIRST_INCARNATION if churn else 0, algorithm)
+        self.world = World(voters, learners, settings, FIRST_INCARNATION if churn else 0, algorithm, seeded_start(seed))
         self.world.auto_confirm = self.random.random() < 0.5
         self.loss = self.random.choice((0.0, 0.05, 0.25))
         self.repetition = self.random.choice((0.0, 0.1))

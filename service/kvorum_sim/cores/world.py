@@ -249,6 +249,7 @@ class World:
         settings: RaftSettings | None = None,
         first_incarnation: int = 0,
         algorithm: str = "raft",
+        start_s: float = 0.0,
     ) -> None:
         self.algorithm = algorithm
         configuration = static_configuration(voters, learners, first_incarnation)
@@ -277,6 +278,7 @@ class World:
         self.born: dict[tuple[int, int], tuple[bytes, int]] = {(1, BIRTH_TERM): (first.record, 0)}
         self.read_floors: dict[tuple[int, int], int] = {}
         for node in self.nodes.values():
+            node.now = start_s
             node.start()
 
     # --- events -----------------------------------------------------------------------------------

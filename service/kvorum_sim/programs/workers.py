@@ -192,7 +192,8 @@ class Workers:
             self._world.violated(f"orders {lost} were acknowledged, and are not in the log")
         key = SPACE.pack((jobs.QUEUES, "jobs", "schedule", "due"))
         marks = [CODEC.decode(value or b"")["last"] for _, _, value in reference.changes(key, key + b"\x00", 0, NEVER)]
-        due = [time for time in range(EPOCH, int(marks[-1]) + 1, EVERY_S) if time > marks[0]]
+        first = int(marks[0] - (marks[0] - EPOCH) % EVERY_S) + EVERY_S
+        due = [*range(first, int(marks[-1]) + 1, EVERY_S)]
         if marks[-1] < EPOCH + self._stopped_at - EVERY_S - 3 * TIMEOUT_S:
             self._world.violated(f"the schedule fell behind: its last due time is {marks[-1] - EPOCH} s")
         for what, expected in (("job", orders), ("due time", due)):

@@ -177,3 +177,11 @@ def test_a_task_may_be_cancelled_while_its_process_is_paused() -> None:
         return task.cancelled()
 
     assert loop.run_until_complete(story())
+
+
+def test_loop_starts_where_its_seed_says() -> None:
+    """Some machines have just booted, and some have run for months."""
+    starts = [VirtualLoop(seed).time() for seed in range(50)]
+
+    assert starts == [VirtualLoop(seed).time() for seed in range(50)]
+    assert 0 < min(starts) < 10 < 100 * 86_400 < max(starts)
