@@ -6,15 +6,9 @@ import os
 import re
 import shutil
 from pathlib import Path
-from typing import TYPE_CHECKING
 
-import pytest
-
-if TYPE_CHECKING:
-    from collections.abc import Generator
-
-    Report = pytest.TestReport | pytest.CollectReport
-
+TOOLS = Path(__file__).parent / "build/tools/bin"
+"""Where .ci/tools installs programs. The machine's own come first."""
 MEMORY = Path("/dev/shm")  # noqa: S108 - pytest makes a folder of its own there
 MEMORY_BYTES_MIN = 8 * 2**30
 USERS_OWN = re.compile(r"HELM_|KUBERNETES_|KVORUM_(?!E2E|TEST_|BENCH_|MODEL_EXAMPLES|REWRITE_SCRIPTS)")
@@ -24,6 +18,8 @@ def pytest_configure() -> None:
     """Set up the environment that all tests and their programs inherit."""
     _hide_the_users_clusters()
     _keep_files_in_memory()
+    _reach_loopback_without_a_proxy()
+    os.environ["PATH"] = f"{os.environ.get('PATH', os.defpath)}{os.pathsep}{TOOLS}"
 
 
 def _hide_the_users_clusters() -> None:
@@ -33,6 +29,14 @@ def _hide_the_users_clusters() -> None:
     if os.environ.get("KVORUM_E2E") != "1":
         # A directory is an error to Helm and kubectl. With an empty or missing file they would try localhost:8080.
         os.environ["KUBECONFIG"] = str(Path(__file__).parent)
+
+
+def _reach_loopback_without_a_proxy() -> None:
+    """For urllib, obstore and Helm in tests. kvorum's commands need no such help, which test_cluster_check shows."""
+    others = os.environ.get("no_proxy") or os.environ.get("NO_PROXY", "")
+    if others != "*":
+        loopback = f"localhost,127.0.0.1,::1,{others}".rstrip(",")
+        os.environ.update(no_proxy=loopback, NO_PROXY=loopback)
 
 
 def _keep_files_in_memory() -> None:
@@ -45,28 +49,3 @@ def _keep_files_in_memory() -> None:
         return
     if shutil.disk_usage(MEMORY).free >= MEMORY_BYTES_MIN:
         os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", str(MEMORY))
-
-
-def pytest_addoption(parser: pytest.Parser) -> None:
-    """CI installs every tool, so there a skip means that something is no longer tested."""
-    parser.addoption("--allowed-skips", metavar="REGEX", default="", help="fail each skip with another reason")
-
-
-def _judged(report: Report, config: pytest.Config) -> Report:
-    if report.skipped and not hasattr(report, "wasxfail"):
-        _, _, reason = report.longrepr
-        if not re.search(config.getoption("allowed_skips"), reason):
-            report.outcome, report.longrepr = "failed", f"not in --allowed-skips: {reason}"
-    return report
-
-
-@pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, Report, Report]:
-    """Judge the skip of a test."""
-    return _judged((yield), item.config)
-
-
-@pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, Report, Report]:
-    """Judge the skip of a whole file."""
-    return _judged((yield), collector.config)

@@ -12,7 +12,6 @@ from __future__ import annotations
 import contextlib
 import json
 import re
-import shutil
 import subprocess
 import threading
 import urllib.parse
@@ -20,12 +19,12 @@ import urllib.request
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
-import pytest
 import yaml
 
 from cluster.commands import CommandError, Kubectl, not_yet, say, wait_until
 from cluster.prometheus import Prometheus
 from cluster.release import PROXIED
+from tests.support.tools import require
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Mapping
@@ -48,8 +47,7 @@ DASHBOARD: Final = {"metrics.dashboard.enabled": True}
 
 def needed() -> None:
     """Skip the test if this machine has no Prometheus."""
-    if shutil.which("prometheus") is None:
-        pytest.skip("prometheus is not on PATH (Debian: apt install prometheus)")
+    require("prometheus")
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 import functools
 import json
-import shutil
 from typing import TYPE_CHECKING, Any, Final
 
 import pytest
@@ -17,7 +16,7 @@ from cluster.release import CHART, NAME
 if TYPE_CHECKING:
     from pathlib import Path
 
-needs_helm: Final = pytest.mark.skipif(not shutil.which("helm"), reason="there is no helm on the PATH")
+needs_helm: Final = pytest.mark.needs("helm")
 one_worker: Final = pytest.mark.xdist_group("chart")
 """Tests with this mark share what `template` has rendered."""
 

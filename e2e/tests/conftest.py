@@ -16,7 +16,8 @@ from cluster.faults import Faults
 from cluster.images import build
 from cluster.release import ROOT, Release
 from cluster.writers import Writers
-from tests.support.object_store import MISSING, WEED, Weed
+from tests.support.object_store import Weed
+from tests.support.tools import require
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
@@ -140,8 +141,7 @@ def faults() -> Faults:
 @pytest.fixture
 def store(tmp_path: Path) -> Iterator[Weed]:
     """An object store on this machine, at the address by which it talks to the cluster's nodes."""
-    if WEED is None:
-        pytest.skip(MISSING)
+    require("weed")
     addresses = Kubectl().get("nodes")["items"][0]["status"]["addresses"]
     with socket.socket(type=socket.SOCK_DGRAM) as probe:
         probe.connect((next(each["address"] for each in addresses if each["type"] == "InternalIP"), 9))  # sends nothing

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import shutil
 import struct
 import subprocess
 import time
@@ -21,7 +20,7 @@ SOURCE = Path(__file__).resolve().parents[1] / "closedloop.c"
 VALUE_BYTES = 64
 
 pytestmark = [
-    pytest.mark.skipif(shutil.which("cc") is None, reason="no C compiler here"),
+    pytest.mark.needs("cc"),
     pytest.mark.xdist_group("closedloop"),  # compiled once
 ]
 

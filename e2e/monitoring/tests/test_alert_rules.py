@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -10,9 +9,7 @@ import pytest
 
 FILES = Path(__file__).resolve().parents[3] / "helm/kvorum/files"
 
-pytestmark = pytest.mark.skipif(
-    shutil.which("promtool") is None, reason="promtool is not installed (Debian: apt install prometheus)"
-)
+pytestmark = pytest.mark.needs("promtool")
 
 
 def _promtool(*arguments: str) -> subprocess.CompletedProcess[str]:

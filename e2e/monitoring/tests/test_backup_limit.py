@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -14,9 +13,7 @@ CHART = Path(__file__).resolve().parents[3] / "helm/kvorum"
 LIMIT = "kvorum:backup_max_age:seconds"
 SCHEDULE = "backup.schedule=@daily"
 
-pytestmark = pytest.mark.skipif(
-    not all(map(shutil.which, ("helm", "promtool"))), reason="this needs helm and promtool on the PATH"
-)
+pytestmark = pytest.mark.needs("helm", "promtool")
 
 
 @pytest.mark.parametrize(

@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-import fcntl
 import json
 import os
 import re
-import shutil
 import subprocess
 import time
 from pathlib import Path
@@ -14,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from cluster.prometheus import Prometheus, substituted
+from tests.support.downloads import downloaded
 
 ROOT = Path(__file__).resolve().parents[3]
 GRAFANA = ROOT / "e2e/monitoring/grafana"
@@ -24,10 +23,7 @@ NOW = int(time.time())
 HOUR = 3600
 
 pytestmark = [
-    pytest.mark.skipif(
-        not all(map(shutil.which, ("prometheus", "promtool", "node", "npm"))),
-        reason="this needs Prometheus and Node.js (Debian: apt install prometheus nodejs npm)",
-    ),
+    pytest.mark.needs("prometheus", "promtool", "node", "npm"),
     pytest.mark.slow,
     pytest.mark.xdist_group("dashboard"),
 ]
@@ -96,16 +92,8 @@ SITUATIONS = {
 
 @pytest.fixture(scope="module")
 def grafana():
-    """Runs display.js. Its libraries are installed into build/grafana, again when the lock file has changed."""
-    folder, lock = ROOT / "build/grafana", (GRAFANA / "package-lock.json").read_text()
-    folder.mkdir(parents=True, exist_ok=True)
-    with (folder / "installed").open("a+") as installed:
-        fcntl.flock(installed, fcntl.LOCK_EX)
-        if (folder / "installed").read_text() != lock:
-            shutil.copytree(GRAFANA, folder, dirs_exist_ok=True)
-            subprocess.run(["npm", "ci"], cwd=folder, check=True)
-            installed.truncate(0)
-            installed.write(lock)
+    """Runs display.js."""
+    folder = downloaded("grafana")
 
     def run(asked):
         environment = os.environ | {"NODE_PATH": str(folder / "node_modules"), "LC_ALL": "en_US.UTF-8"}

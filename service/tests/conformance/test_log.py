@@ -13,6 +13,7 @@ from kvorum.core.cluster import Configuration, Member
 from kvorum.core.entries import Entry, EntryBatch, EntryKind, HardState
 from kvorum.core.snapshot import Base
 from kvorum_sim.disk import LogDisk, SimulatedLog
+from tests.support.seeds import clock_start
 from tests.unit.storage.log_under_test import LogUnderTest
 
 if TYPE_CHECKING:
@@ -62,7 +63,7 @@ class RealDriver:
 
 class SimulatedDriver:
     def __init__(self, disk: LogDisk | None = None) -> None:
-        self.now = 0.0
+        self.now = clock_start()
         self.durable: list[int] = []
         self._timers: list[tuple[float, int, Callable[[], None]]] = []
         self._disk = disk or LogDisk.drawn(random.Random(1))

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import shutil
 import subprocess
 import sys
 from dataclasses import asdict
@@ -20,15 +19,15 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 from tests.conformance.contract_cases import ABSENT, SOME, Saved, Step, Struct, steps
+from tests.support.downloads import downloaded
 from tests.support.harness import Cluster
-from tests.support.npm import installed
+from tests.support.tools import require
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
 IDL = Path(__file__).parents[3] / "client" / "kvorum_idl" / "kvstore.thrift"
 STACKS = Path(__file__).parent / "stacks"
-NODE_LIBRARY = "thrift", "0.22.0"
 
 DIALECTS = [
     (stack, transport, protocol)
@@ -39,13 +38,6 @@ DIALECTS = [
 runs = count()
 
 pytestmark = [pytest.mark.process, pytest.mark.xdist_group("other stacks")]
-
-
-def needs(*programs: str) -> None:
-    """Leave a stack out where it cannot be built; CI has all of them."""
-    for program in programs:
-        if shutil.which(program) is None:
-            pytest.skip(f"{program} is not installed")
 
 
 @pytest.fixture(scope="module")
@@ -62,13 +54,13 @@ def command(stack: str, made: dict[str, list[str]]) -> list[str]:
     if stack == "thriftpy2":
         made[stack] = [sys.executable, str(STACKS / "python_client.py"), stack, str(IDL)]
     elif stack == "apache":
-        needs("thrift")
+        require("thrift")
         subprocess.run(["thrift", "-out", folder, "--gen", "py", str(IDL)], check=True, timeout=60)
         made[stack] = [sys.executable, str(STACKS / "python_client.py"), stack, folder]
     else:
-        needs("thrift", "node", "npm")
+        require("thrift", "node", "npm")
         subprocess.run(["thrift", "-o", folder, "--gen", "js:node", str(IDL)], check=True, timeout=60)
-        Path(folder, "node_modules").symlink_to(installed(*NODE_LIBRARY))
+        Path(folder, "node_modules").symlink_to(downloaded("thrift") / "node_modules")
         made[stack] = ["node", str(STACKS / "node_client.js"), folder]
     return made[stack]
 

@@ -13,9 +13,10 @@ from typing import TYPE_CHECKING
 import pytest
 
 from kvorum.core.engines import ENGINES
-from kvorum.core.errors import LocalError, StartupError
+from kvorum.core.errors import LocalError
 from kvorum.storage.engines import open_engine
 from kvorum_sim.memory_engine import MemoryEngine
+from tests.support.tools import MODULES, require
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -26,11 +27,9 @@ if TYPE_CHECKING:
 
 @pytest.fixture(params=[*ENGINES, "memory"])
 def engine(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[StorageEngine]:
-    opened: StorageEngine
-    try:
-        opened = MemoryEngine() if request.param == "memory" else open_engine(request.param, tmp_path / "state")
-    except StartupError as error:
-        pytest.skip(str(error))
+    if request.param in MODULES:
+        require(request.param)
+    opened = MemoryEngine() if request.param == "memory" else open_engine(request.param, tmp_path / "state")
     yield opened
     opened.close()
 

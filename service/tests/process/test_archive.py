@@ -31,7 +31,7 @@ from tests.releases.released import THIRD
 from tests.support.bad_link import Proxy
 from tests.support.fork_server import KVORUM, kvorum_with
 from tests.support.harness import kvorum
-from tests.support.object_store import BUCKET, MISSING, WEED, Weed
+from tests.support.object_store import BUCKET, Weed
 from tests.support.tunnel import tunnel
 
 MIB = 1 << 20
@@ -132,7 +132,7 @@ def log_bytes(node):
     return node.metrics()["kvorum_wal_size_bytes"]
 
 
-@pytest.mark.skipif(WEED is None, reason=MISSING)
+@pytest.mark.needs("weed")
 def test_archive_has_every_commit_although_leader_and_archivers_are_killed_and_the_bucket_fails(
     tmp_path, monkeypatch
 ) -> None:

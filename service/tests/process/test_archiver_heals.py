@@ -28,9 +28,9 @@ from kvorum_client import Tls
 from tests.support.bad_link import Proxy, Relay
 from tests.support.fork_server import kvorum_with
 from tests.support.harness import kvorum
-from tests.support.object_store import BUCKET, MISSING, WEED, Weed
+from tests.support.object_store import BUCKET, Weed
 
-pytestmark = pytest.mark.skipif(WEED is None, reason=MISSING)
+pytestmark = pytest.mark.needs("weed")
 
 HASTY = kvorum_with("kvorum.archiver.supervisor", BEGIN_AGAIN_S=0.5, RETRY_S=0.2)
 

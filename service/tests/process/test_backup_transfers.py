@@ -30,9 +30,9 @@ from kvorum.testing import Certificates, LocalCluster, Process
 from kvorum.testing.process import wait_for
 from tests.support.bad_link import Proxy, Relay, Weather
 from tests.support.fork_server import kvorum_with, run
-from tests.support.object_store import BUCKET, MISSING, WEED, Weed
+from tests.support.object_store import BUCKET, Weed
 
-pytestmark = pytest.mark.skipif(WEED is None, reason=MISSING)
+pytestmark = pytest.mark.needs("weed")
 
 MB = 1 << 20
 CONTENT = random.Random(0).randbytes(2 * MB)

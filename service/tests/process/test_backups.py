@@ -23,10 +23,10 @@ from kvorum.testing import Certificates, LocalCluster, Process
 from kvorum.testing.process import wait_for
 from tests.support.fork_server import KVORUM, kvorum_with, run
 from tests.support.harness import kvorum
-from tests.support.object_store import BUCKET, MISSING, SECRET, WEED, Weed
+from tests.support.object_store import BUCKET, SECRET, Weed
 from tests.support.tunnel import tunnel
 
-pytestmark = pytest.mark.skipif(WEED is None, reason=MISSING)
+pytestmark = pytest.mark.needs("weed")
 
 GAUGE = "kvorum_last_backup_timestamp_seconds"
 VALUES = {f"big/{number}": random.Random(number).randbytes(90_000) for number in range(330)}

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import signal
+import socket
 import subprocess
 import sys
 
@@ -70,6 +71,19 @@ async def test_one_endpoint_finds_every_member(cluster):
     verified = kvorum("verify", "-e", own, "-o", "json")
     assert verified.returncode == 0
     assert list(json.loads(verified.stdout)["hashes"]) == everybody
+
+
+def test_commands_reach_nodes_without_the_shells_proxy(cluster, monkeypatch, tmp_path):
+    """By Thrift and by HTTP. The proxy's port is closed."""
+    with socket.socket() as proxy:
+        proxy.bind(("127.0.0.1", 0))
+        for name in ("http_proxy", "https_proxy", "all_proxy", "no_proxy"):
+            for spelled in (name, name.upper()):
+                monkeypatch.setenv(spelled, "" if name == "no_proxy" else f"http://127.0.0.1:{proxy.getsockname()[1]}")
+
+        for command in (["check"], ["status"], ["verify"], ["snapshot", "save", str(tmp_path / "saved")]):
+            done = kvorum(*command, "-e", cluster.endpoints[0])
+            assert done.returncode == 0, done.stderr
 
 
 def test_dead_nodes_are_named_and_the_others_are_not_blamed(cluster):

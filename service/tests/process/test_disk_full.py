@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.support.harness import Cluster, Writers
+from tests.support.tools import skip_without
 from tests.support.waiting import eventually
 from tests.support.wire import get, set_key
 
@@ -47,7 +48,7 @@ def small_disks(make_cluster: Callable[..., Cluster]) -> Iterator[Callable[..., 
             command = ["mount", "-t", "tmpfs", "-o", "size=64m", "tmpfs", str(folder)]
             done = subprocess.run(command, capture_output=True, text=True, check=False)
             if done.returncode:
-                pytest.skip(f"cannot mount a small tmpfs here: {done.stderr.strip()}")
+                skip_without("the right to mount a small tmpfs", "run the tests as root")
             mounted.append(folder)
         return cluster
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import re
-import shutil
 import signal
 import subprocess
 import time
@@ -14,6 +13,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from tests.support.harness import PATIENT_CLUSTER, Cluster, Node
+from tests.support.tools import skip_without
 from tests.support.waiting import eventually
 from tests.support.wire import get, set_key
 
@@ -62,7 +62,7 @@ class Tracer:
         if self._process.poll() is not None:
             assert self._process.stderr is not None
             why = self._process.stderr.read().decode().strip()
-            pytest.skip(f"strace cannot attach to a process here: {why}")
+            skip_without(f"the right to trace a process ({why})", "run the tests as root")
         return self._output.exists()
 
     def syncs(self) -> list[Sync]:
@@ -91,7 +91,7 @@ class Tracer:
         self._process.communicate()
 
 
-@pytest.mark.skipif(shutil.which("strace") is None, reason="strace is not installed (Debian: apt install strace)")
+@pytest.mark.needs("strace")
 async def test_fdatasync_ends_on_a_quorum_before_every_acknowledgement(
     make_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:

@@ -6,7 +6,6 @@ import asyncio
 import contextlib
 import http.server
 import json
-import shutil
 import threading
 import urllib.error
 import urllib.request
@@ -29,9 +28,7 @@ if TYPE_CHECKING:
 FILES = Path(__file__).resolve().parents[3] / "helm/kvorum/files"
 VARIABLES = {"$namespace": "db", "$job": "kvorum", "$pod": ".+", "$__rate_interval": "10s"}
 
-pytestmark = pytest.mark.skipif(
-    shutil.which("prometheus") is None, reason="prometheus is not installed (Debian: apt install prometheus)"
-)
+pytestmark = pytest.mark.needs("prometheus")
 
 KUBERNETES_SIDE = b"""\
 # TYPE kvorum_k8s_desired_replicas gauge

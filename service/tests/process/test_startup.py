@@ -12,6 +12,7 @@ import pytest
 from kvorum.testing import find_free_ports
 from tests.support import fork_server
 from tests.support.harness import Cluster, Node
+from tests.support.tools import LOOPBACKS
 from tests.support.waiting import eventually
 from tests.support.wire import ConnectionLost, get, get_cluster_health, get_read_version, ping, raw_connection, set_key
 
@@ -158,15 +159,15 @@ async def test_standalone_node_needs_nothing_but_a_port(tmp_path: Path, alone: C
         assert (await node.call(get(b"k"))).value == b"v"
 
 
-async def test_localhost_works_in_both_address_families(alone: Callable[..., Node]) -> None:
+@pytest.mark.parametrize("host", LOOPBACKS)
+async def test_localhost_works_in_both_address_families(alone: Callable[..., Node], host: str) -> None:
     """The client port is bound in IPv4 and IPv6."""
     (port,) = find_free_ports(1)
     node = alone(port, THRIFT_PORT=str(port))
     node.start()
     await eventually(node.accepts, "the node listens")
-    for host in ("127.0.0.1", "::1") if Path("/proc/net/if_inet6").exists() else ("127.0.0.1",):
-        async with raw_connection(port, host):
-            pass
+    async with raw_connection(port, host):
+        pass
 
 
 # --- stop ----------------------------------------------------------------------------------------------------------

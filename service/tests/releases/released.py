@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import subprocess
 import sys
 import tarfile
@@ -12,10 +11,9 @@ import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
-import pytest
-
 import kvorum
 from tests.support.harness import KVORUM
+from tests.support.tools import require, skip_without
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[2]
@@ -43,14 +41,10 @@ class Release:
 
     def _unpack(self, tree: Path) -> None:
         parts = ["client", "service/kvorum", "helm", ":!client/tests"]
-        git = shutil.which("git") and subprocess.run(
-            ["git", "archive", self.commit, *parts], cwd=ROOT, capture_output=True, check=False
-        )
-        if not git or git.returncode:
-            pytest.skip(
-                f"release {self.name} is built from commit {self.commit[:7]}, which is not here: "
-                "use a git clone with its history (git fetch --unshallow)"
-            )
+        require("git")
+        git = subprocess.run(["git", "archive", self.commit, *parts], cwd=ROOT, capture_output=True, check=False)
+        if git.returncode:
+            skip_without("the history of earlier releases", "use a git clone, and git fetch --unshallow")
         tree.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(dir=tree.parent) as folder:
             draft = Path(folder, "tree")

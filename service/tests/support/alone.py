@@ -26,6 +26,7 @@ from kvorum.statemachine.expiry import DEADLINE_PREFIX, DEADLINE_PREFIX_END, EXP
 from kvorum_sim.disk import LogDisk, SimulatedLog
 from kvorum_sim.memory_engine import MemoryEngine
 from kvorum_sim.memory_staging import MemoryStaging
+from tests.support.seeds import clock_start
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -35,8 +36,8 @@ class SlowLoop:
     """A loop on which every turn takes a while; timers that are due run in the next turn."""
 
     def __init__(self, turn_s: float) -> None:
-        self.now = 0.0
-        self.wall_s = 1_800_000_000.0
+        self.now = clock_start()
+        self.wall_s = 1_800_000_000.0 - self.now
         """How far the wall clock is ahead of `now`."""
         self.turn_s = turn_s
         self.booked: list[tuple[float, Callable[[], None]]] = []

@@ -7,6 +7,8 @@ import contextlib
 
 import pytest
 
+from tests.support.seeds import clock_start
+
 SPEED = 20
 """Idle time passes so much faster. It doesn't jump, since the kernel may take a moment to deliver what was sent."""
 TURN_S = 1e-5
@@ -21,7 +23,7 @@ def idle_clock():
     No timeout runs out because the machine is busy, and real sockets stay in use.
     """
     loop = asyncio.get_running_loop()
-    now, jobs = loop.time(), set()
+    now, jobs = clock_start(), set()
     select, run_in_executor = loop._selector.select, loop.run_in_executor
 
     def select_and_count(timeout):

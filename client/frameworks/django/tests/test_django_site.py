@@ -22,6 +22,7 @@ from django.db import OperationalError
 from django.test import override_settings
 
 import kvorum
+from tests.support.tools import skip_without
 
 MANAGE = [sys.executable, "-u", Path(__file__).parent / "site" / "manage.py"]
 PROGRAMS = max(Path("/usr/lib/postgresql").glob("*/bin/initdb"), default=None)
@@ -68,7 +69,7 @@ class Postgres:
 @pytest.fixture(scope="module")
 def postgres():
     if PROGRAMS is None:
-        pytest.skip("PostgreSQL is not installed (Debian: apt install postgresql)")
+        skip_without("PostgreSQL", "apt install postgresql")
     with tempfile.TemporaryDirectory() as folder:  # only its owner may enter pytest's
         server = Postgres(folder)
         server.start()

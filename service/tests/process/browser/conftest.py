@@ -14,9 +14,9 @@ from playwright.sync_api import sync_playwright
 import kvorum
 from kvorum.testing import LocalCluster, wait_for
 from tests.process.browser.tab import TOKENS, WIDE, Tab
-from tests.support.npm import installed
+from tests.support.downloads import downloaded
+from tests.support.tools import require
 
-AXE_VERSION = "4.14.1"
 ACCESS = """
 closed = true
 [users]
@@ -28,8 +28,7 @@ reader = {token_files = ["reader"], grants = [{rights = ["read"], subspace = "sh
 
 @pytest.fixture(scope="module")
 def browser():
-    if not (shutil.which("chromium") and shutil.which("npm")):
-        pytest.skip("this needs Chromium and npm (Debian: apt install chromium npm)")
+    require("chromium", "npm")
     with sync_playwright() as playwright:
         yield playwright.chromium.launch(executable_path=shutil.which("chromium"), args=["--disable-gpu"])
 
@@ -45,7 +44,7 @@ def window(browser):
 @pytest.fixture(scope="module")
 def axe(browser):
     """The source of axe-core."""
-    return (installed("axe-core", AXE_VERSION) / "axe-core/axe.min.js").read_text() + ";null"
+    return (downloaded("axe-core") / "node_modules/axe-core/axe.min.js").read_text() + ";null"
 
 
 @pytest.fixture(scope="module")

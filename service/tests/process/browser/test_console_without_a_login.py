@@ -11,6 +11,7 @@ from playwright.sync_api import expect
 import kvorum
 from kvorum.testing import LocalCluster, Process, wait_for
 from tests.process.browser.site import site
+from tests.support.downloads import downloaded
 
 REQUEST = """async ([url, fields, options]) => {
     const answer = await fetch(url, { method: "POST", body: JSON.stringify(fields), ...options }).catch(() => null);
@@ -71,7 +72,8 @@ def test_installed_wheel_shows_a_file_database(open_tab, pytestconfig, tmp_path)
         shutil.copy(pytestconfig.rootpath / name, source)
     # pip builds the wheel, and installs that.
     install = ["install", "--quiet", "--no-deps", "--no-compile", "--no-cache-dir", "--target", installed, source]
-    subprocess.run([sys.executable, "-m", "pip", *install], check=True)
+    backend = ["--no-index", "--find-links", downloaded("setuptools")]
+    subprocess.run([sys.executable, "-m", "pip", *install, *backend], check=True)
     shutil.rmtree(source)
 
     url = f"file:{tmp_path}/data"

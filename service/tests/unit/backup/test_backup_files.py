@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import subprocess
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
@@ -74,7 +73,7 @@ def test_backup_cut_or_changed_gives_an_error_or_the_same_data(encrypt_to, chunk
         assert (encrypt_to, read) == ([], chunks)
 
 
-@pytest.mark.skipif(not (shutil.which("age") and shutil.which("zstd")), reason="Debian: apt install age zstd")
+@pytest.mark.needs("age", "zstd")
 def test_backup_opens_with_plain_age_and_zstd(chunks, key, tmp_path) -> None:
     """As docs/formats/snapshot.md says."""
     name = Destination(f"{tmp_path}/", encrypt_to=[RECIPIENT]).write(chunks).name

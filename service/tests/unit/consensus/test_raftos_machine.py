@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from importlib import import_module
 
 import pytest
 
@@ -12,13 +13,16 @@ from kvorum.core.entries import Entry, HardState
 from kvorum.core.errors import RemoteError, StartupError
 from kvorum.core.machine import Apply, Persist, Persisted, Proposed, ReadAsked, Received, Send, ServeReads, Ticked
 from kvorum.core.ports import RecoveredLog
+from tests.support.seeds import clock_start
 
-raftos_machine = pytest.importorskip(
-    "kvorum.consensus.raftos_machine", reason="make raftos installs it", exc_type=ImportError
-)
+pytestmark = pytest.mark.needs("raftos")
 
 BASE = 1000
 MEMBERS = Configuration.of(Member(i, f"client:{i}", f"peer:{i}") for i in range(3))
+
+
+def create_machine(*arguments, **options):
+    return import_module("kvorum.consensus.raftos_machine").create_machine(*arguments, **options)
 
 
 class World:
@@ -27,11 +31,11 @@ class World:
     def __init__(self) -> None:
         recovered = RecoveredLog(HardState(1), BASE, 1, BASE, (), ((BASE, MEMBERS),))
         settings = AlgorithmSettings()
+        self.now = clock_start()
         self.machines = {
-            i: raftos_machine.create_machine(i, recovered, None, settings, applied_index=BASE, now=0.0, incarnation=1)
+            i: create_machine(i, recovered, None, settings, applied_index=BASE, now=self.now, incarnation=1)
             for i in range(3)
         }
-        self.now = 0.0
         self.applied: dict[int, list[Entry]] = {i: [] for i in range(3)}
         self.reads: list[int] = []
         self._events = deque()
@@ -99,7 +103,7 @@ async def test_raftos_refuses_what_it_cannot_do() -> None:
     """A cluster of one, changes of the members, snapshots, and messages of others."""
     alone = RecoveredLog(HardState(1), BASE, 1, BASE, (), ((BASE, Configuration.of([MEMBERS.members[0]])),))
     with pytest.raises(StartupError, match="at least three nodes"):
-        raftos_machine.create_machine(0, alone, None, AlgorithmSettings(), applied_index=BASE, now=0.0, incarnation=1)
+        create_machine(0, alone, None, AlgorithmSettings(), applied_index=BASE, now=0.0, incarnation=1)
     machine = World().machines[0]
     assert "cannot change the members" in machine.change_refused()
     assert not machine.accepts_snapshot(BASE + 9, 9)

@@ -11,6 +11,7 @@ from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.maintenance import Maintenance
 from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum_sim.memory_engine import MemoryEngine
+from tests.support.seeds import clock_start
 
 WINDOW_S = 60.0
 SETTINGS = RetentionSettings(retention_s=WINDOW_S, session_idle_s=600.0, sessions_max=3)
@@ -20,7 +21,7 @@ class Leader:
     """A cluster of one in virtual time: what is proposed is applied at once."""
 
     def __init__(self, settings=SETTINGS):
-        self.now = 1000.0
+        self.now = clock_start()
         self.wall_ms = 1_700_000_000_000
         self.term = 1
         self.may_serve = True

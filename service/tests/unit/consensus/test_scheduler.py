@@ -8,6 +8,7 @@ from collections import deque
 import pytest
 
 from kvorum.consensus.scheduler import SLICE_S, STEPS_MAX, Scheduler
+from tests.support.seeds import clock_start
 
 STEP_S = SLICE_S / 10
 
@@ -16,7 +17,7 @@ class Turns:
     """A loop turned by hand, on a clock that moves when work is done."""
 
     def __init__(self) -> None:
-        self.now = 5.0
+        self.now = clock_start()
         self.booked = deque()
         self.scheduler = Scheduler(lambda: self.now, self.booked.append)
 

@@ -8,6 +8,7 @@ import pytest
 
 from kvorum.kubernetes.client import Failure, Reason
 from kvorum.kubernetes.events import EVENTS_MAX, PERIOD_S, Events
+from tests.support.seeds import clock_start
 from tests.unit.kubernetes.conftest import POD
 
 
@@ -25,7 +26,7 @@ class FakeApi:
 
 class World:
     def __init__(self):
-        self.now = 0.0
+        self.now = clock_start()
         self.api = FakeApi()
         self.events = Events(POD, lambda: self.now)
 
@@ -66,7 +67,7 @@ async def test_event_is_not_repeated_for_a_while(world) -> None:
     world.events.add("Blocked", "no quorum")
     world.events.add("Blocked", "no quorum")
     assert await world.send_all() == ["no quorum"]
-    world.now = PERIOD_S
+    world.now += PERIOD_S
     world.events.add("Blocked", "no quorum")
 
     assert await world.send_all() == ["no quorum", "no quorum"]
@@ -78,7 +79,7 @@ async def test_events_are_bounded_in_number_and_in_time(world) -> None:
         world.events.add("Added", str(number))
     said = [str(number) for number in range(EVENTS_MAX)]
     assert await world.send_all() == said
-    world.now = PERIOD_S
+    world.now += PERIOD_S
     world.events.add("Added", "later")
 
     assert await world.send_all() == [*said, "later"]

@@ -13,6 +13,7 @@ import pytest
 from kvorum.core.errors import StartupError
 from kvorum.observe.http import ObserveServer, status_page
 from kvorum.observe.metrics import gauge, render
+from tests.support.tools import LOOPBACKS
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable
@@ -142,18 +143,17 @@ async def test_observe_taken_port_is_a_clear_error(node: Node) -> None:
             await node.server(port).start()
 
 
-async def test_observe_all_interfaces_means_both_families(node: Node) -> None:
+@pytest.mark.parametrize("host", LOOPBACKS)
+async def test_observe_all_interfaces_means_both_families(node: Node, host: str) -> None:
     """On every interface, localhost works in both address families."""
     with socket.create_server(("", 0)) as probe:
         port = probe.getsockname()[1]
     server = node.server(port, host="*")
     await server.start()
 
-    families = ["127.0.0.1", *(["[::1]"] if socket.has_dualstack_ipv6() else [])]
-    async with aiohttp.ClientSession() as session:
-        for host in families:
-            async with session.get(f"http://{host}:{port}/livez") as response:
-                assert response.status == 200
+    url = f"http://[{host}]:{port}/livez" if ":" in host else f"http://{host}:{port}/livez"
+    async with aiohttp.ClientSession() as session, session.get(url) as response:
+        assert response.status == 200
     await server.stop()
     await server.stop()
 

@@ -21,6 +21,7 @@ from kvorum.peers.limits import PING_TICKS_MAX, QUIET_TICKS_MAX
 from kvorum.peers.quiet_log import QuietLog
 from kvorum.peers.tcp import TcpPeerLinks
 from kvorum_client import KvorumClient, WrongPortError
+from tests.support.tools import LOOPBACKS
 from tests.support.waiting import eventually
 
 
@@ -151,16 +152,16 @@ async def test_links_port_taken_is_a_startup_error_that_names_port_and_key() -> 
             links(0, port).start(Owner(0))
 
 
-async def test_links_listen_on_both_address_families() -> None:
+@pytest.mark.parametrize("host", LOOPBACKS)
+async def test_links_listen_on_both_address_families(host) -> None:
     """A peer may come over IPv4 or, where the machine has it, IPv6."""
     listening = links(0)
     listening.start(Owner(0))
     await asyncio.sleep(0)
-    for host in ("127.0.0.1", "::1") if socket.has_dualstack_ipv6() else ("127.0.0.1",):
-        reader, writer = await asyncio.open_connection(host, listening.port)
-        writer.write(hello(greeting_of(1)))
-        assert await reader.readexactly(8) == frames.MAGIC
-        writer.close()
+    reader, writer = await asyncio.open_connection(host, listening.port)
+    writer.write(hello(greeting_of(1)))
+    assert await reader.readexactly(8) == frames.MAGIC
+    writer.close()
     await listening.stop()
 
 

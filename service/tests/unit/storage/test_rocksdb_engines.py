@@ -17,10 +17,11 @@ from typing import TYPE_CHECKING
 import pytest
 
 from kvorum.core.engines import ENGINES
-from kvorum.core.errors import LocalError, StartupError, StorageFailedError, WriteStalledError
+from kvorum.core.errors import LocalError, StorageFailedError, WriteStalledError
 from kvorum.storage import rocksdb_compactor
 from kvorum.storage.engines import open_engine
 from kvorum.storage.rocksdb import DELETIONS_TRIGGER, DELETIONS_WINDOW, MEBIBYTE, EngineTuning, unmerged_bytes
+from tests.support.tools import MODULES, require
 from tests.support.waiting import until
 
 if TYPE_CHECKING:
@@ -61,17 +62,15 @@ for number in range(8000):
     engine.write(batch)
     if number % 1000 == 0:
         engine.flush()
-for thread in sorted(map(int, os.listdir("/proc/self/task"))):
+for thread in sorted(map(int, os.listdir("/proc/self/task")), key=lambda thread: thread != os.getpid()):
     print(Path(f"/proc/self/task/{thread}/comm").read_text().strip(), os.getpriority(os.PRIO_PROCESS, thread))
 """
 
 
 @pytest.fixture(params=ENGINES)
-def name(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> str:
-    try:
-        open_engine(request.param, tmp_path_factory.mktemp("probe")).close()
-    except StartupError as error:
-        pytest.skip(str(error))
+def name(request: pytest.FixtureRequest) -> str:
+    if request.param in MODULES:
+        require(request.param)
     return str(request.param)
 
 

@@ -27,6 +27,7 @@ from kvorum.thrift.connection import Connection
 from kvorum.thrift.server import ThriftServer
 from kvorum.thrift.settings import ThriftSettings
 from kvorum_sim.memory_engine import MemoryEngine
+from tests.support.seeds import clock_start
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -284,7 +285,7 @@ class EdgeUnderTest:
     """Server, routing and state behind lines; time stands still unless moved."""
 
     def __init__(self, **settings) -> None:
-        self.now = 1000.0
+        self.now = clock_start()
         self.drawn = 0.0
         self.engine = MemoryEngine()
         self.executor = KvStoreExecutor(self.engine)

@@ -26,6 +26,7 @@ from kvorum.config.listening import EVERYWHERE, listening_sockets
 from kvorum.core.errors import ErrorCode, StartupError
 from kvorum.thrift.metrics import edge_metrics
 from kvorum.thrift.protocol.scanner import Malformed
+from tests.support.tools import LOOPBACKS
 from tests.support.waiting import PATIENCE_S, until
 
 if TYPE_CHECKING:
@@ -201,18 +202,18 @@ def test_server_pipelined_mixture_is_answered_in_order(running, wire) -> None:
     assert expected == [(r.seqid, r.response.value if r.name == "get" else None) for r in replies]
 
 
-def test_server_listens_in_both_families_with_the_right_socket_options(running, wire) -> None:
+@pytest.mark.parametrize("host", LOOPBACKS)
+def test_server_listens_in_both_families_with_the_right_socket_options(running, wire, host) -> None:
     """`localhost` works either way; accepted sockets have no delay and keep-alive."""
     node = running()
-    for family in (socket.AF_INET, socket.AF_INET6):
-        with node.connect(family) as line:
-            line.sendall(wire.message("ping", message=b"x"))
-            assert b"x" == receive(line, wire, 1)[0].response.message
-            (connection,) = list(node.server._connections)
-            accepted = connection._transport.get_extra_info("socket")
-            assert accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
-            assert accepted.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
-        until(lambda: node.server.connection_count == 0)
+    with node.connect(socket.AF_INET6 if ":" in host else socket.AF_INET) as line:
+        line.sendall(wire.message("ping", message=b"x"))
+        assert b"x" == receive(line, wire, 1)[0].response.message
+        (connection,) = list(node.server._connections)
+        accepted = connection._transport.get_extra_info("socket")
+        assert accepted.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
+        assert accepted.getsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE)
+    until(lambda: node.server.connection_count == 0)
 
 
 def test_server_port_taken_is_a_clear_error(running, make_edge) -> None:
