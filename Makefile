@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo quick test frameworks django limits coverage e2e e2e-kind check fix bench programs failover queue queue-soak tasks tasks-soak moments archive strategies calls steady endurance restart sim crash teeth abuse lock docs metrics-docs aiorocksdb raftos clean
+.PHONY: help install demo quick test conditions frameworks django limits coverage e2e e2e-kind check fix bench programs failover queue queue-soak tasks tasks-soak moments archive strategies calls steady endurance restart sim crash teeth abuse lock docs metrics-docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -38,6 +38,12 @@ WORKERS ?= 5
 
 test: $(READY) ## run all tests
 	@$(BIN)/pytest --numprocesses=$(WORKERS) --dist=loadgroup $(TESTS)
+
+# RUN is all, user, shell, container, or conditions with commas between them. CORE is the core for one-core.
+RUN ?= all
+
+conditions: ## run all tests in a fresh clone, as on other machines; needs root; RUN=--help
+	@$(PYTHON) .ci/conditions $(if $(CORE),--core=$(CORE)) $(RUN) $(TESTS)
 
 # Django, LangGraph and FastMCP are large, so they stay out of .venv.
 FRAMEWORKS := build/frameworks
