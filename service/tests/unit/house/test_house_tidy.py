@@ -6,6 +6,7 @@ import ast
 import re
 import subprocess
 from functools import cache
+from itertools import pairwise
 from pathlib import Path
 
 import pytest
@@ -340,3 +341,13 @@ def test_every_cluster_version_is_documented() -> None:
     """Operators look up what a version brings before they let it rise."""
     rows = re.findall(r"^\| (\d+) \|", _text("docs/operations/upgrade.md"), re.MULTILINE)
     assert rows == [str(version) for version in range(1, NEWEST + 1)]
+
+
+def test_every_release_leads_to_its_upgrade_notes() -> None:
+    """The changelog leaves what users must do to the page on upgrades, which has a section for each earlier release."""
+    _, *releases = re.split(r"^## ", _text("CHANGELOG.md"), flags=re.MULTILINE)
+
+    assert len(releases) > 1
+    for release, earlier in pairwise(releases):
+        assert f"(docs/operations/upgrade.md#from-{earlier.split()[0].replace('.', '')})" in release
+        assert "must do" not in release
