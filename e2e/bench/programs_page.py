@@ -45,6 +45,11 @@ def _mean(report: Report, rival: str) -> float:
     return statistics.geometric_mean(_ratio(row, rival) for row in _rows(report, rival))
 
 
+def _rounded(ratio: float) -> str:
+    """A ratio with one decimal, since a few short rounds support no more; a tiny one keeps its first digit."""
+    return f"{ratio:.1f}" if ratio >= 0.1 else f"{ratio:.1g}"
+
+
 def line(row: Row) -> str:
     """One row for the terminal."""
     ours, *rivals = row["runs"]
@@ -64,11 +69,11 @@ def _rates(rows: list[Row], report: Report | None = None) -> str:
     body = [
         [row["call"], str(row["programs"])]
         + [f"{_median(row, store, 'rate'):,.0f}" for store in stores]
-        + [f"{_ratio(row, rival):.2f}" for rival in rivals]
+        + [_rounded(_ratio(row, rival)) for rival in rivals]
         for row in rows
     ]
     if report:
-        means = (f"**{_mean(report, rival):.2f}**" for rival in rivals)
+        means = (f"**{_rounded(_mean(report, rival))}**" for rival in rivals)
         body.append(["geometric mean", "", *[""] * len(stores), *means])
     return _table(head + [f"{NAMES[ours]} / {NAMES[rival]}" for rival in rivals], body)
 
@@ -89,7 +94,8 @@ def section(report: Report) -> str:
             f"{report['seconds']:g} s. {versions}. Servers and programs shared {report['cores']} cores "
             f"({report['cpu']}) and {report['memory_gib']:.0f} GiB; an fsync took {report['fsync_ms']:.2f} ms, and "
             f"other programs used {report['load']['during']:.2f} cores. Commit {report['commit']}."
-        )
+        ),
+        "A ratio is the median of the rounds' ratios, and not the quotient of the two rates beside it.",
     ]
     parts += [_rates(rows, report) for ours in ("kvorum", "file") if (rows := _rows(report, ours))]
     if rows := report.get("leader_reads"):
@@ -105,11 +111,12 @@ def section(report: Report) -> str:
 def headline(report: Report) -> str:
     """For the README."""
     ratios = [_ratio(row, "etcd") for row in _rows(report, "etcd")]
+    etcd, redis, diskcache = (_rounded(_mean(report, rival)) for rival in RIVALS)
     return (
-        f"Python programs get **{_mean(report, 'etcd'):.2f} times the rate of etcd {report['versions']['etcd']}** from "
-        f"three nodes ({min(ratios):.2f} to {max(ratios):.2f}, depending on the call), and "
-        f"{_mean(report, 'redis'):.2f} times that of a Redis that syncs each write to two disks. `file:` has "
-        f"{_mean(report, 'diskcache'):.2f} times the rate of diskcache. These are geometric means over eight common "
+        f"Python programs get **{etcd} times the rate of etcd {report['versions']['etcd']}** from "
+        f"three nodes ({_rounded(min(ratios))} to {_rounded(max(ratios))}, depending on the call), and "
+        f"{redis} times that of a Redis that syncs each write to two disks. `file:` has "
+        f"{diskcache} times the rate of diskcache. These are geometric means over eight common "
         f"calls, on restarted stores with {report['keys']:,} keys and {report['cores']} cores for everything."
     )
 
@@ -143,7 +150,7 @@ def _panel(report: Report, rival: str, left: int, doublings: range) -> Iterator[
     def x_of(ratio: float) -> float:
         return left + 36 + (math.log2(ratio) - doublings[0]) / (len(doublings) - 1) * (_PANEL - 72)
 
-    title = f"{'file:' if rival == 'diskcache' else 'kvorum'} / {NAMES[rival]}, mean {_mean(report, rival):.2f}"
+    title = f"{'file:' if rival == 'diskcache' else 'kvorum'} / {NAMES[rival]}, mean {_rounded(_mean(report, rival))}"
     yield _text(left + _PANEL / 2, _TOP - 14, title, "middle", "title")
     for doubling in doublings:
         x = x_of(2**doubling)
@@ -156,7 +163,7 @@ def _panel(report: Report, rival: str, left: int, doublings: range) -> Iterator[
         start, end = sorted((x_of(1), x_of(ratio)))
         yield _bar(start, y, end - start, row["programs"])
         x, anchor = (end + 4, "start") if ratio >= 1 else (start - 4, "end")
-        yield _text(x, y + 10, f"{ratio:.2f}", anchor, "value")
+        yield _text(x, y + 10, _rounded(ratio), anchor, "value")
 
 
 def picture(report: Report) -> str:

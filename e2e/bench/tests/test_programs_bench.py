@@ -49,9 +49,9 @@ def test_publishing_replaces_the_marked_sections_and_nothing_else(root):
     programs_page.publish(_report(), root)
 
     readme, page = ((root / name).read_text() for name in PAGES)
-    assert "**2.00 times the rate of etcd 3.7.1** from three nodes (1.00 to 4.00" in readme
-    assert "| get | 1 | 800 | 400 | 1,600 | 4.00 | 0.50 |" in page
-    assert "| get-leader | 1 | 900 | 1,000 | 0.90 |" in page
+    assert "**2.0 times the rate of etcd 3.7.1** from three nodes (1.0 to 4.0" in readme
+    assert "| get | 1 | 800 | 400 | 1,600 | 4.0 | 0.5 |" in page
+    assert "| get-leader | 1 | 900 | 1,000 | 0.9 |" in page
     assert "| lock | 70 | 70 | 70 | 300 | 300 | 300 |" in page
     assert "Z80" in page
     assert "Z81" not in page
@@ -60,7 +60,7 @@ def test_publishing_replaces_the_marked_sections_and_nothing_else(root):
         assert text.split(programs_page.BEGIN)[0] == original.split(programs_page.BEGIN)[0]
         assert text.split(programs_page.END)[1:] == original.split(programs_page.END)[1:]
     values = ET.parse(root / "docs/programs.svg").findall("{*}text[@class='value']")
-    assert [value.text for value in values] == ["4.00"] * 8 + ["1.00"] * 8 + ["0.50"] * 16 + ["0.05"] * 8
+    assert [value.text for value in values] == ["4.0"] * 8 + ["1.0"] * 8 + ["0.5"] * 16 + ["0.05"] * 8
     assert all(float(value.get("x")) > 0 for value in values)
 
 
@@ -75,7 +75,7 @@ def test_a_kept_result_is_published_by_the_runner(root, monkeypatch):
     monkeypatch.setattr(programs, "ROOT", root)
 
     assert runner.main(["programs", "--report", str(root / "kept"), "--publish"]) == 0
-    assert "**2.00 times the rate of etcd 3.7.1**" in (root / PAGES[0]).read_text()
+    assert "**2.0 times the rate of etcd 3.7.1**" in (root / PAGES[0]).read_text()
     assert "other programs used 0.01 cores. Commit abc1234." in (root / PAGES[1]).read_text()
 
 

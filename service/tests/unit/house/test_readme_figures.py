@@ -1,0 +1,47 @@
+"""The figures and limits that the README repeats by hand are those of the pages that own them."""
+
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[4]
+
+
+def rows(page, start):
+    """The cells of a table's rows, from the row that begins with `start` to the table's end."""
+    text = (ROOT / "docs" / page).read_text(encoding="utf-8")
+    lines = text[text.index(f"\n| {start}") + 1 :].partition("\n\n")[0].splitlines()
+    return [[cell.strip() for cell in line.split("|")[1:-1]] for line in lines]
+
+
+def missing_in_readme(*phrases):
+    readme = (ROOT / "README.md").read_text(encoding="utf-8")
+    return [phrase for phrase in phrases if phrase not in readme]
+
+
+def test_readme_has_the_current_figures_of_speed():
+    """New figures in docs/performance.md leave no old ones in the README."""
+    _, p99, cpu, _, peak, *_ = rows("performance.md", "2,000 overwrites")
+    killed, frozen = rows("performance.md", "is killed")
+    ratios = [row[-1].split()[0] for row in rows("performance.md", "tasks a second")]
+    rates, latencies = (" to ".join(sorted(pair, key=float)) for pair in (ratios[:2], ratios[2:4]))
+
+    assert not missing_in_readme(
+        f"sustain {peak[2]} writes a second",
+        f"sustains {peak[3]}*",
+        f"p99 is {p99[2]} and etcd's is {p99[3]}",
+        f"needs {cpu[4]} of etcd's CPU time",
+        f"pauses for {killed[1]} in the median",
+        f"it pauses for {killed[3]}",
+        f"are {frozen[1]} with kvorum and {frozen[3]} with etcd",
+        f"runs {rates} times as many tasks",
+        f"takes {latencies} times as long",
+    )
+
+
+def test_readme_has_the_limits_of_the_contract():
+    """The README names the main limits on the spot."""
+    _, _, key, value, transaction, operations, *_ = (row[1] for row in rows("contract.md", "limit | default"))
+    key_kib = int(key.removesuffix(" bytes").replace(",", "")) / 1024
+
+    assert not missing_in_readme(
+        f"a key may have {key_kib:g} KiB, a value {value}, and a transaction {transaction} or {operations} writes"
+    )
