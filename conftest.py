@@ -19,6 +19,8 @@ def pytest_configure() -> None:
     _hide_the_users_clusters()
     _keep_files_in_memory()
     _reach_loopback_without_a_proxy()
+    for name in ("COLUMNS", "LINES"):  # the size of the user's terminal, on which no test prints
+        os.environ.pop(name, None)
     os.environ["PATH"] = f"{os.environ.get('PATH', os.defpath)}{os.pathsep}{TOOLS}"
 
 

@@ -215,10 +215,11 @@ async def test_claim_or_end_whose_reply_is_lost_takes_effect_once(site, replies)
     """The worker hears nothing for longer than a call may take, from one of its first commits on."""
     producer, worker = Program(site, "producer"), await Program(site, "worker").work(ttl=60)
     await asyncio.sleep(1)
+    before = await producer.db.client.get_read_version()
     handles = await producer.fill(range(2))
-    async with producer.db.client.watch(producer.app.store.key("job")) as watch:
+    async with producer.db.client.watch(producer.app.store.key("job"), from_version=before) as watch:
         versions = set()
-        while len(versions) < replies:
+        while len(versions) < 1 + replies:  # the first is the producer's
             versions.add((await anext(watch)).version)
     site.cut("worker")
     await asyncio.sleep(17)
