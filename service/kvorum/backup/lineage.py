@@ -12,14 +12,24 @@ if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from kvorum.backup.names import Listed
-    from kvorum.core.cluster import Configuration
+    from kvorum.core.cluster import Configuration, Member
     from kvorum.core.snapshot import Manifest
 
 
 def has_moved(source: Manifest, nodes: Configuration) -> bool:
     """Whether none of these nodes has the address of a member in the backup."""
     old = source.members.members
-    return not any(same_endpoint(one.client_endpoint, new.client_endpoint) for one in old for new in nodes.members)
+    return not any(_is_same_place(one, new) for one in old for new in nodes.members)
+
+
+def _is_same_place(one: Member, other: Member) -> bool:
+    """A node without peers that calls itself localhost may listen on any address of its machine."""
+    if same_endpoint(one.client_endpoint, other.client_endpoint):
+        return True
+    if one.peer_endpoint or other.peer_endpoint:
+        return False
+    ports = {each.client_endpoint.rpartition(":")[2] for each in (one, other)}
+    return len(ports) == 1 and any(each.client_endpoint.startswith("localhost:") for each in (one, other))
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,9 +15,9 @@ from typing import TYPE_CHECKING, Any, Final
 from kvorum.config.compat import like_first_release
 from kvorum.config.endpoints import LOOPBACK, PORT_MAX, HostError, join_endpoint, same_endpoint, split_endpoint
 from kvorum.config.environment import find_pod
-from kvorum.config.listening import is_loopback
-from kvorum.config.names import Name
-from kvorum.config.settings import TRUE, Flags, Settings, Tls
+from kvorum.config.listening import EVERYWHERE, WILDCARDS, is_loopback
+from kvorum.config.names import LISTEN, Name
+from kvorum.config.settings import FALSE, TRUE, Flags, Settings, Tls
 from kvorum.config.sources import Mistyped, Value, Values, bad_value, build_sections, read_environment, read_file
 from kvorum.config.text import clean
 from kvorum.core.algorithms import DEFAULT
@@ -34,7 +34,22 @@ HTTP_PORT_DISTANCE: Final = 1000
 NO_LOG_FILES: Final = Path("-")
 
 _PEERS: Final = (Name("deployment", "replica_endpoints"), Name("discovery", "method"))
-_PROTECTIONS: Final = (Name("cluster", "form_closed"), *(Name("tls", key) for key in Tls.model_fields))
+_PROTECTIONS: Final = (
+    LISTEN,
+    Name("access", "file"),
+    Name("cluster", "form_closed"),
+    Name("cluster", "version_max"),
+    *(Name("tls", key) for key in Tls.model_fields),
+)
+_STRICTER: Final = {
+    Name("http", "enabled"): FALSE,
+    Name("http", "admin"): FALSE | {"nobody"},
+    Name("http", "queue_names"): {"never"},
+    Name("console", "keys"): {"nobody"},
+    Name("console", "local_only"): TRUE,
+    Name("discovery", "review_tokens"): TRUE,
+}
+"""Keys that are protections only with these values, which allow less than the default."""
 
 
 def load_settings(
@@ -91,10 +106,10 @@ def _base_path(said: str, warnings: list[str]) -> str:
 
 def _refuse_mistyped(mistyped: Mistyped, values: Values, data_if_alone: Path) -> None:
     """A warning is too little if a node would run unprotected, or become a cluster of its own by mistake."""
-    for meant, warning in mistyped.items():
+    for warning, (meant, value) in mistyped.items():
         if meant in values:
             continue
-        if meant in _PROTECTIONS:
+        if meant in _PROTECTIONS or str(value).lower() in _STRICTER.get(meant, ()):
             msg = f"{warning} This node would run without that protection: correct it, or remove it"
             raise StartupError(msg)
         if meant == Name("restore", "from"):
@@ -125,6 +140,16 @@ def _warn_of_loopback(settings: Settings, warnings: list[str]) -> None:
         )
 
 
+def _own_host(listen: tuple[str, ...]) -> str:
+    """The host that a node without peers advertises: one at which it listens, if possible one that others reach too."""
+    named = [host for host in listen if host not in (*EVERYWHERE, *WILDCARDS)]
+    if reachable := [host for host in named if not is_loopback(host)]:
+        return reachable[0]
+    if not {*EVERYWHERE, "0.0.0.0", "127.0.0.1", "localhost"}.isdisjoint(map(str.lower, listen)):
+        return "localhost"
+    return named[0] if named else "::1"
+
+
 class _Resolver:
     """Works out node id, endpoints, ports and directories; each method reads what the ones before it found."""
 
@@ -152,7 +177,7 @@ class _Resolver:
         parsed = self._parsed("deployment", "replica_endpoints", self._endpoints)
         node_id = self._node_id(len(parsed))
         port = self._client_port(parsed[node_id][1] if parsed else None)
-        advertise = self._advertise(parsed[node_id][0] if parsed else "localhost", port)
+        advertise = self._advertise(parsed[node_id][0] if parsed else _own_host(self._given.deployment.listen), port)
         database = Path(self._given.database.base_path)
         peers = self._peers(parsed) if parsed else ()
         settings = self._given.model_copy(

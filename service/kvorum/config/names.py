@@ -6,6 +6,7 @@ A mistyped name must not go unnoticed: the node starts with a default that nobod
 
 from __future__ import annotations
 
+import re
 from difflib import get_close_matches
 from typing import Final, NamedTuple
 
@@ -29,6 +30,11 @@ PREDECESSORS_KEYS: Final = frozenset(
 _ALIKE: Final = 0.65
 """difflib's ratio: `endpoints` still resembles `replica_endpoints` (0.69), `auth` no longer `faults` (0.6)."""
 
+_SYNONYMS: Final = re.compile(r"(listen|bind)\w*?_?(addr|address|addresses|hosts?|ips?|interfaces?|on|to|urls?)|bind")
+"""What other servers call ``listen``."""
+_VERY_ALIKE: Final = 0.82
+"""For a guess across sections: `lisen` and `litsen` resemble `listen`; `list` and `license` don't."""
+
 
 class Name(NamedTuple):
     """A section and one of its keys; an empty key means the section itself."""
@@ -47,6 +53,9 @@ class Name(NamedTuple):
         return f"KVORUM_{self.section}__{self.key}".upper()
 
 
+LISTEN: Final = Name("deployment", "listen")
+
+
 def intended_section(section: str) -> str | None:
     """The section that an unknown one resembles, if any."""
     return _closest(section, [*SECTIONS, *TUNING_SECTIONS])
@@ -62,13 +71,16 @@ def intended(section: str, key: str) -> Name | None:
     """
     if (section, key) in PREDECESSORS_KEYS:
         return None
+    key = key.lower().replace("-", "_")
+    if _SYNONYMS.fullmatch(key) or get_close_matches(key, ["listen"], 1, _VERY_ALIKE):
+        return LISTEN
     close = _closest(key, list(SECTIONS[section].model_fields)) if section in SECTIONS else None
     if close is not None:
         return Name(section, close)
     # A single word such as `port` or `enabled` is too common to guess from.
-    is_telling = "_" in key or key.lower() == "listen"
-    homes = [name for name, kind in SECTIONS.items() if key.lower() in kind.model_fields] if is_telling else []
-    return Name(homes[0], key.lower()) if homes else None
+    is_telling = "_" in key or (bool(section) and key in {"admin", "required"})
+    homes = [name for name, kind in SECTIONS.items() if key in kind.model_fields] if is_telling else []
+    return Name(homes[0], key) if homes else None
 
 
 def _closest(name: str, names: list[str]) -> str | None:

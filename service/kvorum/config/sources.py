@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple, get_origin
 from pydantic import ValidationError
 
 from kvorum.config.describe import allowed, base_type
-from kvorum.config.names import SECTIONS, TUNING_SECTIONS, Name, intended, intended_section
+from kvorum.config.names import LISTEN, SECTIONS, TUNING_SECTIONS, Name, intended, intended_section
 from kvorum.config.settings import FALSE, TRUE
 from kvorum.config.text import clean, clean_path, decode_text
 from kvorum.core.errors import StartupError
@@ -31,6 +31,10 @@ if TYPE_CHECKING:
 _PREFIX: Final = "KVORUM_"
 _SEPARATOR: Final = "__"
 _LINE: Final = re.compile(r"at line (\d+)")
+_INJECTED: Final = re.compile(
+    r".*_(SERVICE_HOST|SERVICE_PORT(_\w+)?|PORT_\d+_(TCP|UDP|SCTP)(_[A-Z]+)?|ENV_KVORUM_\w+)=.*|.*_PORT=\w+://.*"
+)
+"""What Kubernetes sets for a Service called kvorum-anything, and Docker for a link: KVORUM_HTTP_PORT=tcp://10.0.0.1:80"""
 
 
 class Value(NamedTuple):
@@ -42,8 +46,16 @@ class Value(NamedTuple):
 
 Values = dict[tuple[str, str], Value]
 
-Mistyped = dict[Name, str]
-"""Keys that were probably meant and are not set thereby, each with its warning."""
+
+class Mistake(NamedTuple):
+    """A value under an unknown name, and the key that was probably meant."""
+
+    meant: Name
+    value: object
+
+
+Mistyped = dict[str, Mistake]
+"""By their warnings."""
 
 
 def bad_value(source: str, section: str, key: str, value: object, must_be: str) -> StartupError:
@@ -71,21 +83,34 @@ def read_file(path: Path, warnings: list[str], mistyped: Mistyped) -> Values:
         if section in TUNING_SECTIONS:
             keys = ", ".join(table) if isinstance(table, dict) else ""
             warnings.append(f"{path}: [{section}] is ignored, the storage engine has no such knobs: {keys}")
+            _search(path, (section,), table, mistyped)
         elif not isinstance(table, dict) and section in SECTIONS:
             msg = f"{path}: {section} = {_shown(table)} is not allowed; it must be a table that begins with [{section}]"
             raise StartupError(msg)
         elif not isinstance(table, dict):
             problem = f"{path}: {section} stands outside of every section, and is ignored"
-            warnings.append(_guess(problem, intended("", section), mistyped))
+            warnings.append(_guess(problem, intended("", section), table, mistyped))
+            _search(path, (section,), table, mistyped)
         elif section in SECTIONS:
             values |= _read_table(path, section, table, warnings, mistyped)
         else:
             problem, close = f"{path}: unknown section [{section}] is ignored", intended_section(section)
-            meant = [name for key in table if (name := intended(close or section, key))]
-            warnings.extend(_guess(problem, name, mistyped) for name in meant)
+            meant = [(name, value) for key, value in table.items() if (name := intended(close or section, key))]
+            warnings.extend(_guess(problem, name, value, mistyped) for name, value in meant)
             if not meant:
-                warnings.append(_guess(problem, Name(close) if close else None, mistyped))
+                whole = intended("", section) or (Name(close) if close else None)
+                warnings.append(_guess(problem, whole, table, mistyped))
+            _search(path, (section,), table, mistyped)
     return values
+
+
+def _search(path: Path, place: tuple[str, ...], table: object, mistyped: Mistyped) -> None:
+    """Note the keys that have ended up in a table which is ignored as a whole, at any depth."""
+    for each in table if isinstance(table, list) else [table]:
+        for key, value in each.items() if isinstance(each, dict) else ():
+            name = ".".join(place)
+            _guess(f"{path}: key {key} in [{name}] is ignored", intended(name, key), value, mistyped)
+            _search(path, (*place, key), value, mistyped)
 
 
 def _tables(path: Path) -> dict[str, object]:
@@ -118,12 +143,13 @@ def parse_toml(content: bytes, *, quote: bool = True) -> dict[str, object]:
         raise ValueError(msg) from error
 
 
-def _guess(problem: str, meant: Name | None, mistyped: Mistyped, *, variable: bool = False) -> str:
+def _guess(problem: str, meant: Name | None, value: object, mistyped: Mistyped, *, variable: bool = False) -> str:
     """The warning about an unknown name; notes what it probably means."""
     if meant is None:
         return problem
-    mistyped[meant] = f"{problem}; did you mean {meant.variable if variable else meant.in_file}?"
-    return mistyped[meant]
+    warning = f"{problem}; did you mean {meant.variable if variable else meant.in_file}?"
+    mistyped[warning] = Mistake(meant, value)
+    return warning
 
 
 def _refuse_ignorance(section: str, what: str) -> None:
@@ -137,12 +163,13 @@ def _read_table(path: Path, section: str, table: dict[str, object], warnings: li
     knobs = []
     for key in (key for key in table if key not in known):
         meant = intended(section, key)
+        _search(path, (section, key), table[key], mistyped)
         if meant is None:
             _refuse_ignorance(section, f"{path}: key {key}")
         if meant is None and SECTIONS[section].tuning:
             knobs.append(key)
         else:
-            warnings.append(_guess(f"{path}: unknown key {key} in [{section}] is ignored", meant, mistyped))
+            warnings.append(_guess(f"{path}: unknown key {key} in [{section}] is ignored", meant, table[key], mistyped))
     if knobs:
         warnings.append(f"{path}: [{section}] is ignored in part, the engine has no such knobs: {', '.join(knobs)}")
     return {
@@ -154,18 +181,17 @@ def _read_table(path: Path, section: str, table: dict[str, object], warnings: li
 
 def read_environment(environment: Mapping[str, str], warnings: list[str], mistyped: Mistyped) -> Values:
     """
-    Read every ``KVORUM_SECTION__KEY``. Names without a double underscore are not kvorum's; Kubernetes makes some.
+    Read every ``KVORUM_SECTION__KEY``. Another name gets a warning only if it resembles a setting's.
 
     Raises:
         StartupError: A key of [tls] is not known.
     """
     values: Values = {}
     for name, text in sorted((clean(name), text) for name, text in environment.items()):
-        if not name.startswith(_PREFIX):
+        if not name.upper().startswith(_PREFIX) or _INJECTED.fullmatch(f"{name}={text}"):
             continue
-        said = name.removeprefix(_PREFIX).lower()
-        section, separator, key = said.partition(_SEPARATOR)
-        if section in SECTIONS and (field := SECTIONS[section].model_fields.get(key)):
+        section, separator, key = name[len(_PREFIX) :].lower().partition(_SEPARATOR)
+        if name.startswith(_PREFIX) and section in SECTIONS and (field := SECTIONS[section].model_fields.get(key)):
             value = _from_text(text, field)
             if isinstance(value, str) and re.search(rf"[\r\n]\s*{_PREFIX}", value):
                 msg = f"environment variable {name} holds the next line too; end the lines of its file with line feeds"
@@ -173,13 +199,12 @@ def read_environment(environment: Mapping[str, str], warnings: list[str], mistyp
             values[section, key] = Value(value, f"environment variable {name}")
             continue
         if separator:
-            meant = intended(section if section in SECTIONS else intended_section(section) or section, key)
+            meant = intended(section if section in SECTIONS else intended_section(section) or section, key.strip("_"))
         else:
-            # For a Service called kvorum-http, Kubernetes sets KVORUM_HTTP_PORT=tcp://10.0.0.1:80.
-            meant = None if "://" in text else _without_separator(said)
+            meant = _without_separator(section.strip("_"))
         problem = f"unknown environment variable {name} is ignored"
         if meant is not None:
-            warnings.append(_guess(problem, meant, mistyped, variable=True))
+            warnings.append(_guess(problem, meant, clean(text), mistyped, variable=True))
         elif separator:
             _refuse_ignorance(section, f"environment variable {name}")
             warnings.append(f"{problem}; the form is {_PREFIX}SECTION__KEY")
@@ -192,6 +217,8 @@ def _without_separator(said: str) -> Name | None:
         key = said.removeprefix(f"{section}_")
         if key != said and key in kind.model_fields:
             return Name(section, key)
+        if key != said and intended("", key) == LISTEN:
+            return LISTEN
     return intended("", said)
 
 

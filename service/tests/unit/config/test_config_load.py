@@ -236,6 +236,11 @@ def test_load_path_that_no_system_takes_is_refused(load: Load) -> None:
         ("[cluster]\nform_close = true", "form_close", "[cluster] form_closed"),
         ('[tsl]\ncert_file = "tls.crt"', "[tsl]", "[tls] cert_file"),
         ("[tls]\nrequire = true", "require", "[tls] required"),
+        ("[http]\nrequired = true", "required", "[tls] required"),
+        ('listen = ["localhost"]', "outside of every section", "[deployment] listen"),
+        ("[cache]\nform_closed = true", "[cache]", "[cluster] form_closed"),
+        ('[access]\nfiles = "users.toml"', "files", "[access] file"),
+        ("[cluster]\nversion_mx = 4", "version_mx", "[cluster] version_max"),
     ],
 )
 def test_load_mistyped_names_are_refused_with_the_right_one(load: Load, text: str, mistyped: str, meant: str) -> None:
@@ -262,6 +267,24 @@ def test_load_mistyped_variables_are_refused_with_the_right_one(load: Load, name
     """As in the file; one underscore instead of two is a mistake as well."""
     with pytest.raises(StartupError, match=f"environment variable {name} is ignored; did you mean {meant}\\?"):
         load(environment={name: "8000"})
+
+
+@pytest.mark.parametrize(
+    ("text", "strict", "lax"),
+    [
+        ("[http]\nenable", "false", "true"),
+        ("[console]\nadmin", '"nobody"', '"anyone"'),
+        ("[http]\nqueue_name", '"never"', '"always"'),
+        ("[console]\nkey", '"Nobody"', '"anyone"'),
+        ("[http]\nlocal_only", "true", "false"),
+        ("[access]\nreview_tokens", "true", "false"),
+    ],
+)
+def test_load_mistyped_key_is_refused_if_it_allows_less_than_the_default(load: Load, text, strict, lax) -> None:
+    """With another value, nothing is exposed by ignoring it."""
+    with pytest.raises(StartupError, match="without that protection"):
+        load(f"{text} = {strict}")
+    assert "did you mean" in load(f"{text} = {lax}")[1][0]
 
 
 def test_load_variables_of_others_are_left_alone(load: Load) -> None:

@@ -48,9 +48,68 @@ def test_what_is_no_host_is_refused(tmp_path, value):
         load(tmp_path, f"listen = {value}")
 
 
-def test_misplaced_or_unreachable_listen_gives_a_warning(tmp_path):
+@pytest.mark.parametrize(
+    "text",
+    [
+        *(f"{key} = 'localhost'" for key in ("lisen", "Listen", "listen-address", "listenAddresses", "bind")),
+        *(f"[{section}]\nlisten = 'localhost'" for section in ("http", "rocksdb", "cache", "server", "deployment.net")),
+        "[database]\nlitsen = 'localhost'",
+        "[listen]\nhost = 'localhost'",
+        "[[nodes]]\nlisten = 'localhost'",
+    ],
+)
+def test_misplaced_listen_stops_the_start(tmp_path, text):
+    """Unless the node has its addresses from elsewhere."""
+    with pytest.raises(StartupError, match=r"did you mean \[deployment\] listen\? This node would run without"):
+        load(tmp_path, text)
+    assert load(tmp_path, text, listen=("localhost",))[0].deployment.listen == ("localhost",)
+
+
+@pytest.mark.parametrize(
+    "name", ["LISTEN", "_LISTEN", "LISEN", "BIND_ADDRESS", "DEPLOYMENT_LISTEN", "DEPLOYMENT_LISEN", "HTTP__LISTEN"]
+)
+@pytest.mark.parametrize("value", ["localhost", "tcp://127.0.0.1:9090"])
+def test_misnamed_variable_for_listen_stops_the_start(tmp_path, name, value):
+    """Also in lower case."""
+    for spelt in (f"KVORUM_{name}", f"kvorum_{name}".lower()):
+        with pytest.raises(StartupError, match="did you mean KVORUM_DEPLOYMENT__LISTEN"):
+            load(tmp_path, environment={spelt: value})
+
+
+@pytest.mark.parametrize("service", ["LISTEN", "LISTENER", "BIND", "TLS__LISTEN"])
+def test_variables_of_a_service_are_no_mistakes(tmp_path, service):
+    """Kubernetes sets them for each Service of the namespace. Neither are those of other programs."""
+    link = "tcp://10.0.0.1:80"
+    made = {"SERVICE_HOST": "10.0.0.1", "SERVICE_PORT_LISTEN": "80", "PORT": link, "PORT_80_TCP_ADDR": "10.0.0.1"}
+    environment = {f"KVORUM_{service}_{name}": value for name, value in made.items()}
+    environment |= dict.fromkeys(("KVORUM_LINGER", "KVORUM_LIST", "KVORUM_LICENSE", "KVORUM_HOST", "LISTEN"), "1")
+    assert load(tmp_path, environment=environment)[1] == []
+
+
+@pytest.mark.parametrize(
+    ("listen", "host"),
+    [
+        ("*", "localhost"),
+        ("0.0.0.0", "localhost"),
+        ("127.0.0.1", "localhost"),
+        ("127.0.0.2,localhost", "localhost"),
+        ("127.0.0.2", "127.0.0.2"),
+        ("::1", "[::1]"),
+        ("::", "[::1]"),
+        ("::,127.0.0.2", "127.0.0.2"),
+        ("fd00::5", "[fd00::5]"),
+        ("localhost,10.0.0.5,10.0.0.6", "10.0.0.5"),
+        ("db.example", "db.example"),
+    ],
+)
+def test_single_node_advertises_an_address_at_which_it_listens(tmp_path, listen, host):
+    """Never a wildcard; and `advertise_endpoint` goes first."""
+    assert load(tmp_path, listen=(listen,))[0].client_endpoints == (f"{host}:9090",)
+    assert load(tmp_path, 'advertise_endpoint = "lb:1"', listen=(listen,))[0].client_endpoints == ("lb:1",)
+
+
+def test_listen_that_peers_cannot_reach_gives_a_warning(tmp_path):
     """The node starts, but not as its operator thinks."""
-    assert "did you mean [deployment] listen" in load(tmp_path, '[http]\nlisten = "localhost"')[1][0]
     text = 'replica_endpoints = ["node-0:9090"]\nlisten = "localhost"'
     assert "its peers call it at node-0" in load(tmp_path, text)[1][0]
 
