@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 from contextlib import suppress
+from dataclasses import asdict
 from typing import TYPE_CHECKING, Final
 
 from kvorum.admin.client import AdminError
 
 if TYPE_CHECKING:
     from kvorum.admin.client import AdminClient
+    from kvorum.backup.catalogue import Timeline
     from kvorum.backup.destination import Saved
 
 READ_TIMEOUT_S: Final = 60.0
@@ -28,6 +30,14 @@ def report_backup(client: AdminClient, saved: Saved, age_s: float, *, doubtful: 
         if "older release" not in str(problem):
             return f"the backup is good, but kvorum status may not show it: {problem}"
     return None
+
+
+def report_retention(client: AdminClient, before: Timeline, after: Timeline) -> None:
+    """Tell the cluster what is left of an archive. Its archiver may have stopped; nodes before 0.6.0 refuse this."""
+    if before.end is not None and after.windows:
+        report = {"cluster_id": after.cluster_id, "archived": before.end.last, "oldest": asdict(after.windows[0])}
+        with suppress(AdminError):
+            client.post("/admin/backup", report | {"timeout_s": 3})
 
 
 def one_line(problem: object) -> str:

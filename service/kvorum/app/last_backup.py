@@ -101,7 +101,7 @@ def _stamped(report: Mapping[str, Any], cluster_id: bytes | None, age_ms: int = 
 
 def record_of(report: Mapping[str, Any], cluster_id: bytes | None, before: bytes = b"") -> bytes:
     """
-    The record after the report of a save, good or failed.
+    The record after the report of a save, good or failed, or of what its retention has kept.
 
     Raises:
         ValueError: It is not valid, or about another cluster.
@@ -110,11 +110,25 @@ def record_of(report: Mapping[str, Any], cluster_id: bytes | None, before: bytes
     if "failure" in report:
         stamp = _stamped({"cluster_id": (cluster_id or b"").hex(), **report}, cluster_id)
         return json.dumps(record | {"failure": stamp | {"text": _text(report, "failure")}}).encode()
+    if "oldest" in report:
+        return json.dumps(_after_retention(record, report, _stamped(report, cluster_id)["cluster_id"])).encode()
     name, numbers = _text(report, "name"), _numbers(report, _NUMBERS)
     age_ms = numbers.pop("age_ms")
     kept = _stamped(report, cluster_id, age_ms) | {"name": name, **numbers, "duration_ms": age_ms} | _keys(report)
     kept |= {"doubtful": True} if report.get("doubtful") is True else {}
     return json.dumps(kept | ({"archive": record["archive"]} if "archive" in record else {})).encode()
+
+
+def _after_retention(record: dict[str, Any], report: Mapping[str, Any], cluster_id: str) -> dict[str, Any]:
+    """The archiver's window begins no earlier than the oldest one that is left, unless that is of another archive."""
+    oldest, end = _numbers(report["oldest"], _WINDOW), _numbers(report, {"archived": _INDEX_MAX})["archived"]
+    archive = record.get("archive", {})
+    window = archive.get("window") if archive.get("cluster_id") == cluster_id else None
+    if not window or not window["first"] < oldest["first"] or end < window["first"]:
+        return record
+    if oldest["last"] <= window["last"]:
+        oldest |= {"last": window["last"], "until_ms": max(window["until_ms"], oldest["until_ms"])}
+    return record | {"archive": archive | {"window": oldest}}
 
 
 def record_of_archive(report: Mapping[str, Any], cluster_id: bytes | None, before: bytes = b"") -> bytes:
@@ -186,7 +200,8 @@ class BackupRecord:
         """What this very log says of the last backup and the last archiver (docs/formats/archive.md section 4)."""
         last, archive = self._own(hidden=()) or {}, self._own("archive", ()) or {}
         archiver = {key: archive[key] for key in ("stored", *_FOR_ARCHIVERS) if key in archive}
-        return {"last_backup": last.get("index", 0), "last_backup_keys": last.get("keys"), "archiver": archiver}
+        backup = {"last_backup_keys": last.get("keys"), "last_backup_bytes": last.get("bytes", 0)}
+        return {"last_backup": last.get("index", 0), **backup, "archiver": archiver}
 
     def status(self) -> dict[str, object]:
         """For the status page."""

@@ -60,6 +60,8 @@ class Run:
     """Index of the newest backup that anybody is known to have saved."""
     reported: dict[int, list[str] | None] = field(default_factory=dict)
     """By index, the backups that this log has a report of, with their recipients if the report names them."""
+    sizes: dict[int, int] = field(default_factory=dict)
+    """By index, the bytes that those backups had when they were saved."""
     window: Window | None = None
     """The one that the run continues, as the keeper has last listed it."""
     waits: str | None = UNCHECKED
@@ -70,6 +72,7 @@ class Run:
     def heard(self, answer: Answer) -> None:
         """Note what a node says of the cluster."""
         self.reported[answer.last_backup] = answer.last_backup_keys
+        self.sizes.setdefault(answer.last_backup, answer.last_backup_bytes)
         self.last_backup, self.cluster_ms = max(self.last_backup, answer.last_backup), answer.time_ms
 
 

@@ -12,9 +12,10 @@ from kvorum.admin.backup_reports import READ_TIMEOUT_S, REPORT_TIMEOUT_S, report
 from kvorum.admin.client import AdminError
 from kvorum.archiver.copier import suits
 from kvorum.backup.archive import Listing
-from kvorum.backup.catalogue import Moment
+from kvorum.backup.catalogue import Moment, Timeline
 from kvorum.backup.chunks import SnapshotFileError, read_chunks
 from kvorum.backup.names import ARCHIVER, RENEW_S
+from kvorum.backup.retention import HOW_TO_END
 
 if TYPE_CHECKING:
     from datetime import timedelta
@@ -49,6 +50,8 @@ class Keeper:
         self._listed: tuple[Run, int] | None = None
         """The run and its last backup, as of the last listing."""
         self._backups: list[Listed] = []
+        self._others: list[str] = []
+        """The objects of the policies that kept more than this one, at the last retention."""
         self._newest: Listed | None = None
         """The backup from which a restore of this cluster begins."""
         self._own: tuple[Run, str] | None = None
@@ -118,6 +121,8 @@ class Keeper:
             self._check(run, listing)
         if listing.backups != self._backups or before != (run.waits, run.doubt):
             return True
+        if self._others and self._others != self._other_policies(run, listing):
+            return True
         self._retention.declare(listing, run.cluster_id, ARCHIVER, int(time() * 1000))
         return False
 
@@ -138,10 +143,14 @@ class Keeper:
         self._rival = (run, last_saver.cluster_id) if last_saver and last_saver is not timeline else None
         self._judge(run, stored, catalogue)
         if self._newest is not None and not run.waits:
-            run.window = timeline.window_of(Moment(version=self._newest.index))
+            whole = [each for each in timeline.backups if not _is_cut(run, each)]
+            run.window = Timeline(run.cluster_id, whole, timeline.stretches).window_of(
+                Moment(version=self._newest.index)
+            )
             run.last_backup = max(run.last_backup, self._newest.index)
             for index in [each for each in list(run.reported) if each < timeline.backups[0].index]:
                 del run.reported[index]
+                run.sizes.pop(index, None)
         return listing, catalogue
 
     def _judge(self, run: Run, stored: int, catalogue: Catalogue) -> None:
@@ -158,6 +167,8 @@ class Keeper:
             return "the archive has no backup to build on"
         if catalogue.set_back(run.cluster_id):
             return "the cluster was set back since the newest backup"
+        if _is_cut(run, newest):
+            return f"the newest backup was cut short, to {newest.size:,} bytes"
         if not self._is_trusted(run, newest, timeline.backups):
             return "the newest backup, or the pieces after it, may be for other keys or of another log"
         return None
@@ -174,16 +185,23 @@ class Keeper:
 
     def _tidy(self, run: Run, listing: Listing, catalogue: Catalogue) -> None:
         backups, now_ms = catalogue.timeline(run.cluster_id).backups, int(time() * 1000)
-        if not backups or catalogue.set_back(run.cluster_id):
+        whole = [each for each in backups if not _is_cut(run, each)]
+        if not whole or catalogue.set_back(run.cluster_id):
             return
-        kept = next((each for each in reversed(backups) if self._is_trusted(run, each, backups)), backups[-1])
+        kept = next((each for each in reversed(whole) if self._is_trusted(run, each, backups)), whole[-1])
         if deleted := list(self._retention.apply(listing, kept, ARCHIVER, now_ms, run.cluster_ms)):
             log.info("retention", deleted=", ".join(deleted))
             listing, _ = self._survey(run)
-        if others := self._retention.others(listing, ARCHIVER, now_ms):
-            log.info("other retention policies keep more backups than this one", policies=", ".join(others))
         if remark := self._retention.declare(listing, run.cluster_id, ARCHIVER, now_ms):
             log.warning(remark)
+        self._others = self._other_policies(run, listing)
+        if self._others:
+            advice = f"An earlier start of this archiver may have left one. {HOW_TO_END}"
+            policies = ", ".join(self._others)
+            log.info("other retention policies keep more backups than this one", policies=policies, advice=advice)
+
+    def _other_policies(self, run: Run, listing: Listing) -> list[str]:
+        return self._retention.others(listing, ARCHIVER, int(time() * 1000), run.cluster_id)
 
     def _save(self, run: Run, reason: str) -> None:
         log.info("taking a backup", reason=reason)
@@ -198,7 +216,7 @@ class Keeper:
             self._mended_at = monotonic()
         if manifest.cluster_id.hex() == run.cluster_id:
             self._own, self._answered = (run, saved.name), self._rival or self._answered
-            run.last_backup = max(run.last_backup, manifest.index)
+            run.last_backup, run.sizes[manifest.index] = max(run.last_backup, manifest.index), saved.size
         doubt = Listing(self._prefix).catalogue().doubt(manifest.cluster_id.hex())
         if remark := report_backup(client, saved, monotonic() - began, doubtful=doubt is not None):
             log.warning(remark)
@@ -207,3 +225,8 @@ class Keeper:
         if self._stop.is_set() and monotonic() >= self._grace_until:
             message = "the archiver stops"
             raise AdminError(message)
+
+
+def _is_cut(run: Run, backup: Listed) -> bool:
+    """Whether a backup is empty, or smaller than its save has reported."""
+    return backup.size < (run.sizes.get(backup.index) or 1)

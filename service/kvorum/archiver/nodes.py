@@ -34,6 +34,8 @@ class Answer:
     last_backup_keys: list[str] | None = None
     archiver: dict[str, Any] | None = None
     """None from a node of release 0.4.0."""
+    last_backup_bytes: int = 0
+    """0 from a node before release 0.6.0."""
 
     def confirms(self, last: int, crc: int) -> bool | None:
         """Whether the entry that was asked for, at this index, has this CRC; None if the node cannot tell."""

@@ -154,7 +154,9 @@ class Timeline:
         """
         earlier = [each for each in self.backups if _order(each) < _order(saved)] if policies else []
         count = max((each.backups for each in policies), default=0)
-        gone = earlier[: max(0, len(earlier) + 1 - count)]
+        whole = [each for each in earlier if each.size]  # an empty file takes the place of no backup
+        kept = whole[max(0, len(whole) + 1 - count) :]
+        gone = earlier[: earlier.index(kept[0])] if kept else earlier
         if age_ms := max((each.age_s for each in policies), default=0) * _SECOND_MS:
             if self.stretches:
                 needless = self._needless(age_ms, saved, now_ms, cluster_ms)
@@ -167,7 +169,7 @@ class Timeline:
         """The old backups before the last one that is old both by its saver's clock and by the cluster's."""
         since_ms, until_ms = min(now_ms, cluster_ms or now_ms) - age_ms, max(now_ms, cluster_ms) + _FUTURE_MS
         kept = next((each.last for each in self.stretches if since_ms < each.until_ms < until_ms), saved.index)
-        old = [each for each in self.backups if each.index <= kept and each.time_ms < since_ms]
+        old = [each for each in self.backups if each.size and each.index <= kept and each.time_ms < since_ms]
         before = self.backups[: self.backups.index(old[-1])] if old else []
         return [each for each in before if not since_ms <= each.time_ms < until_ms]
 

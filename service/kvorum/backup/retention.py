@@ -21,6 +21,10 @@ if TYPE_CHECKING:
 
 _PROMISE: Final = re.compile(r"keep-for-([0-9]{1,13})s")
 """An archiver's age in the folder of its cluster: all that release 0.4.0 writes and respects."""
+_COPY: Final = b"\n"
+"""In such an object: it only repeats a policy's note, and ends with that note. Releases before 0.6.0 leave it empty."""
+
+HOW_TO_END: Final = "To end such a policy, delete the file or object of that name."
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,33 +46,37 @@ class Retention:
             return None
         own, there, history = self._policy(by, now_ms), listing.notes.policies, listing.history(cluster_id)
         wanted = own.among(there)
-        promises = ages = _promises(history) if by == ARCHIVER else set()
+        promises = _promises(history) if by == ARCHIVER else {}
+        ages: set[int] = set()
         if by == ARCHIVER:
             # Those of 0.4.0 have no date. They get one, so that they lapse like the others.
             dated = {each.age_s for each in (*there, own) if each.by == ARCHIVER}
-            wanted += [Policy(ARCHIVER, 0, age_s, own.declared_s) for age_s in promises - dated]
+            wanted += [Policy(ARCHIVER, 0, age_s, own.declared_s) for age_s in _binding(promises) - dated]
             ages = {each.age_s for each in wanted if each.by == ARCHIVER} - {0}
         try:
-            for age_s in ages - promises:
-                history.folder.put(f"keep-for-{age_s}s", b"")
+            for age_s in ages - promises.keys():
+                history.folder.put(f"keep-for-{age_s}s", _COPY)
             for policy in set(wanted) - set(there):
                 listing.folder.put(policy.name, b"")
         except SnapshotFileError as problem:
             return f"other saves and archivers may not honour this policy of retention: {problem}"
         listing.notes = listing.notes._replace(policies=wanted)
         with suppress(SnapshotFileError):  # a bucket may lock young objects; a later declaration tries again
-            history.folder.delete(*(f"keep-for-{age_s}s" for age_s in promises - ages))
+            history.folder.delete(*(f"keep-for-{age_s}s" for age_s in promises.keys() - ages))
             for policy in sorted(set(there) - set(wanted), key=lambda each: each.declared_s):
                 listing.folder.delete(policy.name)
         return None
 
-    def others(self, listing: Listing, by: str, now_ms: int) -> list[str]:
-        """The declarations of other policies that keep more than this one, by their full names."""
-        own = self._policy(by, now_ms)
-        more = (
-            each for each in own.among(listing.notes.policies) if each.backups > own.backups or each.age_s > own.age_s
-        )
-        return [listing.folder.show(each.name) for each in more] if self else []
+    def others(self, listing: Listing, by: str, now_ms: int, cluster_id: str) -> list[str]:
+        """The full names of all objects that declare a policy which keeps more than this one."""
+        if not self:
+            return []
+        own, there, history = self._policy(by, now_ms), listing.notes.policies, listing.history(cluster_id)
+        more = {each[:3] for each in own.among(there) if each.backups > own.backups or each.age_s > own.age_s}
+        lapsed = {each.age_s for each in there if each.by == ARCHIVER and each[:3] not in more}
+        ages = sorted(age_s for age_s in _binding(_promises(history)) - lapsed if age_s > own.age_s)
+        notes = [listing.folder.show(each.name) for each in sorted(there) if each[:3] in more]
+        return notes + [history.folder.show(f"keep-for-{age_s}s") for age_s in ages]
 
     def apply(self, listing: Listing, saved: Listed, by: str, now_ms: int, cluster_ms: int) -> Iterator[str]:
         """
@@ -105,10 +113,16 @@ class Retention:
             return [], 0
         if self:
             policies = self._policy(by, now_ms).among(there)
-            undated = _promises(history) - {each.age_s for each in there if each.by == ARCHIVER}
+            undated = _binding(_promises(history)) - {each.age_s for each in there if each.by == ARCHIVER}
             policies += [Policy(ARCHIVER, 0, age_s, 0) for age_s in undated]
         return history.timeline.expired(policies, saved, now_ms, cluster_ms)
 
 
-def _promises(history: History) -> set[int]:
-    return {int(found[1]) for found in map(_PROMISE.fullmatch, history.folder.sizes()) if found}
+def _promises(history: History) -> dict[int, int]:
+    """The size of each, by its age."""
+    return {int(found[1]): size for name, size in history.folder.sizes().items() if (found := _PROMISE.fullmatch(name))}
+
+
+def _binding(promises: dict[int, int]) -> set[int]:
+    """The ages that count without a note."""
+    return {age_s for age_s, size in promises.items() if not size}

@@ -12,7 +12,13 @@ from typing import IO, TYPE_CHECKING, Annotated, Final, cast
 
 import typer
 
-from kvorum.admin.backup_reports import READ_TIMEOUT_S, REPORT_TIMEOUT_S, report_backup, report_failure
+from kvorum.admin.backup_reports import (
+    READ_TIMEOUT_S,
+    REPORT_TIMEOUT_S,
+    report_backup,
+    report_failure,
+    report_retention,
+)
 from kvorum.admin.client import AdminError
 from kvorum.archiver.nodes import Nodes, set_back
 from kvorum.backup.archive import Listing
@@ -20,7 +26,7 @@ from kvorum.backup.chunks import SnapshotFileError, read_chunks
 from kvorum.backup.destination import Destination
 from kvorum.backup.folders import Directory, name_is_taken
 from kvorum.backup.names import SAVE
-from kvorum.backup.retention import Retention
+from kvorum.backup.retention import HOW_TO_END, Retention
 from kvorum.cli.declare import command
 from kvorum.cli.http_ports import http_endpoints
 from kvorum.cli.output import OutputFormat, fail, note, usage_error
@@ -32,6 +38,7 @@ from kvorum.config.moment import read_duration
 if TYPE_CHECKING:
     from collections.abc import Iterable
 
+    from kvorum.admin.client import AdminClient
     from kvorum.backup.catalogue import Timeline
     from kvorum.backup.destination import Saved
     from kvorum.backup.names import Listed
@@ -207,7 +214,7 @@ class SaveCommand:
             with one_line_if_it_fails("interrupted; the backup is good"):
                 if remark := report_backup(client, saved, monotonic() - began, doubtful=doubt is not None):
                     note(remark)
-        self._finish(saved, text, listing, doubt, is_live=True)
+        self._finish(saved, text, listing, doubt, cluster=nodes.client(REPORT_TIMEOUT_S))
 
     def from_directory(self, directory: Path, up_to: int | None) -> None:
         """Save a data directory on which no node runs, up to an entry of its log or to the end."""
@@ -222,7 +229,7 @@ class SaveCommand:
         )
         if up_to is None:
             text += ". Nothing is missing if this was the only node, as with a file: database"
-        self._finish(saved, text, *self._listed(saved, None), is_live=False)
+        self._finish(saved, text, *self._listed(saved, None), cluster=None)
 
     def _write(self, chunks: Iterable[bytes]) -> Saved:
         with progress("saving") as advanced:
@@ -233,9 +240,9 @@ class SaveCommand:
         with suppress(AdminError, SnapshotFileError):
             if self._retention and self._to.folder is not None:
                 listing, answer = Listing(self._to.folder), nodes.entries(None)
-                history = listing.history(answer.cluster_id)
-                if history.backups and not listing.catalogue().set_back(answer.cluster_id):
-                    self._tidy(listing, history.backups[-1], answer.time_ms, declare=False)
+                backups = [each for each in listing.history(answer.cluster_id).backups if each.size]
+                if backups and not listing.catalogue().set_back(answer.cluster_id):
+                    self._tidy(listing, backups[-1], answer.time_ms, nodes.client(REPORT_TIMEOUT_S), declare=False)
 
     def _listed(self, saved: Saved, nodes: Nodes | None) -> tuple[Listing | SnapshotFileError | None, str | None]:
         """The prefix or why it is not known, if the save went to one; and why a restore would not take this cluster."""
@@ -253,20 +260,31 @@ class SaveCommand:
             except SnapshotFileError as problem:
                 return problem, None
 
-    def _tidy(self, listing: Listing, saved: Listed, cluster_ms: int, *, declare: bool) -> None:
-        now_ms = int(time() * 1000)
-        for deleted in self._retention.apply(listing, saved, SAVE, now_ms, cluster_ms):
-            note(f"deleted {deleted}")
-        if others := self._retention.others(listing, SAVE, now_ms):
-            note(
-                f"other retention policies keep more backups than this one: {', '.join(others)}. "
-                "To end such a policy, delete the file or object of that name."
-            )
+    def _tidy(
+        self, listing: Listing, saved: Listed, cluster_ms: int, cluster: AdminClient | None, *, declare: bool
+    ) -> None:
+        now_ms, before, has_deleted = int(time() * 1000), listing.history(saved.cluster_id).timeline, False
+        try:
+            for deleted in self._retention.apply(listing, saved, SAVE, now_ms, cluster_ms):
+                note(f"deleted {deleted}")
+                has_deleted = True
+        finally:
+            if has_deleted and cluster is not None and before.end is not None:
+                with suppress(SnapshotFileError):
+                    report_retention(cluster, before, Listing(listing.folder).history(saved.cluster_id).timeline)
+        if others := self._retention.others(listing, SAVE, now_ms, saved.cluster_id):
+            note(f"other retention policies keep more backups than this one: {', '.join(others)}. {HOW_TO_END}")
         if declare and (remark := self._retention.declare(listing, saved.cluster_id, SAVE, now_ms)):
             note(remark)
 
     def _finish(
-        self, saved: Saved, text: str, listing: Listing | SnapshotFileError | None, doubt: str | None, *, is_live: bool
+        self,
+        saved: Saved,
+        text: str,
+        listing: Listing | SnapshotFileError | None,
+        doubt: str | None,
+        *,
+        cluster: AdminClient | None,
     ) -> None:
         folder = self._to.folder
         with redirect_stdout(sys.stdout if folder else sys.stderr):
@@ -280,8 +298,8 @@ class SaveCommand:
                 if isinstance(listing, SnapshotFileError):
                     raise listing
                 for own in (each for each in listing.backups if folder.show(each.name) == saved.name):
-                    may_be_archived = is_live or bool(listing.history(own.cluster_id).shelves)
-                    self._tidy(listing, own, saved.summary.manifest.time_ms, declare=may_be_archived)
+                    may_be_archived = cluster is not None or bool(listing.history(own.cluster_id).shelves)
+                    self._tidy(listing, own, saved.summary.manifest.time_ms, cluster, declare=may_be_archived)
             except SnapshotFileError as problem:
                 fail(f"the backup is good, but old ones remain: {problem}")
 

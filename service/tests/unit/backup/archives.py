@@ -29,7 +29,7 @@ def archive(path, *ends, cluster=CLUSTER, payload=b"x"):
 
 def backup(path, index, ahead_s=0):
     time = datetime.fromtimestamp(T0 / 1000 + index + ahead_s, UTC)
-    (path / f"kvorum-{time:%Y%m%dT%H%M%SZ}-{CLUSTER}-{index}.snapshot.zst").write_bytes(b"")
+    (path / f"kvorum-{time:%Y%m%dT%H%M%SZ}-{CLUSTER}-{index}.snapshot.zst").write_bytes(b"whole")
 
 
 def history(path):
