@@ -11,6 +11,7 @@ from __future__ import annotations
 from kvorum_client.client import KvorumClient
 from kvorum_client.counters import CounterOverflowError, NotACounterError
 from kvorum_client.errors import (
+    CertificateRefusedError,
     ClientClosedError,
     ConflictError,
     DatabaseInUseError,
@@ -52,6 +53,7 @@ from kvorum_client.transaction import SnapshotReads, Transaction
 from kvorum_client.watch import Watch
 
 __all__ = [
+    "CertificateRefusedError",
     "ClientClosedError",
     "ClusterHealth",
     "ConflictError",

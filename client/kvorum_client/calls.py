@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvorum_client.connection import REQUEST_BYTES_MAX, ConnectionLostError
 from kvorum_client.errors import (
+    CertificateRefusedError,
     InvalidRequestError,
     KvorumError,
     OutcomeUnknownError,
@@ -387,8 +388,8 @@ class Caller:
         if "client_id" in fields and problem is not None and problem.code in _DECIDED_BY_APPLY:
             unknown = False
         survey = self.nodes.survey
-        fault = survey.fault if survey is not None and survey.at >= deadline.begun else None
-        raise _final(problem, answer, method.name, kind, unknown=unknown, fault=self.diagnose() or fault)
+        fault = self.diagnose() or (survey.fault if survey is not None and survey.at >= deadline.begun else None)
+        raise _final(self.nodes.cause(problem), answer, method.name, kind, unknown=unknown, fault=fault)
 
     async def _choose(
         self, kind: CallKind, avoid: set[str], deadline: Deadline, *, prefer_leader: bool, again: bool
@@ -539,6 +540,8 @@ class Caller:
         if pool is None:
             text = f"{endpoint} is not an endpoint of this client"
             raise InvalidRequestError(text)
+        if not pool.connections and (await pool.acquire(deadline)).refusal is not None:
+            deadline = Deadline(timeout_s)  # opening a connection with TLS has taken three round trips
         return await self._attempt(pool, method, kind, fields, deadline=deadline, attempt_s=timeout_s)
 
     async def status(self, endpoint: str) -> NodeStatus:
@@ -592,7 +595,7 @@ def _final(
         problem = lost(str(problem), endpoint=problem.endpoint)
     # What a node answered says more than a later attempt that reached nobody, or had too little time left.
     if answer is not None and problem.code is None:
-        if type(problem) is UnavailableError:
+        if type(problem) in {UnavailableError, CertificateRefusedError}:
             problem = answer if fault is not None else _retold(answer, f"{answer}; {problem}")
         elif type(problem) in _MAY_BE_THE_CLUSTER:
             problem = _retold(problem, f"{answer}; {problem}")

@@ -133,6 +133,12 @@ class Connection(asyncio.Protocol):
         """Done when the transport is gone."""
         self.failure: ProtocolViolationError | None = None
         """What the peer sent that is no reply."""
+        self.lost_by: Exception | None = None
+        """The error with which the transport has ended."""
+        self.certificate: str | None = None
+        """The file of the client's certificate, if it has shown one."""
+        self.refusal: Callable[[Exception | None], str | None] | None = None
+        """With TLS: given `lost_by` before the first reply, says whether the client's certificate was the cause."""
         self.retired = False
         """True once no new call may be given to it."""
         self.paused = False
@@ -288,6 +294,8 @@ class Connection(asyncio.Protocol):
         if self.stranger:
             return self.stranger  # the node's advice is for a client without a token
         why = "" if self._shown else missing_in_pod()
+        if self.certificate is not None and not self._shown:
+            why = f"the node knows no user by the client certificate in {self.certificate}"
         return f"{why}; {text}" if why else text
 
     def _known(self, reply: asyncio.Future[Any]) -> None:
@@ -387,6 +395,7 @@ class Connection(asyncio.Protocol):
     def connection_lost(self, exc: Exception | None) -> None:
         """Fail what is in flight; what was sent to its end may have been done."""
         self.retired = True
+        self.lost_by = self.lost_by or exc
         if not self.closed.done():
             self.closed.set_result(None)
         calls, self._calls = self._calls, deque()

@@ -117,6 +117,10 @@ class StaleReadError(UnavailableError):
     """A local read was refused: not allowed, or the node lost touch with its leader."""
 
 
+class CertificateRefusedError(UnavailableError):
+    """The nodes refuse this client's certificate, so nothing was sent. Calls work again once its files are renewed."""
+
+
 class DatabaseFailedError(UnavailableError):
     """The database in this process has stopped, for example on a broken disk; mend the cause and connect again."""
 

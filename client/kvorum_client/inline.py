@@ -23,10 +23,13 @@ class Host(Protocol):
     """The thread that runs the event loop of blocking callers."""
 
     loop: asyncio.AbstractEventLoop
-    selector: selectors.BaseSelector | None
-    """That of the loop; None where it cannot lend sockets."""
     spare: Host | None
     """Makes the requests instead, if the caller is a finalizer that has interrupted the loop."""
+
+    @property
+    def selector(self) -> selectors.BaseSelector | None:
+        """That of the loop; None where it cannot lend sockets."""
+        ...
 
     def call(self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine on the loop, and wait for its result."""

@@ -17,7 +17,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING, Final
 
 from kvorum_client.connection import LOOK_S
-from kvorum_client.errors import KvorumError
+from kvorum_client.errors import CertificateRefusedError, KvorumError, UnavailableError
 from kvorum_client.identity import Identity
 from kvorum_client.survey import Survey, knowledge
 
@@ -229,6 +229,18 @@ class LeaderTracker:
         """When any node answered last, on the loop's clock."""
         return max(pool.heard_at for pool in self.pools.values())
 
+    def cause(self, problem: KvorumError | None) -> KvorumError | None:
+        """The error of a last attempt. If that reached no node, a refused certificate elsewhere says more."""
+        if problem is not None and (problem.code is not None or type(problem) is not UnavailableError):
+            return problem
+        pool = self._refusing()
+        if pool is None or any(each.connections for each in self.pools.values()):
+            return problem
+        return CertificateRefusedError(str(pool.refusal), endpoint=pool.endpoint)
+
+    def _refusing(self) -> NodePool | None:
+        return next((pool for pool in self.pools.values() if pool.refusal), None)
+
     def keep_up(self) -> None:
         """Ask who the members are if the last answer is old; nobody waits for it."""
         now = asyncio.get_running_loop().time()
@@ -354,6 +366,7 @@ class LeaderTracker:
                 answers=tuple(answers),
                 silent=tuple(endpoint for endpoint in self.configured if endpoint in silent),
                 complete=len(answers) + len(silent) == len(self.pools),
+                refusal=refusing.refusal if (refusing := self._refusing()) else None,
             )
         finally:
             for task in tasks.values():

@@ -5,7 +5,8 @@ Calls wait for a dial only if there is no connection with room. Further ones are
 they have answered: a node that is full hangs up on new connections, and goes on serving those it has.
 
 Every connection begins with the node's status. A node that the client has discovered gets nothing else before that has
-shown it to be of the client's cluster.
+shown it to be of the client's cluster. Neither does a node with TLS: it judges the client's certificate only after the
+client's handshake has ended, and a write that was sent meanwhile would be in doubt.
 
 A node that cannot be reached rests for a growing, jittered time; `rest_s` says how long, so that callers go elsewhere.
 """
@@ -21,7 +22,7 @@ import ssl
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from kvorum_client.connection import LOOK_S, Connection
-from kvorum_client.errors import ClientClosedError, KvorumError, UnavailableError
+from kvorum_client.errors import CertificateRefusedError, ClientClosedError, KvorumError, UnavailableError
 from kvorum_client.line import Lines
 from kvorum_client.lookup import in_own_thread
 from kvorum_client.results import node_status
@@ -100,6 +101,10 @@ def split_endpoint(endpoint: str) -> tuple[str, int]:
     return host, int(port)
 
 
+class _RefusedError(ConnectionError):
+    """The node has refused the client's certificate."""
+
+
 class NodePool:
     """
     All connections of one client to one endpoint.
@@ -149,6 +154,8 @@ class NodePool:
         """Until when it makes no sense to dial, on the loop's clock."""
         self.unreachable = False
         """Whether the latest connection could not be opened."""
+        self.refusal: str | None = None
+        """The error of the latest connection, if the node has refused the client's certificate."""
         self.heard_at = -math.inf
         """When it answered last, on the loop's clock."""
         self.latency_s = 0.0
@@ -289,11 +296,15 @@ class NodePool:
             self.note_failure()
             reason = str(problem) or "no answer in time"
             text = f"cannot connect to {self.endpoint}: {reason}"
-            raise UnavailableError(text, endpoint=self.endpoint) from problem
+            is_refused = isinstance(problem, _RefusedError)
+            if not isinstance(problem, TimeoutError):  # a call's last attempt may have had next to no time
+                self.refusal = text if is_refused else None
+            error = CertificateRefusedError if is_refused else UnavailableError
+            raise error(text, endpoint=self.endpoint) from problem
         finally:
             self._dialling -= 1
             self._wake()
-        self.unreachable = False
+        self.unreachable, self.refusal = False, None
         return connection
 
     async def _connect(self, deadline: Deadline, *, answered: bool) -> Connection:
@@ -305,11 +316,11 @@ class NodePool:
             self._check(connection)
             self._private.append(connection)
             greeting = connection.greet()
-            if answered:
+            if answered or connection.refusal is not None:
                 await asyncio.wait((greeting,), timeout=min(self._connect_timeout_s, max(0.0, deadline.remaining)))
                 self._check(connection)
                 if objection := self._hear(connection, greeting):
-                    raise ConnectionError(objection)
+                    raise ConnectionError(objection) if greeting.done() else TimeoutError(objection)
             else:
                 # It runs before any later reply is looked at, so no hint is followed before it.
                 greeting.add_done_callback(lambda _: self._hear(connection, greeting))
@@ -327,6 +338,8 @@ class NodePool:
             self.note_failure()
             raise connection.failure
         if connection.retired:
+            if connection.failure is None and connection.refusal and (why := connection.refusal(connection.lost_by)):
+                raise _RefusedError(why)
             raise ConnectionResetError(str(connection.failure or "it hung up at once"))
 
     def _hear(self, connection: Connection, greeting: asyncio.Future[Any]) -> str:

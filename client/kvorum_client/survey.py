@@ -25,6 +25,8 @@ class Survey:
     """Endpoints given to the client that did not answer, or could not be reached just before."""
     complete: bool
     """Whether nothing is open about any node; one that was slow a moment ago is left in peace."""
+    refusal: str | None = None
+    """That a node has refused the client's certificate."""
 
     @property
     def fault(self) -> str | None:
@@ -35,7 +37,7 @@ class Survey:
         one has heard it: the client may stand outside of the cluster's network.
         """
         if not self.answers:
-            return f"no node answers: {_listed(self.silent)}" if self.complete else None
+            return self.refusal or (f"no node answers: {_listed(self.silent)}" if self.complete else None)
         voters = [member for member in max(self.answers, key=knowledge).members if member.voter]
         answered = {status.node_id for status in self.answers}
         heard = answered | {

@@ -7,11 +7,14 @@ for the name or address by which the node was called.
 
 from __future__ import annotations
 
+import contextlib
 import ssl
+import weakref
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
+from kvorum_client.connection import Connection
 from kvorum_client.pool import connect_tcp
 
 if TYPE_CHECKING:
@@ -20,14 +23,36 @@ if TYPE_CHECKING:
 
     from kvorum_client.pool import Connector
 
+_ALERTS: Final = {
+    "CERTIFICATE_EXPIRED": "it has expired",
+    "BAD_CERTIFICATE": "it is not valid yet, or it is malformed or too weak",
+    "UNKNOWN_CA": "it is not signed by a CA in the node's [tls] ca_file",
+    "DECRYPT_ERROR": "it is not signed by a CA in the node's [tls] ca_file, though one there has the same name",
+    "UNSUPPORTED_CERTIFICATE": "its key usage does not allow client authentication",
+    "CERTIFICATE_REVOKED": "it was revoked",
+    "CERTIFICATE_UNKNOWN": "the node's log says why",
+}
+"""What the alerts mean with which a server refuses a client's certificate."""
 
-class _Context(ssl.SSLContext):
-    """Its connections show their buffers, so that a `line.Line` can go on where the event loop has stopped."""
 
-    def wrap_bio(self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *more: Any, **options: Any) -> ssl.SSLObject:
-        made = super().wrap_bio(incoming, outgoing, *more, **options)
+def _new_context(side: ssl._SSLMethod) -> ssl.SSLContext:
+    """
+    A context whose connections show their buffers, so that a `line.Line` can go on where the event loop has stopped.
+
+    No subclass does this: gevent may replace `ssl.SSLContext` later, and the setters of the former class then recurse.
+    """
+    context = ssl.SSLContext(side)
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # an intermediate CA is trusted without its root
+    plain: Callable[[], Any] = weakref.WeakMethod(context.wrap_bio)  # a cycle would keep all CAs in memory
+
+    def wrap_bio(incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *more: Any, **options: Any) -> Any:
+        made = plain()(incoming, outgoing, *more, **options)
         vars(made).update(incoming=incoming, outgoing=outgoing)
         return made
+
+    vars(context)["wrap_bio"] = wrap_bio
+    return context
 
 
 @dataclass(frozen=True, slots=True)
@@ -48,9 +73,18 @@ class Tls:
         Raises:
             OSError: One cannot be used; the text names it.
         """
-        context = _Context(ssl.PROTOCOL_TLS_CLIENT)  # checks certificate and name
-        context.minimum_version = ssl.TLSVersion.TLSv1_3
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # an intermediate CA is trusted without its root
+        return self._filled(_new_context(ssl.PROTOCOL_TLS_CLIENT))  # checks certificate and name
+
+    def refusal(self, problem: BaseException | None) -> str | None:
+        """If this error is a server's refusal of the client's certificate, say so in words; otherwise None."""
+        alert = (getattr(problem, "reason", None) or "").partition("_ALERT_")[2]
+        if alert == "CERTIFICATE_REQUIRED":
+            return "it requires a client certificate: give one, in a URL with ?cert_file=FILE&key_file=FILE"
+        if self.cert_file is None or alert not in _ALERTS:
+            return None
+        return f"it has refused the client certificate in {self.cert_file}: {_ALERTS[alert]}"
+
+    def _filled(self, context: ssl.SSLContext) -> ssl.SSLContext:
         if self.ca_file is None:
             context.load_default_certs()
         else:
@@ -79,11 +113,36 @@ def connect_tls(tls: Tls) -> Connector:
     ) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
         context = tls.context()
         try:
-            return await connect_tcp(protocol_factory, host, port, context)
+            transport, protocol = await connect_tcp(protocol_factory, host, port, context)
         except (ssl.SSLError, ConnectionResetError, ConnectionAbortedError) as problem:
             raise OSError(explain(problem, host, tls.ca_file)) from problem
+        if isinstance(protocol, Connection):
+            protocol.certificate = tls.cert_file
+            protocol.refusal = lambda problem: tls.refusal(problem) or _silent_refusal(tls)
+        return transport, protocol
 
     return connect
+
+
+def _silent_refusal(tls: Tls) -> str | None:
+    """Nodes before 0.6.0 hang up without an alert. So the client checks its certificate as a node would."""
+    if tls.cert_file is None or tls.ca_file is None:
+        return None
+    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    try:
+        showing, checking = tls.context(), tls._filled(_new_context(ssl.PROTOCOL_TLS_SERVER))  # noqa: SLF001 - of this module
+        showing.check_hostname = False
+        showing.verify_mode, checking.verify_mode = ssl.CERT_NONE, ssl.CERT_REQUIRED
+        for side in 2 * [showing.wrap_bio(back, there), checking.wrap_bio(there, back, server_side=True)]:
+            with contextlib.suppress(ssl.SSLWantReadError):
+                side.do_handshake()
+    except OSError as problem:
+        if isinstance(problem, ssl.SSLCertVerificationError):
+            return (
+                f"it hung up after the TLS handshake, probably because of the client certificate in {tls.cert_file}, "
+                f"which fails a check against {tls.ca_file}: {problem.verify_message}"
+            )
+    return None
 
 
 def explain(problem: OSError, host: str, ca_file: str | None = None) -> str:

@@ -8,6 +8,7 @@ node is a version, which every reply names.
 from __future__ import annotations
 
 import asyncio
+import logging
 import math
 from collections import deque
 from contextlib import ExitStack
@@ -15,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 
 from kvorum_client.connection import look_at
 from kvorum_client.errors import (
+    CertificateRefusedError,
     ClientClosedError,
     FutureVersionError,
     HistoryGoneError,
@@ -222,6 +224,7 @@ class Watch:
         first = Deadline(caller.settings.timeout_s)
         avoid: set[str] = set()
         failures = useless = 0
+        warned = False
         with ExitStack() as trouble:
             while not self._closed:
                 try:
@@ -240,8 +243,12 @@ class Watch:
                     # Once it has begun, what is no reply comes from a proxy whose node is away.
                     useless += not self._begun and isinstance(problem, ProtocolViolationError)
                     known = len(caller.nodes.pools)
+                    cause = caller.nodes.cause(problem) or problem
                     if _is_final(problem) or useless > known or (not self._begun and first.remaining <= 0):
-                        raise _final(problem) from problem
+                        raise _final(cause) from problem
+                    if self._begun and failures > known and not warned and isinstance(cause, CertificateRefusedError):
+                        warned = True  # unlike an outage, this does not end by itself
+                        logging.getLogger("kvorum").warning("a watch waits: %s", cause)
                     avoid.add(self.endpoint)
                     if caller.nodes.all_tried(avoid):
                         avoid.clear()

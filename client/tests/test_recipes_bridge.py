@@ -13,7 +13,7 @@ def test_handlers_run_in_the_thread_of_the_caller(inline, monkeypatch):
     with kvorum.connect("memory:") as db:
         bridge = Bridge(db)
         if not inline:
-            monkeypatch.setattr(bridge.thread, "selector", None)
+            monkeypatch.setattr(bridge.thread, "_selector", None)
 
         def count(tr):
             tr.set("n", tr.get("n", 0) + 1)
@@ -37,7 +37,7 @@ def test_an_interrupt_returns_once_the_logic_has_cleaned_up(inline, monkeypatch)
     with kvorum.connect("memory:") as db:
         bridge, cleaned = Bridge(db), []
         if not inline:
-            monkeypatch.setattr(bridge.thread, "selector", None)
+            monkeypatch.setattr(bridge.thread, "_selector", None)
 
         def interrupted():
             raise KeyboardInterrupt

@@ -19,6 +19,7 @@ from kvorum_client.database.leases import AsyncLease, AsyncLock, LockHolder
 from kvorum_client.database.renewal import KeptLease
 from kvorum_client.database.transactional import transactional
 from kvorum_client.errors import (
+    CertificateRefusedError,
     ClientClosedError,
     ConflictError,
     DatabaseFailedError,
@@ -55,6 +56,7 @@ __all__ = [
     "AsyncLock",
     "AsyncReadTransaction",
     "AsyncTransaction",
+    "CertificateRefusedError",
     "Change",
     "Changes",
     "ClientClosedError",

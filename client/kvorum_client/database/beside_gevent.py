@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from kvorum_client.lookup import in_own_thread
 
 if TYPE_CHECKING:
+    import selectors
     from collections.abc import Callable, Coroutine
 
 T = TypeVar("T")
@@ -36,14 +37,19 @@ def start_thread(function: Callable[[], None]) -> None:
     _original("_thread", "start_new_thread")(function, ())
 
 
-class RealLoop(asyncio.SelectorEventLoop):
-    """An event loop that waits with the system's functions."""
+def real_selector() -> selectors.BaseSelector:
+    """A selector of the system."""
+    kind: type[selectors.BaseSelector] = _original("selectors", "DefaultSelector")
+    return kind()
 
-    def __init__(self) -> None:
-        super().__init__(_original("selectors", "DefaultSelector")())
+
+class RealLoop(asyncio.SelectorEventLoop):
+    """An event loop that waits with the system's functions, whether gevent patches them before its start or later."""
 
     async def getaddrinfo(self, host: Any, port: Any, **options: int) -> Any:
         """Look a name up in a real thread; asyncio would take one of its pool, which is a greenlet."""
+        if not is_patched():
+            return await super().getaddrinfo(host, port, **options)
         return await in_own_thread(lambda: _original("socket", "getaddrinfo")(host, port, **options), start_thread)
 
 

@@ -27,7 +27,7 @@ WAITS_FOR_ITSELF: Final = (
 HAS_ENDED: Final = "the program has ended, and the client's thread with it: make this call earlier, as with atexit"
 
 
-class _Loop(asyncio.SelectorEventLoop):
+class _Loop(beside_gevent.RealLoop):
     def _write_to_self(self) -> None:
         """Wake the loop. asyncio swallows every OSError here, also the TimeoutError of a signal handler."""
         try:
@@ -86,17 +86,20 @@ class LoopThread:
         if sys.is_finalizing():
             raise RuntimeError(HAS_ENDED)
         self.process = os.getpid()
-        self._beside_gevent = beside_gevent.is_patched()
-        self.selector: selectors.BaseSelector | None = None
-        """That of the loop, where it can lend its sockets to threads: neither beside gevent nor on Windows."""
-        if self._beside_gevent:
-            self.loop: asyncio.AbstractEventLoop = beside_gevent.RealLoop()
+        self._selector: selectors.BaseSelector | None = None
+        if beside_gevent.is_patched():
+            self.loop: asyncio.AbstractEventLoop = beside_gevent.RealLoop(beside_gevent.real_selector())
             beside_gevent.start_thread(self._run)
             return
         if hasattr(select, "poll"):
-            self.selector = selectors.DefaultSelector()
-        self.loop = asyncio.new_event_loop() if self.selector is None else _Loop(self.selector)
+            self._selector = selectors.DefaultSelector()
+        self.loop = asyncio.new_event_loop() if self._selector is None else _Loop(self._selector)
         threading.Thread(target=self._run, name="kvorum client", daemon=True).start()
+
+    @property
+    def selector(self) -> selectors.BaseSelector | None:
+        """That of the loop, where it can lend its sockets to threads: not on Windows, nor once gevent has patched."""
+        return None if beside_gevent.is_patched() else self._selector
 
     def _run(self) -> None:
         asyncio.set_event_loop(self.loop)
@@ -120,7 +123,7 @@ class LoopThread:
         if self.is_current or sys.is_finalizing():
             work.close()
             raise RuntimeError(WAITS_FOR_ITSELF if self.is_current else HAS_ENDED)
-        if self._beside_gevent:
+        if beside_gevent.is_patched():
             return beside_gevent.wait_for(self.loop, work)
         errand = _Errand(work)
         try:

@@ -10,7 +10,13 @@ import math
 import os
 from typing import TYPE_CHECKING, Final, Self
 
-from kvorum_client.errors import ClientClosedError, KvorumError, LeaseLostError, LeaseNotFoundError
+from kvorum_client.errors import (
+    CertificateRefusedError,
+    ClientClosedError,
+    KvorumError,
+    LeaseLostError,
+    LeaseNotFoundError,
+)
 from kvorum_client.inline import here, on_loop
 from kvorum_client.interrupts import pass_on
 
@@ -99,6 +105,8 @@ class KeptLease:
         """When the next renewal is to be sent."""
         self._stall = ""
         """For errors: that this process has kept a renewal from being sent."""
+        self._refusal = ""
+        """For errors: that the latest renewal has failed because of the client's certificate."""
         self._among = None if here.host is None else _new_leases_of(self._loop)
         """Where the lease waits for its first timer, if a blocking caller has made it."""
         if here.host is None:
@@ -186,8 +194,8 @@ class KeptLease:
                 return
             except ClientClosedError:
                 return
-            except KvorumError:
-                pass  # the alarm ends the block if this lasts too long
+            except KvorumError as problem:  # the alarm ends the block if this lasts too long
+                self._refusal = f"; {problem}" if isinstance(problem, CertificateRefusedError) else ""
             await asyncio.sleep(self._plan_renewal() - self._loop.time())
 
     async def renew(self) -> None:
@@ -196,7 +204,7 @@ class KeptLease:
         sent, between_s, self._due = self._loop.time(), self._ttl / RENEWALS, math.inf
         # Half of the time between two renewals for one node: another one takes over if the leader hangs.
         await self._client.renew_lease(self.id, timeout_s=self._ttl - between_s, attempt_s=between_s / 2)
-        self._sent = max(self._sent, sent)
+        self._sent, self._refusal = max(self._sent, sent), ""
         self._set_alarm(self._end)
 
     def _set_alarm(self, when: float) -> None:
@@ -288,14 +296,14 @@ class Renewal(KeptLease):
         self.stop()
         if self._ran_out:
             msg = f"the lease was not renewed within {self._ttl:g} s: the cluster could not be reached, or has ended it"
-            raise _lost(msg + self._stall) from problem
+            raise _lost(msg + self._stall + self._refusal) from problem
         try:
             await self._client.revoke_lease(self.id, timeout_s=self._ttl)
         except LeaseNotFoundError as error:
             pass_on(error)
             if problem is None:
                 msg = "the lease had ended in the cluster before its block did"
-                raise _lost(msg + self._stall) from None
+                raise _lost(msg + self._stall + self._refusal) from None
         except KvorumError as error:
             pass_on(error)
             self._soon(self.give_up)

@@ -69,6 +69,10 @@ class NodeConnection(HTTPConnection):
         if context is not None:
             self.sock = context.wrap_socket(self.sock, server_hostname=self.host)
 
+    def refusal(self, problem: Exception) -> str | None:
+        """If this error is the node's refusal of the client's certificate, say so in words."""
+        return None if self.files is None else self.files.refusal(problem)
+
     def _use_socket(self, peer: str) -> None:
         local = _dial(local_socket(self.port, peer), self.timeout)
         if local is None and (other := _dial(local_socket(self.port, "127.0.0.1"), self.timeout)) is not None:
@@ -194,6 +198,9 @@ class AdminClient:
             message = f"{http} did not answer within {self._timeout_s:g} s; check with kvorum member list"
             raise AdminError(message, "TIMEOUT") from problem
         except (OSError, HTTPException) as problem:
+            if why := connection.refusal(problem):  # the node has read no request
+                message = f"cannot connect to {http}: {why}"
+                raise AdminError(message) from problem
             message = f"{http} broke off: {str(problem) or type(problem).__name__}; check with kvorum member list"
             if type(problem) is BadStatusLine:  # its subclass is a connection that was closed
                 message = f"{http} is no HTTP port: --endpoints takes client ports, and --http-endpoints HTTP ports"

@@ -9,7 +9,7 @@ from kvorum.cli.http_ports import HTTP_PORT_DISTANCE
 from kvorum.cli.output import read_endpoints, usage_error
 from kvorum.cli.target import Target
 from kvorum.config.compat import like_first_release
-from kvorum_client import KvorumClient, NodeStatus, PermissionDeniedError, Tls, split_endpoint
+from kvorum_client import CertificateRefusedError, KvorumClient, NodeStatus, PermissionDeniedError, Tls, split_endpoint
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Sequence
@@ -17,6 +17,8 @@ if TYPE_CHECKING:
     from kvorum_client import KvorumError
 
 CONNECT_TIMEOUT_S: Final = 1.0
+REFUSALS: Final = (PermissionDeniedError, CertificateRefusedError)
+"""The errors of a node that is there, and does not serve this client."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +102,7 @@ def newest_view(answers: Iterable[NodeStatus | KvorumError]) -> NodeStatus | Non
 def without_leader(nodes: Sequence[Node]) -> str:
     """The message if none of these nodes knows a leader."""
     for node in nodes:
-        if isinstance(node.answer, PermissionDeniedError):
+        if isinstance(node.answer, REFUSALS):
             return f"the leader is not known, because {node.endpoint} refuses to answer: {node.answer}"
     answered = [isinstance(node.answer, NodeStatus) for node in nodes]
     return f"no leader: {sum(answered)} of {len(answered)} nodes {'answers' if sum(answered) == 1 else 'answer'}"

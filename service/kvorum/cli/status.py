@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvorum.cli.declare import command
 from kvorum.cli.last_backup import backup_lines
 from kvorum.cli.members import SILENT_S
-from kvorum.cli.nodes import Asked, newest_view, without_leader
+from kvorum.cli.nodes import REFUSALS, Asked, newest_view, without_leader
 from kvorum.cli.output import console, print_json, show_behind
 from kvorum.cli.status_pages import (
     access,
@@ -23,7 +23,7 @@ from kvorum.cli.status_pages import (
 from kvorum.cli.target import Target, cluster
 from kvorum.config.compat import like_first_release
 from kvorum.core.exit_codes import ExitCode
-from kvorum_client import NodeStatus, PermissionDeniedError
+from kvorum_client import NodeStatus
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -134,7 +134,7 @@ def _print_table(nodes: Sequence[Node], pages: Pages) -> None:
             table.add_row(node.endpoint, number, "in contact", *[""] * 7)
             continue
         if not isinstance(answer, NodeStatus):
-            state = "refuses" if isinstance(answer, PermissionDeniedError) else "unreachable"
+            state = "refuses" if isinstance(answer, REFUSALS) else "unreachable"
             table.add_row(node.endpoint, number, f"[red]{state}[/red]", *[""] * 7)
             problems.append(f"{node.endpoint}: {answer}")
             continue
@@ -168,7 +168,7 @@ def _beyond_tunnel(nodes: Sequence[Node]) -> set[str]:
     if view is None or view.leader_id is None:
         return set()
     own = {member.kv_endpoint for member in view.members}
-    failed = {node.endpoint for node in nodes if not isinstance(node.answer, NodeStatus | PermissionDeniedError)}
+    failed = {node.endpoint for node in nodes if not isinstance(node.answer, (NodeStatus, *REFUSALS))}
     if any(node.endpoint in own - failed for node in nodes):
         return set()
     heard = (

@@ -45,7 +45,7 @@ def visit(node: Node, timeout_s: float = PAGE_TIMEOUT_S) -> tuple[HTTPConnection
             else:
                 return connection, page
         except OSError as problem:
-            problems.append(f"{http}: {problem.strerror or problem}")
+            problems.append(f"{http}: {connection.refusal(problem) or problem.strerror or problem}")
         except (HTTPException, ValueError, KeyError, TypeError):
             problems.append(f"{http} is no kvorum node")
         connection.close()

@@ -73,6 +73,36 @@ class _Tls(ssl.SSLObject):
             raise ssl.SSLError(msg) from problem
 
 
+class RefusedHandshakeError(Exception):
+    """A handshake has failed. After an SSLError, the event loops would close without sending its alert."""
+
+    def __init__(self, problem: ssl.SSLError, alert: bytes) -> None:
+        super().__init__(problem)
+        self.problem, self.alert = problem, alert
+
+
+class _Accepted(_Tls):
+    """The server's side of a connection."""
+
+    outgoing: ssl.MemoryBIO
+
+    def do_handshake(self) -> None:
+        """See `ssl.SSLObject.do_handshake`; a failure raises `RefusedHandshakeError`."""
+        try:
+            super().do_handshake()
+        except ssl.SSLWantReadError:
+            raise
+        except ssl.SSLError as problem:
+            raise RefusedHandshakeError(problem, self.outgoing.read()) from None
+
+
+class _Context(ssl.SSLContext):
+    def wrap_bio(self, incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *more: Any, **options: Any) -> ssl.SSLObject:
+        made = super().wrap_bio(incoming, outgoing, *more, **options)
+        vars(made)["outgoing"] = outgoing
+        return made
+
+
 class _NamelessError(ValueError):
     """A node's certificate names no host; the text says how to make one that does."""
 
@@ -167,8 +197,8 @@ def _stamp(path: Path) -> tuple[int, int, int] | None:
 
 def _context(side: ssl._SSLMethod, files: Files) -> ssl.SSLContext:
     """A context that shows this node's certificate, and trusts no CA but the given one."""
-    context = ssl.SSLContext(side)
-    context.sslobject_class = _Tls
+    context = _Context(side)
+    context.sslobject_class = _Accepted if side == ssl.PROTOCOL_TLS_SERVER else _Tls
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.load_cert_chain(files.certificate, files.key, password="")  # or OpenSSL would ask the terminal for one
     if files.authority is not None:

@@ -8,13 +8,15 @@ turn of the event loop, and their number is limited, for each address too. The t
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import ssl
 from collections import deque
+from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 import structlog
 
-from kvorum.security.certificates import Certificate
+from kvorum.security.certificates import Certificate, RefusedHandshakeError
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -65,7 +67,7 @@ class Secured(NamedTuple):
 class _Opening:
     """One connection whose handshake is under way, or waits for its turn."""
 
-    __slots__ = ("address", "done", "hello", "task", "transport")
+    __slots__ = ("address", "done", "hello", "is_refused", "task", "transport")
 
     def __init__(self, transport: asyncio.Transport, hello: bytes, done: Done) -> None:
         peer = transport.get_extra_info("peername")
@@ -73,6 +75,7 @@ class _Opening:
         self.transport = transport
         self.hello = hello
         self.done = done
+        self.is_refused = False
         self.task: asyncio.Task[None] | None = None
 
 
@@ -120,7 +123,7 @@ class Handshakes:
     def adopt(self, transport: asyncio.Transport, secured: Secured, protocol: asyncio.Protocol) -> None:
         """As `hand_over`, for a protocol that sets the limits of ``secured.socket``: they say when it may write."""
         transport.set_write_buffer_limits(high=_NO_LIMIT)
-        cast("_Socket", secured.socket.get_protocol()).secured = transport
+        cast("_Socket", secured.socket.get_protocol()).secure(transport)
         hand_over(transport, protocol)
         if not transport.is_closing():
             # The first bytes may have given the connection another protocol.
@@ -165,7 +168,7 @@ class Handshakes:
             return
         opening.task = loop.create_task(self._shake_hands(opening), name="tls-handshake")
         # `start_tls` begins in the next turn, with a callback; what was read already must come after that.
-        loop.call_soon(loop.call_soon, _give, opening)
+        loop.call_soon(loop.call_soon, _give, opening, partial(self._refuse, opening))
 
     async def _shake_hands(self, opening: _Opening) -> None:
         loop = asyncio.get_running_loop()
@@ -190,7 +193,22 @@ class Handshakes:
         certificate = Certificate.of(secured.get_extra_info("peercert"))
         opening.done(secured, Secured(opening.transport, certificate))
 
+    def _refuse(self, opening: _Opening, refusal: RefusedHandshakeError) -> None:
+        """
+        Send the alert that says why, and leave the closing to the client or to `HANDSHAKE_S`.
+
+        A client of TLS 1.3 sends its first request at once. A closed socket would answer that with a reset, and the
+        client would lose the alert.
+        """
+        self._failed(opening, refusal.problem)
+        opening.is_refused = True
+        opening.transport.write(refusal.alert)
+        with contextlib.suppress(OSError):  # the client has gone
+            opening.transport.write_eof()
+
     def _failed(self, opening: _Opening, problem: OSError | None) -> None:
+        if opening.is_refused:  # counted and logged already
+            return
         self.counts["failed"] += 1
         now = asyncio.get_running_loop().time()
         if now - self._logged >= LOG_INTERVAL_S and not self._stopping:
@@ -207,15 +225,15 @@ def _reason(problem: OSError | None) -> str:
     return str(problem or "") or "the connection was lost"
 
 
-def _give(opening: _Opening) -> None:
+def _give(opening: _Opening, refuse: Callable[[RefusedHandshakeError], None]) -> None:
     """Hand over what was read before the handshake began."""
     transport = opening.transport
     if not transport.is_closing():
-        tls = transport.get_protocol()
+        socket = _Socket(cast("asyncio.BufferedProtocol", transport.get_protocol()), refuse)
         transport.pause_reading()
-        transport.set_protocol(_Socket(cast("asyncio.BufferedProtocol", tls)))
+        transport.set_protocol(socket)
         transport.resume_reading()
-        deliver(tls, opening.hello)
+        deliver(socket, opening.hello)
     opening.hello = b""
 
 
@@ -252,14 +270,28 @@ class _Socket(asyncio.BufferedProtocol):
     taken. Megabytes for clients that do not read would then be counted nowhere.
     """
 
-    def __init__(self, tls: asyncio.BufferedProtocol) -> None:
+    def __init__(self, tls: asyncio.BufferedProtocol, refuse: Callable[[RefusedHandshakeError], None]) -> None:
         self.secured: asyncio.Transport | None = None
         """The transport above TLS, if its owner wants to be told."""
         self._tls = tls
         self._full = False
-        self.buffer_updated = tls.buffer_updated  # type: ignore[method-assign]  # without a call in between
+        self._refuse: Callable[[RefusedHandshakeError], None] | None = refuse
+        """None once it was called; what arrives afterwards is dropped."""
         self.eof_received = tls.eof_received  # type: ignore[method-assign]
         self.connection_lost = tls.connection_lost  # type: ignore[method-assign]
+
+    def secure(self, secured: asyncio.Transport) -> None:
+        """The handshake is complete, and the owner of this transport wants to be told."""
+        self.secured = secured
+        self.buffer_updated = self._tls.buffer_updated  # type: ignore[method-assign]  # without a call in between
+
+    def buffer_updated(self, nbytes: int) -> None:
+        if (refuse := self._refuse) is not None:
+            try:
+                self._tls.buffer_updated(nbytes)
+            except RefusedHandshakeError as refusal:
+                self._refuse = None
+                refuse(refusal)
 
     def get_buffer(self, sizehint: int) -> memoryview:
         return memoryview(self._tls.get_buffer(sizehint))[:PIECE_BYTES_MAX]

@@ -7,8 +7,12 @@ import subprocess
 import sys
 from typing import TYPE_CHECKING
 
+from tests.support.certificates import Authority
+from tests.support.harness import administer
+
 if TYPE_CHECKING:
     from collections.abc import Callable
+    from pathlib import Path
 
     from tests.support.harness import Cluster
 
@@ -94,3 +98,72 @@ async def test_greenlets_share_a_database(make_cluster: Callable[..., Cluster]) 
     )
     assert ended.returncode == 0, ended.stderr
     assert ended.stdout.split("\n") == ["50 -50 50", "1 True", "locked", "exit timeout killed", "True", ""]
+
+
+LATE_PATCH = """
+import asyncio
+import os
+import sys
+
+import kvorum
+
+url, renewed, shown = sys.argv[1:]
+app, used, unused = kvorum.Tasks(url), kvorum.connect(url), kvorum.connect(url)
+for _ in range(3):
+    used.increment("n")
+
+from gevent import monkey
+
+monkey.patch_all()
+
+import gevent
+
+
+@app.task
+def mail():
+    pass
+
+
+def work(db):
+    for _ in range(5):
+        db.increment("n")
+        db.run(lambda tr: tr.set("m", tr.get("m", 0) + 1))
+
+
+for db in (used, unused, kvorum.connect(url)):
+    gevent.joinall([gevent.spawn(work, db) for _ in range(4)], raise_error=True)
+changes = used.watch("c")
+gevent.spawn_later(0.05, unused.set, "c", 1)
+mail.enqueue()
+print(used.get("n"), used.get("m"), next(changes).value)
+
+
+async def read():
+    async with kvorum.connect_async(url) as db:
+        return await db.get("n")
+
+
+print(asyncio.run(read()))
+os.replace(renewed, shown)
+try:
+    kvorum.connect(url).get("n")
+except kvorum.PermissionDeniedError as problem:
+    print("client certificate" in str(problem))
+"""
+
+
+async def test_tls_works_if_gevent_patches_late(make_cluster: Callable[..., Cluster], tmp_path: Path) -> None:
+    """With databases that were opened or used before the patch. A new connection still reads the files anew."""
+    authority = Authority(tmp_path / "tls")
+    cluster = make_cluster(1, settings=authority.settings("localhost") + "[http]\nenabled = true\n")
+    cluster.start()
+    node = await cluster.ready()
+    for command in ("user add shop --certificate shop", "grant shop read app", "grant shop write app", "access close"):
+        await administer(node, *command.split())
+    shown, renewed = (tmp_path / f"{name}.pem" for name in ("shop", "nobody"))
+    for file in (shown, renewed):
+        authority.ca.issue_cert(file.stem).private_key_and_cert_chain_pem.write_to_path(file)
+    url = f"kvorums://localhost:{node.port}/app?timeout=60&ca_file={authority.file}&cert_file={shown}"
+    command = [sys.executable, "-c", LATE_PATCH, url, renewed, shown]
+    ended = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True, timeout=200, check=False)
+    assert (ended.returncode, ended.stdout.split("\n")) == (0, ["63 60 1", "63", "True", ""]), ended.stderr

@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
+import re
 import socket
 import ssl
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -124,6 +126,40 @@ async def test_client_and_commands_connect_with_tls(make_cluster: Callable[..., 
     assert (await asyncio.to_thread(node.http, "/status")) == (403, "this node takes HTTPS only: write https://\n")
 
 
+async def test_refused_certificate_is_named_on_every_path(make_cluster: Callable[..., Cluster], tmp_path: Path) -> None:
+    """Blocking and async calls, locks, a worker, and the commands on both ports."""
+    authority = Authority(tmp_path / "tls")
+    cluster = make_cluster(nodes=1, settings=authority.settings("localhost", "127.0.0.1") + "[http]\nenabled = true\n")
+    cluster.start()
+    node = await cluster.ready()
+    certificate, key = Authority(tmp_path / "former").issue("shop")
+    url = f"kvorums://{node.endpoint}/app?timeout=3&ca_file={authority.file}&cert_file={certificate}&key_file={key}"
+    said = f"it has refused the client certificate in {certificate}: it is not signed by a CA"
+
+    def fails(call: Callable[[kvorum.Database], object]) -> None:
+        with kvorum.connect(url) as db, pytest.raises(kvorum.CertificateRefusedError, match=re.escape(said)):
+            call(db)
+
+    def command_fails(*command: str) -> None:
+        done = kvorum_command(*command, "--url", url)
+        assert done.returncode == 4, done
+        assert "".join(said.split()) in "".join((done.stdout + done.stderr).split()), done
+
+    calls = [
+        lambda db: db.get("k"),
+        lambda db: db.set("k", 1),
+        lambda db: db.run(lambda tr: tr.set("k", tr.get("k"))),
+        lambda db: next(db.watch("k")),
+        lambda db: db.lock("report", timeout=0).__enter__(),
+        lambda db: kvorum.Queue(db, "jobs").work(print, idle=0.1),
+    ]
+    commands = [("set", "k", "v"), ("status",), ("check",), ("member", "list"), ("wal", "compact")]
+    with ThreadPoolExecutor(len(calls) + 1) as pool:
+        running = [pool.submit(fails, call) for call in calls]
+        running.append(pool.submit(lambda: [command_fails(*command) for command in commands]))
+        await asyncio.gather(*map(asyncio.wrap_future, running))
+
+
 async def test_certificate_says_who_a_client_is(make_cluster: Callable[..., Cluster], tmp_path: Path) -> None:
     """Until its user is removed, also on an open connection; one that belongs to nobody gives no rights."""
     authority = Authority(tmp_path / "tls")
@@ -147,7 +183,7 @@ async def test_certificate_says_who_a_client_is(make_cluster: Callable[..., Clus
     await run("access", "close")
     async with kvorum.connect_async(url("shop.example")) as shop, kvorum.connect_async(url("x.example")) as other:
         await shop.set("k", 1)
-        with pytest.raises(PermissionDeniedError, match="has not said who it is"):
+        with pytest.raises(PermissionDeniedError, match="no user by the client certificate.*has not said who it is"):
             await other.get("k")
         await run("user", "remove", "shop")
         with pytest.raises(PermissionDeniedError):

@@ -8,7 +8,7 @@ import ssl
 import pytest
 import trustme
 
-from kvorum.security.certificates import Credentials, Files
+from kvorum.security.certificates import Credentials, Files, RefusedHandshakeError
 from kvorum_client import Tls
 
 
@@ -40,5 +40,5 @@ def test_intermediate_ca_is_trusted_and_its_sibling_is_not(tmp_path):
     shake_hands(client, ours.accepting)
     shake_hands(ours.dialling, ours.accepting)
     for dialling, accepting in ((client, stranger), (ours.dialling, stranger), (stranger.dialling, ours)):
-        with pytest.raises(ssl.SSLCertVerificationError):
+        with pytest.raises((ssl.SSLCertVerificationError, RefusedHandshakeError), match="verify failed"):
             shake_hands(dialling, accepting.accepting)

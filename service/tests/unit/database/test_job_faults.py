@@ -35,7 +35,7 @@ def queue(request, monkeypatch):
     """Beside gevent and on Windows, all but the handler runs on the loop."""
     with kvorum.connect("memory:") as db, kvorum.Queue(db, "orders", attempts=2, backoff=0) as made:
         if request.param == "on the loop":
-            monkeypatch.setattr(db._thread, "selector", None)
+            monkeypatch.setattr(db._thread, "_selector", None)
         yield made
 
 

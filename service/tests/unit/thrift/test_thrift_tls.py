@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gc
+import socket
 import ssl
 from datetime import UTC, datetime, timedelta
 from typing import TYPE_CHECKING, cast
@@ -193,6 +194,30 @@ def test_strange_names_in_a_clients_certificate_harm_nobody(serve, authority: tr
         await asyncio.sleep(0)
         assert defects == []
         assert server.tls.counts == {"ok": 1, "failed": 1, "refused": 0}
+
+    serve(story)
+
+
+@pytest.mark.parametrize("old_version", [False, True])
+def test_refused_client_gets_the_alert_however_much_it_has_sent(serve, authority: trustme.CA, old_version) -> None:
+    """A reset would take the alert away from a client that writes before it reads."""
+    context = trusting(authority, trustme.CA().issue_cert("app.example"))
+    if old_version:
+        context.maximum_version = ssl.TLSVersion.TLSv1_2
+
+    def call(port: int) -> None:
+        with (
+            socket.create_connection(("127.0.0.1", port), PATIENCE_S) as plain,
+            context.wrap_socket(plain, server_hostname="localhost") as secure,
+        ):
+            secure.sendall(bytes(8 << 20))
+            secure.recv(1)
+
+    async def story(server, endpoint: str) -> None:
+        with pytest.raises(ssl.SSLError, match="PROTOCOL_VERSION" if old_version else "UNKNOWN_CA"):
+            await asyncio.to_thread(call, server.port)
+        await eventually(lambda: not server.tls._openings)
+        assert server.tls.counts == {"ok": 0, "failed": 1, "refused": 0}
 
     serve(story)
 
