@@ -28,7 +28,7 @@ PACKAGES = {
 INPUTS = {"grafana": ROOT / "e2e/monitoring/grafana"}
 """Folders with the files that a command reads."""
 FETCH_S = 240
-CAUSE = re.compile(r"(?:reason: |Caused by |connection broken by |npm (?:error|ERR!) (?:code )?|ERROR: )(.+)")
+CAUSE = re.compile(r"(?:\[Errno -?\d+\] |\[SSL: |npm (?:error|ERR!) (?:code )?|ERROR: )([^'\]\n]+)")
 
 
 def downloaded(name):
