@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
 from typing import TYPE_CHECKING
 
 import pytest
 
 import kvorum
+from kvorum.testing import Process
 from kvorum_client import PermissionDeniedError
 from tests.releases import program, shop
+from tests.releases.released import HERE
 from tests.support import harness
 from tests.support.harness import eventually
 
@@ -22,6 +25,28 @@ if TYPE_CHECKING:
 def keeping_ttls(release: Release) -> dict[str, str]:
     """The data is years old, and from cluster version 6 on that time would end its TTLs and its history."""
     return {"KVORUM_EXPIRY__COUNT_DOWNTIME": "false"} if release.cluster_version >= 6 else {}
+
+
+def url_of_tasks(release: Release, kind: str, folder: Path, monkeypatch) -> str:
+    """Unpacks an old `file:` database with tasks. Its TTLs and its worker's lease are in force."""
+    release.extract(kind, folder)
+    for name, value in keeping_ttls(release).items():
+        monkeypatch.setenv(name, value)
+    return f"file:{folder}/data?values=cbor&timeout=120"
+
+
+@contextlib.contextmanager
+def working(release: Release, app: str, url: str, folder: Path, *flags: str):
+    """`kvorum worker` of a release, which must end well."""
+    worker = Process(release.program, ["worker", app, "--concurrency=2", *flags], folder / f"{release}.out")
+    worker.cwd, worker.environment = HERE, {"KVORUM_URL": url}
+    worker.start()
+    try:
+        yield worker
+        worker.terminate()
+        assert worker.wait(120) == 0, worker.text
+    finally:
+        worker.kill()
 
 
 async def is_whole(url: str, release: Release, expected: dict) -> None:

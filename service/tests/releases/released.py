@@ -80,6 +80,11 @@ class Release:
         """Also the log archive."""
         return self not in (FIRST, SECOND, THIRD)
 
+    @property
+    def has_workflows(self) -> bool:
+        """Also stored schedules, hooks, progress and jobs that expire."""
+        return self not in (FIRST, SECOND, THIRD, FOURTH)
+
     def expected(self, kind: str) -> dict:
         """What it read in one kind of its data."""
         return json.loads((FIXTURES / self.name / "expected.json").read_text())[kind]

@@ -69,6 +69,14 @@ COMMANDS_WITH_TASKS = """
     status --url {root}; reclaim
 """
 """For releases from 0.4.0 on, once the cluster has stored tasks and the report of an archiver."""
+COMMANDS_WITH_SCHEDULES = """
+    schedules list --url {root}; schedules list --late --url {root}; schedules pause stored --url {root}
+    schedules resume stored --url {root}; schedules run stored --url {root}; schedules run absent --url {root}
+    schedules delete stored --url {root}; schedules delete stored --url {root}
+    tasks stats --url {root}; tasks jobs default waiting --task echo --url {root}; tasks delete default --url {root}
+    tasks purge paused waiting --url {root}; tasks delete paused --url {root}
+"""
+"""For releases from 0.5.0 on, once there is a stored schedule too."""
 FIXTURES = Path(__file__).parents[1] / "fixtures"
 
 
@@ -300,6 +308,11 @@ def with_tasks(root, known, config, endpoints):
     yield from metrics(root, endpoints)
     yield from shape(json.loads(ask(endpoints[0], "GET", "/status")[1]), "json GET /status $")
     yield from outcomes(COMMANDS_WITH_TASKS, known, config, endpoints)
+    if "command kvorum schedules" in known:
+        with kvorum.connect(f"kvorum://{endpoints[0]}?timeout=120") as db:
+            app = kvorum.Tasks(db)
+            app.set_schedule("stored", app.named("echo"), every=3600, args=["stored"])
+        yield from outcomes(COMMANDS_WITH_SCHEDULES, known, config, endpoints)
 
 
 # --- configuration ---

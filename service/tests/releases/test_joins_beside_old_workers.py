@@ -2,42 +2,25 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 from datetime import UTC, datetime
 
 import pytest
 
 import kvorum
-from kvorum.testing import Process
-from tests.releases.released import EARLIER, HERE, TODAY, alone, output
+from tests.releases.old_data import working
+from tests.releases.released import FOURTH, TODAY, alone, output
 from tests.support.waiting import until
-
-(OLD,) = (each for each in EARLIER if each.name == "0.4.0")
-
-
-@contextlib.contextmanager
-def working(release, url, folder, queues):
-    flags = ["worker", "joined:app", "--concurrency=2", f"--queue={queues}"]
-    worker = Process(release.program, flags, folder / f"{release}.out")
-    worker.cwd, worker.environment = HERE, {"KVORUM_URL": url}
-    worker.start()
-    try:
-        yield worker
-        worker.terminate()
-        assert worker.wait(120) == 0, worker.text
-    finally:
-        worker.kill()
 
 
 def test_old_workers_run_predecessors_and_new_ones_catch_up(make_cluster, tmp_path) -> None:
     """First the old release is alone, and its commands meddle. Then both work off one queue."""
-    url = alone(make_cluster(1), OLD) + "?timeout=120"
+    url = alone(make_cluster(1), FOURTH) + "?timeout=120"
 
     def old(*words):
-        return output([*OLD.program, "tasks", *words], KVORUM_URL=url)
+        return output([*FOURTH.program, "tasks", *words], KVORUM_URL=url)
 
-    with kvorum.connect(url) as db, working(OLD, url, tmp_path, "default") as worker:
+    with kvorum.connect(url) as db, working(FOURTH, "joined:app", url, tmp_path, "--queue=default") as worker:
         app = kvorum.Tasks(db)
         part, total = app.named("part"), app.named("total")
         doomed = [part.using(queue=queue).enqueue(-1) for queue in ("cancelled", "purged")]
@@ -64,7 +47,7 @@ def test_old_workers_run_predecessors_and_new_ones_catch_up(make_cluster, tmp_pa
         assert [job.info().attempts for job in (early, expired, chords[0][1])] == [0, 0, 0]
         assert chords[0][1].id in old("jobs", "default", "delayed")
 
-        with working(TODAY, url, tmp_path, "default,new"):
+        with working(TODAY, "joined:app", url, tmp_path, "--queue=default,new"):
             until(lambda: early.info().state == "delayed", "the follower that was lined up early to wait again")
             app.queue("new").resume()
             chords += [chord(first) for first in range(20, 200, 20)]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import time
 from functools import partial
@@ -11,40 +10,22 @@ from unittest.mock import patch
 import pytest
 
 import kvorum
-from kvorum.testing import Process
 from kvorum_client.recipes import jobs as clock
 from kvorum_client.tasks import totals
 from tests.releases import mailer
-from tests.releases.old_data import keeping_ttls
-from tests.releases.released import EARLIER, HERE, TODAY, alone, output
+from tests.releases.old_data import url_of_tasks, working
+from tests.releases.released import EARLIER, FOURTH, TODAY, alone, output
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.parametrize("release", [each for each in EARLIER if each.has_tasks], ids=str)
-
-
-@contextlib.contextmanager
-def working(release, url, folder, *flags):
-    """`kvorum worker` of a release, which must end well."""
-    worker = Process(release.program, ["worker", "mailer:app", "--concurrency=2", *flags], folder / f"{release}.out")
-    worker.cwd, worker.environment = HERE, {"KVORUM_URL": url}
-    worker.start()
-    try:
-        yield
-        worker.terminate()
-        assert worker.wait(120) == 0, worker.text
-    finally:
-        worker.kill()
+each_release = pytest.mark.parametrize("release", [each for each in EARLIER if each.has_tasks], ids=str)
 
 
 @pytest.fixture
 def url(release, tmp_path, monkeypatch):
-    """Of the old `file:` database, with its TTLs and its worker's lease in force."""
-    release.extract("tasks", tmp_path)
-    for name, value in keeping_ttls(release).items():
-        monkeypatch.setenv(name, value)
-    return f"file:{tmp_path}/data?values=cbor&timeout=120"
+    return url_of_tasks(release, "tasks", tmp_path, monkeypatch)
 
 
+@each_release
 def test_old_jobs_show_what_they_showed(release, url) -> None:
     """There are jobs in every state, with large and CBOR values."""
     with kvorum.connect(url) as db:
@@ -57,6 +38,7 @@ def test_old_jobs_show_what_they_showed(release, url) -> None:
         assert app.job(found["jobs"]["cbor"]["id"]).result(0) == mailer.CBOR
 
 
+@each_release
 def test_old_jobs_are_worked_off(release, url, tmp_path) -> None:
     """A key keeps a duplicate out, the dead worker holds the limit until its lease ends, and schedules catch up."""
     with kvorum.connect(url) as db:
@@ -70,7 +52,7 @@ def test_old_jobs_are_worked_off(release, url, tmp_path) -> None:
             return [jobs[name].result(120) for name in names]
 
         (lease,) = app.connection.run(db.db.client.list_leases())
-        with working(TODAY, url, tmp_path):
+        with working(TODAY, "mailer:app", url, tmp_path):
             assert results("keyed", "delayed", "cancelled") == ["keyed", "delayed", "cancelled"]
             assert results("dead", "failed once", "large and waiting") == ["sent", "sent", [mailer.LARGE, mailer.CBOR]]
             assert [jobs[name].info().state for name in ("running", "limited")] == ["running", "waiting"]
@@ -86,13 +68,14 @@ def test_old_jobs_are_worked_off(release, url, tmp_path) -> None:
         assert jobs["paused"].info().state == "waiting"
 
 
+@each_release
 def test_workers_of_two_releases_pass_jobs_to_each_other(release, make_cluster, tmp_path) -> None:
     """They share one limit and one queue. Each job commits once, and the old program reads what both have done."""
     url = alone(make_cluster(1), release) + "?values=cbor&timeout=120"
     with (
         kvorum.connect(url) as db,
-        working(release, url, tmp_path, "--queue=old,default"),
-        working(TODAY, url, tmp_path, "--queue=new,default"),
+        working(release, "mailer:app", url, tmp_path, "--queue=old,default"),
+        working(TODAY, "mailer:app", url, tmp_path, "--queue=new,default"),
     ):
         app = mailer.tasks_of(db)
         output(release.script("mailer.py", "relay", "new", "old", "new"), KVORUM_URL=url)
@@ -108,9 +91,9 @@ def test_workers_of_two_releases_pass_jobs_to_each_other(release, make_cluster, 
         assert json.loads(output(release.script("mailer.py", "show"), KVORUM_URL=url)) == mailer.contents(app)
 
 
-def test_old_worker_obeys_a_pause_and_leaves_stored_schedules(release, make_cluster, tmp_path) -> None:
-    """All three are overdue. The old worker looks at "hourly" before it fires "nightly"."""
-    url = alone(make_cluster(1), release) + "?values=cbor&timeout=120"
+def test_old_worker_obeys_a_pause_and_leaves_stored_schedules(make_cluster, tmp_path) -> None:
+    """All three are overdue. The worker of 0.4.0 looks at "hourly" before it fires "nightly"."""
+    url = alone(make_cluster(1), FOURTH) + "?values=cbor&timeout=120"
     with kvorum.connect(url) as db:
         app = mailer.tasks_of(db)
         with patch.object(clock, "wall", lambda: time.time() - 2 * 86_400):
@@ -118,20 +101,20 @@ def test_old_worker_obeys_a_pause_and_leaves_stored_schedules(release, make_clus
                 app.connection.run(db.db.client.run(lambda tr, each=each: each.tick(app.store, tr)))
             app.set_schedule("stored", app.tasks["echo"], every=60, args=["stored"])
         app.pause_schedule("hourly")
-        with working(release, url, tmp_path):
+        with working(FOURTH, "mailer:app", url, tmp_path):
             until(lambda: app.list_schedules("nightly")[0].job, "a job of the schedule that is not paused")
             found = [(each.name, each.paused, bool(each.job)) for each in app.list_schedules()]
             assert found == [("hourly", True, False), ("nightly", False, True), ("stored", False, False)]
             assert [app.run_schedule(name).result(120) for name in ("hourly", "stored")] == ["hourly", "stored"]
 
 
-def test_totals_leave_out_what_an_old_worker_has_ended(release, make_cluster, tmp_path) -> None:
+def test_totals_leave_out_what_an_old_worker_has_ended(make_cluster, tmp_path) -> None:
     """The job of a worker of 0.4.0 has no run time, and does not lower the mean."""
-    url = alone(make_cluster(1), release) + "?values=cbor&timeout=120"
+    url = alone(make_cluster(1), FOURTH) + "?values=cbor&timeout=120"
     with kvorum.connect(url) as db:
         app, jobs = mailer.tasks_of(db), []
-        for each in (TODAY, release):
-            with working(each, url, tmp_path):
+        for each in (TODAY, FOURTH):
+            with working(each, "mailer:app", url, tmp_path):
                 jobs.append(app.tasks["echo"].enqueue(1))
                 jobs[-1].result(120)
         new, old = (job.info().run_s for job in jobs)

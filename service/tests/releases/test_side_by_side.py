@@ -107,26 +107,27 @@ async def test_client_and_node_of_different_releases_work_together(release, old,
         assert by_old.get(part) == expected.get(part)
 
 
-async def test_previous_release_opens_what_today_wrote(make_cluster) -> None:
+@pytest.mark.parametrize("release", [FOURTH, EARLIER[-1]], ids=str)
+async def test_previous_release_opens_what_today_wrote(release, make_cluster) -> None:
     """The way back stays open while the cluster version is the same: for a node's files, and for the recipes' keys."""
     cluster = make_cluster(1)
     (node,) = cluster.nodes
     node.environment = {"KVORUM_HTTP__ENABLED": "true"}
     url = alone(cluster, TODAY)
-    async with program.opened(url, FOURTH.name) as (client, db), shop.opened(url) as root:
+    async with program.opened(url, release.name) as (client, db), shop.opened(url) as root:
         await program.begin(client, db)
         await shop.begin(root / "shop")
     output([*TODAY.program, "wal", "compact", "--endpoints", node.endpoint])
     assert node.stop() == 0
     node.start()
     in_shop = json.loads(output(TODAY.script("shop.py", "crash", url)))
-    contents = json.loads(output(TODAY.script("program.py", "crash", url, FOURTH)))
+    contents = json.loads(output(TODAY.script("program.py", "crash", url, release)))
     node.kill()
 
-    alone(cluster, FOURTH)
+    alone(cluster, release)
 
-    assert json.loads(output(FOURTH.script("shop.py", "show", url))) == in_shop
-    assert json.loads(output(FOURTH.script("program.py", "show", url, FOURTH))) == contents
+    assert json.loads(output(release.script("shop.py", "show", url))) == in_shop
+    assert json.loads(output(release.script("program.py", "show", url, release))) == contents
 
 
 @pytest.mark.parametrize(

@@ -121,21 +121,21 @@ def write_backends(release: Release, folder: Path) -> dict:
     return json.loads(output([*python, "-c", TWO_YEARS_AGO, str(HERE / "backends.py"), f"file:{folder}/data"]))
 
 
-def write_tasks(release: Release, folder: Path) -> dict:
-    """A `file:` database whose worker was killed in the middle of a job."""
+def write_tasks(release: Release, folder: Path, program: str, slots: int) -> dict:
+    """The `file:` database of a program with tasks, whose worker was killed in the middle of its jobs."""
     folder.mkdir()
-    url = {"KVORUM_URL": f"file:{folder}/data?values=cbor"}
-    arguments = ["worker", "mailer:app", "--concurrency=2", "--lease=3600"]
+    url, script = {"KVORUM_URL": f"file:{folder}/data?values=cbor"}, HERE / f"{program}.py"
+    arguments = ["worker", f"{program}:app", f"--concurrency={slots}", "--lease=3600"]
     worker = Process([*release.python, "-c", TWO_YEARS_AGO, "kvorum"], arguments, folder / "worker.out")
-    shutil.copy(HERE / "mailer.py", folder)  # its path is stored with each error
-    worker.cwd, worker.environment = folder, url | {"MAILER_TROUBLE": "1"}
+    shutil.copy(script, folder)  # its path is stored with each error
+    worker.cwd, worker.environment = folder, url | {f"{program.upper()}_TROUBLE": "1"}
     worker.start()
     try:
-        back_then(release, HERE / "mailer.py", "begin", **url)
+        back_then(release, script, "begin", **url)
     finally:
         worker.kill()
         worker.wait()
-    return json.loads(back_then(release, HERE / "mailer.py", "crash", **url))
+    return json.loads(back_then(release, script, "crash", **url))
 
 
 def wanted(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
@@ -159,8 +159,10 @@ def main(name: str) -> None:
         if release.has_recipes:
             expected["backends"] = write_backends(release, folder / "backends")
         if release.has_tasks:
-            expected["tasks"] = write_tasks(release, folder / "tasks")
+            expected["tasks"] = write_tasks(release, folder / "tasks", "mailer", slots=2)
             expected["archive"] = asyncio.run(write_archive(release, folder / "archive"))
+        if release.has_workflows:
+            expected["workflows"] = write_tasks(release, folder / "workflows", "orders", slots=4)
         for kind in expected:
             with tarfile.open(target / f"{kind}.tar.xz", "w:xz") as archive:
                 archive.add(folder / kind / "data", "data", filter=wanted)

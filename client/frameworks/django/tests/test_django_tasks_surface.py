@@ -15,7 +15,7 @@ SIGNATURES = {
 }
 WORKER = """
     first second --backend=mail -q a --queue=b -c 2 --concurrency=3 --async-concurrency=4 --max-jobs=5 --grace=6
-    --lease=7 --no-schedules --health=8 --log-level=warning
+    --lease=7 --no-schedules --health=8 --log-level=warning --start-method=spawn
 """
 
 
@@ -35,6 +35,6 @@ def test_command_line_of_the_worker_is_kept():
 
     wanted = {"modules": ["first", "second"], "backend": "mail", "queue": ["a", "b"], "concurrency": 3}
     wanted |= {"async_concurrency": 4, "max_jobs": 5, "grace": 6, "lease": 7}
-    wanted |= {"no_schedules": True, "health": "8", "log_level": "warning"}
+    wanted |= {"no_schedules": True, "health": "8", "log_level": "warning", "start_method": "spawn"}
     assert {name: found[name] for name in wanted} == wanted
     assert parser.parse_args([]).backend == "default"
