@@ -12,7 +12,7 @@ import asyncio
 import random
 import secrets
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
@@ -23,6 +23,7 @@ from kvorum.app.descriptors import clients_max, http_max, raise_limit
 from kvorum.app.directory import open_directory
 from kvorum.app.encryption import Encryption
 from kvorum.app.hashing import StateHasher
+from kvorum.app.headroom import Headroom
 from kvorum.app.last_backup import BackupRecord, restored_from
 from kvorum.app.log_feed import LogFeed
 from kvorum.app.metrics import (
@@ -36,12 +37,12 @@ from kvorum.app.metrics import (
 from kvorum.app.overview import Overview
 from kvorum.app.quota import StoreQuota
 from kvorum.app.rooms import connect_rooms
+from kvorum.app.volume import VolumeWatch
 from kvorum.cluster.birth import Listed
-from kvorum.consensus.applier import head_start
+from kvorum.consensus.applier import FLUSH_BYTES, head_start
 from kvorum.consensus.metrics import consensus_metrics
 from kvorum.consensus.scheduler import Scheduler
 from kvorum.consensus.settings import ConsensusSettings, Dependencies, RetentionSettings, TimeSettings
-from kvorum.consensus.standing import Silence
 from kvorum.core.algorithms import ALGORITHMS, AlgorithmSettings
 from kvorum.core.cluster import Configuration, Member
 from kvorum.core.cluster_version import NEWEST
@@ -61,9 +62,9 @@ from kvorum.security.service_accounts import KEYS_FILE, ServiceAccounts
 from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.storage.engines import open_engine
 from kvorum.storage.free_space import FreeSpace
-from kvorum.storage.rocksdb import EngineTuning
 from kvorum.storage.staging import StagedStores
 from kvorum.storage.wal.segmented_log import SegmentedLog
+from kvorum.storage.wal.system import pinned
 from kvorum.thrift.metrics import edge_metrics
 from kvorum.thrift.server import ThriftServer
 from kvorum.thrift.settings import ThriftSettings
@@ -147,11 +148,14 @@ class Node:
         self._logger = logger or structlog.get_logger("kvorum")
         self._embedded = embedded
         self.space = FreeSpace(settings.data_directory, settings.database.reserve_bytes)
+        self._headroom = Headroom(settings, self.space, embedded=embedded)
+        self._file_sizes = self._headroom.sizes()
         self.descriptors = descriptors or raise_limit()  # before the store opens, which takes a share of them
         with ExitStack() as undo:
             self._open_files(undo)
             undo.pop_all()
         self._connect_parts()
+        self._volume = VolumeWatch(self.space, self._headroom, self.quota, self.consensus, self.log, self._logger)
         self.encryption = Encryption.of(settings, self.server, self.links)
         self.pauses = CollectorPauses()
         self._backups = BackupRecord(self.executor, self.consensus.standing, self.log)
@@ -188,13 +192,14 @@ class Node:
             self.scaler = Scaler(settings, settings.pod, api, loop, time.monotonic, random.Random())
         self.scheduler = Scheduler(time.monotonic, loop.call_soon)
         self.consensus, self.cluster, self.routing = connect_rooms(
-            _consensus_settings(settings, embedded=self._embedded),
+            _consensus_settings(settings, self._file_sizes.retain_bytes, embedded=self._embedded),
             self._dependencies(),
             self.executor,
             _routing_settings(settings),
             self._listed(),
             _first_index,
         )
+        self.consensus.upkeep.scale = self._file_sizes.tuning.scale
         self.server = ThriftServer(
             self.routing,
             self.executor,
@@ -215,18 +220,21 @@ class Node:
             self.directory.clear()
         engine = settings.database.engine
         self.directory.use_engine(engine)
-        tuning = replace(_tuning(settings), is_awaited=lambda: self.is_awaited)
+        tuning = replace(self._file_sizes.tuning, is_awaited=lambda: self.is_awaited)
         self.stores = StagedStores(self.directory, lambda path: open_engine(engine, path, tuning))
         undo.callback(self.stores.close)
         self.quota = StoreQuota(settings.quota)
         self.executor = KvStoreExecutor(self.stores.engine)
+        self._log_calls = pinned(self.directory.pin)
         self.log = SegmentedLog.open(
             self.directory.log_path,
             # All nodes write the same: with segments of one size they would all stop for a new file in the same moment.
-            segment_bytes=int(settings.wal.segment_bytes * (1 - head_start(settings.node_id) / 8)),
+            segment_bytes=int(self._file_sizes.segment_bytes * (1 - head_start(settings.node_id) / 8)),
             run_on_loop=lambda report: self._loop.call_soon_threadsafe(self.server.flush_after, report),
             fail=self._fail,
+            system=self._log_calls,
             installed=self.directory.installed,
+            expendable_index=self.executor.applied_index if self._headroom.on else 0,
         )
         undo.callback(self.log.close)
         self.directory.visit.hand_over()
@@ -379,7 +387,8 @@ class Node:
         pod = self.settings.pod if discovery.api else None
         if pod is None and not access.key_sources:
             return
-        file, reviewed = self.directory.path / KEYS_FILE, pod is not None and discovery.review_tokens
+        file = self.directory.pin.route(self.directory.path / KEYS_FILE)
+        reviewed = pod is not None and discovery.review_tokens
         accounts = ServiceAccounts(
             discovery.audience, file, reviewed=reviewed, issuers=access.issuers, sources=access.key_sources
         )
@@ -414,23 +423,26 @@ class Node:
         self.pauses.leave()
         if self._flushing is not None:
             await asyncio.wait([self._flushing])
-        self._sweep_last()
-        self.stores.close()
-        self.directory.close()
+        self._close_store()
 
     def halt(self) -> None:
         """Close the files at once, as the process is about to end: what was acknowledged is in the log."""
         self.consensus.halt()
         try:
             self.log.halt()  # Safety: its thread must not write once another process can open the directory
-            self._sweep_last()
-            self.stores.close()
         finally:
-            self.directory.close()
+            self._close_store()
 
-    def _sweep_last(self) -> None:
-        if self._embedded and not self.is_awaited and self.consensus.standing.may_serve:
-            self.consensus.upkeep.finish(LAST_SWEEP_S)
+    def _close_store(self) -> None:
+        with closing(self.directory), closing(self.stores):
+            self.check_directory()
+            if self._embedded and not self.is_awaited and self.consensus.standing.may_serve:
+                self.consensus.upkeep.finish(LAST_SWEEP_S)
+
+    def check_directory(self) -> None:
+        """Raise `DirectoryLostError` if the data directory was deleted, moved or replaced; from any thread."""
+        self.directory.pin.check()
+        self._log_calls.check()
 
     def metrics(self) -> bytes:
         """What `GET /metrics` answers, in Prometheus text format (docs/operations/metrics.md)."""
@@ -519,14 +531,12 @@ class Node:
 
     def _watch_space(self) -> None:
         """Report whether the disk reserve is intact; end the process if the log is gone or the store stays stopped."""
-        self.log.check_file()
-        enough = self.space.look()
-        self.consensus.manager.space_changed(Silence.RESERVE_USED, enough)
-        room_bytes = self.space.free_bytes - self.settings.database.reserve_bytes
-        self.consensus.cutter.log_room_bytes = min(room_bytes, self.quota.log_room_bytes)
-        if self.quota.on:
-            room_bytes = min(room_bytes, self._watch_quota())
-        self.consensus.upkeep.room_bytes = self.consensus.cutter.room_bytes = room_bytes
+        try:
+            self.check_directory()
+        except StorageFailedError as error:
+            self._fail(error)
+            return
+        self._volume.look()
         self._overview.look()
         now = self._loop.time()
         if self.consensus.applier.has_space or not self.space.ample:
@@ -541,21 +551,6 @@ class Node:
             )
             self._fail(StorageFailedError(msg))
         self._space_timer = self._loop.call_later(SPACE_LOOK_S, self._watch_space)
-
-    def _watch_quota(self) -> int:
-        """While the store has reached its quota, take only deletes and sweep at once; returns what is left of it."""
-        before, store_bytes = self.quota.exceeded, self.engine.files().bytes
-        log_bytes = int(self.log.statistics()["size_bytes"])
-        exceeded = self.quota.look(store_bytes, log_bytes, self.space.total_bytes)
-        self.consensus.proposals.over_quota = self.consensus.upkeep.urgent = exceeded
-        if exceeded is not before:
-            if exceeded:
-                self._logger.warning(
-                    "the store has reached its quota: only deletes are taken", limit_bytes=self.quota.limit_bytes
-                )
-            else:
-                self._logger.info("the store is below its quota again: all writes are taken")
-        return self.quota.limit_bytes - store_bytes
 
     def _defect(self, error: BaseException) -> None:
         """End the node after a disk failure or a broken invariant. Any other defect has only failed one request."""
@@ -576,16 +571,7 @@ def _first_index() -> Index:
     return index
 
 
-def _tuning(settings: Settings) -> EngineTuning:
-    rocksdb = settings.rocksdb
-    return EngineTuning(
-        write_buffer_size_mb=rocksdb.write_buffer_size_mb,
-        max_write_buffer_number=rocksdb.max_write_buffer_number,
-        block_cache_size_mb=rocksdb.block_cache_size_mb,
-    )
-
-
-def _consensus_settings(settings: Settings, *, embedded: bool) -> ConsensusSettings:
+def _consensus_settings(settings: Settings, retain_bytes: int, *, embedded: bool) -> ConsensusSettings:
     consensus, cluster, counts_downtime = settings.consensus, settings.cluster, settings.expiry.count_downtime
     return ConsensusSettings(
         node_id=settings.node_id,
@@ -608,7 +594,9 @@ def _consensus_settings(settings: Settings, *, embedded: bool) -> ConsensusSetti
         ),
         time=TimeSettings(count_downtime=counts_downtime, machine_clock=embedded and counts_downtime),
         retain_entries=settings.wal.retain_entries,
-        retain_bytes=settings.wal.retain_bytes,
+        retain_bytes=retain_bytes,
+        # The log is cut only after a flush.
+        flush_bytes=max(1, FLUSH_BYTES * retain_bytes // settings.wal.retain_bytes),
         version=kvorum.__version__,
         cluster_version_max=min(NEWEST, cluster.version_max or NEWEST),
     )

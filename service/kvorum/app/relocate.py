@@ -22,6 +22,7 @@ from kvorum.core.errors import OutOfSpaceError, StartupError
 from kvorum.core.snapshot import Base
 from kvorum.storage.data_directory import DataDirectory
 from kvorum.storage.wal.segmented_log import SegmentedLog
+from kvorum.storage.wal.system import pinned
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -62,6 +63,7 @@ def relocate(settings: Settings, check: Callable[[Sequence[Member]], None]) -> R
             run_on_loop=lambda _: None,
             fail=lambda _: None,
             segment_bytes=settings.wal.segment_bytes,
+            system=pinned(directory.pin),
             installed=directory.installed,
         )
         stack.callback(log.close)

@@ -12,6 +12,7 @@ from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.storage.data_directory import DataDirectory
 from kvorum.storage.engines import open_engine
 from kvorum.storage.wal.segmented_log import SegmentedLog
+from kvorum.storage.wal.system import pinned
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -42,6 +43,7 @@ def drop_last_group(path: Path) -> tuple[str, ...]:
                 directory.log_path,
                 run_on_loop=lambda _: None,
                 fail=lambda _: None,
+                system=pinned(directory.pin),
                 installed=installed,
                 drop_last_group=True,
             )
@@ -49,7 +51,7 @@ def drop_last_group(path: Path) -> tuple[str, ...]:
             return log
 
         # Safety: open RocksDB first. Its lock proves that no node runs here, and opening the log may write to it.
-        engine = open_engine(directory.engine, directory.state_path)
+        engine = open_engine(directory.engine, directory.store_route())
         stack.callback(engine.close)
         log = opened(directory.installed)
         applied = KvStoreExecutor(engine).applied_index

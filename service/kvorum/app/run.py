@@ -26,6 +26,7 @@ from kvorum.core.errors import KvorumError, StartupError
 from kvorum.core.exit_codes import ExitCode
 from kvorum.observe.logging import configure_logging, stop_logging
 from kvorum.storage.ownership import hand_over_to_parent, make_directories
+from kvorum.storage.pin import explained
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -64,7 +65,7 @@ def die(error: BaseException) -> None:
     elif isinstance(error, KvorumError):
         log.critical("this node stops", reason=str(error))
     else:
-        log.critical("this node stops: a defect", error=repr(error), exc_info=error)
+        log.critical("this node stops: a defect", error=explained(repr(error)), exc_info=error)
     stop_logging()
     sys.stderr.flush()
     os._exit(ExitCode.FAILED if expected else ExitCode.NODE_STOPPED)

@@ -85,7 +85,7 @@ class Peers:
         """Endpoints of members that were just removed, and until when they are still dialled."""
         self._dialled: dict[NodeId, str] = {}
         self._reported_at = float("-inf")
-        self._readiness_told: tuple[bool, int | None] = False, None
+        self._readiness_told: tuple[bool, int | None, int] = False, None, 0
 
     # --- core.ports.PeerHandler ---
 
@@ -287,7 +287,7 @@ class Peers:
         self.promises.tick()
         in_haste = standing.leader is None or self.leaving
         interval_s = HASTY_REPORT_S if in_haste else consensus.settings.health_check_interval_s
-        readiness = consensus.status.has_backlog(), standing.term if standing.may_serve else None
+        readiness = consensus.status.has_backlog(), standing.term if standing.may_serve else None, standing.fullness
         if readiness != self._readiness_told:
             self._readiness_told, interval_s = readiness, 0.0  # the readiness of others depends on it
         if now - self._reported_at >= interval_s:
@@ -365,6 +365,7 @@ class Peers:
             leaving=self.leaving,
             doubted=standing.doubted,
             has_backlog=consensus.status.has_backlog(),
+            fullness=standing.fullness,
         )
         consensus.manager.send(peer, frames.REPORT, frames.encode_report(report))
 

@@ -69,6 +69,7 @@ class Applier:
         on_flushed: Callable[[], None] = lambda: None,
         on_space: Callable[[bool], None] = lambda _: None,
         flush_entries: int = FLUSH_ENTRIES,
+        flush_bytes: int = FLUSH_BYTES,
         head_start: float = 0.0,
     ) -> None:
         """
@@ -84,6 +85,7 @@ class Applier:
             on_flushed: Called when the durable index has moved.
             on_space: Called with False when the store meets a full disk, with True when it goes on.
             flush_entries: Entries applied beyond the durable index after which a flush begins.
+            flush_bytes: The same in bytes.
             head_start: By which share of that the first flush comes earlier (`head_start`).
         """
         self._state = state
@@ -94,6 +96,7 @@ class Applier:
         self._on_flushed = on_flushed
         self._on_space = on_space
         self._flush_entries = flush_entries
+        self._flush_bytes = flush_bytes
         self._queue: deque[EntryBatch] = deque()
         self._steps: Iterator[list[Applied | Refusal | None] | None] | None = None
         self._scheduled = False
@@ -255,7 +258,7 @@ class Applier:
 
     def _note_unflushed(self, entries: Sequence[Entry]) -> None:
         # Flushes for other reasons leave this as it is, so that nodes stay as far apart as they began.
-        self._filled += max(len(entries) / self._flush_entries, entry_bytes(entries) / FLUSH_BYTES)
+        self._filled += max(len(entries) / self._flush_entries, entry_bytes(entries) / self._flush_bytes)
         if self._filled >= 1 and self.flush_now():
             self._filled %= 1
 

@@ -91,11 +91,11 @@ class LogCutter:
         self._erased_to: Index = 0
         self._flush_at = inf
 
-    def cut(self) -> Index:
-        """Cut by the rules of the settings; returns the base of the log."""
+    def cut(self, *, margin: bool = True) -> Index:
+        """Cut by the rules of the settings, or without the margin for followers; returns the base of the log."""
         durable = self._applier.durable_index
         size = self._log.statistics().get("size_bytes", 0)
-        bound = durable if size > self._retain_bytes else self._kept_for_followers(durable)
+        bound = self._kept_for_followers(durable) if margin and size <= self._retain_bytes else durable
         bound = self._kept_for_archive(bound)
         streamed = self._snapshots.needed_index
         if streamed is not None and size <= max(STREAM_BYTES_FACTOR * self._retain_bytes, self.room_bytes):

@@ -34,6 +34,7 @@ from kvorum.consensus.wall_clocks import WallClocks
 from kvorum.core.codec import TAG
 from kvorum.core.errors import RemoteError
 from kvorum.core.machine import PeerWaits, Ticked
+from kvorum.core.space import writable_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -42,6 +43,7 @@ if TYPE_CHECKING:
     from kvorum.consensus.settings import ConsensusSettings, Dependencies
     from kvorum.core.cluster import Configuration
     from kvorum.core.ids import Index, NodeId
+    from kvorum.core.space import Fullness
     from kvorum.statemachine.executor import KvStoreExecutor
 
 EXPIRY_S: Final = 4.5 * TICK_S
@@ -89,6 +91,7 @@ class Consensus:
             on_flushed=self._flushed,
             on_space=partial(manager.space_changed, Silence.STORE_FULL),
             flush_entries=settings.flush_entries,
+            flush_bytes=settings.flush_bytes,
             head_start=head_start(settings.node_id),
         )
         self._take_requests(settings, dependencies)
@@ -332,6 +335,18 @@ class Consensus:
     def _flushed(self) -> None:
         if not self.entrance.flushed() and self.standing.machine is not None and not self._stopped:
             self.cutter.cut()
+
+    def fit_writes(self, fullness: Fullness, own_bytes: float) -> None:
+        """Take only the writes that the volumes of a quorum have room for; the arguments are this node's figures."""
+        standing, linked = self.standing, self.contacts.linked()
+        standing.fullness = fullness
+        others = (linked[voter][1].fullness for voter in standing.members.voters if voter in linked)
+        self.proposals.room_bytes = writable_bytes(fullness, own_bytes, others, standing.members.quorum)
+
+    def shorten_log(self) -> None:
+        """The disk is nearly full: drop what the store holds durably. That needs no quorum, and no free space."""
+        if self.standing.machine is not None and not (self.standing.installing or self._stopped):
+            self.cutter.cut(margin=False)
 
     def reclaim(self) -> None:
         """On demand: have what is past retention leave store and log now; `Upkeep.is_reclaiming` tells the end."""

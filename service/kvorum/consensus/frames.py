@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from kvorum.core.cluster import Configuration
 from kvorum.core.errors import Refusal, RemoteError
 from kvorum.core.machine import Role
+from kvorum.core.space import Fullness
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -57,6 +58,7 @@ _READ: Final = struct.Struct(">BQB")
 _READ_REPLY: Final = struct.Struct(">BQBQ")
 _ADMIN: Final = struct.Struct(">BQ")
 _MEMBERS: Final = struct.Struct(">B16sQ")
+_FULLNESS_SHIFT: Final = 5
 _REPORT: Final = struct.Struct(">BBBQqQQQQ")
 _CLOCK: Final = struct.Struct(">BQQ")
 _POSITION: Final = struct.Struct(">BQQQQ")
@@ -153,6 +155,7 @@ class Report:
     """It holds less than it has promised, and does not vote."""
     has_backlog: bool = False
     """As far as it knows, requests may have to wait until keys are ended that ran out during downtime."""
+    fullness: Fullness = Fullness.ROOMY
 
 
 def encode_forward(term: int, first: int, items: Sequence[ForwardItem], *, resync: bool) -> list[bytes]:
@@ -282,6 +285,7 @@ def encode_report(report: Report) -> list[bytes]:
     flags = (_HAS_DATA if report.has_data else 0) | (_MAY_SERVE if report.may_serve else 0)
     flags |= (_LEAVING if report.leaving else 0) | (_DOUBTED if report.doubted else 0)
     flags |= _BACKLOG if report.has_backlog else 0
+    flags |= report.fullness << _FULLNESS_SHIFT
     leader = -1 if report.leader is None else report.leader
     return [
         _REPORT.pack(
@@ -320,6 +324,7 @@ def decode_report(payload: bytes) -> Report:
         leaving=bool(flags & _LEAVING),
         doubted=bool(flags & _DOUBTED),
         has_backlog=bool(flags & _BACKLOG),
+        fullness=Fullness(min(flags >> _FULLNESS_SHIFT & 3, Fullness.FULL)),
     )
 
 

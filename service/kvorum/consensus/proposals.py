@@ -69,6 +69,13 @@ _OLD_RIGHTS: Final = Refusal(
     ErrorCode.UNAVAILABLE, "rights were changed while this write waited for the log; nothing was done, ask again"
 )
 
+_VOLUME_FULL: Final = Refusal(
+    ErrorCode.QUOTA_EXCEEDED,
+    "QUOTA_EXCEEDED: the disk is too full for this write, because kvorum keeps space for deletes and compactions; "
+    "delete what is not needed, or free space on the volume. Deleted and expired keys give their space back once "
+    "their old versions are no longer kept, after five minutes by default",
+)
+
 _QUOTA: Final = Refusal(
     ErrorCode.QUOTA_EXCEEDED,
     "QUOTA_EXCEEDED: the store has reached its quota; delete what is not needed, or enlarge [quota] or the volume. "
@@ -168,6 +175,10 @@ class Proposals:
         self._rights_changed_at = float("-inf")
         self.over_quota = False
         """Whether this node, when it leads, refuses everything but deletes and locks."""
+        self.room_bytes = float("inf")
+        """How many more bytes of other writes the volumes can take for certain."""
+        self.look_at_space: Callable[[], None] = lambda: None
+        """Updates that figure."""
         self.forwarded_total = self.revived_total = 0
         self.committed_total = self.refused_total = self.timeouts_total = 0
 
@@ -263,15 +274,18 @@ class Proposals:
         return True
 
     def _append(self, room: int) -> None:
-        queue, outstanding, term, over_quota = self._queue, self._outstanding, self._sent_term, self.over_quota
+        if self._queue_bytes > self.room_bytes:
+            self.look_at_space()
+        queue, outstanding, term = self._queue, self._outstanding, self._sent_term
+        room_bytes = 0 if self.over_quota else self.room_bytes
         payloads: list[bytes] = []
         total, hides_keys, meets_overdue = 0, self._timekeeper.hides_keys, False
         while queue and len(payloads) < room and total < APPEND_BYTES_MAX:
             item = queue.popleft()
             payload = item.payload
-            if over_quota and not passes_quota(payload, TAG_BYTES):
+            if total + len(payload) > room_bytes and not passes_quota(payload, TAG_BYTES):
                 self._queue_bytes -= len(payload)
-                self._refuse(item, _QUOTA)
+                self._refuse(item, _QUOTA if self.over_quota else _VOLUME_FULL)
                 continue
             if hides_keys and (deletions := self._timekeeper.deletions_before(payload)) != []:
                 if meets_overdue := deletions is not None:
@@ -287,6 +301,7 @@ class Proposals:
                 outstanding[item.sequence] = item
         if payloads:
             self._queue_bytes -= total
+            self.room_bytes -= total
             if self.grouping.pause_s_per_byte:
                 self.grouping.pause_after(total)
             if self._clock() > self._timekeeper.clock_due:

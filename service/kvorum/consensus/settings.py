@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
+from kvorum.consensus.applier import FLUSH_BYTES
 from kvorum.core.algorithms import DEFAULT, AlgorithmSettings
 from kvorum.core.cluster_version import NEWEST
 
@@ -64,6 +65,7 @@ class ConsensusSettings:
     time: TimeSettings = TimeSettings()
     retain_entries: int = 10_000
     """Log entries kept below the durable applied index, for followers that lag."""
+    flush_bytes: int = FLUSH_BYTES
     retain_bytes: int = 256 * 1024 * 1024
     """A longer log is cut up to the durable applied index, whoever lags."""
     flush_entries: int = 50_000

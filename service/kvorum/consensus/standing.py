@@ -15,6 +15,7 @@ from kvorum.core.cluster_version import BASE
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.life import BIRTH_TERM
 from kvorum.core.machine import Role
+from kvorum.core.space import Fullness
 
 if TYPE_CHECKING:
     from kvorum.consensus.settings import ConsensusSettings, Dependencies
@@ -77,6 +78,7 @@ class Standing:
         """Of a node that is `removed`: the seat that its node id has all the same, for another data directory."""
         self.doubted = dependencies.doubted
         """This directory holds less than it has promised: it does not vote (docs/design.md#copied-volumes)."""
+        self.fullness = Fullness.ROOMY
         self.advice = ""
         """What an operator has to do so that this node, which knows no leader, can take part; empty if unknown."""
         self.listens = False

@@ -100,6 +100,8 @@ class Upkeep:
         """The store has reached its quota: sweep whatever can be swept."""
         self.pause_s_per_byte = 0.0
         """How a leader has to pace the writes that it takes."""
+        self.scale = 1.0
+        """Below 1 on a small volume, where the store's levels are smaller by this factor."""
         self.sweeps_total = 0
 
     def tick(self, now: float) -> None:
@@ -109,7 +111,7 @@ class Upkeep:
             self._next_look = now + LOOK_S
             self._flush_due |= sweeper.take_new_clears()
             self._start_if_due()
-            excess_gib = max(0, self.files().unmerged_bytes - UNMERGED_BYTES_FREE) / 1024 / MEBIBYTE
+            excess_gib = max(0, self.files().unmerged_bytes / self.scale - UNMERGED_BYTES_FREE) / 1024 / MEBIBYTE
             self.pause_s_per_byte = excess_gib * PAUSE_S_PER_MIB_AND_GIB / MEBIBYTE
         if sweeper.active:
             self.working = self._sweep_for(STEP_S * min(STEPS_MAX, max(1.0, 2 * sweeper.lag)))

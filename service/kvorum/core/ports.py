@@ -87,6 +87,10 @@ class EngineFiles(NamedTuple):
     """A compaction waits for free space on the disk."""
     unmerged_bytes: int = 0
     """Of the newest files, which the engine rewrites all together until it gets round to moving them on."""
+    unflushed_bytes: int = 0
+    """What is only in memory so far."""
+    is_writing: bool = False
+    """Whether a flush or a compaction is writing files that ``bytes`` does not count yet."""
 
 
 class StorageEngine(View, Protocol):

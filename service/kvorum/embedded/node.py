@@ -29,13 +29,14 @@ import uvloop
 
 from kvorum.app.descriptors import DESCRIPTORS_MAX
 from kvorum.app.node import Node
-from kvorum.config.settings import Database, Expiry, Mvcc, Settings, Wal
+from kvorum.config.settings import Database, Expiry, Mvcc, Settings
 from kvorum.config.sources import build_sections, read_environment
-from kvorum.core.errors import KvorumError, StartupError
+from kvorum.core.errors import KvorumError, StartupError, StorageFailedError
 from kvorum.core.limits import KEY_BYTES_MAX
 from kvorum.embedded.owner_socket import Claim, Listener, close_inherited, is_served, no_fork
 from kvorum.statemachine.layout import STATE_KEY, unpack_state
 from kvorum.storage.data_directory import DirectoryInUseError, is_data_directory
+from kvorum.storage.pin import explained
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -47,9 +48,6 @@ T = TypeVar("T")
 
 NODE: Final = "node_0"
 """The data directory, inside the one that a URL names."""
-
-SEGMENT_BYTES: Final = 8 * 1024 * 1024
-"""A file of the log is made in its full size, and a small program should not need 64 MiB."""
 
 MEMORY: Final = Path("/dev/shm")  # noqa: S108 - a file system in memory, where it exists
 MEMORY_BYTES_MIN: Final = 256 * 1024 * 1024
@@ -156,6 +154,15 @@ class EmbeddedNode:
         self._ended.result()
         return False
 
+    def end_if_lost(self) -> None:
+        """If its directory was deleted, moved or replaced, stop now and wait for that; it may not have noticed yet."""
+        if self._node is not None and self._opened.done() and self._serves():
+            try:
+                self._node.check_directory()
+            except StorageFailedError as error:
+                self._fail(error)
+                wait((self._ended,), STOP_S)
+
     def _run(self) -> None:
         _nodes[self.directory] = self
         signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGPIPE])  # a client that is gone must not end the program
@@ -186,7 +193,6 @@ class EmbeddedNode:
         expiry, mvcc = _from_environment()
         settings = Settings(
             database=Database(base_path=str(self.directory), reserve_bytes=0),
-            wal=Wal(segment_bytes=SEGMENT_BYTES),
             expiry=expiry,
             mvcc=mvcc,
             data_directory=self.directory / NODE,
@@ -196,7 +202,8 @@ class EmbeddedNode:
         self._loop.run_until_complete(self._node.start(listen=False))
         if self._claim is not None:
             try:
-                self._listener = Listener(self.directory / NODE, self._claim, self._loop, self._node.server.connection)
+                route = self._node.directory.pin.route(self.directory / NODE)
+                self._listener = Listener(route, self._claim, self._loop, self._node.server.connection)
             except OSError:  # some file systems hold no sockets: other processes are refused at once
                 self._claim.close()
         self._opened.set_result(None)
@@ -204,9 +211,9 @@ class EmbeddedNode:
 
     def _fail(self, error: BaseException) -> None:
         """What ends a server must not end somebody's program: every later call fails with the reason."""
-        earlier, self._failure = self._failure, error
-        if earlier is None:
-            _log.critical("the embedded database stops", reason=str(error))
+        if self._failure is None:
+            self._failure = error
+            _log.critical("the embedded database stops", reason=explained(str(error)))
         self._soon(self._hang_up)
 
     def _unhandled(self, loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
@@ -430,6 +437,8 @@ def open_embedded(directory: str | None, claim: Callable[[Path], Claim | None] |
     path = Path(directory).resolve() if directory is not None else _new_memory()
     refuse_data_directory(path)
     with _lock:
+        for other in list(_nodes.values()):
+            other.end_if_lost()
         node = _nodes.get(path)
         if node is None or not node.join():
             if claim is None and is_served(path / NODE):

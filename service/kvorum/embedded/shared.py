@@ -13,6 +13,7 @@ import os
 import socket
 import threading
 import time
+import weakref
 from concurrent.futures import Future, wait
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -20,8 +21,9 @@ from typing import TYPE_CHECKING, Final
 from kvorum.core.errors import KvorumError, StartupError
 from kvorum.embedded import node as embedded
 from kvorum.embedded.node import NODE, STOP_S, EmbeddedNode, holder_of, open_embedded
-from kvorum.embedded.owner_socket import SOCKET, Claim, ClaimedError, Held, dial, has_candidate, stand_for_owner
-from kvorum.storage.data_directory import DataDirectory, DirectoryInUseError
+from kvorum.embedded.owner_socket import LOG, SOCKET, Claim, ClaimedError, Held, dial, has_candidate, stand_for_owner
+from kvorum.storage.data_directory import DirectoryInUseError
+from kvorum.storage.pin import leads_to
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -56,18 +58,28 @@ class SharedNode:
         self._timeout_s = timeout_s
         self._own = own
         self._left = False
-        self._incarnation: int | None = None
+        self._opened: os.stat_result | None = None
+        """Of the directory of the log, as this process found it first."""
         self._begin()
         try:
             self._find_owner(DYING_S if os.path.lexists(self._path / SOCKET) else 0.0, timeout_s)
-            identity = DataDirectory.look(self._path)
-            self._incarnation = identity and identity.incarnation
+            self._remember_directory()
             if self._node is None:
                 self._stand_by_in_thread()
         except BaseException:
             self._let_go()
             self.leave_soon()
             raise
+
+    def _remember_directory(self) -> None:
+        """A copy has the same contents, so only the inode tells; an open descriptor keeps its number from reuse."""
+        try:
+            descriptor = os.open(self._path / LOG, os.O_RDONLY | os.O_DIRECTORY)
+        except OSError as error:
+            msg = f"cannot open {self._directory}: {error}"
+            raise StartupError(msg) from error
+        self._forget_directory = weakref.finalize(self, os.close, descriptor)
+        self._opened = os.fstat(descriptor)
 
     def _begin(self) -> None:
         """Know of no owner; a forked child begins like this too."""
@@ -96,9 +108,7 @@ class SharedNode:
         """Become the owner or connect to it; wait so long for one that does not share, and one that does not listen."""
         began = time.monotonic()
         while not self._left:
-            if not self._is_there():
-                msg = f"{self._directory} was deleted or moved while it was open"
-                raise StartupError(msg)
+            self._check_directory()
             defers = not self._can_own() and time.monotonic() - began < DEFER_S and has_candidate(self._path)
             try:
                 if not defers:
@@ -132,7 +142,13 @@ class SharedNode:
                     raise
             else:
                 return
-        self._node = open_embedded(str(self._directory), Claim.take)
+        node = open_embedded(str(self._directory), Claim.take)
+        try:
+            self._check_directory()  # Safety: before any call can reach the node
+        except StartupError:
+            node.leave_soon()
+            raise
+        self._node = node
 
     def _dial_line(self) -> bool:
         try:
@@ -146,11 +162,13 @@ class SharedNode:
         return self._line is not None
 
     def _is_there(self) -> bool:
-        """Whether the path still leads to the database that was opened: an empty one must not take its place."""
-        if self._incarnation is None:
-            return True
-        identity = DataDirectory.look(self._path)
-        return identity is not None and identity.incarnation == self._incarnation
+        """Whether the path still leads to the database that was opened: no empty one or copy may take its place."""
+        return self._opened is None or leads_to(self._path / LOG, self._opened)
+
+    def _check_directory(self) -> None:
+        if not self._is_there():
+            msg = f"{self._directory} was deleted or moved while it was open, or replaced by a copy"
+            raise StartupError(msg)
 
     def diagnose(self) -> str | None:
         """What to tell a program whose call has run out of time; None if this process is the owner."""
@@ -236,16 +254,19 @@ class SharedNode:
         return self._node.read_at(key, version)
 
     def _dial(self) -> socket.socket | None:
-        try:
-            return dial(self._path) if self._is_there() else None
-        except StartupError:
-            return None  # the thread reports it
+        connection = dial(self._path)
+        if connection is None or self._is_there():
+            return connection
+        connection.close()
+        self._wake_thread()  # which reports the loss
+        return None
 
     async def close(self) -> None:
         """Leave; the last user in the owner's process waits until the directory is free."""
         self._stop_standing_by()
         if self._standing_by is not None:
             await asyncio.shield(asyncio.wrap_future(self._standing_by))
+        self._forget_directory()
         if self._node is not None:
             await self._node.close()
 
@@ -271,6 +292,9 @@ class SharedNode:
     def _stop_standing_by(self) -> None:
         self._notice_fork()
         self._left = True
+        self._wake_thread()
+
+    def _wake_thread(self) -> None:
         with self._closing_line, contextlib.suppress(OSError):
             if self._line is not None:
                 self._line.shutdown(socket.SHUT_RDWR)

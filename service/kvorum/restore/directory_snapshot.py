@@ -19,6 +19,7 @@ from kvorum.statemachine.transfer import Export
 from kvorum.storage.data_directory import DataDirectory
 from kvorum.storage.engines import open_engine
 from kvorum.storage.wal.segmented_log import SegmentedLog
+from kvorum.storage.wal.system import pinned
 
 if TYPE_CHECKING:
     from collections.abc import Generator
@@ -53,9 +54,13 @@ def directory_snapshot(path: Path, up_to: Index | None = None) -> Generator[byte
         directory = DataDirectory.open(path)
         stack.callback(directory.close)
         # Safety: open RocksDB first. Its lock proves that no node runs here, and opening the log may write to it.
-        present = stack.enter_context(closing(open_engine(directory.engine, directory.state_path)))
+        present = stack.enter_context(closing(open_engine(directory.engine, directory.store_route())))
         log = SegmentedLog.open(
-            directory.log_path, run_on_loop=lambda _: None, fail=lambda _: None, installed=directory.installed
+            directory.log_path,
+            run_on_loop=lambda _: None,
+            fail=lambda _: None,
+            system=pinned(directory.pin),
+            installed=directory.installed,
         )
         stack.callback(log.close)
         if directory.cluster_id is None:
@@ -66,8 +71,8 @@ def directory_snapshot(path: Path, up_to: Index | None = None) -> Generator[byte
             raise StartupError(msg)
         copy = directory.new_store_path()
         stack.callback(directory.remove_other_stores)
-        present.copy_to(copy)
-        engine = open_engine(directory.engine, copy)
+        present.copy_to(directory.pin.route(copy))
+        engine = open_engine(directory.engine, directory.store_route(copy))
         stack.callback(engine.close)
         executor = KvStoreExecutor(engine)
         last_index = log.recovered.last_index if up_to is None else up_to

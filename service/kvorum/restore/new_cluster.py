@@ -45,6 +45,7 @@ from kvorum.storage.engines import open_engine
 from kvorum.storage.ownership import make_directories
 from kvorum.storage.rocksdb import COMMAND_TUNING
 from kvorum.storage.wal.segmented_log import SegmentedLog
+from kvorum.storage.wal.system import pinned
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -112,6 +113,7 @@ def restore(
             manifest = _fill(
                 directory, chunks, tail, above, name, configuration, node_id, keep_expired=keep_expired, closed=closed
             )
+            directory.pin.check()
         finally:
             directory.close()
         _move_up(draft, path)
@@ -147,7 +149,7 @@ def _fill(
     closed: bool,
 ) -> Manifest:
     store = directory.new_store_path()
-    engine = open_engine(directory.engine, store, COMMAND_TUNING)
+    engine = open_engine(directory.engine, directory.store_route(store), COMMAND_TUNING)
     try:
         check = Import(engine).take_all(chunks)
         source = whole(check) if tail is None else Replay(engine, whole(check)).take_all(tail)
@@ -160,7 +162,13 @@ def _fill(
     manifest = life.manifest(configuration, node_id)
     directory.set_store(store, None)
     directory.remove_other_stores()
-    log = SegmentedLog.open(directory.log_path, run_on_loop=lambda _: None, fail=lambda _: None, installed=manifest)
+    log = SegmentedLog.open(
+        directory.log_path,
+        run_on_loop=lambda _: None,
+        fail=lambda _: None,
+        system=pinned(directory.pin),
+        installed=manifest,
+    )
     asyncio.run(log.stop())
     directory.set_cluster_id(manifest.cluster_id)
     return manifest

@@ -70,7 +70,7 @@ def prove(chunks: Iterable[bytes], scratch: Path, tail: Tail | None = None) -> P
     manifest = restore(original.passing(chunks), scratch, alone, 0)
     with (
         closing(DataDirectory.open(scratch)) as directory,
-        closing(open_engine(directory.engine, directory.state_path, COMMAND_TUNING)) as engine,
+        closing(open_engine(directory.engine, directory.store_route(), COMMAND_TUNING)) as engine,
     ):
         batch = engine.batch()
         for key in _RENEWED:

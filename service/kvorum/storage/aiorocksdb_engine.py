@@ -18,13 +18,13 @@ from aiorocksdb.db_api import RBatch, RColumnFamily, RDb, RIterator  # isort: sk
 from kvorum.core.errors import WriteStalledError
 from kvorum.storage.rocksdb import (
     BLOCK_BYTES,
-    COMPACTION_BYTES_MAX,
     DELETIONS_TRIGGER,
     DELETIONS_WINDOW,
-    FILE_BYTES,
     FLUSHED_FILES_MAX,
     INFO_LOG_BYTES_MAX,
     INFO_LOG_FILES_MAX,
+    LIVE_BYTES,
+    MANIFEST_ALLOCATED_BYTES,
     MEBIBYTE,
     MEMTABLE_BLOOM_RATIO,
     TABLE_BYTES,
@@ -58,7 +58,8 @@ def _options(tuning: EngineTuning) -> Options:
         "stats_dump_period_sec": 0,
         "stats_persist_period_sec": 0,
         "keep_log_file_num": INFO_LOG_FILES_MAX,
-        "max_log_file_size": INFO_LOG_BYTES_MAX,
+        "max_log_file_size": tuning.scaled(INFO_LOG_BYTES_MAX),
+        "manifest_preallocation_size": MANIFEST_ALLOCATED_BYTES,
         "max_background_jobs": tuning.background_jobs,
         "write_buffer_size": tuning.memtable_bytes,
         "min_write_buffer_number_to_merge": tuning.memtables,
@@ -67,8 +68,9 @@ def _options(tuning: EngineTuning) -> Options:
         "compression": "kLZ4Compression" if tuning.compression else "kNoCompression",
         "memtable_whole_key_filtering": "true",
         "memtable_prefix_bloom_size_ratio": MEMTABLE_BLOOM_RATIO,
-        "max_compaction_bytes": COMPACTION_BYTES_MAX,
-        "target_file_size_base": TABLE_BYTES,
+        "max_compaction_bytes": tuning.compaction_bytes,
+        "max_bytes_for_level_base": tuning.compaction_bytes,
+        "target_file_size_base": tuning.scaled(TABLE_BYTES),
         "max_open_files": open_files_max(),
         "table_cache_numshardbits": TABLE_CACHE_SHARD_BITS,
         "level0_file_num_compaction_trigger": FLUSHED_FILES_MAX,
@@ -138,7 +140,7 @@ class _Tables:
         self.counters = getattr(native, "counters", str)
 
     def file_bytes(self) -> int:
-        return int(self._native.property(FILE_BYTES))
+        return int(self._native.property(LIVE_BYTES))
 
     def compact_range(self, first: bytes, last: bytes | None) -> None:
         if hasattr(self._native, "compact_range"):
@@ -168,7 +170,7 @@ class AiorocksdbEngine:
         setattr(self._write_options, "disableWAL ", True)
         self._write_options.no_slowdown = True
         self._tables = _Tables(database.native)
-        self._compactor = Compactor(path, self._tables, tuning.is_awaited)
+        self._compactor = Compactor(path, self._tables, tuning)
 
     @classmethod
     def open(cls, path: Path, tuning: EngineTuning | None = None) -> AiorocksdbEngine:

@@ -10,7 +10,7 @@ A node's data directory: its identity, its lock, and where log and store are in 
     service-account-keys.json    public keys of Kubernetes (`security.service_accounts`); may be deleted
     state/         storage engine; ``state.1`` and so on after snapshots were installed
 
-This module does not read ``log/`` or ``state*/``.
+This module does not read ``log/`` or ``state*/``. An open directory is reached only through its `pin`.
 """
 
 from __future__ import annotations
@@ -32,6 +32,7 @@ from kvorum.core.errors import REBUILD, KvorumError, LocalError, OutOfSpaceError
 from kvorum.core.snapshot import Manifest
 from kvorum.storage.kernel_lock import kernel_lock
 from kvorum.storage.ownership import LOCK, Visit, denied, hand_over, make_directories, owner_of
+from kvorum.storage.pin import Pin, explained
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -97,16 +98,18 @@ class DataDirectory:
 
     def __init__(
         self,
-        path: Path,
+        pin: Pin,
         lock: list[int],
         incarnation: Incarnation,
         cluster_id: bytes | None,
         marks: frozenset[str] = frozenset(),
         algorithm: str = DEFAULT,
     ) -> None:
-        self.path = path
-        self.log_path = path / _LOG
-        self._store, self.installed, self.engine = _read_store(path)
+        self.pin = pin
+        self.path = pin.path
+        """For messages. It may lead to another directory by now, and so may the other paths: see `Pin.route`."""
+        self.log_path = pin.path / _LOG
+        self._store, self.installed, self.engine = _read_store(self._here)
         """``installed`` is the snapshot from which the store was installed, until the log continues after it;
         ``engine`` is the storage engine of the store."""
         self.incarnation = incarnation
@@ -114,7 +117,11 @@ class DataDirectory:
         self._marks = marks
         self._algorithm = algorithm
         self._lock = lock
-        self.visit = Visit(path)
+        self.visit = Visit(self._here)
+
+    @property
+    def _here(self) -> Path:
+        return self.pin.route(self.path)
 
     @classmethod
     def open(cls, path: Path) -> DataDirectory:
@@ -143,6 +150,23 @@ class DataDirectory:
         if not path.is_dir():
             msg = f"data directory {path} is not a directory; set [database] base_path to one"
             raise StartupError(msg)
+        pin = Pin(path)
+        with ExitStack() as undo:
+            undo.callback(pin.close)
+            try:
+                directory = cls._take(pin)
+            except OSError as error:
+                kind = OutOfSpaceError if _is_full(error) else StartupError
+                raise kind(_explain(path, error)) from error
+            except StartupError as error:
+                error.args = (explained(str(error)),)
+                raise
+            undo.pop_all()
+        return directory
+
+    @classmethod
+    def _take(cls, pin: Pin) -> DataDirectory:
+        path = pin.route(pin.path)
         if not (path / _IDENTITY).exists():
             _refuse_foreign(path)
         owner = owner_of(path)
@@ -153,11 +177,11 @@ class DataDirectory:
             if not (path / _IDENTITY).exists():
                 # Nonzero: an incarnation of 0 means "not known yet" everywhere else.
                 _write_identity(path, secrets.randbelow(2**64 - 1) + 1, None)
-            directory = cls(path, lock, *_read_identity(path))
+            directory = cls(pin, lock, *_read_identity(path))
             undo.callback(directory.visit.end)
             _settle_log(path)
-            for name in (_LOG, directory._store):
-                (path / name).mkdir(exist_ok=True)
+            pin.add(directory.log_path)
+            pin.add(directory.state_path)
             # Delete the incomplete store of an interrupted install, or the old one of a finished install.
             directory.remove_other_stores()
             sync_directory(path)
@@ -201,9 +225,21 @@ class DataDirectory:
         """Directory of the store."""
         return self.path / self._store
 
+    def store_route(self, path: Path | None = None) -> Path:
+        """
+        What to give a storage engine: the way to the store, or to one of `new_store_path`.
+
+        Raises:
+            StorageFailedError: The new directory cannot be made.
+        """
+        try:
+            return self.pin.add(path or self.state_path)
+        except OSError as error:
+            raise _failure(self.path, error) from error
+
     def new_store_path(self) -> Path:
         """A new name for the next store's directory."""
-        numbers = (_STORE_NAME.fullmatch(entry.name) for entry in self.path.iterdir())
+        numbers = (_STORE_NAME.fullmatch(entry.name) for entry in self._here.iterdir())
         used = [int(found.group(1) or 0) for found in numbers if found]
         return self.path / f"{_STATE}.{max(used, default=0) + 1}"
 
@@ -220,8 +256,8 @@ class DataDirectory:
         """
         assert path.parent == self.path
         try:
-            sync_directory(path)
-            _write_store(self.path, path.name, installed, self.engine)
+            sync_directory(self.pin.route(path))
+            _write_store(self._here, path.name, installed, self.engine)
         except OSError as error:
             raise _failure(self.path, error) from error
         self._store = path.name
@@ -235,16 +271,16 @@ class DataDirectory:
             StartupError: Another one has written the store.
             StorageFailedError: It could not be made durable.
         """
-        check_engine(self.path, engine)
+        check_engine(self._here, engine)
         if engine != self.engine:
             self.engine = engine
             self.set_store(self.state_path, None)
 
     def remove_other_stores(self) -> None:
         """Delete all store directories except the current one."""
-        for entry in list(self.path.iterdir()):
+        for entry in list(self._here.iterdir()):
             if entry.name != self._store and _STORE_NAME.fullmatch(entry.name):
-                shutil.rmtree(entry)
+                shutil.rmtree(self.pin.release(self.path / entry.name))
 
     @property
     def cluster_id(self) -> bytes | None:
@@ -279,17 +315,19 @@ class DataDirectory:
         Raises:
             StorageFailedError: The disk refuses.
         """
-        draft = self.path / _LOG_DRAFT
+        here = self._here
+        draft = here / _LOG_DRAFT
         try:
             try:
                 draft.mkdir()
                 write(draft)
                 self._keep(cluster_id, self._marks)
-                for old, new in ((self.log_path, self.path / _LOG_BEFORE), (draft, self.log_path)):
+                for old, new in ((self.pin.release(self.log_path), here / _LOG_BEFORE), (draft, here / _LOG)):
                     old.rename(new)
-                    sync_directory(self.path)
+                    sync_directory(here)
             finally:
-                _settle_log(self.path)
+                _settle_log(here)
+                self.pin.add(self.log_path)
         except OSError as error:
             raise _failure(self.path, error) from error
 
@@ -314,15 +352,15 @@ class DataDirectory:
         assert self._cluster_id is None
         try:
             for path in (self.log_path, self.state_path):
-                shutil.rmtree(path)
-                path.mkdir()
-            sync_directory(self.path)
+                shutil.rmtree(self.pin.release(path))
+                self.pin.add(path)
+            sync_directory(self._here)
         except OSError as error:
             raise StartupError(_explain(self.path, error)) from error
 
     def _keep(self, cluster_id: bytes | None, marks: frozenset[str]) -> None:
         try:
-            _write_identity(self.path, self.incarnation, cluster_id, marks, self._algorithm)
+            _write_identity(self._here, self.incarnation, cluster_id, marks, self._algorithm)
         except OSError as error:
             raise _failure(self.path, error) from error
         self._cluster_id = cluster_id
@@ -383,6 +421,7 @@ class DataDirectory:
         """
         aside = self.aside
         try:
+            self.pin.check()
             if aside.exists():
                 shutil.rmtree(aside)
             self.path.rename(aside)
@@ -409,6 +448,7 @@ class DataDirectory:
         """Release the lock; the object must not be used afterwards, except to close it again."""
         self.visit.end()
         _unlock(self._lock)
+        self.pin.close()
 
 
 def refuse_algorithm(path: Path, recorded: str, wanted: str) -> None:
@@ -441,7 +481,7 @@ def check_engine(path: Path, wanted: str) -> None:
         f"the store in data directory {path} was written by {engine}, and [database] engine is {wanted}, which cannot "
         f"read it: set it to {engine}. To change the engine of this node, {REBUILD}"
     )
-    raise StartupError(msg)
+    raise StartupError(explained(msg))
 
 
 def _settle_log(path: Path) -> None:
@@ -464,12 +504,14 @@ def _failure(path: Path, error: OSError) -> StorageFailedError:
 
 def _explain(path: Path, error: OSError) -> str:
     if _is_full(error):
-        return f"data directory {path}: the disk is full ({error}); free space or enlarge the volume"
-    if isinstance(error, PermissionError):
-        return f"data directory {denied(path, error)}"
-    if error.errno == errno.EROFS:
-        return f"data directory {path} cannot be written by user {os.getuid()} ({error}); mount it writable"
-    return f"data directory {path} cannot be used: {error}"
+        text = f"{path}: the disk is full ({error}); free space or enlarge the volume"
+    elif isinstance(error, PermissionError):
+        text = denied(path, error)
+    elif error.errno == errno.EROFS:
+        text = f"{path} cannot be written by user {os.getuid()} ({error}); mount it writable"
+    else:
+        text = f"{path} cannot be used: {error}"
+    return explained(f"data directory {text}")
 
 
 def _refuse_foreign(path: Path) -> None:

@@ -35,7 +35,7 @@ class FreeSpace:
             statvfs: The system call; replaced in tests.
         """
         self._path = path
-        self._reserve_bytes = reserve_bytes
+        self.reserve_bytes = reserve_bytes
         self._statvfs = statvfs
         self.free_bytes = 0
         self.total_bytes = 0
@@ -51,7 +51,7 @@ class FreeSpace:
         volume = self._statvfs(path)
         self.total_bytes = total = volume.f_blocks * volume.f_frsize
         self.free_bytes = free = volume.f_bavail * volume.f_frsize
-        reserve = min(self._reserve_bytes, total // SMALL_VOLUME_PARTS)
+        reserve = min(self.reserve_bytes, total // SMALL_VOLUME_PARTS)
         self.enough = free >= (reserve if self.enough else HYSTERESIS * reserve)
         self.ample = self.enough and free >= min(AMPLE_BYTES, total // AMPLE_PARTS)
         return self.enough

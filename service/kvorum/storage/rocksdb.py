@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Final, Protocol, TypeVar
 from kvorum.core.errors import REBUILD, KvorumError, LocalError, OutOfSpaceError, StorageFailedError, WriteStalledError
 from kvorum.core.ports import EngineStatistics
 from kvorum.storage.ownership import denied
+from kvorum.storage.pin import explained
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -77,10 +78,15 @@ TABLE_CACHE_SHARD_BITS: Final = 0
 """The bound on open files holds for each shard, rounded up. With one shard it is exact."""
 
 FILE_BYTES: Final = "rocksdb.total-sst-files-size"
+LIVE_BYTES: Final = "rocksdb.live-sst-files-size"
+"""Without the files that a compaction has just replaced: the quota must not count their rows twice."""
 _RAW_SIZES: Final = re.compile(r"raw (?:key|value) size=(\d+)")
 _LEVEL_SIZES: Final = re.compile(r"^ *\d+ +\d+ +(\d+)$", re.MULTILINE)
 _COUNTED: Final = ("block.cache.hit", "block.cache.miss", "flush.write.bytes", "compact.write.bytes")
 _COUNTERS: Final = re.compile(rf"rocksdb\.({'|'.join(_COUNTED)}) COUNT : (\d+)")
+
+MANIFEST_ALLOCATED_BYTES: Final = 64 * 1024
+"""RocksDB's default of 4 MiB would be much of a small volume's headroom."""
 
 INFO_LOG_FILES_MAX: Final = 2
 INFO_LOG_BYTES_MAX: Final = 4 * MEBIBYTE
@@ -90,7 +96,7 @@ INFO_LOG_BYTES_MAX: Final = 4 * MEBIBYTE
 class EngineTuning:
     """Settings of the engine that operators may change (section ``[rocksdb]``)."""
 
-    write_buffer_size_mb: int = 64
+    write_buffer_size_mb: float = 64
     """Size of a write buffer: data in memory before it is flushed in the background."""
     max_write_buffer_number: int = 4
     """Write buffers in memory, including full ones; with more, writes wait."""
@@ -103,16 +109,27 @@ class EngineTuning:
     """LZ4: 3 % of a put and 7 % of a cached get with data that does not compress; saves disk with data that does."""
     is_awaited: Callable[[], bool] = lambda: False
     """Whether another process waits to open the store; then closing leaves a compaction to it."""
+    scale: float = 1.0
+    """Below 1 on a small volume: files, levels and the steps of compactions shrink by this factor."""
+
+    def scaled(self, size: int) -> int:
+        """A size in bytes for this volume."""
+        return max(MEBIBYTE // 2, int(size * self.scale))
+
+    @property
+    def compaction_bytes(self) -> int:
+        """Input of one step of a compaction, and the size of the level into which flushed files are merged."""
+        return self.scaled(COMPACTION_BYTES_MAX)
 
     @property
     def memtables(self) -> int:
         """How many memtables a write buffer consists of."""
-        return min(max(1, self.write_buffer_size_mb * MEBIBYTE // MEMTABLE_BYTES), MEMTABLES_MAX)
+        return min(max(1, int(self.write_buffer_size_mb * MEBIBYTE) // MEMTABLE_BYTES), MEMTABLES_MAX)
 
     @property
     def memtable_bytes(self) -> int:
         """Size of one memtable."""
-        return self.write_buffer_size_mb * MEBIBYTE // self.memtables
+        return int(self.write_buffer_size_mb * MEBIBYTE) // self.memtables
 
 
 COMMAND_TUNING: Final = EngineTuning(write_buffer_size_mb=32, max_write_buffer_number=2, block_cache_size_mb=8)
@@ -152,32 +169,31 @@ def opened(path: Path, database: Callable[[], Database]) -> Database:
     try:
         return outcome.result()
     except Exception as error:
+        msg = f"cannot open the RocksDB directory {path}: {error}; "
         if _is_full(str(error)):
-            msg = f"cannot open the RocksDB directory {path}: {error}; free space or enlarge the volume"
-            raise OutOfSpaceError(msg) from error
+            raise OutOfSpaceError(explained(msg + "free space or enlarge the volume")) from error
         if "Permission denied" in str(error):
-            raise StorageFailedError(denied(path, error)) from error
-        if "Too many open files" in str(error):
-            msg = f"cannot open the RocksDB directory {path}: {error}; raise the limit on open files (ulimit -n)"
-            raise StorageFailedError(msg) from error
-        msg = (
-            f"cannot open the RocksDB directory {path}: {error}; if another process uses it, stop that one; if the "
-            f"store is damaged, {REBUILD}"
-        )
-        raise StorageFailedError(msg) from error
+            msg = denied(path, error)
+        elif "Too many open files" in str(error):
+            msg += "raise the limit on open files (ulimit -n)"
+        else:
+            msg += f"if another process uses it, stop that one; if the store is damaged, {REBUILD}"
+        raise StorageFailedError(explained(msg)) from error
 
 
 def meaning(text: str, path: Path) -> KvorumError:
     """What an error of an open RocksDB means to those who use the store."""
     if text.startswith("Result incomplete"):
         return WriteStalledError(text)
+    if "No such file or directory" in text:
+        return StorageFailedError(explained(f"a file in {path} was deleted or moved while the node ran: {text}"))
     kind = OutOfSpaceError if _is_full(text) else StorageFailedError
-    return kind(f"RocksDB in {path} failed: {text}")
+    return kind(explained(f"RocksDB in {path} failed: {text}"))
 
 
 def misuse(path: Path, what: str) -> LocalError:
     """A defect of the caller, not of the disk."""
-    return LocalError(f"storage engine in {path} used wrongly: {what}")
+    return LocalError(explained(f"storage engine in {path} used wrongly: {what}"))
 
 
 def statistics(figure: Callable[[str], int | None], counters: str) -> EngineStatistics:
@@ -261,7 +277,7 @@ def must_be_healthy(cursor: Cursor, path: Path) -> None:
         cursor.status()
     except Exception as error:
         msg = f"RocksDB in {path} failed while iterating: {error}; if the store is damaged, {REBUILD}"
-        raise StorageFailedError(msg) from error
+        raise StorageFailedError(explained(msg)) from error
 
 
 class IteratorView:

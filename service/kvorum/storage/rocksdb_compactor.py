@@ -15,11 +15,12 @@ import time
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kvorum.core.ports import EngineFiles
-from kvorum.storage.rocksdb import COMPACTION_BYTES_MAX, MEBIBYTE, be_nice, unmerged_bytes
+from kvorum.storage.rocksdb import MEBIBYTE, be_nice, unmerged_bytes
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
     from pathlib import Path
+
+    from kvorum.storage.rocksdb import EngineTuning
 
 STRETCH_BYTES: Final = 512 * MEBIBYTE
 """What a restart may lose of a compaction. Each stretch also merges the newest files, so shorter ones cost more."""
@@ -31,6 +32,8 @@ SPACE_RETRY_S: Final = 10.0
 
 KEPT_SHARE_MIN: Final = 0.25
 """A compaction needs space for at least this share of its input: what it keeps is only estimated."""
+
+_UNDER_WAY: Final = ("cur-size-all-mem-tables", "num-running-flushes", "num-running-compactions")
 
 
 class Tables(Protocol):
@@ -60,19 +63,19 @@ class Tables(Protocol):
 class Compactor:
     """Compacts one store on request, in a thread that exists only while there is a request."""
 
-    def __init__(self, path: Path, tables: Tables, is_awaited: Callable[[], bool]) -> None:
+    def __init__(self, path: Path, tables: Tables, tuning: EngineTuning) -> None:
         """
         Go on with what the last process left undone.
 
         Args:
             path: Directory of the store.
             tables: Its engine.
-            is_awaited: Whether another process waits to open the store; then closing leaves the compaction to it.
+            tuning: The size of a step, and whether another process waits to open the store.
         """
         self._path = path
         self._due_file, self._done_file = path / "compaction-due", path / "compaction-done"
         self._tables = tables
-        self._is_awaited = is_awaited
+        self._tuning = tuning
         self._changed = threading.Condition()
         self._thread: threading.Thread | None = None
         self._wanted: bytes | None = None
@@ -94,7 +97,11 @@ class Compactor:
         # The clock may have been set back.
         rested_s = abs(time.time() - self._done_at) if self._thread is None else 0.0
         tables = self._tables
-        return EngineFiles(tables.file_bytes(), rested_s, compacting, self._lacks_space, unmerged_bytes(tables.text))
+        unflushed, *running = (int(tables.text(f"rocksdb.{name}") or 0) for name in _UNDER_WAY)
+        unmerged = unmerged_bytes(tables.text)
+        return EngineFiles(
+            tables.file_bytes(), rested_s, compacting, self._lacks_space, unmerged, unflushed, is_writing=any(running)
+        )
 
     def request(self, kept_share: float = 1.0, first: bytes = b"") -> None:
         """Have everything that was deleted so far removed from the files; returns at once."""
@@ -116,7 +123,7 @@ class Compactor:
             self._changed.notify()
             thread = self._thread
         if thread is not None:
-            thread.join(0 if self._is_awaited() else CLOSE_WAIT_S)
+            thread.join(0 if self._tuning.is_awaited() else CLOSE_WAIT_S)
             if thread.is_alive():
                 self.cancelled = True
                 self._tables.cancel_compaction()
@@ -148,7 +155,7 @@ class Compactor:
 
     def _has_space(self) -> bool:
         """A compaction that fills the disk would stop all writes."""
-        needed = 2 * min(self._tables.file_bytes() * self._kept_share, COMPACTION_BYTES_MAX)
+        needed = 2 * min(self._tables.file_bytes() * self._kept_share, self._tuning.compaction_bytes)
         with contextlib.suppress(OSError):  # a directory that is gone ends the node
             self._lacks_space = shutil.disk_usage(self._path).free < needed
         return not self._lacks_space

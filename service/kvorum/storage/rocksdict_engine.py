@@ -26,13 +26,13 @@ from rocksdict import WriteBatch as RocksdictBatch
 
 from kvorum.storage.rocksdb import (
     BLOCK_BYTES,
-    COMPACTION_BYTES_MAX,
     DELETIONS_TRIGGER,
     DELETIONS_WINDOW,
-    FILE_BYTES,
     FLUSHED_FILES_MAX,
     INFO_LOG_BYTES_MAX,
     INFO_LOG_FILES_MAX,
+    LIVE_BYTES,
+    MANIFEST_ALLOCATED_BYTES,
     MEBIBYTE,
     MEMTABLE_BLOOM_RATIO,
     TABLE_BYTES,
@@ -66,7 +66,8 @@ def _options(tuning: EngineTuning) -> Options:
     options.set_stats_dump_period_sec(0)
     options.set_stats_persist_period_sec(0)
     options.set_keep_log_file_num(INFO_LOG_FILES_MAX)
-    options.set_max_log_file_size(INFO_LOG_BYTES_MAX)
+    options.set_max_log_file_size(tuning.scaled(INFO_LOG_BYTES_MAX))
+    options.set_manifest_preallocation_size(MANIFEST_ALLOCATED_BYTES)
     options.set_max_background_jobs(tuning.background_jobs)
     options.set_write_buffer_size(tuning.memtable_bytes)
     options.set_min_write_buffer_number_to_merge(tuning.memtables)
@@ -78,8 +79,9 @@ def _options(tuning: EngineTuning) -> Options:
     options.set_memtable_whole_key_filtering(True)
     options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_RATIO)
     options.add_compact_on_deletion_collector_factory(DELETIONS_WINDOW, DELETIONS_TRIGGER, 0)
-    options.set_max_compaction_bytes(COMPACTION_BYTES_MAX)
-    options.set_target_file_size_base(TABLE_BYTES)
+    options.set_max_compaction_bytes(tuning.compaction_bytes)
+    options.set_max_bytes_for_level_base(tuning.compaction_bytes)
+    options.set_target_file_size_base(tuning.scaled(TABLE_BYTES))
     options.set_max_open_files(open_files_max())
     options.set_table_cache_num_shard_bits(TABLE_CACHE_SHARD_BITS)
     options.set_level_zero_file_num_compaction_trigger(FLUSHED_FILES_MAX)
@@ -101,7 +103,7 @@ class _Tables:
         self.text = database.property_value
 
     def file_bytes(self) -> int:
-        return self._database.property_int_value(FILE_BYTES) or 0
+        return self._database.property_int_value(LIVE_BYTES) or 0
 
     def file_ends(self) -> list[tuple[bytes, int]]:
         return [(file["end_key"], file["size"]) for file in self._database.live_files() if file["end_key"]]
@@ -125,7 +127,7 @@ class RocksdictEngine:
         self._options = options
         self._path = path
         self._write = database.write
-        self._compactor = Compactor(path, _Tables(database), tuning.is_awaited)
+        self._compactor = Compactor(path, _Tables(database), tuning)
         # For speed, reads call the C methods directly, without a Python frame. So an I/O error in a read is rocksdict's
         # bare Exception; callers treat any exception as a failed read.
         self.get = database.get  # type: ignore[method-assign]

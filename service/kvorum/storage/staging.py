@@ -37,7 +37,7 @@ class StagedStores:
         Raises:
             StorageFailedError: It cannot be opened.
         """
-        self.engine = open_engine(directory.state_path)
+        self.engine = open_engine(directory.store_route())
         self._directory = directory
         self._open_engine = open_engine
         self._staged: StorageEngine | None = None
@@ -48,7 +48,8 @@ class StagedStores:
         """Create an empty store in a new directory."""
         await self.abandon()
         self._path = await asyncio.to_thread(self._directory.new_store_path)
-        self._staged = await asyncio.to_thread(self._open_engine, self._path)
+        route = await asyncio.to_thread(self._directory.store_route, self._path)
+        self._staged = await asyncio.to_thread(self._open_engine, route)
         return self._staged
 
     async def seal(self) -> None:
@@ -82,7 +83,7 @@ class StagedStores:
             # On a full disk closing may fail, because RocksDB flushes first; that data is not needed.
             with contextlib.suppress(StorageFailedError):
                 await asyncio.to_thread(staged.close)
-            await asyncio.to_thread(shutil.rmtree, self._path, ignore_errors=True)
+            await asyncio.to_thread(shutil.rmtree, self._directory.pin.release(self._path), ignore_errors=True)
             self._path = None
 
     def close(self) -> None:
@@ -90,9 +91,14 @@ class StagedStores:
         Close all engines; the next start deletes an unfinished new store.
 
         On a full disk, data that cannot be flushed is dropped: the log still has it.
+
+        Raises:
+            DirectoryLostError: The directory was deleted, moved or replaced. The engines are closed all the same.
         """
-        for engine in (self._staged, self._old, self.engine):
-            if engine is not None:
-                with contextlib.suppress(OutOfSpaceError):
-                    engine.close()
+        engines = self.engine, self._old, self._staged
         self._staged = self._old = None
+        with contextlib.ExitStack() as closing:
+            for engine in filter(None, engines):
+                closing.enter_context(contextlib.suppress(OutOfSpaceError))
+                closing.callback(engine.close)
+            self._directory.pin.check()  # Safety: closing flushes, and must not do so into files that were replaced

@@ -157,7 +157,7 @@ BUGS: Final = (
         (
             edit(
                 "consensus.proposals:Proposals._append",
-                ("if over_quota and not passes_quota(payload, TAG_BYTES):", "if over_quota:"),
+                (" and not passes_quota(payload, TAG_BYTES):", ":"),
             ),
         ),
         tests=("unit/consensus/test_proposals.py",),

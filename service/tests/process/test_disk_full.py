@@ -5,19 +5,18 @@ from __future__ import annotations
 import asyncio
 import functools
 import json
-import subprocess
+from contextlib import ExitStack
 from typing import TYPE_CHECKING
 
 import pytest
 
 from tests.support.harness import Cluster, Writers
-from tests.support.tools import skip_without
+from tests.support.volumes import fill, small_volume
 from tests.support.waiting import eventually
 from tests.support.wire import get, set_key
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
-    from pathlib import Path
 
     from tests.support.harness import Node
 
@@ -33,44 +32,19 @@ STORE_MEETS_IT = "[wal]\nsegment_bytes = 16777216\n[rocksdb]\nwrite_buffer_size_
 @pytest.fixture
 def small_disks(make_cluster: Callable[..., Cluster]) -> Iterator[Callable[..., Cluster]]:
     """Makes a cluster whose nodes have 64 MiB each; none of it is a reserve unless that is asked for."""
-    mounted: list[Path] = []
-    made: list[Cluster] = []
+    volumes = ExitStack()
 
     def make(settings: str, *, reserve: bool = False) -> Cluster:
         cluster = make_cluster(settings=settings)
-        made.append(cluster)
         if not reserve:
             for node in cluster.nodes:
                 node.environment["KVORUM_DATABASE__RESERVE_BYTES"] = "0"
         for number in range(len(cluster.nodes)):
-            folder = cluster.data_directory(number)
-            folder.mkdir(parents=True)
-            command = ["mount", "-t", "tmpfs", "-o", "size=64m", "tmpfs", str(folder)]
-            done = subprocess.run(command, capture_output=True, text=True, check=False)
-            if done.returncode:
-                skip_without("the right to mount a small tmpfs", "run the tests as root")
-            mounted.append(folder)
+            volumes.enter_context(small_volume(cluster.data_directory(number), 64 << 20, cluster.end))
         return cluster
 
-    try:
+    with volumes:
         yield make
-    finally:
-        for cluster in made:
-            cluster.end()
-        for folder in mounted:
-            subprocess.run(["umount", str(folder)], check=False)
-
-
-def fill(folder: Path) -> Path:
-    """Take all the space; the file that holds it."""
-    filler = folder / "filler"
-    with filler.open("wb", buffering=0) as file:
-        try:
-            while True:
-                file.write(bytes(1 << 16))
-        except OSError:
-            pass
-    return filler
 
 
 async def test_full_disk_of_one_node_costs_that_node_only(small_disks: Callable[..., Cluster]) -> None:

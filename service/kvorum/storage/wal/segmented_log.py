@@ -19,7 +19,7 @@ from time import perf_counter
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from kvorum.core.entries import EntryKind, HardState
-from kvorum.core.errors import REBUILD, OutOfSpaceError, StorageFailedError
+from kvorum.core.errors import OutOfSpaceError, StorageFailedError
 from kvorum.observe.histogram import LatencyHistogram
 from kvorum.storage.ownership import denied
 from kvorum.storage.wal.layout import FILE_HEADER_BYTES, SEGMENT_BYTES, base_record, hard_state_record
@@ -117,6 +117,7 @@ class SegmentedLog:
         """Their files are still to be deleted, oldest first."""
         # The loop's own.
         self._reported_ticket: Ticket = 0
+        self._is_lost = False
         self._on_durable: Callable[[Ticket], None] = _nobody_listens
         self._on_space: Callable[[bool], None] = _nobody_listens
         # Thread to loop.
@@ -139,6 +140,7 @@ class SegmentedLog:
         system: SystemCalls = REAL,
         installed: Manifest | None = None,
         drop_last_group: bool = False,
+        expendable_index: Index = 0,
     ) -> SegmentedLog:
         """
         Recover a log directory, or begin a log in an empty one.
@@ -152,6 +154,7 @@ class SegmentedLog:
             installed: The snapshot that the store beside this log was installed from, if a crash may have come between
                 the two: a log that does not reach its base yet is reset to it.
             drop_last_group: As in `recovery.recover`.
+            expendable_index: The store holds the entries up to here durably. They are dropped if the disk is full.
 
         Raises:
             OutOfSpaceError: The disk is full; what was there is there, try again when there is space.
@@ -170,6 +173,16 @@ class SegmentedLog:
             # A start on a full disk is tried again and again: nothing may stay open.
             writer.close()
             msg = f"cannot begin a log segment in {directory}: {error}"
+            if error.errno in _FULL and _make_room(directory, expendable_index, system):
+                return cls.open(
+                    directory,
+                    run_on_loop=run_on_loop,
+                    fail=fail,
+                    segment_bytes=segment_bytes,
+                    system=system,
+                    installed=installed,
+                    drop_last_group=drop_last_group,
+                )
             if error.errno in _FULL:
                 msg += f"; it needs {segment_bytes} bytes of free space ([wal] segment_bytes)"
                 raise OutOfSpaceError(msg) from error
@@ -258,14 +271,13 @@ class SegmentedLog:
         self._index.close()
 
     def check_file(self) -> None:
-        """End the process if the newest file was deleted: writes to it would succeed, and be lost with the process."""
-        path = self._index.segments[-1].path
+        """End the process if the newest file is no longer at its path: writes to it would succeed, and be lost."""
         try:
-            self._system.file_size(path)
-        except OSError as error:
+            self._system.check()
+        except StorageFailedError as error:
+            self._is_lost = True
             if self._error is None:
-                text = f"the log's file {path} was deleted or moved while the node ran ({error.strerror})"
-                self._end(StorageFailedError(f"{text}; put it back, or {REBUILD}"))
+                self._end(error)
 
     def statistics(self) -> dict[str, float]:
         """Figures for metrics."""
@@ -294,7 +306,8 @@ class SegmentedLog:
             if base is not None:
                 index.restart(base)
             index.place(offset, end, first, last, highest)
-        if ticket > self._reported_ticket:
+        self.check_file()  # Safety: after the sync, for a deleted file syncs too
+        if ticket > self._reported_ticket and not self._is_lost:
             self._reported_ticket = ticket
             self._on_durable(ticket)
 
@@ -528,6 +541,17 @@ def _take_over(directory: Path, recovery: Recovery, writer: SegmentWriter, syste
             with contextlib.suppress(PermissionError):  # another user's file; what lies behind its end is void anyway
                 system.truncate(file.path, file.kept_end)
     system.sync_directory(directory)
+
+
+def _make_room(directory: Path, expendable_index: Index, system: SystemCalls) -> bool:
+    """Delete the oldest segments, as far as they hold only entries up to an index; returns whether there were any."""
+    dropped = recover(directory, system).index.drop_before(expendable_index + 1) if expendable_index else []
+    with contextlib.suppress(OSError):  # the start then reports the full disk
+        for segment in dropped:
+            system.unlink(segment.path)
+            system.sync_directory(directory)
+        return bool(dropped)
+    return False
 
 
 def _follow_store(recovery: Recovery, writer: SegmentWriter, installed: Manifest) -> None:

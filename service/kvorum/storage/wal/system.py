@@ -11,15 +11,19 @@ import errno
 import fcntl
 import os
 import secrets
-from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Final, TypeVar
 
 from kvorum.storage.data_directory import sync_directory
+from kvorum.storage.pin import DirectoryLostError, leads_to
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
     from pathlib import Path
 
+    from kvorum.storage.pin import Pin
+
+T = TypeVar("T")
 
 _FULL_SYNC: Final[int] = getattr(fcntl, "F_FULLFSYNC", 0)
 
@@ -91,8 +95,57 @@ class SystemCalls:
     unlink: Callable[[Path], None] = _unlink
     file_size: Callable[[Path], int] = _file_size
     truncate: Callable[[Path, int], None] = _truncate
+    check: Callable[[], None] = lambda: None
+    """Raises `DirectoryLostError` if the newest file, or a directory above it, is no longer at its path."""
     draw_salt: Callable[[], int] = _draw_salt
     """A fresh salt for a segment: never 0, and not to be foreseen by whoever writes values."""
 
 
 REAL: Final = SystemCalls()
+
+
+def pinned(pin: Pin) -> SystemCalls:
+    """The real calls for a log in an open data directory. They never reach a directory that has taken its place."""
+    newest: list[tuple[Path, os.stat_result]] = []
+
+    def routed(call: Callable[..., T]) -> Callable[..., T]:
+        def by_route(path: Path, *arguments: int) -> T:
+            try:
+                return call(pin.route(path), *arguments)
+            except OSError as error:
+                pin.check()
+                if isinstance(error, FileNotFoundError):  # the log asks only for files that it has seen
+                    raise DirectoryLostError(path) from error
+                error.filename = os.fspath(path)
+                raise
+
+        return by_route
+
+    def create(path: Path) -> int:
+        check()  # Safety: the loss of the file before this one must not go unnoticed
+        descriptor = routed(_create)(path)
+        newest.append((path, os.fstat(descriptor)))
+        del newest[:-2]
+        return descriptor
+
+    def unlink(path: Path) -> None:
+        newest[:] = [file for file in newest if file[0] != path]  # on a full disk, the file before is the newest again
+        routed(_unlink)(path)
+
+    def check() -> None:
+        for file in newest[-1:]:
+            if not leads_to(*file) and file in newest:  # the log's thread may have deleted it just now
+                pin.check(file)
+
+    return replace(
+        REAL,
+        sync_directory=routed(sync_directory),
+        create=create,
+        open_to_read=routed(_open_to_read),
+        read_file=routed(_read_file),
+        list_directory=lambda path: [path / entry.name for entry in routed(_list_directory)(path)],
+        unlink=unlink,
+        file_size=routed(_file_size),
+        truncate=routed(_truncate),
+        check=check,
+    )

@@ -1,0 +1,83 @@
+"""Tells consensus how much space is left: before the quota, before the headroom, and before the reserve."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from kvorum.consensus.standing import Silence
+from kvorum.core.space import Fullness
+
+if TYPE_CHECKING:
+    from structlog.typing import FilteringBoundLogger
+
+    from kvorum.app.headroom import Headroom
+    from kvorum.app.quota import StoreQuota
+    from kvorum.consensus.consensus import Consensus
+    from kvorum.storage.free_space import FreeSpace
+    from kvorum.storage.wal.segmented_log import SegmentedLog
+
+
+class VolumeWatch:
+    """The node calls `look` a few times a second."""
+
+    def __init__(
+        self,
+        space: FreeSpace,
+        headroom: Headroom,
+        quota: StoreQuota,
+        consensus: Consensus,
+        log: SegmentedLog,
+        logger: FilteringBoundLogger,
+    ) -> None:
+        self._space = space
+        self._headroom = headroom
+        self._quota = quota
+        self._consensus = consensus
+        self._log = log
+        self._logger = logger
+        consensus.proposals.look_at_space = self._look_at_headroom
+
+    def look(self) -> None:
+        """Measure the volume, and pass on what follows."""
+        consensus, space, headroom, quota = self._consensus, self._space, self._headroom, self._quota
+        self._look_at_headroom()
+        consensus.manager.space_changed(Silence.RESERVE_USED, space.enough)
+        room_bytes = min(space.free_bytes - space.reserve_bytes, headroom.room_bytes)
+        consensus.cutter.log_room_bytes = min(room_bytes, quota.log_room_bytes)
+        if quota.on:
+            room_bytes = min(room_bytes, self._look_at_quota())
+        consensus.upkeep.room_bytes = consensus.cutter.room_bytes = room_bytes
+        consensus.upkeep.urgent = quota.exceeded or consensus.proposals.room_bytes <= 0
+        if headroom.is_used_up:
+            consensus.shorten_log()
+
+    def _log_bytes(self) -> int:
+        return int(self._log.statistics()["size_bytes"])
+
+    def _look_at_headroom(self) -> None:
+        """A burst of writes asks for this too: it could fill a small volume between two looks."""
+        consensus, headroom = self._consensus, self._headroom
+        self._space.look()
+        if headroom.on:
+            was_full, machine = headroom.fullness == Fullness.FULL, consensus.standing.machine
+            headroom.look(consensus.upkeep.files(), self._log_bytes(), machine.uncommitted_bytes if machine else 0)
+            if headroom.fullness == Fullness.FULL and not was_full:
+                text = "the disk is nearly full: the rest is kept for deletes and compactions"
+                self._logger.warning(text, free_bytes=self._space.free_bytes)
+            elif was_full and headroom.fullness != Fullness.FULL:
+                self._logger.info("the disk has room for all writes again", free_bytes=self._space.free_bytes)
+        consensus.fit_writes(headroom.fullness, headroom.write_bytes)
+
+    def _look_at_quota(self) -> int:
+        """While the store has reached its quota, take only deletes; returns what is left of the quota."""
+        quota = self._quota
+        before, store_bytes = quota.exceeded, self._consensus.upkeep.files().bytes
+        exceeded = quota.look(store_bytes, self._log_bytes(), self._space.total_bytes)
+        self._consensus.proposals.over_quota = exceeded
+        if exceeded and not before:
+            self._logger.warning(
+                "the store has reached its quota: only deletes are taken", limit_bytes=quota.limit_bytes
+            )
+        elif before and not exceeded:
+            self._logger.info("the store is below its quota again: all writes are taken")
+        return quota.limit_bytes - store_bytes

@@ -1,0 +1,142 @@
+"""A volume that kvorum has filled, with the default settings but for a short retention, gets its space back."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import random
+import shutil
+from contextlib import ExitStack, suppress
+
+import pytest
+
+import kvorum
+from kvorum.config.settings import Expiry, Mvcc
+from tests.support.volumes import fill, small_volume
+from tests.support.waiting import until
+
+MEBIBYTE = 1 << 20
+VOLUME = 64 * MEBIBYTE
+VALUES = random.Random(0)
+
+
+@pytest.fixture
+def volume(tmp_path):
+    with small_volume(tmp_path / "volume", VOLUME) as folder:
+        yield folder
+
+
+@pytest.fixture
+def retain(monkeypatch):
+    """Sets the retention of the directories that are opened next."""
+
+    def retain(seconds):
+        mvcc = Mvcc(retention_seconds=seconds)
+        monkeypatch.setattr("kvorum.embedded.node._from_environment", lambda: (Expiry(), mvcc))
+
+    return retain
+
+
+def write_until_refused(db, value_bytes=100_000, keys=None, **options):
+    """The number of writes that were taken."""
+    for count in itertools.count():
+        try:
+            db.set(("page", count % (keys or count + 1)), VALUES.randbytes(value_bytes), **options)
+        except kvorum.QuotaExceededError as error:
+            assert "the disk is too full" in str(error)  # noqa: PT017 - the end of the loop
+            return count
+    raise AssertionError
+
+
+def takes(db, mebibytes):
+    """Whether so much fits again; leaves nothing but garbage."""
+    with suppress(kvorum.QuotaExceededError):
+        for _ in range(mebibytes):
+            db.set("probe", VALUES.randbytes(MEBIBYTE))
+        return True
+    return False
+
+
+def url_of(cluster):
+    return f"kvorum://{','.join(node.endpoint for node in cluster.nodes)}?values=bytes&timeout=60"
+
+
+def has_free(volume, share):
+    return shutil.disk_usage(volume).free > share * VOLUME
+
+
+@pytest.mark.parametrize(
+    ("way", "value_bytes"),
+    [("expiry", 300_000), ("clear", 1_000_000), ("overwritten key", 50_000), ("a third is deleted", 100_000)],
+)
+def test_directory_that_has_filled_its_volume_opens_and_heals(volume, retain, way, value_bytes):
+    """More than half of the volume holds data. The restart stands for the passing of the retention too."""
+    url = f"file:{volume}/cache?values=bytes&timeout=60"
+    with kvorum.connect(url) as db:
+        ttl = {"ttl": 1} if way == "expiry" else {}
+        count = write_until_refused(db, value_bytes, keys=1 if way == "overwritten key" else None, **ttl)
+        assert count * value_bytes > VOLUME / 2
+        with db.lock("clean-up"):
+            if way == "clear":
+                db.clear("page")
+            for number in range(0, count, 3) if way == "a third is deleted" else ():
+                db.delete(("page", number))
+
+    retain(1)
+    with kvorum.connect(url) as db:
+        left = {"overwritten key": 1, "a third is deleted": count - len(range(0, count, 3))}.get(way, 0)
+        until(lambda: has_free(volume, 0.45 if left > 1 else 0.85), "the space comes back")
+        until(lambda: takes(db, 4), "writes are taken again")
+        assert db.count("page") == left
+
+
+def test_open_directory_heals_again_and_again(volume, retain):
+    """A cache at its limit: writes are refused and taken in turn, and no other error shows."""
+    retain(1)
+    with kvorum.connect(f"file:{volume}/cache?values=bytes&timeout=60") as db:
+        for _ in range(2):
+            write_until_refused(db)
+            db.clear("page")
+            until(lambda: has_free(volume, 0.85), "the space comes back")
+            until(lambda: takes(db, 1), "writes are taken again")
+
+
+def test_write_that_does_not_fit_is_refused_and_smaller_ones_are_taken(tmp_path):
+    """It would fit into the log, and then block the store."""
+    with small_volume(tmp_path / "volume", 16 * MEBIBYTE) as volume:
+        db = kvorum.connect(f"file:{volume}/data?values=bytes&timeout=60")
+        with db:
+            with pytest.raises(kvorum.QuotaExceededError, match="too full for this write"):
+                db.set_many({number: VALUES.randbytes(MEBIBYTE) for number in range(8)})
+            db.set("small", b"1")
+            assert list(db.items()) == [("small", b"1")]
+
+
+@pytest.mark.parametrize("nodes", [1, 3])
+async def test_cluster_that_has_filled_its_volume_restarts_and_heals(make_cluster, nodes):
+    """Three nodes share one volume here, so each sees the space go three times as fast as its own files grow."""
+    cluster = make_cluster(nodes)
+    with small_volume(cluster.folder / "data", VOLUME * nodes, cluster.end) as volume:
+        await cluster.serve()
+        with kvorum.connect(url_of(cluster)) as db:
+            count = await asyncio.to_thread(write_until_refused, db)
+            assert count * 100_000 > VOLUME / 2
+            cluster.kill()
+            for node in cluster.nodes:
+                node.environment["KVORUM_MVCC__RETENTION_SECONDS"] = "1"
+            cluster.start()
+            assert db.count("page") == count
+            db.clear("page")
+            until(lambda: has_free(volume, 0.8 * nodes), "the space comes back")
+            until(lambda: takes(db, 4), "writes are taken again")
+
+
+async def test_leader_with_other_files_on_its_volume_stops_no_cluster(make_cluster):
+    """The followers have room, so the leader takes writes although it has less than its headroom."""
+    cluster = make_cluster()
+    with ExitStack() as stack:
+        volumes = [stack.enter_context(small_volume(cluster.data_directory(n), VOLUME, cluster.end)) for n in range(3)]
+        fill(volumes[cluster.nodes.index(await cluster.serve())], leave=VOLUME // 16)
+        with kvorum.connect(url_of(cluster)) as db:
+            db.set_many({number: VALUES.randbytes(MEBIBYTE) for number in range(6)})
+            assert takes(db, 4)
