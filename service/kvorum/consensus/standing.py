@@ -286,4 +286,9 @@ class Standing:
     def leader_hint(self) -> tuple[NodeId, str] | None:
         """Node id and client endpoint of the known leader."""
         member = None if self.leader is None else self.members.member(self.leader)
-        return None if member is None else (member.node_id, member.client_endpoint)
+        return None if member is None else (member.node_id, self.address_of(member))
+
+    def address_of(self, member: Member) -> str:
+        """Where clients reach a member. A node without peers may have had other flags when its log was begun."""
+        own = None if self.has_peers else self.expected.member(member.node_id)
+        return (own or member).client_endpoint

@@ -89,7 +89,7 @@ class Status:
         age_s = 0.0 if me else None if is_open else self._contacts.age_s(member.node_id, self._clock())
         return MemberStatus(
             node_id=member.node_id,
-            client_endpoint=member.client_endpoint,
+            client_endpoint=standing.address_of(member),
             peer_endpoint=member.peer_endpoint,
             voter=member.voter,
             health=self._health(member.node_id, age_s, said),

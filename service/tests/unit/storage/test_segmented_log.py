@@ -587,3 +587,27 @@ def test_segmented_log_unwritable_directory_is_a_clear_error(tmp_path, open_log:
         assert type(caught.value) is kind
 
     assert list((tmp_path / "log").iterdir()) == []
+
+
+def test_start_on_a_full_disk_drops_only_what_the_store_holds(tmp_path: Path) -> None:
+    """The new segment fits once an old one is gone."""
+    log = LogUnderTest(tmp_path)
+    log.append(entry(1, 1, configuration(0).encode(), EntryKind.CONFIGURATION))
+    log.fill(2, 40, payload=b"x" * 1000)
+    log.stop()
+    oldest = min(log.files())
+
+    def allocate(descriptor: int, offset: int, size: int) -> None:
+        if oldest.exists():
+            raise OSError(errno.ENOSPC, "No space left on device")
+        REAL.allocate(descriptor, offset, size)
+
+    options = {"run_on_loop": print, "fail": pytest.fail, "system": replace(REAL, allocate=allocate)}
+    with pytest.raises(OutOfSpaceError):
+        SegmentedLog.open(tmp_path, expendable_index=2, **options)
+    SegmentedLog.open(tmp_path, expendable_index=20, segment_bytes=SEGMENT_BYTES, **options).close()
+
+    again = LogUnderTest(tmp_path)
+    assert 1 < again.recovered.base_index <= 20
+    assert again.entries()[-1].index == 40
+    again.stop()
