@@ -117,6 +117,11 @@ class Proposals:
     _deleting: tuple[Term, Index] = (0, 0)
     """The last entry that deletes an overdue key for a waiting write."""
 
+    room_bytes = float("inf")
+    """How many more bytes of writes the volumes can take for certain. Deletes and locks pass beyond that."""
+    look_at_space: Callable[[], None]
+    """Updates `room_bytes`; set by whoever sets that."""
+
     def __init__(
         self,
         standing: Standing,
@@ -175,10 +180,6 @@ class Proposals:
         self._rights_changed_at = float("-inf")
         self.over_quota = False
         """Whether this node, when it leads, refuses everything but deletes and locks."""
-        self.room_bytes = float("inf")
-        """How many more bytes of other writes the volumes can take for certain."""
-        self.look_at_space: Callable[[], None] = lambda: None
-        """Updates that figure."""
         self.forwarded_total = self.revived_total = 0
         self.committed_total = self.refused_total = self.timeouts_total = 0
 

@@ -113,7 +113,6 @@ def restore(
             manifest = _fill(
                 directory, chunks, tail, above, name, configuration, node_id, keep_expired=keep_expired, closed=closed
             )
-            directory.pin.check()
         finally:
             directory.close()
         _move_up(draft, path)
@@ -171,6 +170,7 @@ def _fill(
     )
     asyncio.run(log.stop())
     directory.set_cluster_id(manifest.cluster_id)
+    directory.pin.check()
     return manifest
 
 
