@@ -19,6 +19,7 @@ from kvorum_client import (
     WatchRange,
     watch,
 )
+from tests.support.waiting import eventually
 
 
 class Changes:
@@ -95,6 +96,41 @@ async def test_watch_goes_on_at_another_node_without_gap_or_repetition(nodes, ch
                 await nodes[2].stop()
             assert changes.events[1 + 3 * turn : 4 + 3 * turn] == await take(events, 3)
     assert not any(request.from_version == 0 for node in nodes for name, request in node.calls if name == "watch")
+
+
+async def test_poll_asks_for_its_own_ranges_version_and_wait(nodes, changes, everybody) -> None:
+    """It returns the events of one reply, and the version from which the next call goes on."""
+    for key in (b"a", b"b", b"c", b"d", b"e"):
+        changes.write(key)
+    polled = everybody.watch(from_version=0)
+
+    events, version = await polled.poll([WatchRange(b"a", b"x")], 1, 2.5)
+    assert ([event.key for event in events], version) == ([b"b", b"c", b"d"], 4)
+    events, version = await polled.poll([WatchRange(b"e", b"f")], version, 1.0)
+    assert ([event.key for event in events], version) == ([b"e"], 5)
+
+    asked = [request for node in nodes for name, request in node.calls if name == "watch"]
+    assert sorted((each.from_version, each.timeout_ms, each.ranges[0].begin_key) for each in asked) == [
+        (1, 2500, b"a"),
+        (4, 1000, b"e"),
+    ]
+
+
+@pytest.mark.parametrize(("begin", "calls"), [(b"a", 1), (b"b", 2)], ids=["same range", "other range"])
+async def test_poll_takes_up_a_cancelled_call_that_covers_it(nodes, changes, everybody, begin, calls) -> None:
+    """Without the events that the caller has passed since."""
+    polled = everybody.watch(from_version=0)
+    waiting = asyncio.create_task(polled.poll([WatchRange(b"a")], 0, 5.0))
+    await eventually(lambda: any(node.count("watch") for node in nodes))
+    waiting.cancel()
+    await asyncio.wait([waiting])
+    changes.write(b"passed")
+    changes.write(b"wanted")
+
+    events, version = await polled.poll([WatchRange(begin)], 1, 5.0)
+
+    assert ([event.key for event in events], version) == ([b"wanted"], 2)
+    assert sum(node.count("watch") for node in nodes) == calls
 
 
 async def test_watch_version_moves_behind_whole_commits_only(changes, everybody) -> None:

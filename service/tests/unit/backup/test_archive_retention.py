@@ -76,13 +76,18 @@ def test_wrong_clock_of_a_saver_neither_deletes_a_kept_moment_nor_stops_retentio
 @pytest.mark.parametrize("generous", [Retention(3), Retention(age=timedelta(seconds=3600))])
 @pytest.mark.parametrize("strict", [Retention(), Retention(1), Retention(age=timedelta(seconds=1))])
 def test_a_declared_policy_is_safe_from_another(tmp_path, one, other, generous, strict):
-    """Whoever has declared it, and also from an archiver without a policy."""
+    """Whoever has declared it, and also from an archiver without a policy. Once it is replaced, the backups go."""
     for index in (10, 20, 30):
         backup(tmp_path, index)
     archive(tmp_path, 10, 15, 25, 35)
     declare(tmp_path, generous, one, 30)
     declare(tmp_path, strict, other, 30)
     assert (apply(tmp_path, strict, other), apply(tmp_path, Retention(1), other)) == ([], [])
+    assert indexes(tmp_path) == [10, 20, 30]
+
+    declare(tmp_path, Retention(1), one, later_s := 2 * SAVE_LAPSE_S)
+    apply(tmp_path, Retention(1), other, later_s)
+    assert indexes(tmp_path) == [30]
 
 
 def test_a_changed_policy_takes_effect_and_spares_other_clusters(tmp_path):

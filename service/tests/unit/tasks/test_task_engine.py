@@ -632,3 +632,24 @@ async def test_stats_of_many_lanes_take_few_requests(site):
     oldest, counts = (await firsts[0].ainfo()).due_at, count_calls(program)
     assert (await program.queue.astats()).oldest_due_at == pytest.approx(oldest, abs=1e-5)
     assert counts.total() <= 7
+
+
+@simulated
+async def test_aworkers_lists_the_living_workers_oldest_first(site):
+    """A worker that stops leaves at once, and one that is cut off when its lease expires."""
+    app = Program(site, "a").app
+    assert await app.aworkers() == []
+    cut_off = await Program(site, "k").work(2, queues=["mail"], ttl=5)
+    stopped = await Program(site, "s").work(3)
+
+    assert [(each.id, each.queues, each.slots) for each in await app.aworkers()] == [
+        (cut_off.engine.id, ["mail"], 2),
+        (stopped.engine.id, ["default"], 3),
+    ]
+
+    stopped.engine.stop()
+    await stopped.running
+    site.cut("k")
+    assert [each.id for each in await app.aworkers()] == [cut_off.engine.id]
+    await asyncio.sleep(7)
+    assert await app.aworkers() == []

@@ -50,13 +50,15 @@ async def test_single_job_takes_three_commits_and_no_read(site, sent, workers):
         await Program(site, f"w{number}").work()
     program = Program(site, "a")
     await call_often(program, 20)
+    await asyncio.sleep(0.1)  # the last watch of a job follows its result
     sent.clear()
 
     await call_often(program, 20)
+    await asyncio.sleep(0.1)
 
-    assert sent["atomicCommit"] <= 3 * 20 + 2 * (workers - 1)
-    assert sent["watch"] <= (2 + 2 * workers) * 20 + workers
-    assert sent.total() - sent["atomicCommit"] - sent["watch"] < 20
+    assert 3 * 20 <= sent.pop("atomicCommit") <= 3 * 20 + 2 * (workers - 1)
+    assert 2 * 20 <= sent.pop("watch") <= (2 + 2 * workers) * 20 + workers
+    assert sent.total() <= workers - 1
 
 
 @simulated
