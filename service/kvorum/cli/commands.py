@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Iterator, Mapping
 from functools import cache
 from importlib import import_module
@@ -80,13 +81,15 @@ _WORKER_CODES: Final = {
 """A worker waits through every outage, so it never has the codes for one."""
 _NEWER_CODES: Final = (ExitCode.NO_KEY, ExitCode.NO_CLUSTER, ExitCode.UNKNOWN, ExitCode.INCOMPLETE)
 """Release 0.1 ended with 1 in all these cases."""
+_LINE_BREAK: Final = "\n" if tuple(map(int, re.findall(r"\d+", typer.__version__))) >= (0, 27, 1) else "\n\n"
+"""In an epilog. Older versions of typer join the lines of a paragraph."""
 
 
 def _exit_codes(name: str | None = None) -> str:
     """The end of a command's help. The front page, which has no name, lists all codes."""
     codes = {code: code.meaning for code in ExitCode if name is None or _ONLY_OF.get(code, name) == name}
     lines = (f"{code:>3}  {meaning}" for code, meaning in (_WORKER_CODES if name == "worker" else codes).items())
-    return "\n".join(["Exit codes:", *lines])
+    return _LINE_BREAK.join(["Exit codes:", *lines])
 
 
 @cache
@@ -145,7 +148,7 @@ class _Commands(Group):
             if first_release and end.code in _NEWER_CODES:
                 end.code = ExitCode.FAILED
             raise
-        except typer.TyperException as problem:
+        except Exception as problem:  # the class of a usage error depends on the version of typer
             option = getattr(problem, "option_name", None)
             if option in {"--ca-file", "--cert-file", "--key-file"}:
                 usage_error(f"write {option} before the command: kvorum {option} FILE {ctx.invoked_subcommand} ...")

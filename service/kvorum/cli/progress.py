@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from time import monotonic
 from typing import TYPE_CHECKING, Final
 
@@ -38,6 +38,7 @@ def progress(doing: str, total: int | None = None, *, bar: bool = True) -> Itera
             said = monotonic()
             note(f"{doing}: {done / 1e6:,.0f}{f' of {total / 1e6:,.0f}' if total else ''} MB")
 
-    with Progress(*columns, console=terminal, transient=True, disable=not (bar and terminal.is_terminal)) as shown:
+    shown = Progress(*columns, console=terminal, transient=True, disable=not (bar and terminal.is_terminal))
+    with nullcontext() if shown.disable else shown:  # an older rich ends even a disabled bar with an empty line
         task = shown.add_task(doing, total=total, rows="")
         yield advanced

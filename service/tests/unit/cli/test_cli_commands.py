@@ -36,7 +36,7 @@ def test_help_of_every_command_is_there(command):
 @pytest.mark.parametrize("command", ["get", "set", "delete", "range"])
 def test_help_says_how_to_write_what_begins_with_a_dash(command):
     """Without -- it is taken for an option."""
-    assert "Write --" in run(command, "--help").output
+    assert "Write --" in " ".join(run(command, "--help").output.replace("│", "").split())
 
 
 def test_version_is_the_packages_own():

@@ -56,7 +56,10 @@ def test_every_declared_command_can_be_called():
 )
 def test_command_loads_only_what_it_needs(line, unwanted):
     """None of these loads the server either, so they start fast."""
-    code = "import atexit, sys, kvorum.cli; atexit.register(lambda: print(*sys.modules)); kvorum.cli.main()"
+    code = (
+        "import atexit, sys, typer; of_typer = {*sys.modules} & {'rich'}; import kvorum.cli\n"  # before typer 0.17
+        "atexit.register(lambda: print(*sys.modules.keys() - of_typer)); kvorum.cli.main()"
+    )
     ran = subprocess.run([sys.executable, "-c", code, *line.split()], capture_output=True, text=True, check=False)
     loaded = set(ran.stdout.splitlines()[-1].split())
 
