@@ -176,7 +176,7 @@ def opening(url):
     """Whether this process has the files of a directory that only it has open."""
     with kvorum.connect(url) as other:
         other.set("key", 1)
-        return any("node_0/" in str(each.resolve()) for each in Path("/proc/self/fd").iterdir())
+        return any("node_0/" in str(each.resolve()) and each.is_file() for each in Path("/proc/self/fd").iterdir())
 
 
 if os.environ.get("SCHEDULED"):
