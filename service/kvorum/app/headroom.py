@@ -27,6 +27,9 @@ HEADROOM_SHARE: Final = 0.25
 HEADROOM_BYTES_MAX: Final = 1024 * MEBIBYTE
 """Enough for the largest compaction of a store with the default sizes."""
 
+RESERVES_MIN: Final = 4
+"""Beside other files, a quarter of the capacity can be less than a node needs to return after it has withdrawn."""
+
 SMALL_VOLUME_BYTES: Final = 8 * HEADROOM_BYTES_MAX
 """With less capacity, the store's files shrink in proportion."""
 SCALE_MIN: Final = 1 / 256
@@ -104,6 +107,8 @@ class Headroom:
         # Unfinished files are neither free nor part of the store.
         self._capacity_bytes = max(free + used, self._capacity_bytes if store.is_writing else 0)
         headroom = min(self._capacity_bytes * self._share, HEADROOM_BYTES_MAX)
+        if not self._settings.quota.volume_share:
+            headroom = max(headroom, RESERVES_MIN * self._space.kept_bytes)
         coming = store.unflushed_bytes + COPIES * uncommitted_bytes
         self.room_bytes = room = self._capacity_bytes - used - coming - headroom
         slack = headroom / SLACK_PARTS

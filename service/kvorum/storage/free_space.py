@@ -39,6 +39,8 @@ class FreeSpace:
         self._statvfs = statvfs
         self.free_bytes = 0
         self.total_bytes = 0
+        self.kept_bytes = 0
+        """The reserve on this volume."""
         self.enough = True
         """False once the reserve is used up, until twice the reserve is free."""
         self.ample = True
@@ -51,7 +53,7 @@ class FreeSpace:
         volume = self._statvfs(path)
         self.total_bytes = total = volume.f_blocks * volume.f_frsize
         self.free_bytes = free = volume.f_bavail * volume.f_frsize
-        reserve = min(self.reserve_bytes, total // SMALL_VOLUME_PARTS)
+        self.kept_bytes = reserve = min(self.reserve_bytes, total // SMALL_VOLUME_PARTS)
         self.enough = free >= (reserve if self.enough else HYSTERESIS * reserve)
         self.ample = self.enough and free >= min(AMPLE_BYTES, total // AMPLE_PARTS)
         return self.enough

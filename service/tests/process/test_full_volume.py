@@ -6,7 +6,7 @@ import asyncio
 import itertools
 import random
 import shutil
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, contextmanager, suppress
 
 import pytest
 
@@ -55,6 +55,13 @@ def takes(db, mebibytes):
             db.set("probe", VALUES.randbytes(MEBIBYTE))
         return True
     return False
+
+
+@contextmanager
+def volumes_of(cluster):
+    with ExitStack() as stack:
+        folders = map(cluster.data_directory, range(len(cluster.nodes)))
+        yield [stack.enter_context(small_volume(folder, VOLUME, cluster.end)) for folder in folders]
 
 
 def url_of(cluster):
@@ -114,9 +121,9 @@ def test_write_that_does_not_fit_is_refused_and_smaller_ones_are_taken(tmp_path)
 
 @pytest.mark.parametrize("nodes", [1, 3])
 async def test_cluster_that_has_filled_its_volume_restarts_and_heals(make_cluster, nodes):
-    """Three nodes share one volume here, so each sees the space go three times as fast as its own files grow."""
+    """Each node has a volume of its own, and all fill up together."""
     cluster = make_cluster(nodes)
-    with small_volume(cluster.folder / "data", VOLUME * nodes, cluster.end) as volume:
+    with volumes_of(cluster) as volumes:
         await cluster.serve()
         with kvorum.connect(url_of(cluster)) as db:
             count = await asyncio.to_thread(write_until_refused, db)
@@ -127,15 +134,14 @@ async def test_cluster_that_has_filled_its_volume_restarts_and_heals(make_cluste
             cluster.start()
             assert db.count("page") == count
             db.clear("page")
-            until(lambda: has_free(volume, 0.8 * nodes), "the space comes back")
+            until(lambda: all(has_free(volume, 0.8) for volume in volumes), "the space comes back")
             until(lambda: takes(db, 4), "writes are taken again")
 
 
 async def test_leader_with_other_files_on_its_volume_stops_no_cluster(make_cluster):
     """The followers have room, so the leader takes writes although it has less than its headroom."""
     cluster = make_cluster()
-    with ExitStack() as stack:
-        volumes = [stack.enter_context(small_volume(cluster.data_directory(n), VOLUME, cluster.end)) for n in range(3)]
+    with volumes_of(cluster) as volumes:
         fill(volumes[cluster.nodes.index(await cluster.serve())], leave=VOLUME // 16)
         with kvorum.connect(url_of(cluster)) as db:
             db.set_many({number: VALUES.randbytes(MEBIBYTE) for number in range(6)})

@@ -16,7 +16,7 @@ ROOMY, NEARLY_FULL, FULL = Fullness
 
 
 def headroom_of(tmp_path, free_mib, *, embedded=False, **sections):
-    space = SimpleNamespace(free_bytes=free_mib * MIB, look=lambda: True)
+    space = SimpleNamespace(free_bytes=free_mib * MIB, kept_bytes=0, look=lambda: True)
     return Headroom(Settings(data_directory=tmp_path, **sections), space, embedded=embedded), space
 
 
@@ -61,6 +61,14 @@ def test_headroom_is_a_quarter_and_at_most_a_gibibyte(tmp_path, free, store, unf
     headroom, _ = headroom_of(tmp_path, free, quota=Quota(volume_share=share))
     headroom.look(EngineFiles(store * MIB, 0, unflushed_bytes=unflushed * MIB), 0, 0)
     assert (headroom.fullness, headroom.write_bytes > 0) == (expected, expected != FULL)
+
+
+def test_headroom_beside_other_files_is_well_above_the_reserve(tmp_path):
+    """A quarter of what is left would let the node withdraw before it refuses a write."""
+    headroom, space = headroom_of(tmp_path, 200)
+    space.kept_bytes = 64 * MIB
+    headroom.look(EngineFiles(MIB, 0), 0, 0)
+    assert headroom.fullness == FULL
 
 
 def test_unfinished_compaction_refuses_no_write(tmp_path):
