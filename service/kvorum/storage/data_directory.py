@@ -230,12 +230,17 @@ class DataDirectory:
         What to give a storage engine: the way to the store, or to one of `new_store_path`.
 
         Raises:
-            StorageFailedError: The new directory cannot be made.
+            StorageFailedError: The new directory cannot be made, or this process has the store open already.
         """
         try:
-            return self.pin.add(path or self.state_path)
+            route = self.pin.add(path := path or self.state_path)
         except OSError as error:
             raise _failure(self.path, error) from error
+        # Safety: within one process, RocksDB's lock goes by the path, and each route is another path.
+        if self.pin.is_shared(path):
+            msg = f"the store in {path} is open already; if another process uses it, or this one, stop that first"
+            raise StorageFailedError(msg)
+        return route
 
     def new_store_path(self) -> Path:
         """A new name for the next store's directory."""

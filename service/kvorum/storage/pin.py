@@ -98,6 +98,12 @@ class Pin:
                 self._open(path, self.route(path))
             return self.route(path)
 
+    def is_shared(self, path: Path) -> bool:
+        """Whether another pin of this process has a pinned subdirectory open too."""
+        identity = self._opened[path].identity
+        others = [pin._opened.get(its) for pin, its in list(_routes.values()) if pin is not self]  # noqa: SLF001
+        return any(os.path.samestat(other.identity, identity) for other in others if other is not None)
+
     def release(self, path: Path) -> Path:
         """Let go of a subdirectory that is about to be deleted or renamed; returns the way to it."""
         with self._changing:
