@@ -8,8 +8,13 @@ DESIGN.md beside this file is a map of the package.
 
 from __future__ import annotations
 
-from kvorum_client.client import KvorumClient
-from kvorum_client.counters import CounterOverflowError, NotACounterError
+from kvorum_client._api.client import KvorumClient
+from kvorum_client._base.counters import CounterOverflowError, NotACounterError
+from kvorum_client._calls.watch import Watch
+from kvorum_client._connections.pool import Connector, split_endpoint
+from kvorum_client._connections.tls import Tls
+from kvorum_client._connections.tokens import Token
+from kvorum_client._transactions.transaction import SnapshotReads, Transaction
 from kvorum_client.errors import (
     CertificateRefusedError,
     ClientClosedError,
@@ -36,7 +41,6 @@ from kvorum_client.errors import (
     WrongPortError,
 )
 from kvorum_client.observer import Observer
-from kvorum_client.pool import Connector, split_endpoint
 from kvorum_client.results import (
     ClusterHealth,
     KeyValue,
@@ -47,10 +51,6 @@ from kvorum_client.results import (
     WatchEvent,
     WatchRange,
 )
-from kvorum_client.tls import Tls
-from kvorum_client.tokens import Token
-from kvorum_client.transaction import SnapshotReads, Transaction
-from kvorum_client.watch import Watch
 
 __all__ = [
     "CertificateRefusedError",

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TypeAlias
 
+from kvorum_client._calls.watch import end_of_prefix
 from kvorum_client.tuples import Element, Versionstamp, pack, unpack
-from kvorum_client.watch import end_of_prefix
 from kvorum_idl.values import BEHIND_ALL as BEHIND_ALL  # noqa: PLC0414 - imported from here by the command line and console
 
 Key: TypeAlias = Element

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Final
 from opentelemetry import metrics, trace
 from opentelemetry.trace import SpanKind, Status, StatusCode
 
+from kvorum_client._connections.pool import split_endpoint
 from kvorum_client.observer import Observer
-from kvorum_client.pool import split_endpoint
 
 if TYPE_CHECKING:
     from opentelemetry.metrics import MeterProvider

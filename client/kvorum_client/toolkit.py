@@ -11,24 +11,24 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from kvorum_client.database.bridge import Bridge
-from kvorum_client.database.codecs import codec_named, decode_value, encode_value
-from kvorum_client.database.embedded import never_own
-from kvorum_client.database.given import KEY_TTL, LEASE_TTL, Seconds, seconds_of, timeout_of, ttl_of
-from kvorum_client.database.leases import ELECTION, LOCKS, SEMAPHORE, SUBSCRIPTION, AsyncLock, Kind, holder_name
-from kvorum_client.database.renewal import the_loop
-from kvorum_client.database.url import parse
-from kvorum_client.inline import here, next_of, on_loop
-from kvorum_client.inspection import Inspector
-from kvorum_client.interrupts import is_interrupt
+from kvorum_client._api.inspection import Inspector
+from kvorum_client._base.inline import here, next_of, on_loop
+from kvorum_client._base.interrupts import is_interrupt
+from kvorum_client._calls.watch import WAIT_S as WATCH_WAIT_S
+from kvorum_client._transactions.transaction import WATCH_RANGES_MAX
+from kvorum_client.database._aio.codecs import codec_named, decode_value, encode_value
+from kvorum_client.database._aio.embedded import never_own
+from kvorum_client.database._aio.given import KEY_TTL, LEASE_TTL, Seconds, seconds_of, timeout_of, ttl_of
+from kvorum_client.database._aio.leases import ELECTION, LOCKS, SEMAPHORE, SUBSCRIPTION, AsyncLock, Kind, holder_name
+from kvorum_client.database._aio.renewal import the_loop
+from kvorum_client.database._aio.url import parse
+from kvorum_client.database._blocking.bridge import Bridge
 from kvorum_client.subspace import Key
-from kvorum_client.transaction import WATCH_RANGES_MAX
-from kvorum_client.watch import WAIT_S as WATCH_WAIT_S
 
 if TYPE_CHECKING:
     from collections.abc import Coroutine, Sequence
 
-    from kvorum_client.client import KvorumClient
+    from kvorum_client._api.client import KvorumClient
     from kvorum_client.database import AsyncDatabase, AsyncTransaction
 
 __all__ = [

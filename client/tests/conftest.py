@@ -15,7 +15,7 @@ from thriftpy2.transport.memory import TCyMemoryBuffer
 
 import kvorum_idl
 from kvorum_client import KvorumClient
-from kvorum_client.wire import MessageScanner
+from kvorum_client._connections.wire import MessageScanner
 from tests.support.idle_clock import idle_clock
 
 # Examples are seeded also when this folder runs alone.

@@ -9,7 +9,7 @@ import pytest
 
 import kvorum_idl
 from kvorum_client import KvorumClient, OutcomeUnknownError
-from kvorum_client.pool import connect_tcp
+from kvorum_client._connections.pool import connect_tcp
 
 OK = {"success": True}
 

@@ -22,7 +22,7 @@ from kvorum_client import (
     UnavailableError,
     WrongPortError,
 )
-from kvorum_client.retry import Deadline
+from kvorum_client._base.retry import Deadline
 
 OK = {"success": True}
 FOUND = {"value": b"v", "found": True}

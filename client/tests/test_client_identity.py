@@ -9,7 +9,7 @@ import pytest
 
 import kvorum_idl
 from kvorum_client import KvorumClient, Member, NodeStatus, Token, UnavailableError
-from kvorum_client.identity import Identity
+from kvorum_client._topology.identity import Identity
 
 OURS, OTHER = "0a" * 16, "0b" * 16
 UNAVAILABLE = {"success": False, "error": "later", "error_code": "UNAVAILABLE"}

@@ -10,8 +10,8 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from kvorum_client import InvalidRequestError, UnreadableError
-from kvorum_client.atomic import combined
-from kvorum_client.overlay import UNDECIDED, ConflictSet, Overlay, RangeRead, must_be_stampable
+from kvorum_client._transactions.atomic import combined
+from kvorum_client._transactions.overlay import UNDECIDED, ConflictSet, Overlay, RangeRead, must_be_stampable
 
 KEYS = st.binary(min_size=1, max_size=3).map(lambda raw: bytes(byte % 4 for byte in raw))
 BOUNDS = st.binary(max_size=3).map(lambda raw: bytes(byte % 4 for byte in raw))

@@ -256,7 +256,7 @@ async def test_run_conflicts_with_others_go_on_until_the_time_is_over(client, st
 
 async def test_run_turn_that_lasts_too_long_passes_on(client, store, monkeypatch):
     """A function that hangs holds up nobody for long."""
-    monkeypatch.setattr("kvorum_client.contention.TURN_S", 0.05)
+    monkeypatch.setattr("kvorum_client._transactions.contention.TURN_S", 0.05)
     hanging, release = asyncio.Event(), asyncio.Event()
     bodies = 0
 

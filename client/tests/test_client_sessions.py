@@ -9,8 +9,8 @@ from random import Random
 import pytest
 
 from kvorum_client import ConflictError, InvalidRequestError, KvorumClient, OutcomeUnknownError, UnavailableError
-from kvorum_client.retry import Deadline
-from kvorum_client.sessions import LANES_MAX, OPEN_MAX, SPREAD_MAX, Sessions
+from kvorum_client._base.retry import Deadline
+from kvorum_client._calls.sessions import LANES_MAX, OPEN_MAX, SPREAD_MAX, Sessions
 
 OK = {"success": True}
 

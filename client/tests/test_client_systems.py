@@ -9,7 +9,7 @@ import threading
 
 import pytest
 
-from kvorum_client.wire import Method
+from kvorum_client._connections.wire import Method
 
 PROGRAM = """
 import asyncio, os, socket, sys

@@ -11,7 +11,7 @@ import pytest
 import trustme
 
 from kvorum_client import KvorumClient, Tls, UnavailableError
-from kvorum_client.database.url import parse
+from kvorum_client.database._aio.url import parse
 
 if TYPE_CHECKING:
     from pathlib import Path

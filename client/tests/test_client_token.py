@@ -7,7 +7,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from kvorum_client import KvorumClient, PermissionDeniedError, Token, tokens
+from kvorum_client import KvorumClient, PermissionDeniedError, Token
+from kvorum_client._connections import tokens
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from thriftpy2.transport.memory import TCyMemoryBuffer
 
 import kvorum_idl
 from kvorum_client import ProtocolViolationError
-from kvorum_client.wire import MessageScanner, Method
+from kvorum_client._connections.wire import MessageScanner, Method
 
 
 def encode(name: str, result: object, kind: int = TMessageType.REPLY, sequence: int = 7) -> bytes:

@@ -12,8 +12,8 @@ import pytest
 
 import kvorum
 from kvorum_client.database import Transaction, transactional
-from kvorum_client.database.codecs import codec_named
-from kvorum_client.database.url import Address, parse
+from kvorum_client.database._aio.codecs import codec_named
+from kvorum_client.database._aio.url import Address, parse
 
 PAIRS = sorted(name.removeprefix("Async") for name in kvorum.__all__ if name.startswith("Async"))
 OF_ONE_FACE = {"db", "transaction", "changes", "client", "space", "codec", "beyond", "check_numbers", "name_conflict"}

@@ -133,7 +133,7 @@ async def test_a_replica_that_has_lost_its_turn_commits_nothing_more(kvorum_asyn
 async def test_the_position_moves_while_nothing_changes(kvorum_async_db, monkeypatch):
     """Else it would be older than the history at the next start. Cancelling the run frees its place."""
     monkeypatch.setattr(module, "IDLE_S", 0.01)
-    monkeypatch.setattr("kvorum_client.watch.WAIT_S", 0.01)
+    monkeypatch.setattr("kvorum_client._calls.watch.WAIT_S", 0.01)
     db, positions = kvorum_async_db, set()
 
     async def handle(tr, change):

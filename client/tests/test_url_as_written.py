@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvorum_client import PermissionDeniedError, Token
-from kvorum_client.database.url import parse
+from kvorum_client.database._aio.url import parse
 
 HARMLESS = [" {}", "{}\r", "{}\r\n", '"{}"', "'{}' ", "“{}”", '"{}" # production', "\ufeff{}", "\udcff\udcfe{}"]
 AT_THE_END = ["{} ", "{} # production", "{}\xa0", "{}\u200b"]

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Final, Self
 
 import kvorum_idl
 from kvorum.testing import LocalCluster, LocalNode, wait_for
-from kvorum_client.wire import MessageScanner, Method
+from kvorum_client._connections.wire import MessageScanner, Method
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence

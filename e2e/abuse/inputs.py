@@ -16,8 +16,8 @@ import kvorum_idl
 from kvorum.core.cluster_version import NEWEST
 from kvorum.core.ports import Greeting
 from kvorum.peers.frames import HandshakeKind, encode_greeting, encode_handshake, frame_header
+from kvorum_client._connections.wire import MessageScanner
 from kvorum_client.errors import ProtocolViolationError
-from kvorum_client.wire import MessageScanner
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator

@@ -26,7 +26,7 @@ from kvorum.statemachine.expiry import lease_not_found
 from kvorum.thrift.adapter.watch import TIMEOUT_MS_MAX
 from kvorum.thrift.server import ThriftServer
 from kvorum.thrift.settings import ThriftSettings
-from kvorum_client.wire import MessageScanner
+from kvorum_client._connections.wire import MessageScanner
 from kvorum_sim.memory_engine import MemoryEngine
 
 if TYPE_CHECKING:

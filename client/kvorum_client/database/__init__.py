@@ -7,16 +7,16 @@ Underneath is `kvorum_client.KvorumClient`, which speaks bytes and the contract.
 
 from __future__ import annotations
 
-from kvorum_client.counters import CounterOverflowError, NotACounterError
-from kvorum_client.database.aio import AsyncDatabase, connect_async
-from kvorum_client.database.aio_transaction import AsyncReadTransaction, AsyncTransaction
-from kvorum_client.database.blocking import Changes, Database, connect
-from kvorum_client.database.blocking_leases import Lease, Lock
-from kvorum_client.database.blocking_transaction import ReadTransaction, Transaction
-from kvorum_client.database.changes import AsyncChanges, Change
-from kvorum_client.database.codecs import Codec
-from kvorum_client.database.leases import AsyncLease, AsyncLock, LockHolder
-from kvorum_client.database.renewal import KeptLease
+from kvorum_client._base.counters import CounterOverflowError, NotACounterError
+from kvorum_client.database._aio.aio import AsyncDatabase, connect_async
+from kvorum_client.database._aio.aio_transaction import AsyncReadTransaction, AsyncTransaction
+from kvorum_client.database._aio.changes import AsyncChanges, Change
+from kvorum_client.database._aio.codecs import Codec
+from kvorum_client.database._aio.leases import AsyncLease, AsyncLock, LockHolder
+from kvorum_client.database._aio.renewal import KeptLease
+from kvorum_client.database._blocking.blocking import Changes, Database, connect
+from kvorum_client.database._blocking.blocking_leases import Lease, Lock
+from kvorum_client.database._blocking.blocking_transaction import ReadTransaction, Transaction
 from kvorum_client.database.transactional import transactional
 from kvorum_client.errors import (
     CertificateRefusedError,

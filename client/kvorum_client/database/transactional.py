@@ -6,10 +6,10 @@ import functools
 import inspect
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, overload
 
-from kvorum_client.database.aio import AsyncDatabase
-from kvorum_client.database.aio_transaction import AsyncTransaction
-from kvorum_client.database.blocking import Database
-from kvorum_client.database.blocking_transaction import Transaction
+from kvorum_client.database._aio.aio import AsyncDatabase
+from kvorum_client.database._aio.aio_transaction import AsyncTransaction
+from kvorum_client.database._blocking.blocking import Database
+from kvorum_client.database._blocking.blocking_transaction import Transaction
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine

@@ -7,13 +7,13 @@ that claims jobs from the `line`, and an executor that hands each to `running`. 
 
 from __future__ import annotations
 
-from kvorum_client.tasks.app import Task, Tasks
-from kvorum_client.tasks.handles import JobFailedError, JobHandle, TaskQueue
-from kvorum_client.tasks.progress import report_progress
-from kvorum_client.tasks.records import JobInfo, JobNotFoundError, ScheduleInfo, TaskQueueStats, WorkerInfo
-from kvorum_client.tasks.running import RetryTask, current_job
-from kvorum_client.tasks.soft_timeout import SoftTimeoutError
-from kvorum_client.tasks.stored_schedules import ScheduleNotFoundError
+from kvorum_client.tasks._api.app import Task, Tasks
+from kvorum_client.tasks._api.handles import JobFailedError, JobHandle, TaskQueue
+from kvorum_client.tasks._attempt.progress import report_progress
+from kvorum_client.tasks._attempt.running import RetryTask, current_job
+from kvorum_client.tasks._attempt.soft_timeout import SoftTimeoutError
+from kvorum_client.tasks._stored.records import JobInfo, JobNotFoundError, ScheduleInfo, TaskQueueStats, WorkerInfo
+from kvorum_client.tasks._stored.stored_schedules import ScheduleNotFoundError
 
 __all__ = [
     "JobFailedError",

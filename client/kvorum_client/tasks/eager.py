@@ -10,16 +10,16 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum_client.database import AsyncDatabase
 from kvorum_client.recipes import jobs
-from kvorum_client.tasks import joins, steps
-from kvorum_client.tasks.failures import log_failure
-from kvorum_client.tasks.records import Claim, JobInfo, Outcome, Record, urgency
-from kvorum_client.tasks.running import arun_job, run_job
-from kvorum_client.tasks.store import PAGE
+from kvorum_client.tasks._attempt.running import arun_job, run_job
+from kvorum_client.tasks._logging.failures import log_failure
+from kvorum_client.tasks._stored import joins, steps
+from kvorum_client.tasks._stored.records import Claim, JobInfo, Outcome, Record, urgency
+from kvorum_client.tasks._stored.store import PAGE
 from kvorum_client.toolkit import Bridge
 
 if TYPE_CHECKING:
     from kvorum_client import Transaction
-    from kvorum_client.tasks.app import Tasks
+    from kvorum_client.tasks._api.app import Tasks
 
 ATTEMPTS_MAX: Final = 1000
 

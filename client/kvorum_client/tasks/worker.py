@@ -19,20 +19,21 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.database import KvorumError
 from kvorum_client.recipes.queue import must_be_name
-from kvorum_client.tasks import failures, forker, logs, spawn
-from kvorum_client.tasks.children import Children
-from kvorum_client.tasks.engine import MARGIN, QUEUES_MAX, Engine
-from kvorum_client.tasks.inherited import flush_files
-from kvorum_client.tasks.program import TARGET, Program, load
-from kvorum_client.tasks.settings import Settings, UsageError, add_arguments, flags, queues_of, without_effect
+from kvorum_client.tasks._api.settings import Settings, UsageError, add_arguments, flags, queues_of, without_effect
+from kvorum_client.tasks._logging import failures, logs
+from kvorum_client.tasks._parent.engine import MARGIN, QUEUES_MAX, Engine
+from kvorum_client.tasks._processes import forker, spawn
+from kvorum_client.tasks._processes.children import Children
+from kvorum_client.tasks._processes.inherited import flush_files
+from kvorum_client.tasks._processes.program import TARGET, Program, load
 from kvorum_client.toolkit import Bridge, check_url
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping, Sequence
 
     from kvorum_client.database import AsyncDatabase
-    from kvorum_client.tasks.app import Tasks
-    from kvorum_client.tasks.program import Loader
+    from kvorum_client.tasks._api.app import Tasks
+    from kvorum_client.tasks._processes.program import Loader
 
 __all__ = ["TARGET", "Settings", "UsageError", "add_arguments", "command", "flags", "load", "main", "work"]
 

@@ -8,8 +8,8 @@ from pathlib import PurePosixPath
 
 from cluster.programs import worker_examples
 from cluster.rendering import needs_helm, render
-from kvorum_client.database.url import parse
-from kvorum_client.tokens import POD_FILE
+from kvorum_client._connections.tokens import POD_FILE
+from kvorum_client.database._aio.url import parse
 
 pytestmark = needs_helm
 

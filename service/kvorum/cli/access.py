@@ -15,10 +15,10 @@ from kvorum.cli.declare import command
 from kvorum.cli.http_ports import end
 from kvorum.cli.output import note, print_json, usage_error
 from kvorum.cli.target import Target, cluster
-from kvorum_client.database.url import split, stray_in
+from kvorum_client._calls.watch import end_of_prefix
+from kvorum_client.database._aio.url import split, stray_in
 from kvorum_client.subspace import BEHIND_ALL, Subspace
 from kvorum_client.tuples import unpack
-from kvorum_client.watch import end_of_prefix
 
 TIMEOUT_S: Final = 15.0
 ANSWER_S: Final = TIMEOUT_S + 5.0

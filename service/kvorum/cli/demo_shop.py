@@ -13,7 +13,7 @@ from kvorum_client import split_endpoint
 from kvorum_client.database import AsyncTransaction, connect_async
 from kvorum_client.recipes.queue import AsyncQueue
 from kvorum_client.tasks import Tasks
-from kvorum_client.tasks.engine import Engine, LoopExecutor
+from kvorum_client.tasks._parent.engine import Engine, LoopExecutor
 
 if TYPE_CHECKING:
     from kvorum_client.database import AsyncDatabase

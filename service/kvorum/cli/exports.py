@@ -27,7 +27,7 @@ from kvorum.config.moment import show_time
 from kvorum.core.limits import KEY_BYTES_MAX
 from kvorum.export.lines import LineError, Reader, first_line, last_line, line_of
 from kvorum_client import TransactionTooOldError
-from kvorum_client.past import Past, Row
+from kvorum_client._api.past import Past, Row
 from kvorum_client.subspace import BEHIND_ALL, Subspace
 
 if TYPE_CHECKING:

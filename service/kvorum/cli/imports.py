@@ -18,8 +18,8 @@ from kvorum.cli.progress import progress
 from kvorum.cli.target import OUTPUT, Target, target_from, url_option
 from kvorum.export.lines import TTL_S_MAX, LineError, Reader
 from kvorum_client import InvalidRequestError, TooLargeError, UnavailableError
-from kvorum_client.inspection import Inspector
-from kvorum_client.past import UNKNOWN
+from kvorum_client._api.inspection import Inspector
+from kvorum_client._api.past import UNKNOWN
 
 if TYPE_CHECKING:
     import io

@@ -10,7 +10,7 @@ import json
 import re
 from typing import Any, Final, NoReturn
 
-from kvorum_client.notation import read_key, show_key
+from kvorum_client._api.notation import read_key, show_key
 
 __all__ = ["read_json", "read_key", "show_json", "show_key"]
 

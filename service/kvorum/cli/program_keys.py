@@ -19,9 +19,9 @@ from kvorum.cli.text import Encoding, for_json
 from kvorum.config.text import decode_text
 from kvorum.core.exit_codes import ExitCode
 from kvorum_client import KvorumClient, KvorumError
+from kvorum_client._api.notation import jsonable
 from kvorum_client.database import AsyncDatabase, Change
-from kvorum_client.database.codecs import codec_named
-from kvorum_client.notation import jsonable
+from kvorum_client.database._aio.codecs import codec_named
 from kvorum_client.subspace import Key, Subspace
 
 

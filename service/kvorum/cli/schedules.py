@@ -15,7 +15,7 @@ from kvorum.cli.program_keys import ProgramKeys
 from kvorum.cli.queues import BY_URL, summary
 from kvorum.core.exit_codes import ExitCode
 from kvorum_client.tasks import ScheduleInfo, ScheduleNotFoundError, Tasks
-from kvorum_client.tasks.schedule_calls import LISTED_MAX
+from kvorum_client.tasks._api.schedule_calls import LISTED_MAX
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator

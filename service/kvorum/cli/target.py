@@ -19,7 +19,7 @@ from kvorum_client import KvorumClient, Tls, Token
 
 if TYPE_CHECKING:
     from kvorum_client.database import AsyncDatabase
-    from kvorum_client.database.url import Address
+    from kvorum_client.database._aio.url import Address
 
 LOCALHOST: Final = "localhost:9090"
 TIMEOUT_S: Final = 15.0
@@ -49,7 +49,7 @@ class Target:
                 note('KVORUM_URL is set, and ignored; to use it, add --url "$KVORUM_URL"')
             return cls(**options, tls=files if files.ca_file else None)
 
-        from kvorum_client.database.url import parse
+        from kvorum_client.database._aio.url import parse
 
         try:
             address = parse(url)
@@ -87,7 +87,7 @@ class Target:
 
     def database(self, **changes: Any) -> AsyncDatabase:
         """The database of the URL, with these changes to its `Address`. Values are not decoded."""
-        from kvorum_client.database.aio import open_database
+        from kvorum_client.database._aio.aio import open_database
 
         assert self.address is not None
         return open_database(replace(self.address, values="bytes", **changes), on_wait=say_waiting)

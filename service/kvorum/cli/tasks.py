@@ -17,9 +17,10 @@ from kvorum.cli.program_keys import ProgramKeys
 from kvorum.cli.queues import BY_URL, COLUMNS, PAGE, WRONG_PATH, Name, cut, print_table, summary
 from kvorum.cli.text import Encoding, for_json
 from kvorum.core.exit_codes import ExitCode
-from kvorum_client.tasks import JobInfo, Tasks, joins, tally, totals
-from kvorum_client.tasks.records import STATES
-from kvorum_client.tasks.store import COUNTED
+from kvorum_client.tasks import JobInfo, Tasks
+from kvorum_client.tasks._stored import joins, tally, totals
+from kvorum_client.tasks._stored.records import STATES
+from kvorum_client.tasks._stored.store import COUNTED
 
 if TYPE_CHECKING:
     from collections.abc import AsyncIterator, Awaitable, Callable

@@ -10,7 +10,7 @@ import typer
 from kvorum.cli.declare import Shared, command, option
 from kvorum.cli.output import client_errors
 from kvorum_client.tasks import worker as workers
-from kvorum_client.tasks.settings import number_or_text
+from kvorum_client.tasks._api.settings import number_or_text
 
 if TYPE_CHECKING:
     import inspect

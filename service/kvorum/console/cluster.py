@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from kvorum.console.problems import problems
 from kvorum.console.source import STRANGER, RefusedError
 from kvorum_client import KvorumError
-from kvorum_client.inspection import Inspector
+from kvorum_client._api.inspection import Inspector
 
 if TYPE_CHECKING:
     from collections.abc import Iterable

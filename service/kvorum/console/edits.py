@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvorum.console import history, values
 from kvorum.console.question import invalid
 from kvorum.console.source import RefusedError
-from kvorum_client.notation import read_key
+from kvorum_client._api.notation import read_key
 from kvorum_client.subspace import Subspace
 
 if TYPE_CHECKING:

@@ -6,8 +6,8 @@ import re
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.console import tree, values
+from kvorum_client._calls.watch import end_of_prefix
 from kvorum_client.tuples import pack
-from kvorum_client.watch import end_of_prefix
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

@@ -88,9 +88,9 @@ class NodeSource:
     async def _connect(
         self, visitor: Visitor, protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int
     ) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
-        from kvorum_client.pool import connect_tcp  # noqa: PLC0415
-        from kvorum_client.tls import Tls, connect_tls  # noqa: PLC0415
-        from kvorum_client.tokens import is_private  # noqa: PLC0415
+        from kvorum_client._connections.pool import connect_tcp  # noqa: PLC0415
+        from kvorum_client._connections.tls import Tls, connect_tls  # noqa: PLC0415
+        from kvorum_client._connections.tokens import is_private  # noqa: PLC0415
 
         if host != OWN:  # Safety: without this node's certificate, which may be that of a user
             tls = self._settings.tls
@@ -109,7 +109,7 @@ class NodeSource:
     async def session(self, visitor: Visitor) -> Session:
         """The token is checked every time: one that has ended must not go on with the rights of everybody."""
         from kvorum_client import PermissionDeniedError, Token  # noqa: PLC0415
-        from kvorum_client.inspection import Inspector  # noqa: PLC0415
+        from kvorum_client._api.inspection import Inspector  # noqa: PLC0415
 
         user, kept = None, self._sessions.get(visitor)
         if Token(visitor.token).current() != visitor.token:

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 
 from kvorum.console.source import RefusedError
 from kvorum.console.tree import Folder, within
-from kvorum_client.inspection import Inspector
+from kvorum_client._api.inspection import Inspector
 
 if TYPE_CHECKING:
     from kvorum.console.source import Session, Source, Span

@@ -7,12 +7,12 @@ from typing import TYPE_CHECKING, Any
 
 from kvorum.console.question import invalid
 from kvorum.console.tasks import JOBS_MAX, _in_transaction
-from kvorum_client.tasks import stored_schedules
+from kvorum_client.tasks._stored import stored_schedules
 
 if TYPE_CHECKING:
     from kvorum.console.question import Question
     from kvorum_client import Transaction
-    from kvorum_client.tasks.store import Store
+    from kvorum_client.tasks._stored.store import Store
 
 
 @_in_transaction

@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Any, Final
 from kvorum.console import tree, values
 from kvorum.console.coordination import readable
 from kvorum.console.question import invalid
-from kvorum_client.database.codecs import CODECS
+from kvorum_client.database._aio.codecs import CODECS
 from kvorum_client.subspace import Subspace
-from kvorum_client.tasks import joins, tally, totals
-from kvorum_client.tasks.records import STATES
-from kvorum_client.tasks.store import COUNTED, TASKS, Store
+from kvorum_client.tasks._stored import joins, tally, totals
+from kvorum_client.tasks._stored.records import STATES
+from kvorum_client.tasks._stored.store import COUNTED, TASKS, Store
 from kvorum_client.tuples import unpack
 
 if TYPE_CHECKING:

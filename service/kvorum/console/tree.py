@@ -11,15 +11,15 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from uuid import UUID
 
 from kvorum.console.source import END
+from kvorum_client._calls.watch import end_of_prefix
 from kvorum_client.subspace import BEHIND_ALL
 from kvorum_client.tuples import Versionstamp, pack, unpack
-from kvorum_client.watch import end_of_prefix
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
     from kvorum.console.source import Span
-    from kvorum_client.inspection import Inspector
+    from kvorum_client._api.inspection import Inspector
     from kvorum_client.tuples import Element
 
 NAME_CHARACTERS_MAX: Final = 200

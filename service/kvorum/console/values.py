@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 from kvorum.console.question import invalid
 from kvorum.console.tree import text_of
-from kvorum_client.notation import jsonable
+from kvorum_client._api.notation import jsonable
 from kvorum_idl.values import as_counter, is_counter
 
 if TYPE_CHECKING:

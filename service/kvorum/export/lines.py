@@ -12,8 +12,8 @@ from datetime import UTC, datetime
 from typing import IO, TYPE_CHECKING, Any, Final, NoReturn
 
 from kvorum.core.limits import KEY_BYTES_CEILING
-from kvorum_client.database.codecs import JsonCodec
-from kvorum_client.past import UNKNOWN, Row
+from kvorum_client._api.past import UNKNOWN, Row
+from kvorum_client.database._aio.codecs import JsonCodec
 from kvorum_client.tuples import pack, unpack
 
 if TYPE_CHECKING:

@@ -12,11 +12,11 @@ from urllib.parse import quote
 
 from kvorum.statemachine.ranges import RangeQuery
 from kvorum_client import KeyValue, KvorumError
-from kvorum_client.database.codecs import CODECS
+from kvorum_client.database._aio.codecs import CODECS
 from kvorum_client.recipes import jobs
 from kvorum_client.subspace import Subspace
-from kvorum_client.tasks import stored_schedules
-from kvorum_client.tasks.store import TASKS, Store, number
+from kvorum_client.tasks._stored import stored_schedules
+from kvorum_client.tasks._stored.store import TASKS, Store, number
 from kvorum_client.tuples import pack, unpack
 
 if TYPE_CHECKING:

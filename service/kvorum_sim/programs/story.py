@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 from kvorum.core.codec import encode_operation
 from kvorum.core.operations import GrantLease
-from kvorum_client.database import leases
+from kvorum_client.database._aio import leases
 from kvorum_sim import nemesis
 from kvorum_sim.linearizability import Outcome
 from kvorum_sim.model import Reference

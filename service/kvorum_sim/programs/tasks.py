@@ -17,8 +17,11 @@ from unittest.mock import patch
 from kvorum_client import KvorumError
 from kvorum_client.database import AsyncTransaction  # noqa: TC001 - a task's signature
 from kvorum_client.recipes import jobs
-from kvorum_client.tasks import JobHandle, JobInfo, Tasks, current_job, engine, running, stored_schedules
-from kvorum_client.tasks.store import inline
+from kvorum_client.tasks import JobHandle, JobInfo, Tasks, current_job
+from kvorum_client.tasks._attempt import running
+from kvorum_client.tasks._parent import engine
+from kvorum_client.tasks._stored import stored_schedules
+from kvorum_client.tasks._stored.store import inline
 from kvorum_sim.programs.databases import CODEC, NEVER, SPACE, open_database, versions
 from kvorum_sim.programs.joins import Joins
 from kvorum_sim.programs.schedules import ScheduleChanges

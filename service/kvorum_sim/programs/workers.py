@@ -21,7 +21,7 @@ from kvorum_client.recipes.schedule import AsyncSchedule
 from kvorum_sim.programs.databases import CODEC, NEVER, SPACE, TIMEOUT_S, open_database, versions
 
 if TYPE_CHECKING:
-    from kvorum_client.database.aio import AsyncTransaction
+    from kvorum_client.database._aio.aio import AsyncTransaction
     from kvorum_sim.model import Reference
     from kvorum_sim.world import World
 

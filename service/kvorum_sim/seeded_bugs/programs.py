@@ -6,7 +6,7 @@ from typing import Final
 
 from kvorum_sim.seeded_bugs.mutation import Bug, Edit, edit
 
-_LOCK: Final = "kvorum_client.database.leases:AsyncLock"
+_LOCK: Final = "kvorum_client.database._aio.leases:AsyncLock"
 _IS_CURRENT: Final = "consensus.timekeeper:Timekeeper.is_current"
 
 BUGS: Final = (
@@ -50,7 +50,7 @@ BUGS: Final = (
         "lost lock claims to know the outcome",
         0,
         "The error that ends a block says that nothing was written, while a commit is under way.",
-        (Edit("kvorum_client.database.renewal:_lost", (("problem.outcome_known = False", "pass"),)),),
+        (Edit("kvorum_client.database._aio.renewal:_lost", (("problem.outcome_known = False", "pass"),)),),
         kinds=("lost majority",),
     ),
     Bug(
@@ -92,7 +92,7 @@ BUGS: Final = (
         "read from before its watch",
         0,
         "After a watch has begun, a node that lags answers a local read: a change is in neither.",
-        (Edit("kvorum_client.starts:Starts.may_lag", (("connection.applied_index >= self._version", "True"),)),),
+        (Edit("kvorum_client._calls.starts:Starts.may_lag", (("connection.applied_index >= self._version", "True"),)),),
         kinds=("slow syncs",),
     ),
     Bug(

@@ -37,7 +37,7 @@ BUGS: Final = (
         "watcher restarts behind half a commit",
         0,
         "The client names a version as reached while it still has changes of that commit to hand out.",
-        (Edit("kvorum_client.watch:Watch.__anext__", (("elif events[0].version != event.version:", "else:"),)),),
+        (Edit("kvorum_client._calls.watch:Watch.__anext__", (("elif events[0].version != event.version:", "else:"),)),),
         kinds=("client cut",),
     ),
     Bug(
@@ -59,8 +59,8 @@ BUGS: Final = (
         0,
         "It never asks who the members are, and waits for ever once all nodes it was given have been replaced.",
         (
-            Edit("kvorum_client.watch:Watch._ask", (("self._caller.nodes.keep_up()", "pass"),)),
-            Edit("kvorum_client.leader:LeaderTracker.choose", (("self.keep_up()", "pass"),)),
+            Edit("kvorum_client._calls.watch:Watch._ask", (("self._caller.nodes.keep_up()", "pass"),)),
+            Edit("kvorum_client._topology.leader:LeaderTracker.choose", (("self.keep_up()", "pass"),)),
         ),
         tests=("../../client/tests/test_client_watch.py",),
     ),

@@ -15,9 +15,9 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 import kvorum
-from kvorum_client import line
-from kvorum_client.database.loop_thread import loop_thread
-from kvorum_client.leader import LeaderTracker
+from kvorum_client._connections import line
+from kvorum_client._topology.leader import LeaderTracker
+from kvorum_client.database._blocking.loop_thread import loop_thread
 from tests.support.certificates import Authority
 
 

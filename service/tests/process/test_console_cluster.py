@@ -13,7 +13,7 @@ from kvorum.console import problems
 from kvorum.console.local import LocalSource
 from kvorum.testing import Process
 from kvorum_client import KvorumClient
-from kvorum_client.inspection import Inspector
+from kvorum_client._api.inspection import Inspector
 from tests.process.console_page import NEW, Page, command, key, names, standalone, started, user
 from tests.support.fork_server import KVORUM
 from tests.support.harness import kvorum as run

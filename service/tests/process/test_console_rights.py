@@ -11,7 +11,7 @@ import pytest
 import kvorum
 from kvorum.console import api, web
 from kvorum_client import KvorumClient, Token
-from kvorum_client.inspection import Inspector
+from kvorum_client._api.inspection import Inspector
 from kvorum_client.recipes.jobs import QUEUES
 from kvorum_client.recipes.queue import AsyncQueue
 from tests.process.console_page import NEW, Page, command, folder, key, names, started, user

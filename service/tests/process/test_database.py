@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 import kvorum
-from kvorum_client.attempts import Attempts
+from kvorum_client._transactions.attempts import Attempts
 from tests.support.fork_server import run
 from tests.support.programs import PYTHON
 
@@ -314,7 +314,7 @@ async def test_lock_is_handed_over_although_the_watch_hangs(monkeypatch: pytest.
         async with db.lock("job", ttl=60, timeout=30):
             pass
 
-    monkeypatch.setattr("kvorum_client.watch.Watch._attempt", hang)
+    monkeypatch.setattr("kvorum_client._calls.watch.Watch._attempt", hang)
     async with kvorum.connect_async("memory:") as db:
         async with db.lock("job", ttl=60):
             waiting = asyncio.create_task(wait())

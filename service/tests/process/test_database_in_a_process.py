@@ -324,7 +324,8 @@ def test_waiter_that_a_signal_ends_leaves_the_queue(server):
     """Else its place would hold up those behind it until its lease is over."""
     program = """
 import signal, sys, kvorum
-from kvorum_client.database import blocking, leases
+from kvorum_client.database._blocking import blocking
+from kvorum_client.database._aio import leases
 blocking.LEAVE_S = leases.LEAVE_S = 60  # the machine may be slow
 signal.signal(signal.SIGALRM, lambda *_: sys.exit())
 class Alarm(kvorum.Observer):

@@ -17,8 +17,8 @@ from hypothesis import strategies as st
 
 import kvorum
 from kvorum.export.lines import LineError, Reader, line_of
-from kvorum_client.database.codecs import JsonCodec
-from kvorum_client.past import UNKNOWN
+from kvorum_client._api.past import UNKNOWN
+from kvorum_client.database._aio.codecs import JsonCodec
 from kvorum_client.tuples import pack
 from tests.support.harness import kvorum as command
 

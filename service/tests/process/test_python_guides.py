@@ -9,7 +9,7 @@ from pathlib import Path
 
 import kvorum
 from kvorum.testing import pytest_plugin
-from kvorum_client.database.url import OPTIONS
+from kvorum_client.database._aio.url import OPTIONS
 
 ROOT = Path(__file__).parents[3]
 

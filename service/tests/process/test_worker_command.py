@@ -24,7 +24,7 @@ from tests.support.fork_server import KVORUM, kvorum_with, run, spawn
 
 PROGRAM = Path(__file__).parents[1] / "support" / "worker_tasks.py"
 WAIT_S = 60
-PATIENT = kvorum_with("kvorum_client.tasks.children", CANCEL_S=600, EXIT_S=600)
+PATIENT = kvorum_with("kvorum_client.tasks._processes.children", CANCEL_S=600, EXIT_S=600)
 NO_TYPER = [sys.executable, "-c", "import sys; sys.modules['typer'] = None; import kvorum.cli; kvorum.cli.main()"]
 
 
@@ -227,7 +227,7 @@ def test_crash_among_async_jobs_is_charged_to_its_cause(site):
 
 def test_async_job_that_blocks_the_loop_is_moved_to_a_child_of_its_own(site):
     """No job has a timeout, and none loses an attempt."""
-    site.start(command=kvorum_with("kvorum_client.tasks.children", BLOCKED_S=2))
+    site.start(command=kvorum_with("kvorum_client.tasks._processes.children", BLOCKED_S=2))
     other, _ = site.enqueue("agated", "other"), site.told("other")
     blocking, _ = site.enqueue("ablocking", "blocking"), site.told("blocking")
     site.open("other")
@@ -239,7 +239,7 @@ def test_async_job_that_blocks_the_loop_is_moved_to_a_child_of_its_own(site):
 
 def test_time_in_which_another_job_blocks_the_loop_is_no_timeout(site):
     """The block lasts longer than the timeout."""
-    site.start(command=kvorum_with("kvorum_client.tasks.children", CANCEL_S=600, BLOCKED_S=600))
+    site.start(command=kvorum_with("kvorum_client.tasks._processes.children", CANCEL_S=600, BLOCKED_S=600))
     site.enqueue("astalling"), site.told("stalling")
 
     assert site.call("aneighbour") is None
@@ -319,7 +319,7 @@ def test_sigterm_lets_running_jobs_end(site):
 @pytest.mark.parametrize("signals", [[signal.SIGTERM], [signal.SIGTERM, signal.SIGINT]])
 def test_jobs_that_outlast_the_grace_period_keep_their_attempt(site, signals):
     """Ctrl-C during that period ends it."""
-    patient = kvorum_with("kvorum_client.tasks.engine", LEAVE_S=600)
+    patient = kvorum_with("kvorum_client.tasks._parent.engine", LEAVE_S=600)
     worker = site.start("--grace", "0.1" if len(signals) == 1 else "600", command=patient)
     jobs = [site.enqueue("stuck", "blocking"), site.enqueue("agated", "async")]
     pids = site.told("blocking") + site.told("async")

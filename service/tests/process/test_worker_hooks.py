@@ -13,7 +13,8 @@ import kvorum
 
 WAIT_S = 90
 WORKER = (
-    "from kvorum_client.tasks import children, hooks, worker; import os, sys; children.EXIT_S = 600;"
+    "from kvorum_client.tasks._processes import children; from kvorum_client.tasks._api import hooks;"
+    "from kvorum_client.tasks import worker; import os, sys; children.EXIT_S = 600;"
     "hooks.START_S = float(os.environ.get('START_S', 600)); sys.exit(worker.main(sys.argv[1:]))"
 )
 PROGRAM = """

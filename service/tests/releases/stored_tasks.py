@@ -6,11 +6,12 @@ import json
 from pathlib import Path
 from unittest.mock import patch
 
+from kvorum_client.tasks.store import FORMAT
+
 import kvorum
 from kvorum_client.recipes import jobs
 from kvorum_client.tasks import steps
 from kvorum_client.tasks.eager import EagerWorker
-from kvorum_client.tasks.store import FORMAT
 
 FIXTURES = Path(__file__).parents[1] / "fixtures"
 LARGE = "x" * 1001

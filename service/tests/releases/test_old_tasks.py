@@ -11,7 +11,7 @@ import pytest
 
 import kvorum
 from kvorum_client.recipes import jobs as clock
-from kvorum_client.tasks import totals
+from kvorum_client.tasks._stored import totals
 from tests.releases import mailer
 from tests.releases.old_data import url_of_tasks, working
 from tests.releases.released import EARLIER, FOURTH, TODAY, alone, output

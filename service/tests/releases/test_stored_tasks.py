@@ -6,8 +6,8 @@ import asyncio
 import json
 
 import kvorum
-from kvorum_client.tasks.engine import Engine
-from kvorum_client.tasks.running import run_job
+from kvorum_client.tasks._attempt.running import run_job
+from kvorum_client.tasks._parent.engine import Engine
 from kvorum_client.toolkit import Bridge
 from tests.releases import stored_tasks
 from tests.releases.released import THIRD, alone, output

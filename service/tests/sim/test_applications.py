@@ -12,9 +12,10 @@ import pytest
 
 from kvorum.core.codec import IDENTIFIED
 from kvorum.core.operations import Applied, MutationKind
-from kvorum_client import calls, connection
-from kvorum_client.connection import ConnectionLostError
-from kvorum_client.retry import CallKind, Retry
+from kvorum_client._base.retry import CallKind, Retry
+from kvorum_client._calls import calls
+from kvorum_client._connections import connection
+from kvorum_client._connections.connection import ConnectionLostError
 from kvorum_sim import applications, edge, nemesis
 from kvorum_sim.linearizability import Outcome
 from kvorum_sim.probes import Probe
@@ -23,9 +24,9 @@ from kvorum_sim.scenario import EDGE_EVERY, Scenario, Verdict, examine, play_out
 if TYPE_CHECKING:
     from collections.abc import Iterator
 
-    from kvorum_client.calls import Caller
+    from kvorum_client._calls.calls import Caller
+    from kvorum_client._connections.pool import NodePool
     from kvorum_client.errors import KvorumError
-    from kvorum_client.pool import NodePool
 
 SEEDS = [seed for seed in range(30_000, 30_030) if not Scenario.drawn(seed).programs]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum_client.database import leases
+from kvorum_client.database._aio import leases
 from tests.support.waiting import PATIENCE_S
 
 

@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 
 import kvorum
-from kvorum_client.tasks import children
+from kvorum_client.tasks._processes import children
 
 app = kvorum.Tasks(globals().get("db"))
 

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 
 import kvorum
-from kvorum_client.tasks.engine import Engine, LoopExecutor
+from kvorum_client.tasks._parent.engine import Engine, LoopExecutor
 from tests.support.waiting import eventually
 
 

@@ -20,19 +20,19 @@ from django.tasks.signals import task_enqueued, task_finished, task_started
 from django.utils.json import normalize_json
 
 from kvorum_client.database import TooLargeError
-from kvorum_client.tasks.app import options_of, signature_of
+from kvorum_client.tasks._api.app import options_of, signature_of
+from kvorum_client.tasks._api.handles import JobFailedError
+from kvorum_client.tasks._attempt.running import current_job, stored_result
+from kvorum_client.tasks._stored.records import JobInfo, JobNotFoundError
+from kvorum_client.tasks._stored.store import inline
 from kvorum_client.tasks.django.paths import find_task
 from kvorum_client.tasks.django.site import OPTIONS, RULES, SiteTask, site_tasks
-from kvorum_client.tasks.handles import JobFailedError
-from kvorum_client.tasks.records import JobInfo, JobNotFoundError
-from kvorum_client.tasks.running import current_job, stored_result
-from kvorum_client.tasks.store import inline
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
-    from kvorum_client.tasks.failures import Failure
-    from kvorum_client.tasks.records import Options
+    from kvorum_client.tasks._logging.failures import Failure
+    from kvorum_client.tasks._stored.records import Options
     from kvorum_client.toolkit import Seconds
 
 STATUS: Final = {

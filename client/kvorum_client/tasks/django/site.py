@@ -19,17 +19,17 @@ from django.core.signals import setting_changed
 from kvorum_client.backends.connection import Connection
 from kvorum_client.database import TooLargeError
 from kvorum_client.recipes.jobs import new_id
-from kvorum_client.tasks.app import Task, Tasks
+from kvorum_client.tasks._api.app import Task, Tasks
+from kvorum_client.tasks._stored.records import JobInfo, current
 from kvorum_client.tasks.django import sql
-from kvorum_client.tasks.records import JobInfo, current
 from kvorum_client.toolkit import check_url
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Mapping, Sequence
 
-    from kvorum_client.tasks.failures import Failure
-    from kvorum_client.tasks.handles import JobHandle
-    from kvorum_client.tasks.records import Options
+    from kvorum_client.tasks._api.handles import JobHandle
+    from kvorum_client.tasks._logging.failures import Failure
+    from kvorum_client.tasks._stored.records import Options
 
 P = ParamSpec("P")
 R = TypeVar("R")

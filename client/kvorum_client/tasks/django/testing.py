@@ -14,7 +14,7 @@ from kvorum_client.tasks.eager import ATTEMPTS_MAX, EagerWorker
 if TYPE_CHECKING:
     from unittest import TestCase as _Base
 
-    from kvorum_client.tasks.records import JobInfo
+    from kvorum_client.tasks._stored.records import JobInfo
 else:
     _Base = object
 

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 
 from kvorum.console import api, coordination
-from kvorum_client.database.leases import LOCKS, holder_name
+from kvorum_client.database._aio.leases import LOCKS, holder_name
 from kvorum_client.recipes.jobs import QUEUES
 from kvorum_client.recipes.queue import AsyncQueue
 from kvorum_client.tuples import pack

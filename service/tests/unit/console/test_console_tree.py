@@ -9,7 +9,7 @@ import pytest
 
 from kvorum.console import keys, tree
 from kvorum.console.source import END
-from kvorum_client.inspection import Inspector
+from kvorum_client._api.inspection import Inspector
 from kvorum_client.tuples import SingleFloat, Versionstamp, pack
 from tests.process.console_page import folder, key, names
 

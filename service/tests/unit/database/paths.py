@@ -7,10 +7,10 @@ import contextlib
 import inspect
 
 import kvorum
-from kvorum_client import line
-from kvorum_client.database.embedded import ENDPOINT
-from kvorum_client.database.loop_thread import loop_thread
-from kvorum_client.inline import here
+from kvorum_client._base.inline import here
+from kvorum_client._connections import line
+from kvorum_client.database._aio.embedded import ENDPOINT
+from kvorum_client.database._blocking.loop_thread import loop_thread
 from tests.support.waiting import until
 
 LOOP = "on the event loop"

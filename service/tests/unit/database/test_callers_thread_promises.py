@@ -11,9 +11,9 @@ import weakref
 import pytest
 
 import kvorum
-from kvorum_client import reads
-from kvorum_client.direct import DirectCaller
-from kvorum_client.inline import on_loop
+from kvorum_client._api import reads
+from kvorum_client._base.inline import on_loop
+from kvorum_client._calls.direct import DirectCaller
 
 
 def test_embedded_get_waits_for_the_start_of_a_watch():

@@ -13,7 +13,7 @@ import pytest
 
 import kvorum
 from kvorum_client import toolkit
-from kvorum_client.database import changes
+from kvorum_client.database._aio import changes
 from tests.support.locks import _patient_locks  # noqa: F401 - a fixture
 from tests.support.waiting import until
 from tests.unit.database.paths import FINISHED, HANDED, LOOP, STORE, THREAD, Awaited, Route

@@ -18,8 +18,8 @@ from functools import partial
 import pytest
 
 import kvorum
-from kvorum_client import line
-from kvorum_client.database.loop_thread import loop_thread
+from kvorum_client._connections import line
+from kvorum_client.database._blocking.loop_thread import loop_thread
 
 pytestmark = pytest.mark.filterwarnings("ignore:coroutine .* was never awaited")
 

@@ -8,8 +8,8 @@ import contextlib
 import pytest
 
 import kvorum
+from kvorum_client._transactions.transaction import Transaction
 from kvorum_client.recipes import jobs
-from kvorum_client.transaction import Transaction
 from tests.unit.database.queues import Clock, count, drain, fill, queue_of
 from tests.unit.database.simulation import simulated
 

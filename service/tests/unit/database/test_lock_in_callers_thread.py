@@ -11,9 +11,9 @@ import functools
 import pytest
 
 import kvorum
-from kvorum_client.database import renewal
-from kvorum_client.database.joining import Joining
-from kvorum_client.database.loop_thread import LoopThread, loop_thread
+from kvorum_client.database._aio import renewal
+from kvorum_client.database._aio.joining import Joining
+from kvorum_client.database._blocking.loop_thread import LoopThread, loop_thread
 from kvorum_client.observer import Observer
 from tests.support.locks import _patient_locks  # noqa: F401 - a fixture
 from tests.support.waiting import until

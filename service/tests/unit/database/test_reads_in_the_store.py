@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 import kvorum
-from kvorum_client.direct import DirectCaller
+from kvorum_client._calls.direct import DirectCaller
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ import pytest
 
 import kvorum
 from kvorum_client import KvorumClient, Observer
-from kvorum_client.database.codecs import codec_named
+from kvorum_client.database._aio.codecs import codec_named
 from tests.unit.database.simulation import simulated
 
 

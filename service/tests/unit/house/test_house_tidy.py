@@ -22,29 +22,29 @@ FUNCTION_LINES_MAX = 60
 MAY_CREATE_TASKS: frozenset[str] = frozenset(
     (
         # The client has no supervisor: each of these keeps its task, and ends it in `close`.
-        "client/kvorum_client/calls.py",
-        "client/kvorum_client/connection.py",
-        "client/kvorum_client/leader.py",
-        "client/kvorum_client/pool.py",
-        "client/kvorum_client/waiting.py",
+        "client/kvorum_client/_calls/calls.py",
+        "client/kvorum_client/_connections/connection.py",
+        "client/kvorum_client/_topology/leader.py",
+        "client/kvorum_client/_connections/pool.py",
+        "client/kvorum_client/_topology/waiting.py",
         # A lease keeps the task that renews it, and ends it with its block; so does a block in another thread.
-        "client/kvorum_client/database/blocking.py",
-        "client/kvorum_client/database/joining.py",
-        "client/kvorum_client/database/loop_thread.py",
-        "client/kvorum_client/database/renewal.py",
+        "client/kvorum_client/database/_blocking/blocking.py",
+        "client/kvorum_client/database/_aio/joining.py",
+        "client/kvorum_client/database/_blocking/loop_thread.py",
+        "client/kvorum_client/database/_aio/renewal.py",
         # A worker's child answers with the end of each; the parent cancels its greeting when it stops.
-        "client/kvorum_client/tasks/child.py",
+        "client/kvorum_client/tasks/_processes/child.py",
         "client/kvorum_client/tasks/worker.py",
         # An attempt keeps the task that writes its progress, and ends it in `close`.
-        "client/kvorum_client/tasks/progress.py",
+        "client/kvorum_client/tasks/_attempt/progress.py",
         # A greenlet waits for each, and takes what it returns or raises.
-        "client/kvorum_client/database/beside_gevent.py",
+        "client/kvorum_client/_base/beside_gevent.py",
         # `drive` takes the result of its task; a taker keeps its errands, and ends them in `close`.
-        "client/kvorum_client/database/bridge.py",
+        "client/kvorum_client/database/_blocking/bridge.py",
         "client/kvorum_client/recipes/taker.py",
-        "client/kvorum_client/tasks/engine.py",
+        "client/kvorum_client/tasks/_parent/engine.py",
         # A shared watch hands its errors to its waiters, and the last of them cancels it.
-        "client/kvorum_client/tasks/waiters.py",
+        "client/kvorum_client/tasks/_api/waiters.py",
         # A probe is kept until the cluster answers, or its client is closed.
         "client/kvorum_client/backends/breaker.py",
         # The history waits for its schedules.

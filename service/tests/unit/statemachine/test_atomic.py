@@ -14,7 +14,7 @@ from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.expiry import Expiry
 from kvorum.core.limits import ATOMIC_BYTES_MAX
 from kvorum.core.operations import GrantLease, Mutation, MutationKind, RevokeLease, bound
-from kvorum_client.atomic import combined as shown_by_client
+from kvorum_client._transactions.atomic import combined as shown_by_client
 from kvorum_idl.values import ATOMIC_VALUE_BYTES_MAX
 
 LARGE = b"x" * ATOMIC_VALUE_BYTES_MAX

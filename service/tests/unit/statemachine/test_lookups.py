@@ -16,8 +16,8 @@ from kvorum.core.operations import MutationKind as Kind
 from kvorum.statemachine import counters, former
 from kvorum.statemachine.expiry import LEASE_OF_PREFIX, LEASE_OF_PREFIX_END, LEASED_PREFIX, LEASED_PREFIX_END
 from kvorum.statemachine.journal import JournalBounds
-from kvorum_client import counters as client_counters
-from kvorum_client.database.codecs import JsonCodec
+from kvorum_client._base import counters as client_counters
+from kvorum_client.database._aio.codecs import JsonCodec
 from kvorum_idl.values import as_counter
 from tests.support.transfers import imported, stream
 from tests.unit.statemachine.session_model import A, identified_entry

@@ -10,8 +10,8 @@ import pytest
 
 import kvorum
 from kvorum_client.recipes import jobs
-from kvorum_client.tasks import engine
-from kvorum_client.tasks.engine import Engine, LoopExecutor
+from kvorum_client.tasks._parent import engine
+from kvorum_client.tasks._parent.engine import Engine, LoopExecutor
 from tests.unit.database import simulation
 from tests.unit.database.queues import Clock
 

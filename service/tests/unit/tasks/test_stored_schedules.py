@@ -13,7 +13,8 @@ import pytest
 import kvorum
 from kvorum_client import Transaction
 from kvorum_client.recipes import jobs
-from kvorum_client.tasks import ScheduleNotFoundError, schedules, stored_schedules
+from kvorum_client.tasks import ScheduleNotFoundError
+from kvorum_client.tasks._stored import schedules, stored_schedules
 from tests.unit.tasks import programs
 from tests.unit.tasks.programs import DAY, Program, simulated
 

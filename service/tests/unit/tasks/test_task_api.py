@@ -14,7 +14,8 @@ from opentelemetry import propagate, trace
 from opentelemetry.sdk.trace import TracerProvider
 
 import kvorum
-from kvorum_client.tasks import failures, store
+from kvorum_client.tasks._logging import failures
+from kvorum_client.tasks._stored import store
 from kvorum_client.toolkit import on_loop
 
 

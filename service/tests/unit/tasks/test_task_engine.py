@@ -13,9 +13,9 @@ from datetime import timedelta
 import pytest
 
 import kvorum
-from kvorum_client.tasks import engine
-from kvorum_client.tasks.engine import Engine, LoopExecutor
-from kvorum_client.tasks.records import Leftovers, Outcome
+from kvorum_client.tasks._parent import engine
+from kvorum_client.tasks._parent.engine import Engine, LoopExecutor
+from kvorum_client.tasks._stored.records import Leftovers, Outcome
 from tests.unit.tasks import programs
 from tests.unit.tasks.programs import DAY, Program, simulated
 

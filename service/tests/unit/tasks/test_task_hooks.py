@@ -12,7 +12,7 @@ import pytest
 from structlog.contextvars import bound_contextvars, get_contextvars
 
 import kvorum
-from kvorum_client.tasks import progress, stopwatch
+from kvorum_client.tasks._attempt import progress, stopwatch
 
 request_id = ContextVar("request_id", default=None)
 

@@ -10,7 +10,7 @@ import pytest
 
 import kvorum
 from kvorum_client import Observer
-from kvorum_client.tasks import joins
+from kvorum_client.tasks._stored import joins
 from kvorum_client.tasks.eager import EagerWorker
 from tests.unit.database import simulation
 from tests.unit.tasks import programs

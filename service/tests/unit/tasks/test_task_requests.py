@@ -8,8 +8,9 @@ from collections import Counter
 import pytest
 
 import kvorum
-from kvorum_client.connection import Connection
-from kvorum_client.tasks import handles, slots
+from kvorum_client._connections.connection import Connection
+from kvorum_client.tasks._api import handles
+from kvorum_client.tasks._parent import slots
 from tests.unit.tasks import programs
 from tests.unit.tasks.programs import Program, simulated
 

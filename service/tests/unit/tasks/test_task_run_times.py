@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 
-from kvorum_client.tasks import totals
+from kvorum_client.tasks._stored import totals
 from tests.unit.tasks import programs
 from tests.unit.tasks.programs import Program, simulated
 

@@ -8,9 +8,9 @@ from functools import partial
 import pytest
 
 import kvorum
-from kvorum_client.tasks import steps, totals
-from kvorum_client.tasks.records import Options, Outcome
-from kvorum_client.tasks.store import PAGE, encode
+from kvorum_client.tasks._stored import steps, totals
+from kvorum_client.tasks._stored.records import Options, Outcome
+from kvorum_client.tasks._stored.store import PAGE, encode
 
 
 def run(app, step, **arguments):

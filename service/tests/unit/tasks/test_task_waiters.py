@@ -13,8 +13,8 @@ import weakref
 import pytest
 
 import kvorum
-from kvorum_client.pool import NodePool
-from kvorum_client.tasks import waiters
+from kvorum_client._connections.pool import NodePool
+from kvorum_client.tasks._api import waiters
 from tests.unit.tasks import programs
 from tests.unit.tasks.programs import Program, simulated
 
@@ -94,7 +94,7 @@ async def test_waiting_keeps_no_closed_database_alive(monkeypatch):
 PROGRAM = """
 import asyncio, os, sys, time, kvorum
 from concurrent.futures import ThreadPoolExecutor
-from kvorum_client.tasks import waiters
+from kvorum_client.tasks._api import waiters
 from kvorum_client.tasks.eager import EagerWorker
 from kvorum_client.toolkit import on_loop
 

@@ -12,7 +12,7 @@ from kvorum.security.accounts import Account, Grant
 from kvorum.statemachine.expiry import Backlog
 from kvorum.statemachine.former import FormerOverdue
 from kvorum_client import tuples
-from kvorum_client.database.leases import LOCKS
+from kvorum_client.database._aio.leases import LOCKS
 from kvorum_idl import Operation
 from kvorum_idl.values import HOLDER_BYTES_MAX
 from tests.support.edge_calls import ONE, close, commit, rise

@@ -17,9 +17,10 @@ from django.core.management import BaseCommand, CommandError
 from django.utils.module_loading import autodiscover_modules
 
 from kvorum_client.database import KvorumError
-from kvorum_client.tasks import spawn, worker
+from kvorum_client.tasks import worker
+from kvorum_client.tasks._api.settings import queues_of
+from kvorum_client.tasks._processes import spawn
 from kvorum_client.tasks.django import site_tasks, sql
-from kvorum_client.tasks.settings import queues_of
 
 if TYPE_CHECKING:
     from argparse import ArgumentParser

@@ -1,0 +1,1 @@
+"""What every layer uses: checks of arguments, deadlines and pauses, and help with threads and signals."""

@@ -1,0 +1,609 @@
+"""One call from beginning to end: choose a node, try, judge the reply by the error table, pause, try again."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import os
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final, cast
+
+from kvorum_client._base.retry import Backoff, Deadline, Retry, error_of, rule_of
+from kvorum_client._calls.sessions import Sessions, random_client_id
+from kvorum_client._calls.starts import Starts
+from kvorum_client._connections.connection import REQUEST_BYTES_MAX, ConnectionLostError
+from kvorum_client._connections.pool import NodePool, connect_tcp
+from kvorum_client._connections.wire import Method
+from kvorum_client._topology.leader import LeaderTracker, Strategy
+from kvorum_client._topology.waiting import Waiting
+from kvorum_client.errors import (
+    CertificateRefusedError,
+    InvalidRequestError,
+    KvorumError,
+    OutcomeUnknownError,
+    ProtocolViolationError,
+    ReadTimeoutError,
+    UnavailableError,
+)
+from kvorum_client.results import node_status
+from kvorum_idl.methods import METHODS, CallKind
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Sequence
+    from random import Random
+
+    from kvorum_client._connections.connection import Connection
+    from kvorum_client._connections.line import Line
+    from kvorum_client._connections.pool import Connector
+    from kvorum_client._connections.tokens import Token
+    from kvorum_client.observer import Observer
+    from kvorum_client.results import NodeStatus
+
+SHORTEST_ATTEMPT_S: Final = 0.5
+"""
+With less time left no further attempt begins, unless the whole call has little: the node could not say in time what
+became of it, and that would hide what the earlier attempts were told.
+"""
+
+_DECIDED_BY_APPLY: Final = frozenset(
+    {"CONFLICT", "TRANSACTION_TOO_OLD", "FUTURE_VERSION", "LEASE_NOT_FOUND", "NOT_A_COUNTER", "OVERFLOW"}
+)
+"""Refusals of a write that only the log can give: they stand for the whole request, whatever its attempts said."""
+
+NOTHING_NEW: Final = frozenset({"getReadVersion", "snapshotGet", "snapshotGetRange", "renewLease"})
+"""Methods whose replies show no data, or only those of a version that the client named."""
+
+_MAY_BE_THE_CLUSTER: Final = frozenset({UnavailableError, ReadTimeoutError, OutcomeUnknownError})
+"""Errors that a missing quorum or leader explains; the others have reasons of their own."""
+
+_NOBODY_ASKS: Final = contextlib.nullcontext()
+UNSEEN: Final = object()
+"""Stands for a call of which the observer is not told: those that find out about the nodes."""
+
+_PAUSE: Final = Backoff(first_s=0.02, longest_s=1.0)
+
+_KINDS: Final = METHODS | {"watch": CallKind.LOCAL}
+"""A `Caller` asks one node for what has happened; whoever waits for changes takes a `watch.Watch`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Settings:
+    """How a client behaves; see `KvorumClient` for what each one means."""
+
+    timeout_s: float
+    attempt_timeout_s: float
+    connect_timeout_s: float
+    status_timeout_s: float
+    connections_max: int
+    in_flight_max: int
+    leader_refresh_s: float
+    discovery_interval_s: float
+    exactly_once: bool = True
+    request_bytes_max: int = REQUEST_BYTES_MAX
+    strategy: Strategy = Strategy.LEADER
+
+
+@dataclass(frozen=True, slots=True)
+class Sent:
+    """An attempt that a thread has begun on a line, and that the loop is to finish."""
+
+    pool: NodePool
+    line: Line
+    sequence: int
+    at: float
+    budget: float
+    unsent: bytes | None = None
+    """The request, if it is too large for a line."""
+
+
+class _Forks:
+    """Counts the forks that led to this process; asking the system who we are would cost every call."""
+
+    count = 0
+
+    @classmethod
+    def add(cls) -> None:
+        cls.count += 1
+
+
+if hasattr(os, "register_at_fork"):  # Windows does not fork
+    os.register_at_fork(after_in_child=_Forks.add)
+
+
+class Caller:
+    """Carries calls out over the pools of all nodes."""
+
+    def __init__(
+        self,
+        endpoints: Sequence[str],
+        settings: Settings,
+        *,
+        connector: Connector | None,
+        random: Random,
+        new_client_id: Callable[[], bytes] = random_client_id,
+        on_wait: Callable[[str], None] | None = None,
+        token: Token | None = None,
+        observer: Observer | None = None,
+    ) -> None:
+        self.settings = settings
+        self._token = token
+        self.sessions = Sessions(new_client_id) if settings.exactly_once else None
+        self.random = random
+        self._reads_at_leader = settings.strategy is Strategy.LEADER
+        self._connector = connector or connect_tcp
+        self._methods = {name: (Method(name), kind) for name, kind in _KINDS.items()}
+        self._methods["getStatus"][0].request({})  # loads Thrift now, and not on the event loop in the first call
+        self._closed = False
+        self._forks = _Forks.count
+        self._loop: asyncio.AbstractEventLoop | None = None
+        """Where the first call was made; connections and tasks belong to it."""
+        self.nodes = LeaderTracker(
+            endpoints,
+            make_pool=self._make_pool,
+            ask_status=self.status,
+            random=random,
+            refresh_s=settings.leader_refresh_s,
+            discovery_interval_s=settings.discovery_interval_s,
+            silence_s=settings.attempt_timeout_s,
+            strategy=settings.strategy,
+            on_leader=None if observer is None else observer.leader_changed,
+        )
+        self._observer = observer
+        self.news = 0
+        """Grows with whatever this client learns of the data: see `moments.Moments`."""
+        self.join_in_doubt = False
+        """Whether the fate of a lock request that was given up is still unknown. A long outage must not add more."""
+        self._starts = Starts()
+        self._waiting = None if on_wait is None else Waiting(self.nodes.look, on_wait)
+        self.diagnose: Callable[[], str | None] = lambda: None
+        """Says why calls may run out of time, where whoever made the connector knows more than the nodes tell."""
+
+    def _make_pool(self, endpoint: str, learned: bool) -> NodePool:  # noqa: FBT001 - a callback's only flag
+        return NodePool(
+            endpoint,
+            connections_max=self.settings.connections_max,
+            in_flight_max=self.settings.in_flight_max,
+            connect_timeout_s=self.settings.connect_timeout_s,
+            connector=self._connector,
+            random=self.random,
+            discovered=learned,
+            greeted=lambda status: self.nodes.greeted(status),  # noqa: PLW0108 - it is made after the first pools
+            on_silence=lambda: None if self._closed else self.nodes.look_around(),
+            token=self._token,
+        )
+
+    @property
+    def closed(self) -> bool:
+        """Whether `close` was called."""
+        return self._closed
+
+    @property
+    def takes_calls(self) -> bool:
+        """False once it is closed, and while calls wait for the start of a watch."""
+        return not (self._closed or self._starts.pending)
+
+    def waiting(self) -> contextlib.AbstractContextManager[object]:
+        """Inside of it something waits for the cluster; the application is told why."""
+        return self._waiting or _NOBODY_ASKS
+
+    async def close(self) -> None:
+        """Close every connection; calls in flight fail."""
+        if self._forks != _Forks.count:
+            return  # aborting a connection here would take it from the parent's event loop as well
+        self._closed = True
+        if self._loop is not None and self._loop.is_closed():
+            return  # nothing runs any more, and the sockets are closed with the client's memory
+        if ending := self._abort():
+            await asyncio.wait(ending)
+
+    def abandon(self) -> None:
+        """Close without waiting for it. Any thread may call this, also the garbage collector's."""
+        if self._forks == _Forks.count and self._loop is not None:
+            with contextlib.suppress(RuntimeError):  # the loop is closed
+                self._loop.call_soon_threadsafe(self._abort)
+
+    def _abort(self) -> list[asyncio.Future[Any]]:
+        """End all tasks and connections; gives what is done when they are gone."""
+        self._closed = True
+        starts = [start for start in self._starts.pending if start.cancel()]
+        return [*starts, *(() if self._waiting is None else self._waiting.abort()), *self.nodes.abort()]
+
+    def check_process(self) -> None:
+        """Refuse to work in a child process: it would write with the numbers and on the sockets of its parent."""
+        if self._forks != _Forks.count:
+            text = "this client was made in another process: make a new KvorumClient after the fork"
+            raise RuntimeError(text)
+
+    def _begin(self, seconds: float) -> Deadline:
+        """Start the time of a call; refuse to work in another process, or on another event loop than before."""
+        if self._forks != _Forks.count:
+            self.check_process()
+        deadline = Deadline(seconds)
+        if self._loop is None:
+            self._loop = deadline.loop
+        elif self._loop is not deadline.loop:
+            text = "this client was used on another event loop before: make a client inside each asyncio.run"
+            raise RuntimeError(text)
+        return deadline
+
+    # --- calls that any node may answer -----------------------------------------------------------------------------
+
+    def start_watch(self, version: int | None) -> asyncio.Task[Any] | None:
+        """
+        A watch starts at a version; without one, ask in the background for the newest, and give that call.
+
+        What the program writes afterwards is in the watch, and what it reads afterwards is not older than the start.
+        """
+        self.news += 1
+        if version is not None:
+            self._starts.add(version)
+            return None
+        start = asyncio.create_task(self.call("getReadVersion", {"consistency": "read_index"}))
+        self._starts.expect(start)
+        return start
+
+    async def call(
+        self,
+        name: str,
+        fields: dict[str, object],
+        *,
+        timeout_s: float | None = None,
+        attempt_s: float = math.inf,
+        prefer_leader: bool = True,
+        retry_unknown: bool = False,
+    ) -> Any:
+        """
+        Make a call at whichever node can do it, and return the successful reply struct.
+
+        A write carries the same identity in all its attempts and so takes effect once at most, unless the client was
+        told to go without. A node that sends nothing for ``attempt_s`` is given up for another one.
+
+        Raises:
+            KvorumError: As the error table says; `OutcomeUnknownError` for a write that may have been done when its
+                time is over, or, without an identity and without ``retry_unknown``, at once.
+            RuntimeError: Called in another process, or on another event loop than before.
+        """
+        deadline = self._begin(self.settings.timeout_s if timeout_s is None else timeout_s)
+        deadline.attempt_s = attempt_s
+        if self._token is not None:
+            self._token.check()
+        starts = self._starts.pending
+        if starts and name != "renewLease" and asyncio.current_task() not in starts:
+            await asyncio.wait(starts, timeout=deadline.remaining)
+        if self._observer is None and self._waiting is None:
+            reply = await self._identified(
+                name, fields, deadline, UNSEEN, prefer_leader=prefer_leader, retry_unknown=retry_unknown
+            )
+        else:
+            reply = await self._observed(
+                name, fields, deadline, prefer_leader=prefer_leader, retry_unknown=retry_unknown
+            )
+        if name not in NOTHING_NEW:
+            self.news += 1
+        return reply
+
+    async def _observed(
+        self, name: str, fields: dict[str, object], deadline: Deadline, *, prefer_leader: bool, retry_unknown: bool
+    ) -> Any:
+        """Make a call of which the application is told."""
+        observer, seen = self._observer, None
+        if observer is not None:
+            seen = observer.call_begun(name, cast("str | None", fields.get("column_family")))
+        try:
+            with self.waiting():
+                reply = await self._identified(
+                    name, fields, deadline, seen, prefer_leader=prefer_leader, retry_unknown=retry_unknown
+                )
+        except BaseException as problem:
+            if observer is not None:
+                observer.call_ended(seen, problem)
+            raise
+        if observer is not None:
+            observer.call_ended(seen, None)
+        return reply
+
+    async def _identified(
+        self,
+        name: str,
+        fields: dict[str, object],
+        deadline: Deadline,
+        seen: Any,
+        *,
+        prefer_leader: bool,
+        retry_unknown: bool,
+    ) -> Any:
+        """
+        Make a call with an identity if it is a write, and this client gives them one.
+
+        ``seen`` is what the observer calls it.
+        """
+        method, kind = self._methods[name]
+        if kind is not CallKind.WRITE or self.sessions is None or "client_id" in fields:
+            return await self._call(
+                method, kind, fields, deadline, seen, prefer_leader=prefer_leader, repeatable=retry_unknown
+            )
+        lane, request_id = await self.sessions.acquire(deadline)
+        try:
+            fields = fields | {"client_id": lane.client_id, "request_id": request_id}
+            return await self._call(method, kind, fields, deadline, seen, prefer_leader=prefer_leader, repeatable=True)
+        finally:
+            self.sessions.release(lane, request_id)
+
+    async def _call(
+        self,
+        method: Method,
+        kind: CallKind,
+        fields: dict[str, object],
+        deadline: Deadline,
+        seen: Any,
+        *,
+        prefer_leader: bool,
+        repeatable: bool,
+        sent: Sent | None = None,
+    ) -> Any:
+        """All attempts of one call; a write that may have been done is tried again only if it is ``repeatable``."""
+        only_once = kind is CallKind.WRITE and not repeatable
+        if not self._reads_at_leader and kind not in (CallKind.WRITE, CallKind.RENEWAL):
+            prefer_leader = False
+        attempt_s = math.inf if only_once else min(self.settings.attempt_timeout_s, deadline.attempt_s)
+        pool = sent.pool if sent else self.nodes.known_leader(deadline) if prefer_leader else None
+        avoid: set[str] = set()
+        problem: KvorumError | None = None
+        answer: KvorumError | None = None
+        unknown = False
+        pauses = 0
+        # Every node is tried once before the next pause, so only the time needs a bound.
+        while True:
+            if pool is None:
+                if avoid and self.nodes.all_tried(avoid):
+                    avoid.clear()
+                    pauses += 1
+                    await self._pause(pauses, deadline)
+                pool = await self._choose(kind, avoid, deadline, prefer_leader=prefer_leader, again=problem is not None)
+                if pool is None:
+                    break
+            try:
+                if sent is not None:
+                    return await self._finish(sent, method, kind, deadline)
+                return await self._attempt(
+                    pool, method, kind, fields, deadline=deadline, attempt_s=attempt_s, movable=not only_once, seen=seen
+                )
+            except KvorumError as failure:
+                problem, sent = failure, None
+                answer = failure if failure.code is not None else answer
+            avoid.add(pool.endpoint)
+            retry = self._judge(problem, kind, pool, seen)
+            if retry is Retry.UNKNOWN:
+                # A peer that does not speak the contract will not learn it within the budget.
+                if not repeatable or self._closed or isinstance(problem, ProtocolViolationError):
+                    raise _as_unknown(problem) from problem
+                unknown = True
+            if retry is Retry.FAIL:
+                break
+            if retry is Retry.PAUSE:
+                pauses += 1
+                await self._pause(pauses, deadline)
+            pool = None
+        if "client_id" in fields and problem is not None and problem.code in _DECIDED_BY_APPLY:
+            unknown = False
+        survey = self.nodes.survey
+        fault = self.diagnose() or (survey.fault if survey is not None and survey.at >= deadline.begun else None)
+        raise _final(self.nodes.cause(problem), answer, method.name, kind, unknown=unknown, fault=fault)
+
+    async def _choose(
+        self, kind: CallKind, avoid: set[str], deadline: Deadline, *, prefer_leader: bool, again: bool
+    ) -> NodePool | None:
+        """Give the node for the next attempt, once it has rested; None if too little time is left for one."""
+        least_s = min(SHORTEST_ATTEMPT_S, (deadline.at - deadline.begun) / 8) if again else 0.0
+        if deadline.remaining <= least_s:
+            return None
+        if kind is CallKind.RENEWAL:
+            # Any node takes it. The search for the leader, and a rest, may be due to the program's other calls.
+            return await self.nodes.choose(avoid, Deadline(0.0), prefer_leader=prefer_leader)
+        pool = await self.nodes.choose(avoid, deadline, prefer_leader=prefer_leader)
+        if pool.rest_s > 0:
+            await self._sleep(pool.rest_s, deadline)
+        return None if deadline.remaining <= least_s else pool
+
+    def _judge(self, problem: KvorumError, kind: CallKind, pool: NodePool, seen: Any) -> Retry:
+        """Say what to do about a failed attempt, and note what it teaches about the leader."""
+        if self._observer is not None:
+            self._observer.attempted(seen, pool.endpoint, problem)
+        write = kind is CallKind.WRITE
+        if problem.code is None:
+            if isinstance(problem, InvalidRequestError):
+                return Retry.FAIL
+            self.nodes.doubt(pool.endpoint)
+            if write and not problem.outcome_known:
+                return Retry.UNKNOWN
+            if self._closed or not (problem.retryable or isinstance(problem, ConnectionLostError)):
+                return Retry.FAIL
+            return Retry.ELSEWHERE
+        rule = rule_of(problem.code)
+        retry = rule.write if write else rule.read
+        if problem.code in {"NOT_LEADER", "UNAVAILABLE"}:
+            hint = problem.leader_endpoint
+            self.nodes.doubt(pool.endpoint)
+            if hint is not None and hint != pool.endpoint:
+                self.nodes.lead_by(hint)
+            elif retry is Retry.AT_LEADER:
+                return Retry.PAUSE
+        return retry
+
+    async def _attempt(
+        self,
+        pool: NodePool,
+        method: Method,
+        kind: CallKind,
+        fields: dict[str, object],
+        *,
+        deadline: Deadline,
+        attempt_s: float,
+        movable: bool = False,
+        seen: Any = UNSEEN,
+    ) -> Any:
+        if kind is CallKind.RENEWAL:
+            connection = await pool.acquire_reserved(deadline)
+        else:
+            connection = await pool.acquire(deadline, idle=kind is CallKind.LOCAL)
+        starts = self._starts.count
+        if catch_up := connection.starts != starts and self._starts.may_lag(connection, fields):
+            fields = fields | {"consistency": "read_index"}
+        now = deadline.loop.time()
+        budget = max(0.001, min(deadline.at - now, attempt_s))
+        if kind is not CallKind.LOCAL:
+            fields = fields | {"deadline_ms": server_ms(budget)}
+        sequence = connection.next_sequence()
+        future = connection.call(
+            method,
+            sequence,
+            method.encode(method.request(fields), sequence),
+            self.settings.request_bytes_max,
+            now=now,
+            patience_s=budget,
+            latest=max(deadline.at, now + budget),
+            movable=movable,
+            # A status that waits behind writes says nothing.
+            telling=kind is not CallKind.LOCAL or not connection.in_flight,
+        )
+        reply = await self._reply(future, pool, connection, method, kind, now)
+        if catch_up:
+            connection.starts = starts
+        if self._observer is not None and seen is not UNSEEN:
+            self._observer.attempted(seen, pool.endpoint, None)
+        return reply
+
+    async def _finish(self, sent: Sent, method: Method, kind: CallKind, deadline: Deadline) -> Any:
+        """The rest of an attempt that was begun on a line."""
+        connection = sent.line.connection
+        sent.line.end()
+        future = connection.call(
+            method,
+            sent.sequence,
+            sent.unsent,
+            self.settings.request_bytes_max,
+            now=sent.at,
+            patience_s=sent.budget,
+            latest=deadline.at,
+            movable=True,
+        )
+        if sent.unsent is None and sent.line.received and not future.done():
+            connection.data_received(bytes(sent.line.received))
+        return await self._reply(future, sent.pool, connection, method, kind, sent.at)
+
+    async def _reply(
+        self,
+        future: asyncio.Future[Any],
+        pool: NodePool,
+        connection: Connection,
+        method: Method,
+        kind: CallKind,
+        now: float,
+    ) -> Any:
+        """Wait for a reply, and raise unless it is a success."""
+        try:
+            reply = await future
+        except TimeoutError:
+            waited_s = future.get_loop().time() - now
+            text = f"{pool.endpoint} did not answer {method.name} within {waited_s:.1f} s"
+            if kind is CallKind.WRITE:
+                raise OutcomeUnknownError(text, endpoint=pool.endpoint) from None
+            raise ReadTimeoutError(text, endpoint=pool.endpoint) from None
+        finally:
+            if connection.retired:
+                connection.retire()
+        pool.note_success(now, future.get_loop().time(), read=kind is not CallKind.WRITE)
+        if is_plain_success(reply):
+            return reply
+        if reply.error_code is None and not reply.error and getattr(reply, "success", True) is not False:
+            text = f"{pool.endpoint} cut a range short without saying where to go on; it is older than this client"
+            raise KvorumError(text, endpoint=pool.endpoint)
+        code = "INTERNAL" if reply.error_code is None else reply.error_code
+        text = connection.explained(code, reply.error or "no text")
+        raise error_of(code, text, pool.endpoint, kind=kind, leader_endpoint=getattr(reply, "leader_endpoint", None))
+
+    async def _pause(self, count: int, deadline: Deadline) -> None:
+        await self._sleep(_PAUSE.pause(count, self.random), deadline)
+
+    @staticmethod
+    async def _sleep(seconds: float, deadline: Deadline) -> None:
+        await asyncio.sleep(max(0.0, min(seconds, deadline.remaining)))
+
+    # --- calls about one node ---------------------------------------------------------------------------------------
+
+    async def call_node(self, endpoint: str, name: str, fields: dict[str, object], timeout_s: float) -> Any:
+        """Ask one node, once."""
+        deadline = self._begin(timeout_s)
+        method, kind = self._methods[name]
+        pool = self.nodes.pools.get(endpoint)
+        if pool is None:
+            text = f"{endpoint} is not an endpoint of this client"
+            raise InvalidRequestError(text)
+        if not pool.connections and (await pool.acquire(deadline)).refusal is not None:
+            deadline = Deadline(timeout_s)  # opening a connection with TLS has taken three round trips
+        return await self._attempt(pool, method, kind, fields, deadline=deadline, attempt_s=timeout_s)
+
+    async def status(self, endpoint: str) -> NodeStatus:
+        """Ask one node for its status, once and briefly."""
+        reply = await self.call_node(endpoint, "getStatus", {}, self.settings.status_timeout_s)
+        return node_status(endpoint, reply)
+
+
+def server_ms(budget_s: float) -> int:
+    """The time of a node: it must give up first, so that its answer, and not our silence, says what happened."""
+    return max(1, int((budget_s - min(0.75, budget_s / 4)) * 1000))
+
+
+def is_plain_success(reply: Any) -> bool:
+    """Whether a reply is no refusal, and says where to go on if it was cut short."""
+    if reply.error_code is not None or reply.error or getattr(reply, "success", True) is False:
+        return False
+    return not getattr(reply, "has_more", False) or getattr(reply, "next_key", b"") is not None
+
+
+def _as_unknown(problem: KvorumError) -> OutcomeUnknownError:
+    if isinstance(problem, OutcomeUnknownError):
+        return problem
+    return OutcomeUnknownError(f"the write may have been done: {problem}", code=problem.code, endpoint=problem.endpoint)
+
+
+def _final(
+    problem: KvorumError | None,
+    answer: KvorumError | None,
+    name: str,
+    kind: CallKind,
+    *,
+    unknown: bool,
+    fault: str | None,
+) -> KvorumError:
+    """
+    The error that the caller sees when no attempt succeeded.
+
+    Args:
+        problem: Of the last attempt.
+        answer: The last one that came from a node.
+        name: The method.
+        kind: What it does.
+        unknown: Whether an attempt may have done the write.
+        fault: What is wrong with the cluster, if that is known.
+    """
+    if problem is None:
+        problem = UnavailableError(f"{name} ran out of time before a node could be asked")
+    elif isinstance(problem, ConnectionLostError):
+        lost = ReadTimeoutError if kind is not CallKind.WRITE else OutcomeUnknownError
+        problem = lost(str(problem), endpoint=problem.endpoint)
+    # What a node answered says more than a later attempt that reached nobody, or had too little time left.
+    if answer is not None and problem.code is None:
+        if type(problem) in {UnavailableError, CertificateRefusedError}:
+            problem = answer if fault is not None else _retold(answer, f"{answer}; {problem}")
+        elif type(problem) in _MAY_BE_THE_CLUSTER:
+            problem = _retold(problem, f"{answer}; {problem}")
+    if fault is not None and type(problem) in _MAY_BE_THE_CLUSTER:
+        problem = _retold(problem, f"{fault}; {problem}")
+    return _as_unknown(problem) if unknown else problem
+
+
+def _retold(problem: KvorumError, text: str) -> KvorumError:
+    """The same error in other words."""
+    return type(problem)(text, code=problem.code, endpoint=problem.endpoint, leader_endpoint=problem.leader_endpoint)

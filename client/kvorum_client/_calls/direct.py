@@ -1,0 +1,147 @@
+"""
+The calls of blocking callers: the first attempt is made in the caller's thread, on a `Line`.
+
+Only a plain success ends there. Everything else goes on in `Caller`, with the same request and the same identity.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import time
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from kvorum_client._base.inline import here
+from kvorum_client._calls.calls import NOTHING_NEW, UNSEEN, Caller, Sent, is_plain_success, server_ms
+from kvorum_client._connections.connection import LARGE_BYTES
+from kvorum_client._connections.line import PATIENCE_S
+from kvorum_client.errors import OutcomeUnknownError
+from kvorum_idl.methods import CallKind
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine
+
+    from kvorum_client._base.inline import Host
+    from kvorum_client._connections.line import Line
+
+_ON_LOOP: Final = (CallKind.RENEWAL, CallKind.LOCAL)
+
+
+class DirectCaller(Caller):
+    """A caller that also serves coroutines which run `inline`."""
+
+    def __init__(self, *arguments: Any, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self._make_spare = partial(Caller, *arguments, **options | {"observer": None, "on_wait": None})
+        self._spare: Caller | None = None
+        """Makes the requests of finalizers that have interrupted the loop, on another one."""
+        self.holds_up_node: Callable[[], bool] | None = None
+        """Tells whether the node runs in this process and cannot answer while the calling thread waits."""
+
+    def call(self, name: str, fields: dict[str, object], **options: Any) -> Coroutine[Any, Any, Any]:
+        """See `Caller.call`."""
+        if here.host is None:
+            return super().call(name, fields, **options)
+        return self._call_here(here.host, name, fields, options)
+
+    async def _call_here(self, host: Host, name: str, fields: dict[str, object], options: dict[str, Any]) -> Any:
+        self.check_process()
+        method, kind = self._methods[name]
+        if self.holds_up_node is not None and self.holds_up_node():
+            raise self._refusal(host, name, fields, options)
+        if host.spare is not None:
+            return host.spare.call(self._call_on_spare(name, fields, options))
+        now, timeout_s = time.monotonic(), options.get("timeout_s")
+        if timeout_s is None:
+            timeout_s = self.settings.timeout_s
+        if type(timeout_s) not in {int, float} or timeout_s < PATIENCE_S or self._starts.pending or kind in _ON_LOOP:
+            return host.call(self._call_and_lend(host, name, fields, options))
+        at_leader = kind is CallKind.WRITE or (self._reads_at_leader and options.get("prefer_leader", True))
+        pool = self.nodes.ready(now, prefer_leader=at_leader)
+        if pool is None or (line := pool.lines.take()) is None:
+            return host.call(self._call_and_lend(host, name, fields, options))
+        lane = None
+        try:
+            connection = line.connection
+            may_lag = connection.starts != self._starts.count and self._starts.may_lag(connection, fields)
+            if may_lag or not connection.is_known() or not line.is_quiet():
+                return host.call(self._call_and_lend(host, name, fields, options, line))
+            if kind is CallKind.WRITE and self.sessions and "client_id" not in fields:
+                lane, request_id = self.sessions.borrow()
+                fields = fields | {"client_id": lane.client_id, "request_id": request_id}
+            sequence, budget = connection.next_sequence(), min(timeout_s, self.settings.attempt_timeout_s)
+            request = method.encode(method.request(fields | {"deadline_ms": server_ms(budget)}), sequence)
+            is_large = len(request) > LARGE_BYTES  # the loop knows how long to wait for an upload
+            reply = None if is_large else line.exchange(method, sequence, request)
+            if reply is None or not is_plain_success(reply):
+                sent = Sent(pool, line, sequence, now, budget, request if is_large else None)
+                reply = host.call(self._go_on(host, name, fields, sent, now + timeout_s, at_leader=at_leader))
+            else:
+                connection.heard_at = answered = time.monotonic()
+                pool.note_success(now, answered, read=kind is not CallKind.WRITE)
+                done, line = line, None  # another thread may have it before this one is interrupted
+                pool.lines.give_back(done)
+        except BaseException:
+            if line is not None:
+                line.drop()
+            raise
+        finally:
+            if lane is not None and self.sessions:
+                self.sessions.give_back(lane)
+        if name not in NOTHING_NEW:
+            self.news += 1
+        return reply
+
+    def _refusal(self, host: Host, name: str, fields: dict[str, object], options: dict[str, Any]) -> Exception:
+        """The error for a finalizer in a thread of the node. A write is made all the same, but no lease taken."""
+        text = "the garbage collector runs this finalizer in a thread of the database, which cannot answer meanwhile"
+        if self._methods[name][1] is not CallKind.WRITE or name == "grantLease":
+            return RuntimeError(text)
+        asyncio.run_coroutine_threadsafe(super().call(name, fields, **options), host.loop)
+        return OutcomeUnknownError(f"{text}; the write goes on in the background")
+
+    async def _call_on_spare(self, name: str, fields: dict[str, object], options: dict[str, Any]) -> Any:
+        spare = self._spare = self._spare or self._make_spare()
+        if self._closed:
+            await spare.close()
+        try:
+            return await spare.call(name, fields, **options)
+        finally:
+            self.news += 1
+
+    def _abort(self) -> list[asyncio.Future[Any]]:
+        if self._spare is not None:
+            self._spare.abandon()
+        return super()._abort()
+
+    async def _call_and_lend(
+        self, host: Host, name: str, fields: dict[str, object], options: dict[str, Any], unfit: Line | None = None
+    ) -> Any:
+        """Make a whole call on the loop."""
+        if unfit is not None:
+            unfit.end(idle=True)
+        try:
+            return await super().call(name, fields, **options)
+        finally:
+            self._lend(host)
+
+    async def _go_on(
+        self, host: Host, name: str, fields: dict[str, object], sent: Sent, end: float, *, at_leader: bool
+    ) -> Any:
+        """Finish a call on the loop."""
+        method, kind = self._methods[name]
+        deadline = self._begin(math.inf)
+        deadline.begun, deadline.at = sent.at, end
+        try:
+            return await self._call(
+                method, kind, fields, deadline, UNSEEN, prefer_leader=at_leader, repeatable=True, sent=sent
+            )
+        finally:
+            self._lend(host)
+
+    def _lend(self, host: Host) -> None:
+        """Have a line ready for the next call. An observer is told on the loop alone."""
+        if host.selector is not None and self._observer is None and self._waiting is None and self.sessions:
+            for pool in self.nodes.pools.values():
+                pool.lend(host.selector)

@@ -1,0 +1,322 @@
+"""
+Follows the changes of some ranges over failovers.
+
+A watch has a connection of its own, because a waiting call holds up those after it. All it needs to go on at another
+node is a version, which every reply names.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from collections import deque
+from contextlib import ExitStack
+from typing import TYPE_CHECKING, Any, Final, Self
+
+from kvorum_client._base.retry import Backoff, Deadline, Retry, error_of, rule_of
+from kvorum_client._connections.connection import look_at
+from kvorum_client._connections.wire import Method, new_struct
+from kvorum_client.errors import (
+    CertificateRefusedError,
+    ClientClosedError,
+    FutureVersionError,
+    HistoryGoneError,
+    KvorumError,
+    NotOfferedError,
+    ProtocolViolationError,
+    ReadTimeoutError,
+    TransactionTooOldError,
+    UnavailableError,
+)
+from kvorum_client.results import WatchEvent
+from kvorum_idl.methods import CallKind
+
+if TYPE_CHECKING:
+    from collections.abc import Sequence
+    from types import TracebackType
+
+    from kvorum_client._calls.calls import Caller
+    from kvorum_client._connections.connection import Connection
+    from kvorum_client.results import WatchRange
+
+WAIT_S: Final = 10.0
+"""Longest wait for a change in one call: a connection that is dead is noticed after this time and `SLACK_S`."""
+
+SLACK_S: Final = 2.0
+"""How much later than that an answer may come."""
+
+EVENTS_MAX: Final = 10_000
+"""Events asked for at once; the server's size limit may cut earlier."""
+
+_PAUSE: Final = Backoff(first_s=0.02, longest_s=1.0)
+_METHOD: Final = Method("watch")
+
+
+def end_of_prefix(prefix: bytes) -> bytes | None:
+    """The first key after all that begin like this; None if there is none."""
+    stem = prefix.rstrip(b"\xff")
+    return stem[:-1] + bytes((stem[-1] + 1,)) if stem else None
+
+
+class Watch:
+    """
+    An asynchronous iterator of events, made by `KvorumClient.watch`.
+
+    It goes on until it is closed, or the client is: by ``async with``, by `close`, or by leaving it to the garbage
+    collector. While no node serves, it waits and tries again. It holds at most two replies, however slowly it is read.
+
+    Raises (from the iteration):
+        HistoryGoneError: The first changes that are wanted are not kept any more, or the cluster was restored.
+        UnavailableError: It could not start: the cluster was out of reach for the client's time for one call.
+        FutureVersionError: ``from_version`` is above what every node has; is it of another cluster?
+        InvalidRequestError: The ranges cannot be watched.
+    """
+
+    def __init__(self, caller: Caller, ranges: Sequence[WatchRange], from_version: int | None) -> None:
+        self._caller = caller
+        self._ranges = _on_wire(ranges)
+        self.version = from_version
+        """
+        Every event up to this version was handed out: where another watch has to go on, once you are done with the
+        latest event. None before the first step if no version was given.
+        """
+        self._position = from_version
+        """The same for what has arrived."""
+        self._events: deque[Any] = deque()
+        self._connection: Connection | None = None  # `__del__` reads it, also if the next line raises
+        self._loop = asyncio.get_running_loop()
+        self.endpoint = ""
+        """The node that was asked last."""
+        self._reply: asyncio.Future[Any] | None = None
+        self._made_at = self._loop.time()
+        self._begun = False
+        """Whether the cluster was there for it; from then on it outlasts any outage."""
+        self._start = caller.start_watch(from_version)
+        self._closed = False
+        self._wait_s = WAIT_S
+        self._prefers_leader = False
+        self._polled: Sequence[WatchRange] | None = None
+        self._tried_leader: str | None = None
+        """`poll` moves to each new leader once; one that refuses the connection is not asked at every call."""
+
+    async def __aenter__(self) -> Self:
+        """Wait until the cluster has said at which version the watch starts."""
+        await self._begin()
+        self._begun |= self._caller.nodes.heard_at > -math.inf
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, problem: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Give up the connection; an iteration ends."""
+        self._closed = True
+        self.hang_up()
+
+    def __aiter__(self) -> Self:
+        return self
+
+    async def __anext__(self) -> WatchEvent:
+        """Give the next event, whenever it comes."""
+        events = self._events
+        if not events:
+            await self._begin()
+        while not events:
+            if self._closed:
+                raise StopAsyncIteration
+            reply = await self._next_reply()
+            if reply is None:
+                continue
+            events.extend(reply.events)
+            self._position = reply.resume_version
+            if events:
+                self._caller.news += 1
+            else:
+                self.version = self._position
+            # The next answer may come while these events are looked at.
+            self._ask()
+        event = events.popleft()
+        if not events:
+            self.version = self._position
+        elif events[0].version != event.version:
+            self.version = event.version
+        is_clear = event.type == "clear"
+        return WatchEvent(
+            event.version,
+            event.type,
+            event.column_family,
+            event.key,
+            None if is_clear else event.value,
+            event.value or None if is_clear else None,
+            bool(event.expired),
+        )
+
+    async def _begin(self) -> None:
+        if self._position is None and self._start is not None:
+            await asyncio.wait((self._start,))
+            if self._start.cancelled():
+                text = "the client is closed"
+                raise ClientClosedError(text)
+            self.version = self._position = int(self._start.result().read_version)
+            self._begun = True
+
+    async def poll(self, ranges: Sequence[WatchRange], from_version: int, wait_s: float) -> tuple[list[Any], int]:
+        """
+        Instead of iterating: one reply about any ranges, on the connection of the last call if that was answered.
+
+        Returns the events as they arrive, none if ``wait_s`` has passed, and the version up to which they are complete.
+        A call that was cancelled is taken up again if it covers this one. It may then end early, without events.
+        """
+        is_same, leader = ranges == self._polled, self._caller.nodes.leader
+        covers = is_same and (self._position or 0) <= from_version and self._wait_s <= wait_s
+        if self._reply is not None and not covers:
+            self.hang_up()
+        if self._reply is None and leader not in {None, self._tried_leader}:
+            self._tried_leader = leader
+            if leader != self.endpoint:
+                self.hang_up()
+        if not is_same:
+            self._polled, self._ranges = [*ranges], _on_wire(ranges)
+        self._position, self._wait_s = from_version, wait_s
+        self._prefers_leader = True  # a follower hears of a commit one message later
+        reply = await self._next_reply()
+        events = [event for event in reply.events if event.version > from_version]
+        self._caller.news += bool(events)
+        return events, max(reply.resume_version, from_version)
+
+    # --- calls --------------------------------------------------------------------------------------------------------
+
+    def _ask(self) -> None:
+        """Send the next call, if the connection still stands."""
+        connection = self._connection
+        if connection is None or connection.retired:
+            return
+        fields: dict[str, object] = {
+            "ranges": self._ranges,
+            "from_version": self._position,
+            "timeout_ms": int(self._wait_s * 1000),
+            "limit": EVENTS_MAX,
+        }
+        sequence = connection.next_sequence()
+        request = _METHOD.encode(_METHOD.request(fields), sequence)
+        self._reply = connection.call(_METHOD, sequence, request, now=self._loop.time(), patience_s=WAIT_S + SLACK_S)
+        self._reply.add_done_callback(look_at)
+        # A client that only watches has to find the cluster, too, when all nodes it was given have been replaced.
+        self._caller.nodes.keep_up()
+        self._caller.nodes.keep_probing()
+
+    def hang_up(self) -> None:
+        """Close the present connection. The watch stays usable, and its next call opens another."""
+        _end(self._connection, self._reply)
+        self._connection = self._reply = None
+
+    def __del__(self) -> None:
+        """Give up the connection of an iteration that was left."""
+        if self._connection is not None and not self._loop.is_closed():
+            self._loop.call_soon_threadsafe(_end, self._connection, self._reply)
+
+    async def _next_reply(self) -> Any:
+        """A good reply from whichever node gives one; None if the watch was closed."""
+        caller = self._caller
+        first = Deadline(caller.settings.timeout_s)
+        avoid: set[str] = set()
+        failures = useless = 0
+        warned = False
+        with ExitStack() as trouble:
+            while not self._closed:
+                try:
+                    reply = await self._attempt(avoid)
+                except KvorumError as problem:
+                    self.hang_up()
+                    if caller.closed:
+                        text = "the client is closed"
+                        raise ClientClosedError(text) from problem
+                    if not failures:
+                        trouble.enter_context(caller.waiting())
+                    failures += 1
+                    self._begun |= caller.nodes.heard_at > self._made_at
+                    # What one node cannot do another may, of another release or further ahead; not if all say so.
+                    useless += isinstance(problem, FutureVersionError | NotOfferedError)
+                    # Once it has begun, what is no reply comes from a proxy whose node is away.
+                    useless += not self._begun and isinstance(problem, ProtocolViolationError)
+                    known = len(caller.nodes.pools)
+                    cause = caller.nodes.cause(problem) or problem
+                    if _is_final(problem) or useless > known or (not self._begun and first.remaining <= 0):
+                        raise _final(cause) from problem
+                    if self._begun and failures > known and not warned and isinstance(cause, CertificateRefusedError):
+                        warned = True  # unlike an outage, this does not end by itself
+                        logging.getLogger("kvorum").warning("a watch waits: %s", cause)
+                    avoid.add(self.endpoint)
+                    if caller.nodes.all_tried(avoid):
+                        avoid.clear()
+                    if failures > 1:
+                        await asyncio.sleep(_PAUSE.pause(failures - 1, caller.random))
+                else:
+                    self._begun = True
+                    return reply
+        return None
+
+    async def _attempt(self, avoid: set[str]) -> Any:
+        """Wait for the answer to the call under way, or make one, perhaps on a new connection; None if closed."""
+        if self._reply is None:
+            if self._connection is None or self._connection.retired:
+                deadline = Deadline(self._caller.settings.connect_timeout_s)
+                pool = await self._caller.nodes.choose(avoid, deadline, prefer_leader=self._prefers_leader)
+                self.endpoint = pool.endpoint
+                self._connection = await pool.connect(deadline)
+                if self._closed:
+                    self.hang_up()
+                    return None
+            self._ask()
+        reply = self._reply
+        assert reply is not None, "asked on a connection that stands"
+        if not reply.done():
+            await asyncio.wait((reply,))  # the call outlives a caller who gives up and comes back
+        if self._closed:
+            return None
+        if isinstance(reply.exception(), TimeoutError):
+            text = f"{self.endpoint} did not answer watch within {WAIT_S + SLACK_S:g} s"
+            raise ReadTimeoutError(text, endpoint=self.endpoint)
+        self._reply = None
+        answer = reply.result()
+        if answer.success:
+            return answer
+        code = answer.error_code or "INTERNAL"
+        assert self._connection is not None
+        text = self._connection.explained(code, answer.error or "no text")
+        raise error_of(code, text, self.endpoint, kind=CallKind.SNAPSHOT)
+
+
+def _on_wire(ranges: Sequence[WatchRange]) -> list[Any]:
+    return [new_struct("WatchRange", begin_key=begin, end_key=end, column_family=name) for begin, end, name in ranges]
+
+
+def _end(connection: Connection | None, reply: asyncio.Future[Any] | None) -> None:
+    """Close a connection; nobody waits for the reply any more."""
+    if reply is not None:
+        reply.cancel()
+    if connection is not None:
+        connection.abort()
+
+
+def _is_final(problem: KvorumError) -> bool:
+    """Whether every node would answer the same."""
+    if problem.code is None:
+        return isinstance(problem, UnavailableError) and not problem.retryable
+    return rule_of(problem.code).read is Retry.FAIL
+
+
+def _final(problem: KvorumError) -> KvorumError:
+    """The error that the caller sees."""
+    if isinstance(problem, TransactionTooOldError):
+        text = f"{problem} (the watch fell behind the history that is kept, or the cluster was restored from a backup)"
+        return HistoryGoneError(text, code=problem.code, endpoint=problem.endpoint)
+    if isinstance(problem, FutureVersionError):
+        text = f"{problem} (the version is of another cluster, or this one was restored from a backup)"
+        return FutureVersionError(text, code=problem.code, endpoint=problem.endpoint)
+    if type(problem) is KvorumError or not problem.outcome_known:
+        return UnavailableError(str(problem), code=problem.code, endpoint=problem.endpoint)
+    return problem

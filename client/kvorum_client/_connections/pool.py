@@ -1,0 +1,470 @@
+"""
+The connections to one node: a bounded number, dialled when needed, the least loaded one first.
+
+Calls wait for a dial only if there is no connection with room. Further ones are opened beside them, and take calls once
+they have answered: a node that is full hangs up on new connections, and goes on serving those it has.
+
+Every connection begins with the node's status. A node that the client has discovered gets nothing else before that has
+shown it to be of the client's cluster. Neither does a node with TLS: it judges the client's certificate only after the
+client's handshake has ended, and a write that was sent meanwhile would be in doubt.
+
+A node that cannot be reached rests for a growing, jittered time; `rest_s` says how long, so that callers go elsewhere.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+import re
+import socket
+import ssl
+from typing import TYPE_CHECKING, Any, Final, Protocol, cast
+
+from kvorum_client._base.lookup import in_own_thread
+from kvorum_client._base.retry import Backoff, Deadline
+from kvorum_client._connections.connection import LOOK_S, Connection
+from kvorum_client._connections.line import Lines
+from kvorum_client.errors import CertificateRefusedError, ClientClosedError, KvorumError, UnavailableError
+from kvorum_client.results import node_status
+
+if TYPE_CHECKING:
+    import selectors
+    from collections.abc import Callable
+    from random import Random
+
+    from kvorum_client._connections.tokens import Token
+    from kvorum_client.results import NodeStatus
+
+_GIVEN_REST: Final = Backoff(first_s=0.05, longest_s=2.0)
+_DISCOVERED_REST: Final = Backoff(first_s=2.0, longest_s=60.0)
+"""An endpoint learned from a hint may not be reachable from here at all; trying it often would cost every call."""
+_GROWTH_REST: Final = Backoff(first_s=0.5, longest_s=30.0)
+"""After a further connection was refused; meanwhile the open ones do."""
+
+LATENCY_CALLS: Final = 16
+"""Reads over which the latency of a node is averaged."""
+
+_BETWEEN_ENDPOINTS: Final = re.compile(r"[\s,;]")
+
+
+class Connector(Protocol):
+    """Opens a byte stream to ``host:port``; the default is the running loop's `create_connection`."""
+
+    async def __call__(
+        self, protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int
+    ) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
+        """Connect and return what `asyncio.loop.create_connection` returns."""
+        ...
+
+
+async def connect_tcp(
+    protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int, tls: ssl.SSLContext | None = None
+) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
+    """Open a TCP connection on the running loop, trying every address of a name in turn; with ``tls`` encrypted."""
+    loop = asyncio.get_running_loop()
+    # The loop's pool of threads takes no lookup once the main thread has ended, though other threads go on.
+    with contextlib.suppress(RuntimeError):
+        return await loop.create_connection(protocol_factory, host, port, ssl=tls)
+    found = await in_own_thread(lambda: socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
+    *others, last = (str(each[4][0]) for each in found)
+    name = host if tls else None
+    for address in others:
+        try:
+            return await loop.create_connection(protocol_factory, address, port, ssl=tls, server_hostname=name)
+        except ssl.SSLError:
+            raise  # says more than the refusal of another address
+        except OSError:
+            continue
+    return await loop.create_connection(protocol_factory, last, port, ssl=tls, server_hostname=name)
+
+
+def split_endpoint(endpoint: str) -> tuple[str, int]:
+    """
+    Host and port of ``host:port`` or ``[v6]:port``.
+
+    Raises:
+        ValueError: Not of that form.
+    """
+    scheme, separator, _ = endpoint.partition("://")
+    if separator:
+        text = f"endpoint {endpoint!r}: write host:port, without {scheme.strip()}://"
+        raise ValueError(text)
+    if _BETWEEN_ENDPOINTS.search(endpoint.strip()):
+        text = f"endpoint {endpoint!r} is more than one: separate endpoints by commas, in Python as items of a list"
+        raise ValueError(text)
+    host, separator, port = endpoint.strip().rpartition(":")
+    host = host.removeprefix("[").removesuffix("]")
+    if not separator or not host or not port.isdigit() or not 0 < int(port) < 65536:
+        text = f"endpoint {endpoint!r} is not host:port"
+        raise ValueError(text)
+    return host, int(port)
+
+
+class _RefusedError(ConnectionError):
+    """The node has refused the client's certificate."""
+
+
+class NodePool:
+    """
+    All connections of one client to one endpoint.
+
+    ``greeted`` is given the status that each new connection begins with, and says why it must not be used, if so.
+    """
+
+    def __init__(
+        self,
+        endpoint: str,
+        *,
+        connections_max: int,
+        in_flight_max: int,
+        connect_timeout_s: float,
+        connector: Connector,
+        random: Random,
+        discovered: bool,
+        greeted: Callable[[NodeStatus], str],
+        on_silence: Callable[[], None],
+        token: Token | None = None,
+    ) -> None:
+        self._token = token
+        self.endpoint = endpoint
+        self._host, self._port = split_endpoint(endpoint)
+        self._connections_max = connections_max
+        self._in_flight_max = in_flight_max
+        self._connect_timeout_s = connect_timeout_s
+        self._connector = connector
+        self._random = random
+        self._connections: list[Connection] = []
+        self._private: list[Connection] = []
+        """Those that take no ordinary calls: of watches, for renewals, or not greeted yet."""
+        self._reserved: Connection | None = None
+        """The one for renewals."""
+        self._reserving: asyncio.Task[None] | None = None
+        self._reserve_after = 0.0
+        """Not zero while the node serves the connections that it has, but refuses one for renewals."""
+        self._dialling = 0
+        self._changed: asyncio.Event = asyncio.Event()
+        self.lines = Lines(self._wake)
+        """Connections that are lent to the threads of blocking callers; they count among the others."""
+        self.discovered = discovered
+        """Whether a node has named this endpoint; else the client was given it."""
+        self._backoff = _DISCOVERED_REST if discovered else _GIVEN_REST
+        self._failures = 0
+        self.rest_until = 0.0
+        """Until when it makes no sense to dial, on the loop's clock."""
+        self.unreachable = False
+        """Whether the latest connection could not be opened."""
+        self.refusal: str | None = None
+        """The error of the latest connection, if the node has refused the client's certificate."""
+        self.heard_at = -math.inf
+        """When it answered last, on the loop's clock."""
+        self.latency_s = 0.0
+        """How long it takes to answer, averaged over the latest calls; 0 before the first, so that it is tried."""
+        self._closed = False
+        self._forgotten = False
+        self._greeted = greeted
+        self._on_silence = on_silence
+        self._growth: asyncio.Task[None] | None = None
+        self._growth_failures = 0
+        self._grow_after = 0.0
+
+    @property
+    def rest_s(self) -> float:
+        """Seconds until it makes sense to dial again; zero or less if it does now."""
+        return self.rest_until - asyncio.get_running_loop().time()
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether it has not answered since its last failure."""
+        return self._failures > 0
+
+    @property
+    def connections(self) -> int:
+        """Open connections that take calls."""
+        return sum(not connection.retired for connection in self._connections)
+
+    def note_failure(self) -> None:
+        """Let the node rest, because it could not be reached or did not answer; many calls fail as one."""
+        if self.rest_s > 0:
+            return
+        self._failures += 1
+        pause = self._backoff.pause(self._failures, self._random)
+        self.rest_until = asyncio.get_running_loop().time() + pause
+
+    def note_success(self, asked_at: float, now: float, *, read: bool) -> None:
+        """A reply came to a call of that time: the node is well. A write tells of the others' latency, not of its."""
+        self._failures = 0
+        self.rest_until = 0.0
+        self.heard_at = now
+        if read:
+            self.latency_s += (now - asked_at - self.latency_s) / LATENCY_CALLS
+
+    async def acquire(self, deadline: Deadline, *, idle: bool = False) -> Connection:
+        """
+        Give a connection that can take one more call; the caller must use it without awaiting in between.
+
+        Replies come in the order of the calls. With ``idle`` a connection without calls is opened if there may be one
+        more, so that the answer does not wait for theirs.
+
+        Raises:
+            UnavailableError: The node cannot be reached, or all connections stayed full until the deadline.
+            ClientClosedError: The pool was closed.
+        """
+        while True:
+            if self._closed:
+                text = "the client is closed"
+                raise ClientClosedError(text)
+            if self._forgotten:
+                text = f"{self.endpoint} is no member of the cluster any more"
+                raise UnavailableError(text, endpoint=self.endpoint)
+            usable, best, least = 0, None, self._in_flight_max
+            for connection in self._connections:
+                if not connection.retired:
+                    usable += 1
+                    if connection.in_flight < least and not connection.paused and not connection.lent:
+                        best, least = connection, connection.in_flight
+            if (best is None or (idle and least)) and self.lines.recall():
+                continue
+            if best is not None:
+                if least and usable + self._dialling < self._connections_max:
+                    self._grow()
+                    if idle and self._growth is not None:
+                        idle = False
+                        await asyncio.wait((self._growth,), timeout=deadline.remaining / 2)
+                        continue
+                return best
+            if usable:
+                self._grow()
+            elif self._dialling < self._connections_max:
+                return self._share(await self._dial(deadline))
+            await self._wait_for_change(deadline)
+
+    def lend(self, selector: selectors.BaseSelector) -> None:
+        """Make a line of one idle connection, unless the loop needs them."""
+        idle = next((connection for connection in self._connections if connection.is_idle), None)
+        if idle is not None and not self.lines.wanted:
+            self.lines.lend(idle, selector)
+
+    async def acquire_reserved(self, deadline: Deadline) -> Connection:
+        """
+        Like `acquire`, within the time of one attempt: give the connection that carries nothing but renewals.
+
+        It is opened beside the call, so that a later one finds it if that takes longer. Only at a node that refuses it
+        do renewals share the other connections.
+        """
+        attempt = Deadline(min(deadline.remaining, deadline.attempt_s))
+        if self._reserved is None or self._reserved.retired:
+            if self._reserving is None and attempt.begun >= self._reserve_after and not self._closed:
+                self._reserving = asyncio.create_task(self._reserve(), name=f"kvorum client renews at {self.endpoint}")
+            if self._reserving is not None and not self._reserve_after:
+                done, _ = await asyncio.wait((self._reserving,), timeout=max(0.0, attempt.remaining))
+                if not done:
+                    text = f"cannot connect to {self.endpoint}: no answer in time"
+                    raise UnavailableError(text, endpoint=self.endpoint)
+        if self._reserved is None or self._reserved.retired:
+            return await self.acquire(attempt)
+        return self._reserved
+
+    async def _reserve(self) -> None:
+        try:
+            self._reserved = await self._connect(Deadline(math.inf), answered=True)
+            self._reserve_after = 0.0
+        except (OSError, UnicodeError, KvorumError):
+            self._reserve_after = asyncio.get_running_loop().time() + _GROWTH_REST.first_s if self.connections else 0.0
+        finally:
+            self._reserving = None
+
+    async def connect(self, deadline: Deadline) -> Connection:
+        """
+        Open a connection for a watch, which aborts it in the end.
+
+        Raises:
+            UnavailableError: The node cannot be reached.
+            ClientClosedError: The pool was closed.
+        """
+        connection = await self._dial(deadline)
+        connection.look_s = math.inf
+        return connection
+
+    async def _dial(self, deadline: Deadline) -> Connection:
+        """Open a connection where there is none; a failure is the node's."""
+        self._dialling += 1
+        try:
+            connection = await self._connect(deadline, answered=self.discovered)
+        except (OSError, UnicodeError) as problem:  # TimeoutError is one of them; no name can be like this one
+            self.unreachable = True
+            self.note_failure()
+            reason = str(problem) or "no answer in time"
+            text = f"cannot connect to {self.endpoint}: {reason}"
+            is_refused = isinstance(problem, _RefusedError)
+            if not isinstance(problem, TimeoutError):  # a call's last attempt may have had next to no time
+                self.refusal = text if is_refused else None
+            error = CertificateRefusedError if is_refused else UnavailableError
+            raise error(text, endpoint=self.endpoint) from problem
+        finally:
+            self._dialling -= 1
+            self._wake()
+        self.unreachable, self.refusal = False, None
+        return connection
+
+    async def _connect(self, deadline: Deadline, *, answered: bool) -> Connection:
+        """Open a private connection and greet the node; if ``answered``, wait until its status is accepted."""
+        async with asyncio.timeout(min(self._connect_timeout_s, max(0.0, deadline.remaining))):
+            _, protocol = await self._connector(self._new_connection, self._host, self._port)
+        connection = cast("Connection", protocol)
+        try:
+            self._check(connection)
+            self._private.append(connection)
+            greeting = connection.greet()
+            if answered or connection.refusal is not None:
+                await asyncio.wait((greeting,), timeout=min(self._connect_timeout_s, max(0.0, deadline.remaining)))
+                self._check(connection)
+                if objection := self._hear(connection, greeting):
+                    raise ConnectionError(objection) if greeting.done() else TimeoutError(objection)
+            else:
+                # It runs before any later reply is looked at, so no hint is followed before it.
+                greeting.add_done_callback(lambda _: self._hear(connection, greeting))
+        except BaseException:
+            connection.abort()
+            raise
+        return connection
+
+    def _check(self, connection: Connection) -> None:
+        """Raise unless a new connection can be used."""
+        if self._closed:
+            text = "the client is closed"
+            raise ClientClosedError(text)
+        if connection.failure is not None and not self.discovered:
+            self.note_failure()
+            raise connection.failure
+        if connection.retired:
+            if connection.failure is None and connection.refusal and (why := connection.refusal(connection.lost_by)):
+                raise _RefusedError(why)
+            raise ConnectionResetError(str(connection.failure or "it hung up at once"))
+
+    def _hear(self, connection: Connection, greeting: asyncio.Future[Any]) -> str:
+        """Take in the answer to a greeting; gives why the connection must not be used, if so."""
+        if not greeting.done():
+            return "no answer in time"
+        if greeting.exception() is not None or not greeting.result().success:
+            return "it does not say which cluster it belongs to" if self.discovered else ""
+        status = node_status(self.endpoint, greeting.result())
+        connection.applied_index = status.applied_index
+        objection = self._greeted(status)
+        if not objection:
+            self.heard_at = connection.heard_at
+        return objection
+
+    def _share(self, connection: Connection) -> Connection:
+        """Let a connection take ordinary calls."""
+        self._private.remove(connection)
+        self._connections.append(connection)
+        return connection
+
+    def _grow(self) -> None:
+        """Open one more connection beside the calls, if there may be one and that has not failed lately."""
+        now = asyncio.get_running_loop().time()
+        if self._growth is None and now >= self._grow_after and self.connections < self._connections_max:
+            self._growth = asyncio.create_task(self._open_another(), name=f"kvorum client connects to {self.endpoint}")
+
+    async def _open_another(self) -> None:
+        try:
+            self._share(await self._connect(Deadline(math.inf), answered=True))
+            self._growth_failures = 0
+        except (OSError, KvorumError):
+            self._growth_failures += 1
+            pause_s = _GROWTH_REST.pause(self._growth_failures, self._random)
+            self._grow_after = asyncio.get_running_loop().time() + pause_s
+        finally:
+            self._growth = None
+            self._wake()
+
+    def _new_connection(self) -> Connection:
+        return Connection(self.endpoint, self._lost, self._wake, self._on_silence, self._stalled, self._token)
+
+    async def _wait_for_change(self, deadline: Deadline) -> None:
+        self._changed.clear()
+        self.lines.wanted += 1
+        try:
+            if not self.lines.idle:  # else one came back before its thread could know that it is wanted
+                async with asyncio.timeout(max(0.0, deadline.remaining)):
+                    await self._changed.wait()
+        except TimeoutError:
+            text = f"all connections to {self.endpoint} are full"
+            if not self.connections:  # it has waited for the dials of other calls
+                text = f"cannot connect to {self.endpoint}: no answer in time"
+            raise UnavailableError(text, endpoint=self.endpoint) from None
+        finally:
+            self.lines.wanted -= 1
+
+    def _wake(self) -> None:
+        self._changed.set()
+
+    def _lost(self, connection: Connection) -> None:
+        if connection in self._private:
+            self._private.remove(connection)
+        if connection in self._connections:
+            self._connections.remove(connection)
+            if not self._closed and not self.connections:
+                self.note_failure()
+        self._wake()
+
+    def _stalled(self, stalled: Connection, sent: float) -> None:
+        """
+        A call got no answer in time: retire its connection, and every other that was not heard since it was sent.
+
+        A NAT or a load balancer forgets idle connections together, and each would cost a call its time.
+        """
+        self.note_failure()
+        stalled.retire()
+        for connection in self._asked():
+            if connection.heard_at <= sent:
+                connection.retire()
+        self._wake()
+
+    def _asked(self) -> list[Connection]:
+        """The connections whose calls should be answered at once."""
+        return [*self._connections] if self._reserved is None else [*self._connections, self._reserved]
+
+    @property
+    def is_silent(self) -> bool:
+        """Whether calls or watches wait on a connection on which nothing has come for a while."""
+        return any(connection.is_silent for connection in self._asked()) or bool(self._silent_watches())
+
+    @property
+    def watches(self) -> list[Connection]:
+        """The connections on which a watch waits."""
+        return [each for each in self._private if each.look_s == math.inf and each.in_flight]
+
+    def _silent_watches(self) -> list[Connection]:
+        """A watch waits in silence by design, so it counts only if the node's other connections are quiet too."""
+        since = asyncio.get_running_loop().time() - LOOK_S
+        return [each for each in self.watches if max(each.heard_at, self.heard_at) <= since]
+
+    def give_up_silent(self) -> None:
+        """The node hangs: have the calls and watches go elsewhere that wait on silent connections."""
+        for connection in self._silent_watches():
+            connection.abort()
+        for connection in self._asked():
+            if connection.is_silent:
+                connection.give_up()
+
+    def forget(self) -> bool:
+        """Take no more calls; False if there are connections, or may be in a moment."""
+        self._forgotten = not (self._connections or self._private or self._dialling or self._growth or self._reserving)
+        return self._forgotten
+
+    def hang_up(self) -> list[asyncio.Future[None]]:
+        """End every connection; gives what is done when the sockets are gone."""
+        while self.lines.recall():
+            pass
+        connections = [*self._connections, *self._private]
+        for connection in connections:
+            connection.abort()
+        return [connection.closed for connection in connections]
+
+    def abort(self) -> list[asyncio.Future[None]]:
+        """Like `hang_up`, for good."""
+        self._closed = True
+        self._wake()
+        return [*self.hang_up(), *(task for task in (self._growth, self._reserving) if task and task.cancel())]

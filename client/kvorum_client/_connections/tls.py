@@ -1,0 +1,162 @@
+"""
+Encrypted connections to nodes.
+
+A client either uses TLS or does not: it never tries a plain connection instead. The certificate of a node must be valid
+for the name or address by which the node was called.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import ssl
+import weakref
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+from kvorum_client._connections.connection import Connection
+from kvorum_client._connections.pool import connect_tcp
+
+if TYPE_CHECKING:
+    import asyncio
+    from collections.abc import Callable
+
+    from kvorum_client._connections.pool import Connector
+
+_ALERTS: Final = {
+    "CERTIFICATE_EXPIRED": "it has expired",
+    "BAD_CERTIFICATE": "it is not valid yet, or it is malformed or too weak",
+    "UNKNOWN_CA": "it is not signed by a CA in the node's [tls] ca_file",
+    "DECRYPT_ERROR": "it is not signed by a CA in the node's [tls] ca_file, though one there has the same name",
+    "UNSUPPORTED_CERTIFICATE": "its key usage does not allow client authentication",
+    "CERTIFICATE_REVOKED": "it was revoked",
+    "CERTIFICATE_UNKNOWN": "the node's log says why",
+}
+"""What the alerts mean with which a server refuses a client's certificate."""
+
+
+def _new_context(side: ssl._SSLMethod) -> ssl.SSLContext:
+    """
+    A context whose connections show their buffers, so that a `line.Line` can go on where the event loop has stopped.
+
+    No subclass does this: gevent may replace `ssl.SSLContext` later, and the setters of the former class then recurse.
+    """
+    context = ssl.SSLContext(side)
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN  # an intermediate CA is trusted without its root
+    plain: Callable[[], Any] = weakref.WeakMethod(context.wrap_bio)  # a cycle would keep all CAs in memory
+
+    def wrap_bio(incoming: ssl.MemoryBIO, outgoing: ssl.MemoryBIO, *more: Any, **options: Any) -> Any:
+        made = plain()(incoming, outgoing, *more, **options)
+        vars(made).update(incoming=incoming, outgoing=outgoing)
+        return made
+
+    vars(context)["wrap_bio"] = wrap_bio
+    return context
+
+
+@dataclass(frozen=True, slots=True)
+class Tls:
+    """PEM files for encrypted connections. They are read for every new connection, so they may change."""
+
+    ca_file: str | None = None
+    """The CAs that sign the certificates of nodes; None: those that the system trusts."""
+    cert_file: str | None = None
+    """The client's own certificate; None: it shows none."""
+    key_file: str | None = None
+    """Its key, without a password; None: it is in the file of the certificate."""
+
+    def context(self) -> ssl.SSLContext:
+        """
+        Read the files.
+
+        Raises:
+            OSError: One cannot be used; the text names it.
+        """
+        return self._filled(_new_context(ssl.PROTOCOL_TLS_CLIENT))  # checks certificate and name
+
+    def refusal(self, problem: BaseException | None) -> str | None:
+        """If this error is a server's refusal of the client's certificate, say so in words; otherwise None."""
+        alert = (getattr(problem, "reason", None) or "").partition("_ALERT_")[2]
+        if alert == "CERTIFICATE_REQUIRED":
+            return "it requires a client certificate: give one, in a URL with ?cert_file=FILE&key_file=FILE"
+        if self.cert_file is None or alert not in _ALERTS:
+            return None
+        return f"it has refused the client certificate in {self.cert_file}: {_ALERTS[alert]}"
+
+    def _filled(self, context: ssl.SSLContext) -> ssl.SSLContext:
+        if self.ca_file is None:
+            context.load_default_certs()
+        else:
+            self._use(self.ca_file, lambda: context.load_verify_locations(self.ca_file))
+        if self.cert_file is not None:
+            own = self.cert_file
+            self._use(own, lambda: context.load_cert_chain(own, self.key_file, password=""))
+        return context
+
+    @staticmethod
+    def _use(path: str, read: Callable[[], None]) -> None:
+        try:
+            read()
+        except OSError as problem:  # an SSLError is one of them
+            text = f"cannot use the certificates in {Path(path).absolute()}: {problem.strerror or problem}"
+            if isinstance(problem, ssl.SSLError):
+                text += "; it must be PEM in ASCII: not UTF-16, and with line feeds"
+            raise OSError(text) from problem
+
+
+def connect_tls(tls: Tls) -> Connector:
+    """Open connections with TLS."""
+
+    async def connect(
+        protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int
+    ) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
+        context = tls.context()
+        try:
+            transport, protocol = await connect_tcp(protocol_factory, host, port, context)
+        except (ssl.SSLError, ConnectionResetError, ConnectionAbortedError) as problem:
+            raise OSError(explain(problem, host, tls.ca_file)) from problem
+        if isinstance(protocol, Connection):
+            protocol.certificate = tls.cert_file
+            protocol.refusal = lambda problem: tls.refusal(problem) or _silent_refusal(tls)
+        return transport, protocol
+
+    return connect
+
+
+def _silent_refusal(tls: Tls) -> str | None:
+    """Nodes before 0.6.0 hang up without an alert. So the client checks its certificate as a node would."""
+    if tls.cert_file is None or tls.ca_file is None:
+        return None
+    there, back = ssl.MemoryBIO(), ssl.MemoryBIO()
+    try:
+        showing, checking = tls.context(), tls._filled(_new_context(ssl.PROTOCOL_TLS_SERVER))  # noqa: SLF001 - of this module
+        showing.check_hostname = False
+        showing.verify_mode, checking.verify_mode = ssl.CERT_NONE, ssl.CERT_REQUIRED
+        for side in 2 * [showing.wrap_bio(back, there), checking.wrap_bio(there, back, server_side=True)]:
+            with contextlib.suppress(ssl.SSLWantReadError):
+                side.do_handshake()
+    except OSError as problem:
+        if isinstance(problem, ssl.SSLCertVerificationError):
+            return (
+                f"it hung up after the TLS handshake, probably because of the client certificate in {tls.cert_file}, "
+                f"which fails a check against {tls.ca_file}: {problem.verify_message}"
+            )
+    return None
+
+
+def explain(problem: OSError, host: str, ca_file: str | None = None) -> str:
+    """Say in words why a TLS connection to a host could not be opened."""
+    if isinstance(problem, ssl.SSLCertVerificationError):
+        said = problem.verify_message.rstrip(".")
+        if "mismatch" in said:
+            return f"its certificate is not valid for {host}; call the node by a name in its certificate"
+        if "expired" in said or "not yet valid" in said:
+            return f"the certificate of {host} is not valid now: {said}"
+        advice = "name its CA file, in a URL with ?ca_file=FILE"
+        if ca_file is not None:
+            advice = f"{ca_file} does not hold its CA: if the cluster has a new one, copy that there"
+        return f"the certificate of {host} is not signed by a CA that this client trusts ({said}); {advice}"
+    if isinstance(problem, ssl.SSLError) and problem.reason != "WRONG_VERSION_NUMBER":
+        return f"the TLS handshake failed: {(problem.reason or str(problem)).lower().replace('_', ' ')}"
+    return "it does not speak TLS, or has too many callers: it ended the TLS handshake without an answer"

@@ -1,0 +1,1 @@
+"""Transactions on bytes: one attempt, its own writes, and the retries after conflicts."""

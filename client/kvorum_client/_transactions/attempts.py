@@ -1,0 +1,97 @@
+"""The attempts of one transaction: each with a new read version, until one commits or the time is over."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, Self
+
+from kvorum_client._base.inline import on_loop
+from kvorum_client._base.retry import Deadline
+from kvorum_client._transactions.contention import Contender
+from kvorum_client._transactions.transaction import Transaction
+from kvorum_client.errors import ConflictError, InvalidRequestError, KvorumError
+
+if TYPE_CHECKING:
+    from types import TracebackType
+
+    from kvorum_client._calls.calls import Caller
+    from kvorum_client._transactions.contention import Contention
+
+RUN_BUDGETS: Final = 4
+"""How many times the budget of a call a transaction may go on: the changes of many others may come first."""
+
+
+class Attempts:
+    """
+    Makes the transaction of each attempt, and says after a failure whether there is another one.
+
+    ::
+
+        with Attempts(...) as attempts:
+            while True:
+                transaction = attempts.begin()
+                try:
+                    ...  # read and write
+                    await transaction.finish()
+                except KvorumError as problem:
+                    await attempts.again(problem)
+                else:
+                    return
+
+    Args:
+        caller: Makes the calls.
+        contention: What transactions of this client collide on.
+        attempts: How often to try at most; None leaves it to the time.
+        retry_unknown: Whether to begin again also if a commit may have been done.
+        timeout_s: Time after which no further attempt begins; None is `RUN_BUDGETS` times that of a call.
+    """
+
+    def __init__(
+        self,
+        caller: Caller,
+        contention: Contention,
+        *,
+        attempts: int | None = None,
+        retry_unknown: bool = False,
+        timeout_s: float | None = None,
+    ) -> None:
+        caller.check_process()
+        if attempts is not None and attempts < 1:
+            text = "attempts must be at least 1"
+            raise InvalidRequestError(text)
+        self._caller = caller
+        self._left = attempts
+        self._retry_unknown = retry_unknown
+        self._timeout_s = timeout_s
+        self._deadline = Deadline(RUN_BUDGETS * caller.settings.timeout_s if timeout_s is None else timeout_s)
+        self._contender = Contender(contention, self._deadline, caller.random)
+        self._transaction: Transaction | None = None
+
+    def begin(self) -> Transaction:
+        """Make the next attempt."""
+        if self._left is not None:
+            self._left -= 1
+        self._transaction = Transaction(self._caller, timeout_s=self._timeout_s, contender=self._contender)
+        return self._transaction
+
+    async def again(self, problem: KvorumError) -> None:
+        """Return when it is time for another attempt; raise the problem if there will be none."""
+        transaction = self._transaction
+        assert transaction is not None, "an attempt was begun"
+        may = transaction.may_begin_again(problem, retry_unknown=self._retry_unknown)
+        if not may or self._left == 0 or self._deadline.remaining <= 0:
+            if isinstance(problem, ConflictError) and problem.code is not None:
+                problem.key = await transaction.find_conflict()
+            raise problem
+        await on_loop(self._contender.pause(transaction.collides_on))
+
+    def leave(self) -> None:
+        """End them, however it went: let others go on that wait for the same keys."""
+        self._contender.leave()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, problem: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        self.leave()

@@ -1,0 +1,802 @@
+"""
+Optimistic transactions: reads at one version, writes kept here until the commit, one conflict check at the end.
+
+A transaction without writes needs no commit round: everything it read is of one moment.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import TYPE_CHECKING, Any, Final, Literal, Self
+
+from kvorum_client._base.arguments import as_bytes, as_keys, as_range, binding, check_family
+from kvorum_client._base.counters import as_amount
+from kvorum_client._calls.batches import commit, look_up, operation, times_left
+from kvorum_client._connections.wire import new_struct, struct_type
+from kvorum_client._transactions.overlay import (
+    DEFAULT_END,
+    DEFAULT_FAMILY,
+    UNDECIDED,
+    ConflictSet,
+    Overlay,
+    RangeRead,
+    family_name,
+    must_be_stampable,
+)
+from kvorum_client.errors import (
+    ConflictError,
+    InvalidRequestError,
+    KvorumError,
+    OutcomeUnknownError,
+    TransactionClosedError,
+    TransactionTooOldError,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Iterable
+    from types import TracebackType
+
+    from kvorum_client._base.arguments import Data
+    from kvorum_client._calls.calls import Caller
+    from kvorum_client._transactions.contention import Contender
+    from kvorum_client._transactions.overlay import Read
+    from kvorum_client.results import KeyValue
+
+PAGE_PAIRS: Final = 10_000
+"""Pairs asked for at once by a range read."""
+
+NUMBER_BYTES_MAX: Final = 16
+"""Longest number that the cluster adds and compares."""
+
+WATCH_RANGES_MAX: Final = 100
+"""Ranges about whose changes a node can be asked at once."""
+
+FIND_CONFLICT_S: Final = 1.0
+"""How long to look for the key of a conflict that is reported."""
+
+FIRST_READS_MAX: Final = 8
+"""Reads remembered to find out what a transaction collides on."""
+
+ONE_REQUEST: Final = 8
+"""The cluster version from which reads name their version, additions check their key, and leases join queues."""
+
+_OF_THE_NEWEST: Final = {
+    "snapshotGet": "get",
+    "snapshotGetRange": "getRange",
+    "getMany": "getMany",
+    "getKeys": "getKeys",
+}
+"""For each method that reads at a version, the one that reads the same of the newest state."""
+
+
+def takes_one_request(caller: Caller) -> bool:
+    """Whether the cluster is known to have reached `ONE_REQUEST`."""
+    return (caller.nodes.cluster_version or 0) >= ONE_REQUEST
+
+
+class Transaction:
+    """
+    One attempt of a transaction; get one from `KvorumClient.transaction`, or let `KvorumClient.run` repeat it.
+
+    What it promises:
+
+    - All reads show one moment, which includes every write acknowledged before the first of them, and on top of it the
+      transaction's own writes.
+    - The commit makes all writes take effect at one version, once, or none of them. It fails with `ConflictError` if
+      anything that was read has been written since; so committed transactions are as if each ran alone. Reads through
+      `snapshot` are exempt: they show the same, and the commit does not depend on them.
+    - A read that failed makes the commit fail with the same error, also if the caller caught it: what was written
+      after it may rest on a value that nobody read.
+    - It commits once. A second `commit`, also at the same time, raises `TransactionClosedError` and changes nothing.
+    - Without writes nothing is sent at the commit: what was read is right as it stands.
+
+    A write that is refused at the call, such as a key that is a number, is not part of the transaction; the rest is.
+    As a context manager it commits at the end of the block, unless the block raised, committed or cancelled. Keys and
+    values are as for `KvorumClient`.
+    """
+
+    def __init__(self, caller: Caller, *, timeout_s: float | None, contender: Contender | None = None) -> None:
+        self._caller = caller
+        self._timeout_s = timeout_s
+        self._overlay = Overlay()
+        self._conflicts = ConflictSet()
+        self._operations: list[Any] = []
+        self._read_version: int | None = None
+        self._failure: KvorumError | None = None
+        """Why this transaction cannot commit any more, or did not."""
+        self._required: dict[tuple[bytes, str | None], KvorumError] = {}
+        """Keys of `require` that were not read yet."""
+        self._seen: tuple[bytes, int] | None = None
+        """One of them, and a version at which it was stored."""
+        self._unmet: KvorumError | None = None
+        self._counters: dict[bytes, Callable[[bytes | None], None]] = {}
+        """Keys of `add_to_counter`, with their checks."""
+        self._contender = contender
+        self._first_reads: list[Read] = []
+        self._asking = 0
+        """Reads whose answer has not come yet."""
+        self.on_required: Callable[[bytes, bytes], Awaitable[None]] | None = None
+        """Gets each key of `require` that is read, with its value. It may still read and write."""
+        self.on_read: Callable[[Literal["wait", "resume"]], None] | None = None
+        """Is told when each read begins and ends."""
+        self._all_read: asyncio.Future[None] | None = None
+        """Set while the commit waits for them."""
+        self.on_failure: Callable[[KvorumError], Awaitable[bool]] | None = None
+        """
+        Is awaited with the error of a failed read or commit, and says whether to send it again.
+
+        A commit may then take effect twice, unless it conflicts with itself: let it read a key that it writes.
+        """
+        self.closed = False
+        """True once a commit was begun or the transaction was cancelled."""
+        self.committed_version: int | None = None
+        """Version of the commit, once there is one."""
+        self.generated_keys: tuple[bytes, ...] = ()
+        """Final keys of the versionstamped keys, in the order of the calls, after the commit."""
+        self.generated_values: tuple[bytes, ...] = ()
+        """Final values of the versionstamped values, in the order of the calls, after the commit."""
+        self.incremented: tuple[int, ...] = ()
+        """What the increments came to, in the order of the calls, after the commit."""
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, problem: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        if kind is None and not self.closed:
+            await self.commit()
+        else:
+            self.cancel()
+
+    @property
+    def snapshot(self) -> SnapshotReads:
+        """The same reads, without entering the conflict set."""
+        return SnapshotReads(self)  # not kept: in a cycle, all written values would wait for the garbage collector
+
+    @property
+    def cluster_version(self) -> int | None:
+        """See `KvorumClient.cluster_version`."""
+        return self._caller.nodes.cluster_version
+
+    @property
+    def has_writes(self) -> bool:
+        """Whether a commit would have anything to send."""
+        return bool(self._operations)
+
+    # --- reads --------------------------------------------------------------------------------------------------------
+
+    async def get_read_version(self) -> int:
+        """Return the version all reads of this transaction show; fixed by the first call or the first read."""
+        self._must_be_open()
+        return await self._fix_read_version()
+
+    def set_read_version(self, version: int) -> None:
+        """Read at this version, such as that of a watch's event, and conflict with what was written since."""
+        self._must_be_open()
+        if type(version) is not int or version < 0 or self._read_version is not None:
+            text = f"a read version is a whole number from 0 on, and is set once, before any read; not {version!r}"
+            raise InvalidRequestError(text)
+        self._read_version = version
+
+    async def _fix_read_version(self) -> int:
+        if self._read_version is None:
+            # Two reads may start at once; the first answer counts for both.
+            # Safety: the node's own level may be `local`, and no commit checks a transaction that only reads.
+            reply = await self._ask("getReadVersion", {"consistency": "read_index"})
+            if self._read_version is None:
+                self._read_version = int(reply.read_version)
+                self._caller.news += 1
+        return self._read_version
+
+    async def _read(self, method: str, fields: dict[str, object], family: str | None = None) -> Any:
+        """Do `_ask` at the read version. The first read asks for the newest state; its reply brings that version."""
+        if self._read_version is None and takes_one_request(self._caller):
+            reply = await self._ask(_OF_THE_NEWEST[method], fields | {"consistency": "read_index"}, family)
+            if reply is not None and reply.read_version is not None:  # a node of 0.2.0 does not name it
+                if self._read_version is None:
+                    self._read_version = reply.read_version
+                # Safety: of reads that began at once, those that show another moment than the first answer ask again.
+                if reply.read_version == self._read_version:
+                    return reply
+        return await self._ask(method, fields | {"read_version": await self._fix_read_version()}, family)
+
+    async def _ask(self, method: str, fields: dict[str, object], family: str | None = None) -> Any:
+        """Make a call that reads; None if the family did not exist at the read version. A failure is remembered."""
+        self._asking += 1
+        if self.on_read is not None:
+            self.on_read("wait")
+        try:
+            while True:
+                try:
+                    return await self._caller.call(method, fields, timeout_s=self._timeout_s)
+                except KvorumError as problem:
+                    if self.on_failure is None or not await self.on_failure(problem):
+                        raise
+        except KvorumError as problem:
+            if means_unknown_family(problem, family):
+                return None
+            self._failure = self._failure or problem
+            raise
+        finally:
+            self._asking -= 1
+            if self.on_read is not None:
+                self.on_read("resume")
+            if not self._asking and self._all_read is not None and not self._all_read.done():
+                self._all_read.set_result(None)
+
+    async def get(self, key: Data, *, family: str | None = None) -> bytes | None:
+        """Value of a key, or None; the transaction will depend on it unless it wrote the key itself."""
+        return await self._get(key, family, conflict=True)
+
+    async def get_range(
+        self,
+        begin: Data = b"",
+        end: Data | None = None,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        family: str | None = None,
+    ) -> list[KeyValue]:
+        """
+        Pairs with begin <= key < end, ascending, or descending with ``reverse``.
+
+        The transaction will depend on the part that was read: all of the range, or, when ``limit`` was reached, up to
+        the last pair returned. ``end`` None means ``ff``.
+        """
+        return await self._get_range(begin, end, limit, family, reverse=reverse, conflict=True)
+
+    async def get_many(self, keys: Iterable[Data], *, family: str | None = None) -> list[bytes | None]:
+        """Like `get` for each key, in their order, with one request for a thousand."""
+        check_family(family)
+        return await self._get_many(as_keys(keys), family, keys_only=False)
+
+    async def exists(self, key: Data, *, family: str | None = None) -> bool:
+        """Whether `get` would find a value, which is not fetched; the transaction depends on the key all the same."""
+        key = as_bytes("key", key)
+        check_family(family)
+        keys_only = not self._overlay.needs_values(family_name(family), key, key + b"\x00")
+        return await self._get_many([key], family, keys_only=keys_only) != [None]
+
+    async def get_keys(
+        self,
+        begin: Data = b"",
+        end: Data | None = None,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        family: str | None = None,
+    ) -> list[bytes]:
+        """Like `get_range`, without fetching the values."""
+        pairs = await self._get_range(begin, end, limit, family, reverse=reverse, conflict=True, keys_only=True)
+        return [pair.key for pair in pairs]
+
+    async def count(self, begin: Data = b"", end: Data | None = None, *, family: str | None = None) -> int:
+        """How many keys `get_keys` finds."""
+        return len(await self.get_keys(begin, end, family=family))
+
+    async def ttl_many(self, keys: Iterable[Data]) -> list[float | None]:
+        """`KvorumClient.ttl` of each key as it is stored now, not at the read version; nothing depends on it."""
+        self._must_be_open()
+        return await times_left(self._ask, as_keys(keys), {"consistency": "read_index"})
+
+    async def _get_many(
+        self, keys: list[bytes], family: str | None, *, keys_only: bool, conflict: bool = True
+    ) -> list[bytes | None]:
+        self._must_be_open()
+        name = family_name(family)
+        own = {key: self._overlay.lookup(name, key) for key in keys}
+        values = {key: value for key, (decided, value) in own.items() if decided}
+        if asked := [key for key in own if key not in values]:
+            for key in asked[:FIRST_READS_MAX] if conflict else ():
+                await self._begin_read((name, key, key + b"\x00"))
+            fields = {"column_family": family, "keys_only": keys_only}
+            for key, found in zip(asked, await look_up(self._read, asked, fields), strict=True):
+                if conflict:
+                    self._conflicts.add_key(name, key)
+                values[key] = self._overlay.over(name, key, (found.value or b"") if found.found else None)
+        return [values[key] for key in keys]
+
+    async def stored(self, key: Data, *, family: str | None = None) -> bytes | None:
+        """Value of a key at the read version, without own writes; the transaction does not depend on it."""
+        self._must_be_open()
+        key = as_bytes("key", key)
+        check_family(family)
+        return await self._stored(key, family)
+
+    async def _stored(self, key: bytes, family: str | None) -> bytes | None:
+        reply = await self._read("snapshotGet", {"key": key, "column_family": family}, family)
+        return reply.value if reply is not None and reply.found else None
+
+    def size(self) -> tuple[int, int]:
+        """How many writes it has so far, and the bytes of their keys and values."""
+        return len(self._operations), sum(len(each.key) + len(each.value or b"") for each in self._operations)
+
+    def written(self, key: Data, *, family: str | None = None) -> tuple[bool, bytes | None]:
+        """Whether the writes of this transaction alone decide the value of a key, and then that value."""
+        key = as_bytes("key", key)
+        check_family(family)
+        return self._overlay.lookup(family_name(family), key)
+
+    async def _get(self, key: Data, family: str | None, *, conflict: bool) -> bytes | None:
+        self._must_be_open()
+        key = as_bytes("key", key)
+        check_family(family)
+        name = family_name(family)
+        decided, value = self._overlay.lookup(name, key)
+        if decided:
+            return value
+        if conflict:
+            await self._begin_read((name, key, key + b"\x00"))
+        found = await self._stored(key, family)
+        if conflict:
+            self._conflicts.add_key(name, key)
+        return self._overlay.over(name, key, found)
+
+    async def _get_range(
+        self,
+        begin: Data,
+        end: Data | None,
+        limit: int | None,
+        family: str | None,
+        *,
+        reverse: bool,
+        conflict: bool,
+        keys_only: bool = False,
+    ) -> list[KeyValue]:
+        self._must_be_open()
+        begin, end = as_range(begin, end, limit)
+        check_family(family)
+        name = family_name(family)
+        stop = DEFAULT_END if end is None else end
+        read = RangeRead(
+            self._overlay.between(name, begin, stop),
+            begin,
+            stop,
+            limit=limit,
+            reverse=reverse,
+            page_pairs=PAGE_PAIRS,
+            cleared=self._overlay.cleared(name, begin, stop),
+        )
+        keys_only = keys_only and not self._overlay.needs_values(name, begin, stop)
+        if conflict:
+            await self._begin_read((name, begin, stop))
+        while (page := read.next_page()) is not None:
+            fields: dict[str, object] = {
+                "begin_key": page.begin,
+                "end_key": page.end,
+                "limit": page.limit,
+                "reverse": reverse or None,
+                "column_family": family,
+            }
+            reply = await self._read("getKeys" if keys_only else "snapshotGetRange", fields, family)
+            if reply is None:
+                read.feed((), None)
+                continue
+            pairs = ((key, b"") for key in reply.keys) if keys_only else ((p.key, p.value) for p in reply.key_values)
+            read.feed(pairs, reply.next_key if reply.has_more else None)
+        if conflict:
+            self._conflicts.add_range(name, read.read_begin, read.read_end)
+        return read.pairs
+
+    async def _begin_read(self, read: Read) -> None:
+        """Note what the transaction depends on; the first of it may have to wait for others of this client."""
+        if self._contender is not None and len(self._first_reads) < FIRST_READS_MAX:
+            self._first_reads.append(read)
+            if self._read_version is None:
+                await self._contender.before_read(read)
+
+    @property
+    def collides_on(self) -> Read | None:
+        """The first thing read that is also written: others that do the same are in conflict with this one."""
+        written = [(family_name(each.column_family), each.key) for each in self._operations]
+        for family, begin, end in self._first_reads:
+            if any(family == at and begin <= key < end for at, key in written):
+                return family, begin, end
+        return None
+
+    # --- writes -------------------------------------------------------------------------------------------------------
+
+    def set(
+        self,
+        key: Data,
+        value: Data,
+        *,
+        family: str | None = None,
+        lease: int | None = None,
+        ttl_s: float | None = None,
+        keep_ttl: bool = False,
+    ) -> None:
+        """Write a key at commit; own reads see it at once. What it ends with is given as for `KvorumClient.set`."""
+        self._must_be_open()
+        key = as_bytes("key", key)
+        value = as_bytes("value", value)
+        check_family(family)
+        ends = binding(lease, ttl_s, keep_ttl=keep_ttl)
+        self._overlay.write(family_name(family), key, value)
+        self._operations.append(operation("SET_KEEP_TTL" if keep_ttl else "set", key, value, family, **ends))
+
+    def _set_plain(self, key: bytes, value: bytes) -> None:
+        """Do `set` without options, for a key and a value that need no check."""
+        self._must_be_open()
+        self._overlay.write(DEFAULT_FAMILY, key, value)
+        self._operations.append(struct_type("Operation")("set", key, value))
+
+    def expire(self, key: Data, ttl_s: float | None, *, family: str | None = None) -> None:
+        """Do `KvorumClient.expire` at commit; nothing happens if there is no such key then."""
+        self._must_be_open()
+        key = as_bytes("key", key)
+        check_family(family)
+        self._operations.append(operation("EXPIRE", key, None, family, **binding(None, ttl_s)))
+
+    def increment(self, key: Data, amount: int = 1, *, family: str | None = None, ttl_s: float | None = None) -> None:
+        """
+        Do `KvorumClient.increment` at commit, which fails if that does; see `incremented` afterwards.
+
+        The key is not read, so it conflicts with nobody. A transaction has up to 30 of these; `add` has no limit.
+        """
+        self._operate("INCREMENT", key, as_amount(amount), family, **binding(None, ttl_s))
+
+    def delete(self, key: Data, *, family: str | None = None) -> None:
+        """Remove a key at commit; own reads see it at once."""
+        self._must_be_open()
+        key = as_bytes("key", key)
+        check_family(family)
+        self._overlay.write(family_name(family), key, None)
+        self._operations.append(operation("delete", key, None, family))
+
+    def clear_range(self, begin: Data, end: Data | None, *, family: str | None = None) -> None:
+        """
+        Delete every key with begin <= key < end at commit, however many there are; own reads see it at once.
+
+        ``end`` None reaches to the end of the family, keys that begin with ``ff`` included.
+        """
+        self._must_be_open()
+        begin, end = as_range(begin, end)
+        check_family(family)
+        if end is not None and begin >= end:
+            return
+        self._overlay.clear(family_name(family), begin, end)
+        self._operations.append(operation("CLEAR_RANGE", begin, end or b"", family))
+
+    def add(self, key: Data, amount: int | bytes, *, family: str | None = None) -> None:
+        """
+        Add to a number at commit, without reading it: two transactions that add to one key do not conflict.
+
+        The value is a little-endian integer; a missing key counts as 0, and what does not fit is dropped. So is the
+        operand of all atomic operations that take one: ``bytes`` as long as the value shall be, or an ``int``, which
+        becomes eight of them (a negative one as two's complement).
+        """
+        self._operate("ADD", key, _number("amount", amount), family)
+
+    def _add_to_counter(self, key: bytes, amount: int, check: Callable[[bytes | None], None]) -> bool:
+        """
+        Do `add`, and have the commit look at what the key holds; False if the cluster cannot, and nothing was done.
+
+        If that is no counter of eight bytes, ``check`` is given the value: it raises, or the addition is done.
+        """
+        if not takes_one_request(self._caller):
+            return False
+        self._must_be_open()
+        operand = _number("amount", amount)
+        self._overlay.operate(DEFAULT_FAMILY, key, "ADD", operand)
+        self._operations.append(operation("ADD_TO_COUNTER", key, operand, None))
+        self._counters[key] = check
+        return True
+
+    def min(self, key: Data, number: int | bytes, *, family: str | None = None) -> None:
+        """Keep the smaller of two numbers without a sign at commit; a missing key gets this one."""
+        self._operate("MIN", key, _number("number", number), family)
+
+    def max(self, key: Data, number: int | bytes, *, family: str | None = None) -> None:
+        """Keep the larger of two numbers without a sign at commit; a missing key gets this one."""
+        self._operate("MAX", key, _number("number", number), family)
+
+    def bit_and(self, key: Data, operand: Data, *, family: str | None = None) -> None:
+        """Keep the bits that both have at commit; a missing key gets the operand."""
+        self._operate("AND", key, operand, family)
+
+    def bit_or(self, key: Data, operand: Data, *, family: str | None = None) -> None:
+        """Add bits at commit; a missing key gets the operand."""
+        self._operate("OR", key, operand, family)
+
+    def bit_xor(self, key: Data, operand: Data, *, family: str | None = None) -> None:
+        """Turn bits over at commit; a missing key gets the operand."""
+        self._operate("XOR", key, operand, family)
+
+    def byte_min(self, key: Data, operand: Data, *, family: str | None = None) -> None:
+        """Keep the one that comes first in the order of bytes at commit; a missing key gets this one."""
+        self._operate("BYTE_MIN", key, operand, family)
+
+    def byte_max(self, key: Data, operand: Data, *, family: str | None = None) -> None:
+        """Keep the one that comes last in the order of bytes at commit; a missing key gets this one."""
+        self._operate("BYTE_MAX", key, operand, family)
+
+    def append_if_fits(self, key: Data, operand: Data, *, family: str | None = None) -> None:
+        """Append to the value at commit, unless it would have more than 100,000 bytes then."""
+        self._operate("APPEND_IF_FITS", key, operand, family)
+
+    def compare_and_clear(self, key: Data, operand: Data, *, family: str | None = None) -> None:
+        """Delete the key at commit if it has this value."""
+        self._operate("COMPARE_AND_CLEAR", key, operand, family)
+
+    def _operate(self, kind: str, key: Data, operand: Data, family: str | None, **ends: object) -> None:
+        self._must_be_open()
+        key = as_bytes("key", key)
+        operand = as_bytes("operand", operand)
+        check_family(family)
+        self._overlay.operate(family_name(family), key, kind, operand)
+        self._operations.append(operation(kind, key, operand, family, **ends))
+
+    def set_versionstamped_key(
+        self, key_buffer: Data, value: Data, *, family: str | None = None, lease: int | None = None
+    ) -> None:
+        """Write under a key whose last 10 bytes become the versionstamp; see `generated_keys` after the commit."""
+        self._must_be_open()
+        key_buffer = as_bytes("key_buffer", key_buffer)
+        value = as_bytes("value", value)
+        check_family(family)
+        must_be_stampable(key_buffer)
+        ends = binding(lease, None)
+        self._overlay.write_stamped_key(family_name(family), key_buffer)
+        self._operations.append(operation("SET_VERSIONSTAMPED_KEY", key_buffer, value, family, **ends))
+
+    def set_versionstamped_value(self, key: Data, value_buffer: Data, *, family: str | None = None) -> None:
+        """Write a value whose last 10 bytes become the versionstamp; see `generated_values` after the commit."""
+        self._must_be_open()
+        key = as_bytes("key", key)
+        value_buffer = as_bytes("value_buffer", value_buffer)
+        check_family(family)
+        must_be_stampable(value_buffer)
+        self._overlay.write(family_name(family), key, UNDECIDED)
+        self._operations.append(operation("SET_VERSIONSTAMPED_VALUE", key, value_buffer, family))
+
+    def add_read_conflict_key(self, key: Data, *, family: str | None = None) -> None:
+        """Depend on a key without reading it."""
+        self._must_be_open()
+        key = as_bytes("key", key)
+        check_family(family)
+        self._conflicts.add_key(family_name(family), key)
+
+    def add_read_conflict_range(self, begin: Data, end: Data, *, family: str | None = None) -> None:
+        """Depend on begin <= key < end without reading it."""
+        self._must_be_open()
+        begin = as_bytes("begin", begin)
+        end = as_bytes("end", end)
+        check_family(family)
+        if begin >= end:
+            text = "a conflict range must begin below its end"
+            raise InvalidRequestError(text)
+        self._conflicts.add_range(family_name(family), begin, end)
+
+    def require(
+        self, key: Data, *, family: str | None = None, otherwise: KvorumError, seen_at: int | None = None
+    ) -> None:
+        """
+        Write only if this key is stored, and stays unchanged until the commit; which raises ``otherwise`` if not.
+
+        ``seen_at`` is a version at which it was stored: a transaction that reads nothing else then needs no read.
+        """
+        key = as_bytes("key", key)
+        self.add_read_conflict_key(key, family=family)
+        self._required[key, family] = otherwise
+        if seen_at is not None and family is None:
+            self._seen = key, seen_at
+
+    async def check_required(self) -> None:
+        """Read the keys of `require` now. If one is missing nothing is written, also if its error is caught."""
+        for place, problem in [*self._required.items()]:
+            found = await self._stored(*place)
+            self._required.pop(place, None)
+            if found is None:
+                self._unmet = problem
+                raise problem
+            if self.on_required is not None:
+                was_closed, self.closed = self.closed, False
+                try:
+                    await self.on_required(place[0], found)
+                finally:
+                    self.closed = was_closed
+
+    # --- the end ------------------------------------------------------------------------------------------------------
+
+    async def commit(self) -> int:
+        """
+        Make all writes take effect at one version, or none of them; reads under way are waited for.
+
+        Returns:
+            The commit version; without writes the read version (0 if nothing was read), for nothing is sent then.
+
+        Raises:
+            ConflictError: Something read was written since; nothing took effect.
+            OutcomeUnknownError: It may have taken effect.
+            KvorumError: What a read has raised before; nothing took effect.
+            TransactionClosedError: A commit was begun before; this call changed nothing.
+        """
+        self._must_be_open()
+        self.closed = True
+        try:
+            return await self._commit()
+        except KvorumError as problem:
+            self._failure = problem
+            raise
+        except asyncio.CancelledError:
+            self._failure = OutcomeUnknownError(
+                "the commit was cancelled while it was under way; it may have been done"
+            )
+            raise
+
+    async def _commit(self) -> int:
+        while self._asking:
+            self._all_read = asyncio.get_running_loop().create_future()
+            await self._all_read
+        if self._failure is not None:
+            raise self._failure
+        if self._seen is not None and self._read_version is None and self._operations:
+            key, version = self._seen
+            if self._conflicts.normalised() == ([key], []):
+                with contextlib.suppress(ConflictError, TransactionTooOldError):  # the read says what became of it
+                    return await self._send(version)
+        if self._required:
+            await self.check_required()
+        if not self._operations:
+            return self._read_version or 0
+        if self._unmet is not None:
+            raise self._unmet
+        # Without a read the conflict set, if any, counts from now.
+        return await self._send(await self._fix_read_version() if self._conflicts else 0)
+
+    async def _send(self, version: int) -> int:
+        keys, ranges = self._conflicts.normalised()
+        fields: dict[str, object] = {
+            "read_version": version,
+            "operations": self._operations,
+            "read_conflict_keys": keys,
+            "read_conflict_ranges": [
+                new_struct("ConflictRange", begin_key=begin, end_key=end, column_family=family)
+                for family, begin, end in ranges
+            ]
+            or None,
+        }
+        reply = await self._deliver(fields)
+        if reply.unmet:
+            reply = await self._deliver(fields | {"operations": await self._checked_here()})
+        self.committed_version = int(reply.committed_version)
+        self.generated_keys = tuple(reply.generated_keys or ())
+        self.generated_values = tuple(reply.generated_values or ())
+        self.incremented = tuple(reply.numbers or ())
+        return self.committed_version
+
+    async def _deliver(self, fields: dict[str, object]) -> Any:
+        while True:
+            try:
+                return await commit(self._caller, fields, self._timeout_s)
+            except KvorumError as problem:
+                if self.on_failure is None or not await self.on_failure(problem):
+                    raise
+
+    async def _checked_here(self) -> list[Any]:
+        """The cluster has found a value that is no counter: raise what its check does, or give plain additions."""
+        found = await look_up(self._ask, [*self._counters], {"consistency": "read_index"})
+        for check, each in zip(self._counters.values(), found, strict=True):
+            check(each.value)
+        return [
+            operation("ADD", each.key, each.value, None) if each.type == "ADD_TO_COUNTER" else each
+            for each in self._operations
+        ]
+
+    async def finish(self) -> None:
+        """Commit unless that was done, or given up by `cancel`; an earlier commit that failed raises again."""
+        if not self.closed:
+            await self.commit()
+        elif self._failure is not None:
+            raise self._failure
+
+    def may_begin_again(self, problem: KvorumError, *, retry_unknown: bool) -> bool:
+        """Whether all of it may be done anew after this error, which need not come from this transaction."""
+        if self.committed_version is not None:
+            return False
+        if self._failure is not None and not self._failure.outcome_known:
+            return retry_unknown
+        return problem.retry_transaction or (retry_unknown and not problem.outcome_known)
+
+    async def find_conflict(self) -> bytes | None:
+        """The first key that others wrote although this transaction depends on it; None if it cannot be found soon."""
+        keys, ranges = self._conflicts.normalised()
+        spans = [(DEFAULT_FAMILY, key, key + b"\x00") for key in keys] + ranges
+        fields: dict[str, object] = {
+            "ranges": [
+                new_struct("WatchRange", begin_key=begin, end_key=end, column_family=family)
+                for family, begin, end in spans[:WATCH_RANGES_MAX]
+            ],
+            "from_version": self._read_version,
+            "timeout_ms": 0,
+            "limit": 1,
+        }
+        try:
+            reply = await self._caller.call("watch", fields, timeout_s=FIND_CONFLICT_S)
+        except KvorumError:
+            return None
+        key: bytes | None = next((event.key for event in reply.events or () if event.type != "clear"), None)
+        return key
+
+    def cancel(self) -> None:
+        """Drop everything, unless a commit was begun; nothing was sent that could take effect."""
+        if not self.closed:
+            self.closed = True
+            self._failure = None
+
+    def _must_be_open(self) -> None:
+        self._caller.check_process()
+        if self.closed:
+            text = "the transaction is over; begin another one"
+            raise TransactionClosedError(text)
+
+
+class SnapshotReads:
+    """Reads of a transaction that it does not depend on."""
+
+    def __init__(self, transaction: Transaction) -> None:
+        self._transaction = transaction
+
+    async def get(self, key: Data, *, family: str | None = None) -> bytes | None:
+        """Like `Transaction.get`, without entering the conflict set."""
+        return await self._transaction._get(key, family, conflict=False)  # noqa: SLF001 - one class in two faces
+
+    async def get_many(self, keys: Iterable[Data], *, family: str | None = None) -> list[bytes | None]:
+        """Like `Transaction.get_many`, without entering the conflict set."""
+        check_family(family)
+        return await self._transaction._get_many(as_keys(keys), family, keys_only=False, conflict=False)  # noqa: SLF001 - one class in two faces
+
+    async def get_range(
+        self,
+        begin: Data = b"",
+        end: Data | None = None,
+        *,
+        limit: int | None = None,
+        reverse: bool = False,
+        family: str | None = None,
+    ) -> list[KeyValue]:
+        """Like `Transaction.get_range`, without entering the conflict set."""
+        return await self._transaction._get_range(  # noqa: SLF001 - one class in two faces
+            begin, end, limit, family, reverse=reverse, conflict=False
+        )
+
+    async def count(self, begin: Data = b"", end: Data | None = None, *, family: str | None = None) -> int:
+        """Like `Transaction.count`, without entering the conflict set."""
+        read = self._transaction._get_range  # noqa: SLF001 - one class in two faces
+        return len(await read(begin, end, None, family, reverse=False, conflict=False, keys_only=True))
+
+
+def _number(name: str, number: object) -> bytes:
+    """
+    An operand in the form in which the cluster adds and compares.
+
+    Raises:
+        TypeError: Neither int nor bytes.
+        InvalidRequestError: It has no place in eight bytes, or the bytes are none or more than sixteen.
+    """
+    if isinstance(number, bytes | bytearray | memoryview):
+        number = bytes(number)
+        if 0 < len(number) <= NUMBER_BYTES_MAX:
+            return number
+        text = f"{name} must have 1 to {NUMBER_BYTES_MAX} bytes, not {len(number)}"
+        raise InvalidRequestError(text)
+    if not isinstance(number, int):
+        text = f"{name} must be int or bytes, not {type(number).__name__}"
+        raise TypeError(text)
+    if not -(1 << 63) <= number < 1 << 64:
+        text = f"{name} does not fit into eight bytes; give bytes of the length that you need, at most 16"
+        raise InvalidRequestError(text)
+    return (number % (1 << 64)).to_bytes(8, "little")
+
+
+def means_unknown_family(problem: KvorumError, family: str | None) -> bool:
+    """
+    Tell a family that did not exist at the read version, which is simply empty, from a request that is wrong.
+
+    The contract answers both with INVALID_ARGUMENT; a name of legal length in a read at a version that the server gave
+    leaves only the former.
+    """
+    return problem.code == "INVALID_ARGUMENT" and bool(family)

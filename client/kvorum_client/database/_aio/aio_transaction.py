@@ -1,0 +1,278 @@
+"""`AsyncTransaction`: what the function that `AsyncDatabase.run` runs reads and writes with."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from functools import partial
+from typing import TYPE_CHECKING, Any, TypeAlias
+
+from kvorum_client._base.inline import on_loop
+from kvorum_client._calls.batches import operation
+from kvorum_client._transactions.transaction import takes_one_request
+from kvorum_client.database._aio.codecs import (
+    as_codec,
+    decode_pair,
+    decode_value,
+    decode_values,
+    encode_pairs,
+    encode_value,
+    is_number,
+    must_count,
+)
+from kvorum_client.database._aio.given import keys_of, lifetime, pairs_of, to_be_stamped, ttl_of
+from kvorum_client.database._aio.pending import to_await, writes_if_awaited
+from kvorum_client.database._aio.swap import Swap
+from kvorum_client.errors import InvalidRequestError
+from kvorum_idl.values import COUNTER_BYTES, COUNTER_LIMIT
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
+
+    from kvorum_client._api.client import KvorumClient
+    from kvorum_client._transactions.transaction import SnapshotReads
+    from kvorum_client._transactions.transaction import Transaction as ClientTransaction
+    from kvorum_client.database._aio.codecs import Codec
+    from kvorum_client.database._aio.given import HasId, Pairs, Seconds
+    from kvorum_client.subspace import Key, Subspace
+
+_Counted: TypeAlias = "dict[bytes, tuple[Codec, Key]]"
+"""Keys that something is added to, with their codecs and their names."""
+
+
+class AsyncReadTransaction:
+    """The reads of a transaction. It depends on what they show, unless they are those of its ``snapshot``."""
+
+    def __init__(self, reads: ClientTransaction | SnapshotReads, space: Subspace, codec: Codec) -> None:
+        self._reads = reads
+        self.space = space
+        self.codec = codec
+
+    @to_await
+    async def get(self, key: Key, default: Any = None) -> Any:
+        """Value of a key; ``default`` if there is none."""
+        found = await self._reads.get(self.space.pack(key))
+        return default if found is None else decode_value(self.codec, key, found)
+
+    @to_await
+    async def items(
+        self,
+        start: Key = (),
+        *,
+        begin: Key = None,
+        end: Key = None,
+        prefix: Key = None,
+        limit: int | None = None,
+        reverse: bool = False,
+    ) -> list[tuple[Any, Any]]:
+        """Keys that begin with ``start``, and their values, in order; see `AsyncDatabase.items`."""
+        span = self.space.range(start, begin=begin, end=end, prefix=prefix)
+        pairs = await self._reads.get_range(*span, limit=limit, reverse=reverse)
+        return [decode_pair(self.space, self.codec, key, value) for key, value in pairs]
+
+
+class AsyncTransaction(AsyncReadTransaction):
+    """One attempt of a transaction: all reads show one moment, all writes happen at once, at the end."""
+
+    def __init__(
+        self,
+        transaction: ClientTransaction,
+        space: Subspace,
+        codec: Codec,
+        counted: _Counted | None = None,
+        writes: list[Any] | None = None,
+    ) -> None:
+        super().__init__(transaction, space, codec)
+        self.client = transaction
+        """The same in bytes, for what is not here."""
+        self._counted = {} if counted is None else counted
+        self._writes = [] if writes is None else writes
+
+    def __truediv__(self, part: Key) -> AsyncTransaction:
+        """The same transaction for the subspace whose keys begin like this."""
+        return AsyncTransaction(self.client, self.space / part, self.codec, self._counted, self._writes)
+
+    def with_codec(self, codec: Codec | str) -> AsyncTransaction:
+        """The same transaction with other values; see `AsyncDatabase.with_codec`."""
+        return AsyncTransaction(self.client, self.space, as_codec(codec), self._counted, self._writes)
+
+    @property
+    def snapshot(self) -> AsyncReadTransaction:
+        """The same reads, of the same moment, but the transaction commits also if others change what they show."""
+        return AsyncReadTransaction(self.client.snapshot, self.space, self.codec)
+
+    @to_await
+    async def exists(self, key: Key) -> bool:
+        """Whether there is such a key; its value is not fetched."""
+        return await self.client.exists(self.space.pack(key))
+
+    @to_await
+    async def get_many(self, keys: Iterable[Key], default: Any = None) -> list[Any]:
+        """The values of a list of keys, in its order; ``default`` for each that is missing."""
+        keys = keys_of(keys)
+        return decode_values(self.codec, keys, await self.client.get_many(map(self.space.pack, keys)), default)
+
+    @to_await
+    async def keys(
+        self,
+        start: Key = (),
+        *,
+        begin: Key = None,
+        end: Key = None,
+        prefix: Key = None,
+        limit: int | None = None,
+        reverse: bool = False,
+    ) -> list[Any]:
+        """The keys of `items`; their values are not fetched."""
+        span = self.space.range(start, begin=begin, end=end, prefix=prefix)
+        return [*map(self.space.unpack, await self.client.get_keys(*span, limit=limit, reverse=reverse))]
+
+    @to_await
+    async def count(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> int:
+        """How many keys `items` would give."""
+        return await self.client.count(*self.space.range(start, begin=begin, end=end, prefix=prefix))
+
+    @writes_if_awaited
+    async def set_if_absent(
+        self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: HasId | None = None
+    ) -> bool:
+        """Like `set`, unless there is such a key; returns whether it wrote. This reads the key."""
+        packed, encoded, ends = self.space.pack(key), encode_value(self.codec, key, value), lifetime(ttl, lease)
+        if await self.client.get(packed) is not None:
+            return False
+        self.client.set(packed, encoded, **ends)
+        return True
+
+    @writes_if_awaited
+    async def compare_and_set(
+        self,
+        key: Key,
+        expected: Any,
+        value: Any,
+        *,
+        ttl: Seconds | None = None,
+        lease: HasId | None = None,
+        keep_ttl: bool = False,
+    ) -> bool:
+        """See `AsyncDatabase.compare_and_set`. This reads the key."""
+        ends = lifetime(ttl, lease, keep_ttl=keep_ttl)
+        return await Swap(self.space, self.codec, key, expected, value, ends).within(self.client)
+
+    @writes_if_awaited
+    async def remove(self, key: Key) -> bool:
+        """Like `delete`; returns whether the key was there. This reads the key."""
+        found = await self.exists(key)
+        self.delete(key)
+        return found
+
+    def set(
+        self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: HasId | None = None, keep_ttl: bool = False
+    ) -> None:
+        """Write a key; see `AsyncDatabase.set`."""
+        if ttl is None and lease is None and not keep_ttl:
+            self.client._set_plain(self.space.pack(key), encode_value(self.codec, key, value))  # noqa: SLF001 - of this package
+            return
+        ends = lifetime(ttl, lease, keep_ttl=keep_ttl)
+        self.client.set(self.space.pack(key), encode_value(self.codec, key, value), **ends)
+
+    def set_many(self, pairs: Pairs, *, ttl: Seconds | None = None, lease: HasId | None = None) -> None:
+        """Write several keys; none of them if one cannot be encoded."""
+        ends = lifetime(ttl, lease)
+        for packed, encoded in encode_pairs(self.space, self.codec, pairs_of(pairs)):
+            self.client.set(packed, encoded, **ends)
+
+    def set_versionstamped_key(self, start: Key, value: Any) -> None:
+        """Write a new key below ``start``; see `AsyncDatabase.set_versionstamped_key`. Only the commit decides it."""
+        self.client.set_versionstamped_key(to_be_stamped(self.space, start), encode_value(self.codec, start, value))
+
+    def delete(self, key: Key) -> None:
+        """Remove a key; a missing one is no error."""
+        self.client.delete(self.space.pack(key))
+
+    def delete_many(self, keys: Iterable[Key]) -> None:
+        """Remove several keys."""
+        for packed in [*map(self.space.pack, keys_of(keys))]:
+            self.client.delete(packed)
+
+    def expire(self, key: Key, ttl: Seconds) -> None:
+        """Have a key end this long after the commit, if there is such a key then."""
+        self.client.expire(self.space.pack(key), ttl_of(ttl))
+
+    def persist(self, key: Key) -> None:
+        """Take a key's time or lease away at the commit."""
+        self.client.expire(self.space.pack(key), None)
+
+    def increment(self, key: Key, amount: int = 1, *, ttl: Seconds | None = None) -> None:
+        """
+        Have the commit do `AsyncDatabase.increment`, up to 30 times; it fails as a whole if one of them does.
+
+        The sum is not known before, unless `get` reads it; only then does the transaction depend on the key.
+        """
+        must_count(self.codec)
+        self.client.increment(self.space.pack(key), amount, **lifetime(ttl, None))
+
+    def add(self, key: Key, amount: int = 1) -> None:
+        """Add to an integer: no other transaction has to start again because of this. See `AsyncDatabase.add`."""
+        must_count(self.codec)
+        if type(amount) is int and not -COUNTER_LIMIT <= amount < 2 * COUNTER_LIMIT:
+            msg = f"the amount {amount} is too large for a counter, which has 64 bits"
+            raise InvalidRequestError(msg)
+        packed = self.space.pack(key)
+        is_written, value = self.client.written(packed)
+        if is_written:
+            _check_number(self.codec, key, value)
+        elif type(amount) is int and _counts_as_the_cluster(self.codec):
+            check = partial(_check_number, self.codec, key)
+            if self.client._add_to_counter(packed, amount, check):  # noqa: SLF001 - of this package
+                return
+        self.client.add(packed, amount)
+        if not is_written:
+            self._counted[packed] = self.codec, key
+
+    async def check_numbers(self) -> None:
+        """Refuse to add to what is no integer, where the commit cannot check that. `AsyncDatabase.run` does this."""
+        if not self._counted or self.client.closed:
+            return
+        counted = self._counted.copy()
+        self._counted.clear()
+
+        async def read() -> list[bytes | None]:
+            return await asyncio.gather(*map(self.client.stored, counted))
+
+        found = await on_loop(read())
+        for (codec, key), value in zip(counted.values(), found, strict=True):
+            _check_number(codec, key, value)
+
+    def clear(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> None:
+        """Delete all keys that `items` would give."""
+        self.client.clear_range(*self.space.range(start, begin=begin, end=end, prefix=prefix))
+
+    def cancel(self) -> None:
+        """Write nothing."""
+        self.client.cancel()
+
+
+async def _add_at_once(client: KvorumClient, space: Subspace, codec: Codec, key: Key, amount: int) -> bool:
+    """Add to a counter without a transaction. After False nothing was done: a transaction adds, or says why not."""
+    must_count(codec)
+    fits = type(amount) is int and -COUNTER_LIMIT <= amount < COUNTER_LIMIT
+    if not (fits and _counts_as_the_cluster(codec) and takes_one_request(client._caller)):  # noqa: SLF001 - of this package
+        return False
+    step = operation("ADD_TO_COUNTER", space.pack(key), amount.to_bytes(COUNTER_BYTES, "little", signed=True), None)
+    return not (await client._commit([step], None)).unmet  # noqa: SLF001 - of this package
+
+
+def _counts_as_the_cluster(codec: Any) -> bool:
+    """Whether it takes all the cluster's counters for numbers, as the built-in ones that count do."""
+    return str(getattr(codec.is_number, "__module__", "")).startswith("kvorum_client.")
+
+
+def _check_number(codec: Codec, key: Key, value: bytes | None) -> None:
+    if value is None or is_number(codec, value):
+        return
+    with contextlib.suppress(ValueError):
+        if type(number := codec.decode(value)) is int:
+            msg = f"{key!r} holds {number}, which is too large for a counter: nothing can be added to it"
+            raise TypeError(msg)
+    msg = f"{key!r} holds {value[:40]!r}, which is no integer: nothing can be added to it"
+    raise TypeError(msg)

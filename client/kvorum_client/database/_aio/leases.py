@@ -1,0 +1,424 @@
+"""Leases and locks that are kept alive by themselves, and that say so when they cannot be."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import logging
+import os
+import socket
+import threading
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Self, cast
+
+from kvorum_client._base.interrupts import pass_on
+from kvorum_client._transactions.transaction import Transaction
+from kvorum_client.database._aio.given import timeout_of
+from kvorum_client.database._aio.joining import Joining
+from kvorum_client.database._aio.pending import MayBeAwaited
+from kvorum_client.database._aio.renewal import PAUSE_S, Holding, Renewal, the_loop
+from kvorum_client.errors import KvorumError, LeaseLostError, LeaseNotFoundError, UnavailableError
+from kvorum_client.results import WatchRange
+from kvorum_client.subspace import Subspace
+from kvorum_idl.values import HOLDER_BYTES_MAX
+
+if TYPE_CHECKING:
+    from collections.abc import Coroutine, Iterator
+    from types import TracebackType
+
+    from kvorum_client._api.client import KvorumClient
+    from kvorum_client.database._aio.given import Seconds
+
+LOOK_S: Final = 2.0
+"""How often a program that waits for a lock asks the leader too: the node at which it watches may hang."""
+
+ASK_S: Final = 1.0
+"""Time for finding out whether a lock is free, however short its timeout is."""
+
+LEAVE_S: Final = 0.5
+"""How long a program that gives up waits to be out of the queue; after that it goes on in the background."""
+
+ENTERED_BEFORE: Final = "a lock or lease can be entered once: call db.lock() or db.lease() for each block"
+
+
+class AsyncLease:
+    """
+    A lease that is renewed for as long as the ``async with`` block runs.
+
+    If the cluster cannot be reached in time, the block is cancelled before the lease ends there, and `LeaseLostError`
+    is raised in its place. At the end of the block the lease is revoked, and its keys are deleted.
+    """
+
+    def __init__(self, client: KvorumClient, ttl: float) -> None:
+        self._client = client
+        self.ttl = ttl
+        """Seconds that the cluster waits for a renewal."""
+        self._entered = False
+        self._lease: Renewal | None = None
+
+    @property
+    def id(self) -> int:
+        """Its name in the cluster; raises RuntimeError before the block has begun."""
+        if self._lease is None:
+            msg = "the lease has not begun: use it inside of `with db.lease() as lease`, or `async with`"
+            raise RuntimeError(msg)
+        return self._lease.id
+
+    @property
+    def lost(self) -> bool:
+        """Whether it may have ended in the cluster. Any thread may ask, also while the event loop is blocked."""
+        return self._lease is not None and self._lease.lost
+
+    async def __aenter__(self) -> Self:
+        await (await self._take()).begin_block()
+        return self
+
+    async def _take(self) -> Renewal:
+        if self._entered:
+            raise RuntimeError(ENTERED_BEFORE)
+        self._entered = True
+        lease = await Renewal.grant(self._client, self.ttl)
+        if lease.is_late:  # the grant had to wait, perhaps for an election, so little of its time is certain
+            lease.give_up()
+            lease = await Renewal.grant(self._client, self.ttl)
+        self._lease = lease
+        return lease
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, problem: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        assert self._lease is not None
+        await self._lease.end_block(kind, problem, traceback)
+
+
+LOCKS: Final = "kvorum.locks"
+"""Column family of the queues, so that locks and data of the same name have nothing to do with each other."""
+
+
+class Kind(NamedTuple):
+    """What a queue is for: locks, semaphores and elections differ only in this."""
+
+    end_of_name: bytes
+    """
+    Stands between the name and the numbers of the queue. No element of a tuple begins with it, so the queue of
+    ``"job"`` does not contain that of ``("job", 7)``. It is below `BEHIND_ALL`, so a grant for the name covers it.
+    """
+    taken: str
+    """Why a program did not get its turn in time."""
+    permits: int = 1
+    """How many at its head have their turn."""
+
+    def queue(self, name: Subspace) -> Subspace:
+        """The keys of the places."""
+        return Subspace(prefix=name.prefix + self.end_of_name)
+
+
+LOCK: Final = Kind(b"\x03", "somebody else holds the lock, or this program does: locks are not reentrant")
+SEMAPHORE: Final = Kind(b"\x04", "all permits of the semaphore are taken")
+ELECTION: Final = Kind(b"\x06", "another candidate leads")
+SUBSCRIPTION: Final = Kind(b"\x07", "another program runs the subscription")
+
+
+def holder_name() -> str:
+    """What operators see of this program in a queue."""
+    return f"{socket.gethostname()}, process {os.getpid()}"
+
+
+class LockHolder(NamedTuple):
+    """Who holds a lock."""
+
+    name: str
+    """Its host and its process."""
+    token: int
+    """What `AsyncLock.token` is there."""
+
+
+class HasTransaction(Protocol):
+    """An `AsyncTransaction`, as far as a lock needs it."""
+
+    client: Transaction
+
+
+def must_be_transaction(given: object, kind: type) -> None:
+    """Refuse a database in the place of a transaction: its writes would not depend on the lock."""
+    if not isinstance(given, kind):
+        msg = "confirm needs a transaction: call it in a function that db.run runs, and write in the same one"
+        raise TypeError(msg)
+
+
+class AsyncLock:
+    """
+    A lock that one program holds at a time; whoever asks first gets it first.
+
+    The block is cancelled as `AsyncLease` says. A program that was paused may still run for a moment after the lock
+    went to another one, so whatever must not happen twice should be a transaction that calls `confirm`.
+    """
+
+    def __init__(
+        self,
+        client: KvorumClient,
+        name: Subspace,
+        ttl: float,
+        timeout: float | None,
+        kind: Kind = LOCK,
+        value: bytes | None = None,
+    ) -> None:
+        self._client = client
+        self._name = name
+        self._kind = kind
+        self._queue = kind.queue(name)
+        self._value = value
+        """Of its place, instead of the name of this program."""
+        self._ttl = ttl
+        self._timeout = timeout
+        self._in_use = threading.Lock()
+        """Held from `acquire` to `release`, and for ever once a block has begun."""
+        self._acquired: Holding | None = None
+        self._lease: Renewal | None = None
+        """Keeps its place in the queue; None while it has none."""
+        self._joining: Joining | None = None
+        """Its request for one, until that is answered."""
+        self._number = 0
+        """Of its place."""
+        self._asked_at: float | None = None
+        self._obstacle = "the cluster did not say in time whether the lock is free"
+        self.token = 0
+        """Larger for every later holder, from when the lock is held: other systems can refuse a smaller one."""
+
+    @property
+    def lost(self) -> bool:
+        """Whether somebody else may hold it by now; see `AsyncLease.lost`."""
+        lease = self._lease
+        return lease is not None and lease.lost
+
+    @property
+    def lease_id(self) -> int | None:
+        """The lease that keeps it, for keys that shall end with it; None before it was asked for."""
+        lease = self._lease
+        return None if lease is None else lease.id
+
+    async def __aenter__(self) -> Self:
+        await (await self._take()).begin_block()
+        return self
+
+    def _holding(self) -> Holding:
+        return Holding(self._take, self._take_at_once, self._leave)
+
+    async def _take_at_once(self) -> Renewal | None:
+        """Take a free lock in the thread of a blocking caller; after None, `_take` goes on from where this got."""
+        if not self._can_join_at_once() or not self._in_use.acquire(blocking=False):
+            return None
+        self._asked_at = the_loop().time()
+        try:
+            lease, is_first = await self._join_at_once(ASK_S)
+        except KvorumError as problem:
+            pass_on(problem)
+            if not problem.transient:
+                raise
+        else:
+            lease.keep()
+            if is_first and not lease.is_late:
+                self.token = self._number
+                return lease
+        self._in_use.release()
+        return None
+
+    def _leave(self) -> asyncio.Task[None] | None:
+        """Give up its place in the background, if it may have one."""
+        place = self._lease or self._joining
+        return None if place is None else place.give_up()
+
+    async def _take(self) -> Renewal:
+        if not self._in_use.acquire(blocking=False):
+            raise RuntimeError(ENTERED_BEFORE)
+        asked_at = self._asked_at or the_loop().time()
+        # The client's own timeout ends a single try: an outage must not look as if somebody else did the work.
+        limit = asyncio.timeout_at(asked_at + max(self._timeout, ASK_S) if self._timeout else None)
+        try:
+            async with limit:
+                lease = await self._acquire(limit, None if self._timeout is None else asked_at + self._timeout)
+        except (Exception, asyncio.CancelledError) as problem:
+            if (leaving := self._leave()) is not None:
+                await asyncio.wait((leaving,), timeout=LEAVE_S)
+            if isinstance(problem, TimeoutError):
+                raise TimeoutError(self._obstacle) from None
+            raise
+        self.token = self._number
+        return lease
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, problem: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        assert self._lease is not None
+        await self._lease.end_block(kind, problem, traceback)
+
+    async def acquire(self, blocking: bool = True, timeout: Seconds | None = None) -> bool:  # noqa: ASYNC109, FBT001, FBT002 - as in threading
+        """
+        Take it until `release`, where ``async with`` does not fit. Nothing is cancelled if it is lost: look at `lost`.
+
+        Args:
+            blocking: False: only if it is free.
+            timeout: Instead of that of `AsyncDatabase.lock`.
+
+        Returns:
+            False if somebody else held it for all that time.
+
+        Raises:
+            TimeoutError: The cluster did not say in that time whether it is free.
+        """
+        taken = False
+        with self._acquiring(blocking=blocking, timeout=timeout) as holding:
+            await holding.begin()
+            taken = True
+        return taken  # noqa: RET504 - the context may end the block early
+
+    async def release(self) -> None:
+        """End what `acquire` began, from any task; raises LeaseLostError if the lock was lost before."""
+        await self._let_go().finish()
+
+    @contextlib.contextmanager
+    def _acquiring(self, *, blocking: bool, timeout: Seconds | None) -> Iterator[Holding]:
+        """Around the wait of `acquire`, on both faces; ends without an error if somebody else holds the lock."""
+        if not blocking and timeout is not None:
+            msg = "blocking=False does not wait: give no timeout"
+            raise ValueError(msg)
+        wait_s = self._timeout if timeout is None else timeout_of(timeout)
+        if not self._in_use.acquire(blocking=False):
+            msg = "this lock object is in use, and not reentrant: call db.lock() for each thread or task"
+            raise RuntimeError(msg)
+        # One of its own: that of an interrupted call may still be leaving the queue.
+        turn = AsyncLock(self._client, self._name, self._ttl, wait_s if blocking else 0, self._kind, self._value)
+        holding = turn._holding()
+        try:
+            yield holding
+        except BaseException as problem:
+            self._in_use.release()
+            if not isinstance(problem, TimeoutError) or turn._obstacle != self._kind.taken:
+                raise
+            pass_on(problem)
+        else:
+            self._acquired, self._lease, self.token = holding, turn._lease, turn.token
+
+    def _let_go(self) -> Holding:
+        """What `release` has to end; from now on it can be taken again."""
+        holding, self._acquired = self._acquired, None
+        if holding is None:
+            msg = "this lock was not taken with acquire(), or was released already"
+            raise RuntimeError(msg)
+        self._lease, self.token = None, 0
+        self._in_use.release()
+        return holding
+
+    async def holder(self) -> LockHolder | None:
+        """Who holds it now, this program or another one; None if it is free."""
+        return next(iter(await self.holders()), None)
+
+    async def holders(self) -> list[LockHolder]:
+        """Who holds it now, the oldest first: several only if it is the permit of a semaphore."""
+        queue, permits = self._queue, self._kind.permits
+        places = await self._client.run(lambda tr: tr.get_range(*queue.range(), limit=permits, family=LOCKS))
+        return [LockHolder(json.loads(name), cast("int", queue.unpack(key))) for key, name in places]
+
+    async def locked(self) -> bool:
+        """Whether anybody holds it now."""
+        return len(await self.holders()) == self._kind.permits
+
+    def confirm(self, tr: HasTransaction) -> Coroutine[Any, Any, None]:
+        """
+        Have a transaction commit only if this program holds the lock; raises LeaseLostError if it does not.
+
+        With ``await`` that is raised at once, without it by the commit.
+        """
+        must_be_transaction(tr.client, Transaction)
+        # A program that only waits has the token 0, which is no place in any queue.
+        text = "the lock was lost: its lease has ended" if self.token else "this program does not hold the lock"
+        if self.token and not self._client.owns(tr.client):
+            # It may be the same cluster, through another `connect`.
+            text = "the transaction's database does not have this lock: it is another database, or the lock was lost"
+        tr.client.require(self._queue.pack(self.token), family=LOCKS, otherwise=LeaseLostError(text))
+        return MayBeAwaited(tr.client.check_required)
+
+    async def _acquire(self, limit: asyncio.Timeout, due: float | None) -> Renewal:
+        """Wait for its turn in the queue, through any outage. Whoever loses its place joins again."""
+        warned = False
+        while True:
+            try:
+                lease, is_first = (self._lease, False) if self._lease else await self._join()
+                while not is_first and (ahead := await self._client.run(self._ahead)) is not None:
+                    self._obstacle = self._kind.taken
+                    if self._timeout == 0:
+                        raise TimeoutError
+                    limit.reschedule(due)
+                    await self._deleted(*ahead, lease)
+                if lease.is_late:
+                    await lease.renew()
+            except LeaseNotFoundError:
+                if self._lease is not None:
+                    self._lease.give_up()
+                    self._lease = None
+            except KvorumError as problem:
+                if self._timeout == 0 or not problem.transient:
+                    raise
+                if not warned and isinstance(problem, UnavailableError):
+                    warned = True  # else a wrong URL would look like a lock that is never free
+                    logging.getLogger("kvorum").warning("a lock waits until the cluster answers: %s", problem)
+            else:
+                return lease
+            await asyncio.sleep(PAUSE_S)
+
+    def _holder(self) -> bytes:
+        return json.dumps(holder_name()).encode() if self._value is None else self._value
+
+    def _can_join_at_once(self) -> bool:
+        return Joining.is_possible(self._client) and len(self._value or b"") <= HOLDER_BYTES_MAX
+
+    async def _join(self) -> tuple[Renewal, bool]:
+        """Get a lease, and with it the last place in the queue; and whether that is known to be the first one."""
+        if self._joining is not None or self._can_join_at_once():
+            return await self._join_at_once()
+        lease = self._lease = await Renewal.grant(self._client, self._ttl)
+
+        async def stand_behind(tr: Transaction) -> int:
+            # Of two that join at once, one has to begin again because of this read.
+            await tr.get_range(*self._queue.range(), limit=1, reverse=True, family=LOCKS)
+            number = await tr.get_read_version()  # these grow, so they number those who come
+            tr.set(self._queue.pack(number), self._holder(), lease=lease.id, family=LOCKS)
+            return number
+
+        try:
+            self._number = await self._client.run(stand_behind)
+        except KvorumError:
+            lease.give_up()  # the commit may still take effect, and this program would wait behind itself
+            self._lease = None
+            raise
+        return lease, False
+
+    async def _join_at_once(self, timeout_s: float | None = None) -> tuple[Renewal, bool]:
+        """Do that with one request."""
+        self._joining = self._joining or Joining(self._client, self._queue.prefix, self._holder(), self._ttl)
+        lease, reply = await self._joining.send(timeout_s)
+        # A node of 0.2.0 has only granted the lease: then the place is not found, and this program joins again.
+        self._lease, self._number, self._joining = lease, reply.place or 0, None
+        return lease, bool(reply.first)
+
+    async def _ahead(self, tr: Transaction) -> tuple[bytes, int] | None:
+        """The key as many places before its own as there are permits, if any, and the version at which it was there."""
+        begin, own, permits = self._queue.range()[0], self._queue.pack(self._number), self._kind.permits
+        found = await tr.get_range(begin, own + b"\x00", limit=permits + 1, reverse=True, family=LOCKS)
+        if not found or found[0].key != own:
+            msg = "the lease has ended while it waited"
+            raise LeaseNotFoundError(msg)
+        return (found[-1].key, await tr.get_read_version()) if len(found) > permits else None
+
+    async def _deleted(self, key: bytes, version: int, lease: Renewal) -> None:
+        """Wait until a place from this key to its own has changed, or this program has lost its place."""
+        own, permits = self._queue.pack(self._number), self._kind.permits
+        async with self._client.watch(ranges=[WatchRange(key, own, LOCKS)], from_version=version) as watch:
+            while not lease.ended:
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(LOOK_S):
+                        await anext(watch)
+                        return
+                left = await self._client.get_range(key, own, limit=permits, family=LOCKS, consistency="read_index")
+                if len(left) < permits:
+                    return

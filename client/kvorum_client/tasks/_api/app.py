@@ -1,0 +1,543 @@
+"""`Tasks` and `Task`: a program's functions as tasks, and how their jobs are enqueued."""
+
+from __future__ import annotations
+
+import copy
+import functools
+import inspect
+import json
+import logging
+import sys
+import weakref
+from datetime import datetime
+from numbers import Integral, Real
+from typing import TYPE_CHECKING, Any, Concatenate, Final, Generic, ParamSpec, Protocol, Self, TypeVar, cast, overload
+
+from kvorum_client.backends.connection import Connection, Source
+from kvorum_client.database import AsyncDatabase, AsyncTransaction, Database, Subspace, Transaction
+from kvorum_client.recipes import jobs
+from kvorum_client.recipes.checks import must_be, signature
+from kvorum_client.recipes.queue import KEY_BYTES_MAX, must_be_name
+from kvorum_client.tasks._api.handles import JobHandle, TaskQueue
+from kvorum_client.tasks._api.hooks import Hooks, must_take, with_job
+from kvorum_client.tasks._api.schedule_calls import ScheduleCalls
+from kvorum_client.tasks._logging import failures
+from kvorum_client.tasks._stored import joins
+from kvorum_client.tasks._stored.records import KEEP_S, Options, current
+from kvorum_client.tasks._stored.schedules import Schedule
+from kvorum_client.tasks._stored.store import COMMON, Store
+from kvorum_client.toolkit import KEY_TTL, check_url, current_task, encode_value, monotonic, must_be_awaited, seconds_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
+    from contextlib import AbstractAsyncContextManager, AbstractContextManager
+    from contextvars import ContextVar
+    from datetime import tzinfo
+
+    from kvorum_client import Transaction as ByteTransaction
+    from kvorum_client.tasks._stored.records import JobInfo, Record, WorkerInfo
+    from kvorum_client.toolkit import Key, Seconds
+
+P = ParamSpec("P")
+R = TypeVar("R")
+F = TypeVar("F", bound="Callable[..., Any]")
+
+PRIORITY_MAX: Final = 100
+LIMIT_MAX: Final = 1000
+
+log: Final = logging.getLogger("kvorum")
+
+
+class Task(Generic[P, R]):
+    """A function that workers run. `Tasks.task` makes it."""
+
+    def __init__(self, app: Tasks, function: Callable[..., Any], name: str, options: Options) -> None:
+        given: object = function
+        if not callable(given) or inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            msg = f"a task is a function that returns, not {function!r}; give options by name, as in task(name=...)"
+            raise TypeError(msg)
+        functools.update_wrapper(self, function, updated=())
+        self.app, self.function, self.name, self.options = app, function, must_be_name(name), options
+        self.is_async = inspect.iscoroutinefunction(function)
+        first = next(iter(signature(function).parameters), None)
+        if first in {"self", "cls"}:
+            msg = f"no job can give {first} to {name}: make it a plain function; kvorum.current_job() has its job"
+            raise TypeError(msg)
+        self.takes_tr = first == "tr"
+        self.signature = signature_of(function, skip=self.takes_tr)
+        """Of the arguments that a job has."""
+        self._using: dict[str, Any] = {}
+        self._plain = function
+
+    def __repr__(self) -> str:
+        return f"Task({self.name!r})"
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        """Call the plain function, here and now."""
+        if self._using:
+            msg = f"this would call {self.name} now, without its options: write using(...).enqueue(...)"
+            raise TypeError(msg)
+        return self._plain(*args, **kwargs)
+
+    def using(
+        self,
+        *,
+        tr: Transaction | AsyncTransaction | None = None,
+        delay: Seconds | None = None,
+        at: datetime | float | None = None,
+        key: Key = None,
+        priority: int | None = None,
+        queue: str | None = None,
+        meta: Mapping[str, Any] | None = None,
+        after: Iterable[JobHandle[Any] | str] | None = None,
+        expires: Seconds | datetime | None = None,
+    ) -> Self:
+        """
+        The same task, with options for the jobs that are enqueued through it.
+
+        Args:
+            tr: Enqueue if and when this transaction commits.
+            delay: Seconds before the job may run; less than 0 counts as 0.
+            at: When it may run: a datetime with a time zone, or as `time.time` counts.
+            key: While a job of this task with this key is unfinished, enqueue nothing and give that one.
+                That job itself may enqueue its successor.
+            priority: Instead of the task's.
+            queue: Instead of the task's.
+            meta: A little JSON for `JobInfo.meta`.
+            after: Jobs, or their ids, that must be done first. The task finds `JobInfo.results` in `current_job`.
+            expires: Seconds after the enqueue, or a datetime with a time zone, by which it must have begun.
+        """
+        if isinstance(at, datetime) and at.utcoffset() is None:
+            msg = f"at needs a time zone, as in datetime.now(UTC); {at} has none"
+            raise ValueError(msg)
+        if not isinstance(at, datetime | Real | None):
+            msg = f"at must be a datetime with a time zone, or seconds since 1970, not {type(at).__name__}"
+            raise TypeError(msg + "; datetime.fromisoformat reads text" * isinstance(at, str))
+        at = at.timestamp() if isinstance(at, datetime) else at
+        given = {
+            "tr": tr,
+            "delay": None if delay is None else _seconds("delay", max(seconds_of("delay", delay), 0)),
+            "at": None if at is None else _seconds("at", at, most=jobs.wall() + KEY_TTL[1]),
+            "key": None if key is None else _short("key", Subspace().pack(key)).hex(),
+            "priority": None if priority is None else _whole("priority", priority, -PRIORITY_MAX, PRIORITY_MAX),
+            "queue": None if queue is None else must_be_name(queue),
+            "after": None if after is None else _ids(after),
+            "expires": None if expires is None else _expiry(expires),
+            "meta": None if meta is None else json.loads(_short("meta", json.dumps(dict(meta)).encode())),
+        }
+        other = copy.copy(self)
+        other._using = using = self._using | {name: each for name, each in given.items() if each is not None}  # noqa: SLF001 - a copy
+        if "delay" in using and "at" in using:
+            msg = "give delay or at, not both"
+            raise ValueError(msg)
+        return other
+
+    def job_for(self, args: Sequence[Any], kwargs: Mapping[str, Any], codec: Any) -> tuple[Record, bytes]:
+        """The fields and the stored arguments of a new job; raises TypeError if the function cannot take these."""
+        self.check(args, kwargs)
+        using: dict[str, Any] = {"queue": self.options.queue, "priority": self.options.priority, **self._using}
+        now = jobs.wall()
+        due = max(using.get("at", 0), now + using.get("delay", 0))
+        fields = cast("Record", {name: using[name] for name in ("queue", "priority", "key", "meta") if name in using})
+        fields |= {"task": self.name, "state": "delayed" if due > now else "waiting", "enqueued": now, "due": due}
+        fields |= {"lane": self.name if self.options.limit else COMMON, "keep": self.options.keep}
+        if using.get("after"):
+            fields |= {"after": using["after"], "lane": self.name + joins.LANE}
+        if (expires := using.get("expires", self.options.expires)) is not None:
+            fields["expires"] = expires.timestamp() if isinstance(expires, datetime) else now + expires
+            fields["lane"] = self.name + joins.LANE
+        if "key" in fields and (caller := current.get()) is not None:
+            fields["behind"] = caller.id
+        fields |= self.app._hooks.capture()  # noqa: SLF001 - of this module
+        return fields | _trace(), encode_value(codec, self.name, [list(args), dict(kwargs)])
+
+    def check(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
+        """Raise TypeError if the function cannot take these arguments."""
+        try:
+            self.signature.bind(*args, **kwargs)
+        except TypeError as problem:
+            msg = f"the arguments do not fit the task {self.name}{self.signature}: {problem}"
+            for name in (kwargs.keys() - self.signature.parameters) & inspect.signature(self.using).parameters.keys():
+                msg += f"; as an option, it is using({name}=...).enqueue(...)"
+            raise TypeError(msg) from None
+
+    async def _put(self, job: tuple[Record, bytes], tr: AsyncTransaction | None) -> JobHandle[R]:
+        store, client = self.app.store, self.app.connection.db.client
+
+        async def put(own: ByteTransaction) -> tuple[str, ByteTransaction]:
+            return await store.put(own, *job), own
+
+        if tr is None:
+            job_id, own = await client.run(put)
+            handle: JobHandle[R] = JobHandle(self.app, job_id)
+            if own.committed_version and job[0].keys().isdisjoint(("key", "after")):  # so it is new, and unfinished
+                handle._enqueued = store, own.committed_version, monotonic()  # noqa: SLF001 - of this package
+            return handle
+        if not client.owns(tr.client):
+            await self.app.check_database(tr)
+        return JobHandle(self.app, await store.put(tr.client, *job))
+
+    def enqueue(self, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
+        """Have a worker call it with these arguments."""
+        job, tr = self.job_for(args, kwargs, self.app.store.codec), self._using.get("tr")
+        if tr is not None:
+            must_be(tr, Transaction, "enqueue needs the tr of a blocking db.run; in async code, await aenqueue")
+        return self.app.connection.run(self._put(job, tr and tr.transaction))
+
+    def aenqueue(self, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, JobHandle[R]]:
+        """See `enqueue`. A transaction does not commit if ``await`` is forgotten."""
+        job, tr = self.job_for(args, kwargs, self.app.store.codec), self._using.get("tr")
+
+        async def aenqueue() -> JobHandle[R]:  # Python's warning of a forgotten await names it
+            return await self.app.connection.arun(self._put(job, None))
+
+        if tr is None:
+            return aenqueue()
+        must_be(tr, AsyncTransaction, "aenqueue needs the tr of an async db.run; in blocking code, call enqueue")
+        return must_be_awaited(tr, "task.using(tr=tr).aenqueue", self._put(job, tr))
+
+
+class Decorator(Protocol):
+    """What `Tasks.task` is: a job has the function's arguments without ``tr``, and its awaited result."""
+
+    @overload
+    def __call__(
+        self, function: Callable[Concatenate[AsyncTransaction, P], Coroutine[Any, Any, R]], /
+    ) -> Task[P, R]: ...
+    @overload
+    def __call__(self, function: Callable[Concatenate[Transaction, P], R], /) -> Task[P, R]: ...
+    @overload
+    def __call__(self, function: Callable[P, Coroutine[Any, Any, R]], /) -> Task[P, R]: ...
+    @overload
+    def __call__(self, function: Callable[P, R], /) -> Task[P, R]: ...
+    @overload
+    def __call__(
+        self,
+        *,
+        name: str | None = None,
+        queue: str = "default",
+        priority: int = 0,
+        attempts: int = 5,
+        backoff: Seconds = 1.0,
+        final: type[BaseException] | tuple[type[BaseException], ...] = (),
+        timeout: Seconds | None = None,
+        soft_timeout: Seconds | None = None,
+        limit: int | None = None,
+        keep: Seconds = KEEP_S,
+        expires: Seconds | None = None,
+    ) -> Decorator: ...
+
+
+class Tasks(ScheduleCalls):
+    """
+    The tasks and schedules of a program.
+
+    ::
+
+        app = kvorum.Tasks("kvorum://localhost/shop")
+
+        @app.task
+        def add(a: int, b: int) -> int:
+            return a + b
+
+        add.enqueue(1, 2).result()
+
+    Args:
+        source: A URL, which is opened at the first use, or a database. By default KVORUM_URL.
+    """
+
+    task_class: type[Task[..., Any]] = Task
+    """What `task` makes; a framework has its own."""
+
+    def __init__(self, source: Source = None) -> None:
+        if not isinstance(source, Database | AsyncDatabase | None):
+            must_be(source, str, "Tasks needs a URL or a database")
+            check_url(source)
+        self.connection = Connection(source)
+        self.tasks: dict[str, Task[..., Any]] = {}
+        self.schedules: dict[str, Schedule] = {}
+        self.around: list[
+            Callable[[JobInfo], AbstractContextManager[object] | AbstractAsyncContextManager[object]]
+        ] = []
+        """Each attempt runs inside of what these give, the first outermost; they see what the task raises."""
+        self.resolve: Callable[[str], Task[..., Any] | None] = lambda _: None
+        """Asked for a task that is not registered; None leaves its jobs to other workers."""
+        self.task: Decorator = self._task
+        """Makes a function a task, as ``@app.task`` or ``@app.task(attempts=3)``; see docs/tasks/define.md."""
+        self._hooks = Hooks(self.tasks)
+        self._store: tuple[AsyncDatabase, Store] | None = None
+        self._scheduled: dict[str, object] = {}
+        self._probe = jobs.new_id()
+        self._checked: weakref.WeakSet[object] = weakref.WeakSet()
+
+    @property
+    def db(self) -> Database:
+        """The blocking database of the tasks, for the program's own keys and transactions."""
+        return self.connection.blocking
+
+    @property
+    def store(self) -> Store:
+        """The stored jobs."""
+        db, known = self.connection.db, self._store
+        if known is None or known[0] is not db:
+            known = self._store = db, Store(db.space, db.codec, self._hooks.stamp)
+        return known[1]
+
+    def _task(self, function: Any = None, /, *, name: str | None = None, **options: Any) -> Any:
+        rules = options_of(**options)
+        if function is None:
+            return functools.partial(self._task, name=name, **options)
+        task = self.task_class(self, function, name or _name_of(function), rules)
+        known = self.tasks.get(task.name)
+        if task.name in self._hooks.failures or (known is not None and not _is_reloaded(known.function, function)):
+            msg = f"there is a task {task.name!r} already: give one of them another name, as in task(name=...)"
+            raise ValueError(msg)
+        self.tasks[task.name] = task
+        return task
+
+    def on_process_start(self, hook: F) -> F:
+        """A decorator: call this in each process that runs jobs, before its first job."""
+        must_take(hook, "on_process_start")
+        self._hooks.starts.append(hook)
+        return hook
+
+    def on_process_stop(self, hook: F) -> F:
+        """A decorator: call this in each process that runs jobs, after its last job, unless it is killed."""
+        must_take(hook, "on_process_stop")
+        self._hooks.stops.append(hook)
+        return hook
+
+    def on_failure(
+        self, hook: Any = None, /, *, name: str | None = None, attempts: int = 5, timeout: Seconds | None = 60
+    ) -> Any:
+        """A decorator: each new dead letter gets a job that calls ``hook(job)`` or ``hook(tr, job)``."""
+        rules = options_of(attempts=attempts, timeout=timeout)
+        if hook is None:
+            return functools.partial(self.on_failure, name=name, attempts=attempts, timeout=timeout)
+        task = self.task_class(self, with_job(self.job, hook), name or _name_of(hook), rules)
+        known = self.tasks.get(task.name) or self._hooks.failures.get(task.name)
+        if known is not None and (task.name in self.tasks or not _is_reloaded(known.function, hook)):
+            msg = f"there is a task or hook {task.name!r} already: give it another name, as in on_failure(name=...)"
+            raise ValueError(msg)
+        self._hooks.failures[task.name] = task
+        return hook
+
+    def carry(
+        self,
+        source: ContextVar[Any] | Callable[[], Mapping[str, Any]],
+        bind: Callable[..., AbstractContextManager[Any]] | None = None,
+    ) -> None:
+        """Have a context variable travel with each job; or what ``source()`` gives, for ``with bind(**that)``."""
+        self._hooks.carry(source, bind)
+
+    def named(self, name: str) -> Task[..., Any]:
+        """A task to enqueue by its name alone. If this program lacks it, only the worker checks the arguments."""
+
+        def elsewhere(*_args: Any, **_kwargs: Any) -> None:
+            msg = f"this program has only the name of the task {name}: call enqueue"
+            raise TypeError(msg)
+
+        if (known := self.tasks.get(must_be_name(name))) is None:
+            _short("task name", name.encode())  # a worker that lacks the task puts the name into a key
+        return known or self.task_class(self, elsewhere, name, Options())
+
+    def find(self, name: str) -> Task[..., Any] | None:
+        """The task of this name, if this program has it."""
+        return self.tasks.get(name) or self._hooks.failures.get(name) or self.resolve(name)
+
+    def schedule(
+        self,
+        name: str,
+        task: Task[..., Any],
+        *,
+        cron: str | None = None,
+        every: Seconds | None = None,
+        args: Sequence[Any] = (),
+        kwargs: Mapping[str, Any] | None = None,
+        timezone: str | tzinfo = "UTC",
+        overlap: bool = False,
+    ) -> None:
+        """
+        Declare a schedule, in a module that the workers import. Anywhere else, as in a view, call `set_schedule`.
+
+        The workers of the task's queue enqueue it at each due time; with ``overlap`` also beside the last job.
+        """
+        found = self._rule_of(name, task, cron=cron, every=every, args=args, kwargs=kwargs, overlap=overlap)
+        if found is None:
+            return
+        task, when = found
+        queue = task._using.get("queue", task.options.queue)  # noqa: SLF001 - of this module
+        given = task.name, queue, when, timezone, repr((args, kwargs or {}))
+        if must_be_name(name) in self.schedules and self._scheduled.get(name) != given:
+            msg = f"there is a schedule {name!r} already: give one of them another name"
+            raise ValueError(msg)
+        schedule = Schedule(name, task, queue, (args, kwargs or {}), when, timezone)
+        if name not in self.schedules and failures.served is self:
+            text = "schedule %r comes too late to run: call app.schedule in a module that workers import at start"
+            text += ", or else app.set_schedule"
+            log.warning(text, name, stacklevel=2)
+        self.schedules[name] = schedule
+        self._scheduled[name] = given
+
+    def _rule_of(self, name: str, task: Any, **given: Any) -> tuple[Task[..., Any], str | float] | None:
+        """Check a schedule; returns its task, and its cron line or interval. A framework returns None to ignore it."""
+        must_be(task, Task, "a schedule needs a function with @app.task")
+        using = task._using  # noqa: SLF001 - of this module
+        if using.get("after"):
+            msg = "using(after=...) is for one job, not for a schedule"
+            raise ValueError(msg)
+        expires, delay = using.get("expires", task.options.expires), using.get("delay", 0)
+        if isinstance(expires, datetime):
+            msg = "a datetime as expires is for one job, not for a schedule: give seconds"
+            raise ValueError(msg)  # noqa: TRY004 - as for the other options of one job
+        if expires is not None and expires <= delay:
+            msg = f"the schedule would never run: its jobs expire after {expires:g} s, with a delay of {delay:g} s"
+            raise ValueError(msg)
+        args, cron, every = given["args"], given["cron"], given["every"]
+        if not isinstance(args, list | tuple):
+            msg = f"args must be a list or a tuple, not {type(args).__name__}"
+            raise TypeError(msg)
+        if not hasattr(kwargs := given["kwargs"] or {}, "keys"):
+            msg = f"kwargs must be a dict, not {type(kwargs).__name__}"
+            raise TypeError(msg)
+        task.check(args, kwargs)
+        if (cron is None) == (every is None):
+            msg = "a schedule needs either cron or every"
+            raise ValueError(msg)
+        when = cron if cron is not None else _seconds("every", every, least=0.1)
+        return task if given["overlap"] else task.using(key=("kvorum.schedule", name)), when
+
+    def job(self, job_id: str) -> JobHandle[Any]:
+        """The job with this id; nothing is read yet."""
+        must_be(job_id, str, "this needs job.id, which is a string")
+        return JobHandle(self, job_id)
+
+    def queue(self, name: str = "default") -> TaskQueue:
+        """The queue of this name."""
+        return TaskQueue(self, must_be_name(name))
+
+    async def _workers(self) -> list[WorkerInfo]:
+        return [each for each in await self.connection.db.client.run(self.store.workers) if each.alive]
+
+    def workers(self) -> list[WorkerInfo]:
+        """The workers whose lease lasts, oldest first."""
+        return self.connection.run(self._workers())
+
+    async def aworkers(self) -> list[WorkerInfo]:
+        """See `workers`."""
+        return await self.connection.arun(self._workers())
+
+    async def check_database(self, tr: AsyncTransaction) -> None:
+        """Refuse a transaction of another connection unless it sees what this one writes: the job would be lost."""
+        key = self.store.key("probe", self._probe)
+        if tr.client not in self._checked and await tr.client.ttl_many([key]) == [None]:
+            write = self.connection.db.client.set(key, b"true", ttl_s=3600)
+            await (write if current_task() is None else self.connection.arun(write))
+            if await tr.client.ttl_many([key]) == [None]:
+                msg = "the transaction is of another database than the tasks"
+                raise ValueError(msg)
+        self._checked.add(tr.client)
+
+
+def options_of(**given: Any) -> Options:
+    """The options of `Tasks.task`, checked."""
+    if unknown := sorted(given.keys() - (known := inspect.signature(Options).parameters)):
+        msg = f"a task has no option {', '.join(unknown)}, but name, {', '.join(known)}"
+        raise TypeError(msg)
+    raw = Options(**given)
+    final = given.get("final", ())
+    final = final if isinstance(final, tuple | list) else (final,)
+    if not all(isinstance(each, type) and issubclass(each, BaseException) for each in final):
+        msg = f"final must be classes of exceptions, not {raw.final!r}"
+        raise TypeError(msg)
+    soft = None if raw.soft_timeout is None else _seconds("soft_timeout", raw.soft_timeout, least=0.001)
+    if soft and raw.timeout is not None and soft >= _seconds("timeout", raw.timeout):
+        msg = f"soft_timeout must be less than timeout, which stops the task: {raw.soft_timeout} is not"
+        raise ValueError(msg)
+    return Options(
+        must_be_name(raw.queue),
+        _whole("priority", raw.priority, -PRIORITY_MAX, PRIORITY_MAX),
+        _whole("attempts", raw.attempts, 1, 10**9),
+        _seconds("backoff", raw.backoff),
+        tuple(final),
+        None if raw.timeout is None else _seconds("timeout", raw.timeout, least=0.001),
+        None if raw.limit is None else _whole("limit", raw.limit, 1, LIMIT_MAX),
+        _seconds("keep", raw.keep, least=1),
+        soft_timeout=soft,
+        expires=None if raw.expires is None else _seconds("expires", raw.expires, least=0.001),
+    )
+
+
+def signature_of(function: Callable[..., Any], *, skip: bool) -> inspect.Signature:
+    """A decorator may supply arguments, so its wrapper counts. With ``skip``, the worker supplies the first."""
+    parameters = [*signature(function, follow_wrapped=not inspect.isfunction(function)).parameters.values()]
+    if skip and parameters and parameters[0].kind is not inspect.Parameter.VAR_POSITIONAL:
+        del parameters[0]
+    return inspect.Signature(parameters)
+
+
+def _is_reloaded(old: Any, new: Any) -> bool:
+    """Lambdas, closures, partials and bound methods share their names with others; a module's function does not."""
+    name = _name_of(new)
+    return name == _name_of(old) and "<" not in name and hasattr(new, "__qualname__") and not inspect.ismethod(new)
+
+
+def _name_of(function: Any) -> str:
+    """A script has the name under which a worker imports it."""
+    module = getattr(function, "__module__", None)
+    if module == "__main__":
+        main = sys.modules[module]
+        module = getattr(main.__spec__, "name", None) or inspect.getmodulename(getattr(main, "__file__", "")) or module
+    return f"{module}.{getattr(function, '__qualname__', type(function).__name__)}"
+
+
+def _whole(name: str, given: Any, least: int, most: int) -> int:
+    if isinstance(given, bool) or not isinstance(given, Integral) or not least <= int(given) <= most:
+        msg = f"{name} must be a whole number from {least} to {most}, not {given!r}"
+        raise ValueError(msg)
+    return int(given)
+
+
+def _seconds(name: str, given: Any, least: float = 0, most: float = KEY_TTL[1]) -> float:
+    if not least <= (seconds := seconds_of(name, given)) <= most:
+        msg = f"{name} must be from {least:g} s to ten years, not {given!r}"
+        raise ValueError(msg)
+    return seconds
+
+
+def _ids(after: Any) -> list[str]:
+    is_many = hasattr(after, "__iter__") and not isinstance(after, str | bytes)
+    ids: list[Any] = [each.id if isinstance(each, JobHandle) else each for each in after] if is_many else [None]
+    if not all(isinstance(each, str) and 0 < len(each) <= KEY_BYTES_MAX for each in ids):
+        msg = f"after needs a list of jobs or of their ids, as in after=[job], not {after!r:.200}"
+        raise TypeError(msg)
+    if len(ids) > joins.AFTER_MAX:
+        msg = f"a job may wait for {joins.AFTER_MAX} others, not {len(ids)}: let jobs in between wait for a part each"
+        raise ValueError(msg)
+    return ids
+
+
+def _expiry(expires: Any) -> datetime | float:
+    if not isinstance(expires, datetime):
+        return _seconds("expires", expires, least=0.001)
+    if expires.utcoffset() is None:
+        msg = f"expires needs a time zone, as in datetime.now(UTC); {expires} has none"
+        raise ValueError(msg)
+    return expires
+
+
+def _short(name: str, packed: bytes) -> bytes:
+    if len(packed) > KEY_BYTES_MAX:
+        msg = f"a job's {name} may have {KEY_BYTES_MAX} bytes, not {len(packed)}"
+        raise ValueError(msg)
+    return packed
+
+
+def _trace() -> Record:
+    """The present trace context, if the program uses OpenTelemetry."""
+    carrier: dict[str, str] = {}
+    if "opentelemetry.trace" in sys.modules:
+        from opentelemetry import propagate  # noqa: PLC0415 - an extra
+
+        propagate.inject(carrier)
+    return {"trace": carrier} if carrier else {}

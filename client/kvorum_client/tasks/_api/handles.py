@@ -1,0 +1,219 @@
+"""A job and a queue by their names. Each call has a twin for asyncio, whose name begins with ``a``."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar, cast
+
+from kvorum_client.database import HistoryGoneError, KvorumError
+from kvorum_client.recipes.stop import PAUSE_S
+from kvorum_client.tasks._api import waiters
+from kvorum_client.tasks._stored import purging, totals
+from kvorum_client.tasks._stored.records import FINISHED, JobInfo, JobNotFoundError, current
+from kvorum_client.tasks._stored.store import Store, inline
+from kvorum_client.toolkit import monotonic, on_loop, timeout_of
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable
+
+    from kvorum_client.backends.connection import Connection
+    from kvorum_client.tasks._stored.records import TaskQueueStats
+    from kvorum_client.toolkit import Seconds
+
+R = TypeVar("R")
+T = TypeVar("T")
+
+FRESH_S: Final = 0.1
+"""So soon after its enqueue, a job's result is awaited without a read. Later, a watch would have much to catch up."""
+
+
+class JobFailedError(KvorumError):
+    """The job has no result: it is a dead letter, or was cancelled."""
+
+
+class _App(Protocol):
+    """What handles need of `Tasks`."""
+
+    connection: Connection
+
+    @property
+    def store(self) -> Store: ...
+
+
+async def _step(app: _App, step: Callable[..., Awaitable[T]], *args: Any, **kwargs: Any) -> T:
+    return await app.connection.db.client.run(lambda tr: step(app.store, tr, *args, **kwargs))
+
+
+def _patience(timeout: Seconds | None) -> float | None:
+    if timeout is None and current.get() is not None:
+        msg = "inside a task, result needs a timeout: the other job may be waiting for this one's slot"
+        raise RuntimeError(msg)
+    return timeout_of(timeout)
+
+
+class JobHandle(Generic[R]):
+    """One call of a task; `Task.enqueue` and `Tasks.job` give it."""
+
+    def __init__(self, app: _App, job_id: str) -> None:
+        self.id = job_id
+        self._app = app
+        self._enqueued: tuple[Store, int, float] | None = None
+        """Where, at which version and when this handle's enqueue has made the job."""
+
+    def __repr__(self) -> str:
+        return f"JobHandle({self.id!r})"
+
+    async def _info(self) -> JobInfo:
+        return self._found(await _step(self._app, Store.info, self.id))
+
+    def _found(self, info: JobInfo | None) -> JobInfo:
+        if info is None:
+            msg = f"there is no job {self.id!r}: it was deleted or purged, or its transaction has not committed"
+            raise JobNotFoundError(msg)
+        return info
+
+    async def _finished(self) -> JobInfo:
+        client, store = self._app.connection.db.client, self._app.store
+        enqueued, self._enqueued = self._enqueued, None
+        if enqueued is not None and enqueued[0] is store and monotonic() < enqueued[2] + FRESH_S:
+            record = await waiters.end_of(client, store, self.id, enqueued[1], is_behind=True)
+            if record is not None and record["state"] == "done" and record.get("result") is not True:
+                return JobInfo(record, store.codec, None, inline(record, "result"))
+        while True:
+            tr = client.transaction()
+            if (info := self._found(await store.info(tr, self.id))).state in FINISHED:
+                return info
+            record = await waiters.end_of(client, store, self.id, await tr.get_read_version())
+            if record is not None and record.get("result") is not True:
+                return JobInfo(record, store.codec, None, inline(record, "result"))
+
+    async def _result(self, seconds: float | None) -> R:
+        info = await self._info() if seconds is not None and seconds <= 0 else await self._wait(seconds)
+        if info is None or info.state not in FINISHED:
+            msg = f"job {self.id} has not finished within {seconds:g} s"
+            raise TimeoutError(msg)
+        if info.state != "done":
+            why = "was cancelled" if info.state == "cancelled" else f"is a dead letter: {info.error}"
+            if info.state == "cancelled" and info.error and info.error.startswith(("it expired ", "it waited ")):
+                why += f": {info.error}"
+            msg = f"job {self.id} of {info.task} {why}"
+            raise JobFailedError(msg)
+        return cast("R", info.result)
+
+    async def _wait(self, seconds: float | None) -> JobInfo | None:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(seconds):
+                while True:
+                    try:
+                        return await self._finished()
+                    except KvorumError as problem:
+                        has_answered = self._app.connection.db.client.cluster_version is not None
+                        if not (isinstance(problem, HistoryGoneError) or (problem.transient and has_answered)):
+                            raise
+                    await asyncio.sleep(PAUSE_S)
+        return None
+
+    def info(self) -> JobInfo:
+        """Its state, attempts, error, times and result; raises JobNotFoundError."""
+        return self._app.connection.run(self._info())
+
+    async def ainfo(self) -> JobInfo:
+        """See `info`."""
+        return await self._app.connection.arun(self._info())
+
+    def result(self, timeout: Seconds | None = None) -> R:
+        """Wait for what the task returns, through outages; raises JobFailedError, JobNotFoundError or TimeoutError."""
+        return self._app.connection.run(on_loop(self._result(_patience(timeout))))
+
+    async def aresult(self, timeout: Seconds | None = None) -> R:  # noqa: ASYNC109 - the twin of `result`
+        """See `result`."""
+        return await self._app.connection.arun(self._result(_patience(timeout)))
+
+    def cancel(self) -> bool:
+        """End it, unless it has finished; after True it gets no result, and no write to its ``tr`` commits."""
+        return self._app.connection.run(_step(self._app, Store.cancel, self.id))
+
+    async def acancel(self) -> bool:
+        """See `cancel`."""
+        return await self._app.connection.arun(_step(self._app, Store.cancel, self.id))
+
+    def retry(self) -> bool:
+        """Requeue a dead, cancelled or delayed job now, unless another job has its key. Returns whether it did."""
+        return self._app.connection.run(_step(self._app, Store.retry, self.id))
+
+    async def aretry(self) -> bool:
+        """See `retry`."""
+        return await self._app.connection.arun(_step(self._app, Store.retry, self.id))
+
+
+class TaskQueue:
+    """The jobs that workers take under one name; `Tasks.queue` gives it."""
+
+    def __init__(self, app: _App, name: str) -> None:
+        self.name = name
+        self._app = app
+
+    async def _purge(self, states: tuple[str, ...]) -> int:
+        return await purging.purge(self._app.connection.db.client, self._app.store, self.name, states)
+
+    async def _delete(self) -> None:
+        await _step(self._app, Store.must_be_empty, self.name)
+        await self._purge(("done", "cancelled"))
+        while await _step(self._app, totals.forget, self.name):
+            pass
+        await _step(self._app, Store.forget, self.name)
+
+    async def _jobs(self, state: str, limit: int) -> list[JobInfo]:
+        if limit < 0:
+            msg = f"limit must be 0 or more, not {limit}"
+            raise ValueError(msg)
+        return (await _step(self._app, Store.listing, self.name, state, limit or 1))[:limit]
+
+    def stats(self) -> TaskQueueStats:
+        """How many jobs there are in each state."""
+        return self._app.connection.run(_step(self._app, Store.stats, self.name))
+
+    async def astats(self) -> TaskQueueStats:
+        """See `stats`."""
+        return await self._app.connection.arun(_step(self._app, Store.stats, self.name))
+
+    def jobs(self, state: str, limit: int = 100) -> list[JobInfo]:
+        """The first jobs in a state; of finished ones, the latest."""
+        return self._app.connection.run(self._jobs(state, limit))
+
+    async def ajobs(self, state: str, limit: int = 100) -> list[JobInfo]:
+        """See `jobs`."""
+        return await self._app.connection.arun(self._jobs(state, limit))
+
+    def pause(self) -> None:
+        """Have workers claim no more of its jobs; those that they have go on."""
+        self._app.connection.run(_step(self._app, Store.pause, self.name))
+
+    async def apause(self) -> None:
+        """See `pause`."""
+        await self._app.connection.arun(_step(self._app, Store.pause, self.name))
+
+    def resume(self) -> None:
+        """Undo `pause`."""
+        self._app.connection.run(_step(self._app, Store.pause, self.name, paused=False))
+
+    async def aresume(self) -> None:
+        """See `resume`."""
+        await self._app.connection.arun(_step(self._app, Store.pause, self.name, paused=False))
+
+    def purge(self, *states: str) -> int:
+        """Delete the jobs in these states, by default waiting and delayed; returns how many. It works at the quota."""
+        return self._app.connection.run(on_loop(self._purge(states)))
+
+    async def apurge(self, *states: str) -> int:
+        """See `purge`."""
+        return await self._app.connection.arun(self._purge(states))
+
+    def delete(self) -> None:
+        """Remove it from lists and metrics, with its results; ValueError if it has unfinished jobs or dead letters."""
+        self._app.connection.run(on_loop(self._delete()))
+
+    async def adelete(self) -> None:
+        """See `delete`."""
+        await self._app.connection.arun(self._delete())

@@ -1,0 +1,201 @@
+"""The calls of `Tasks` that store, pause, run, list and delete schedules."""
+
+from __future__ import annotations
+
+import math
+from datetime import UTC
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final, TypeVar
+
+from kvorum_client.database import AsyncTransaction, Transaction
+from kvorum_client.recipes import jobs
+from kvorum_client.recipes.checks import must_be
+from kvorum_client.recipes.queue import must_be_name
+from kvorum_client.tasks._stored import stored_schedules
+from kvorum_client.tasks._stored.schedules import CALL_BYTES_MAX, Times, call_of
+from kvorum_client.toolkit import must_be_awaited
+
+if TYPE_CHECKING:
+    from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
+    from datetime import tzinfo
+
+    from kvorum_client.backends.connection import Connection
+    from kvorum_client.tasks._api.handles import JobHandle
+    from kvorum_client.tasks._stored.records import ScheduleInfo
+    from kvorum_client.tasks._stored.schedules import Schedule, _Task
+    from kvorum_client.tasks._stored.store import Store
+    from kvorum_client.toolkit import Seconds
+
+T = TypeVar("T")
+
+NAME_BYTES_MAX: Final = 500
+LISTED_MAX: Final = 1000
+
+
+class ScheduleCalls:
+    """A part of `Tasks`. With ``tr``, a call takes effect if and when that transaction commits."""
+
+    if TYPE_CHECKING:
+        connection: Connection
+        schedules: dict[str, Schedule]
+
+        @property
+        def store(self) -> Store: ...
+        def job(self, job_id: str) -> JobHandle[Any]: ...
+        async def check_database(self, tr: AsyncTransaction) -> None: ...
+        def _rule_of(self, name: str, task: Any, **given: Any) -> tuple[Any, str | float] | None: ...
+
+    def set_schedule(
+        self,
+        name: str,
+        task: _Task,
+        *,
+        cron: str | None = None,
+        every: Seconds | None = None,
+        args: Sequence[Any] = (),
+        kwargs: Mapping[str, Any] | None = None,
+        timezone: str | tzinfo = "UTC",
+        overlap: bool = False,
+        tr: Transaction | None = None,
+    ) -> None:
+        """Store a schedule, or replace the stored one of this name; running workers follow. A pause stays."""
+        self._now(self._setting(name, task, cron, every, args, kwargs, timezone, overlap=overlap), tr)
+
+    def aset_schedule(
+        self,
+        name: str,
+        task: _Task,
+        *,
+        cron: str | None = None,
+        every: Seconds | None = None,
+        args: Sequence[Any] = (),
+        kwargs: Mapping[str, Any] | None = None,
+        timezone: str | tzinfo = "UTC",
+        overlap: bool = False,
+        tr: AsyncTransaction | None = None,
+    ) -> Coroutine[Any, Any, None]:
+        """See `set_schedule`."""
+        step = self._setting(name, task, cron, every, args, kwargs, timezone, overlap=overlap)
+        return self._later("aset_schedule", step, tr)
+
+    def pause_schedule(self, name: str, *, tr: Transaction | None = None) -> None:
+        """Have a schedule enqueue nothing until it is resumed; raises ScheduleNotFoundError."""
+        self._now(partial(stored_schedules.pause, name=_name(name)), tr)
+
+    def apause_schedule(self, name: str, *, tr: AsyncTransaction | None = None) -> Coroutine[Any, Any, None]:
+        """See `pause_schedule`."""
+        return self._later("apause_schedule", partial(stored_schedules.pause, name=_name(name)), tr)
+
+    def resume_schedule(self, name: str, *, tr: Transaction | None = None) -> None:
+        """Undo `pause_schedule`. No job makes up for the due times of the pause."""
+        self._now(partial(stored_schedules.pause, name=_name(name), paused=False), tr)
+
+    def aresume_schedule(self, name: str, *, tr: AsyncTransaction | None = None) -> Coroutine[Any, Any, None]:
+        """See `resume_schedule`."""
+        return self._later("aresume_schedule", partial(stored_schedules.pause, name=_name(name), paused=False), tr)
+
+    def run_schedule(self, name: str, *, tr: Transaction | None = None) -> JobHandle[Any]:
+        """Enqueue a schedule's job now, also during a pause. Without ``overlap``, it may give an unfinished one."""
+        return self._now(partial(self._run_schedule, name=_name(name)), tr)
+
+    def arun_schedule(self, name: str, *, tr: AsyncTransaction | None = None) -> Coroutine[Any, Any, JobHandle[Any]]:
+        """See `run_schedule`."""
+        return self._later("arun_schedule", partial(self._run_schedule, name=_name(name)), tr)
+
+    def delete_schedule(self, name: str, *, tr: Transaction | None = None) -> bool:
+        """Remove a schedule, but not its jobs; returns whether there was one."""
+        return self._now(partial(stored_schedules.delete, name=_name(name)), tr)
+
+    def adelete_schedule(self, name: str, *, tr: AsyncTransaction | None = None) -> Coroutine[Any, Any, bool]:
+        """See `delete_schedule`."""
+        return self._later("adelete_schedule", partial(stored_schedules.delete, name=_name(name)), tr)
+
+    def list_schedules(
+        self, prefix: str = "", *, after: str | None = None, limit: int = 100, tr: Transaction | None = None
+    ) -> list[ScheduleInfo]:
+        """Schedules whose names begin with ``prefix``, by name. For the next page, pass the last name as ``after``."""
+        return self._now(_listing(prefix, after, limit), tr)
+
+    def alist_schedules(
+        self, prefix: str = "", *, after: str | None = None, limit: int = 100, tr: AsyncTransaction | None = None
+    ) -> Coroutine[Any, Any, list[ScheduleInfo]]:
+        """See `list_schedules`."""
+        return self._later("alist_schedules", _listing(prefix, after, limit), tr)
+
+    async def _run_schedule(self, store: Store, tr: Any, name: str) -> JobHandle[Any]:
+        return self.job(await stored_schedules.run_now(store, tr, name))
+
+    def _setting(
+        self, name: str, task: Any, cron: Any, every: Any, args: Any, kwargs: Any, timezone: Any, *, overlap: bool
+    ) -> Callable[..., Awaitable[None]]:
+        """Check a schedule; returns the step that stores it."""
+        if _name(name) in self.schedules:
+            msg = f"app.schedule has declared {name!r}: choose another name"
+            raise ValueError(msg)
+        found = self._rule_of(name, task, cron=cron, every=every, args=args, kwargs=kwargs, overlap=overlap)
+        if found is None:
+            return _nothing
+        task, when = found
+        using = task._using  # noqa: SLF001 - of this package
+        if once := [key for key in using if key in {"tr", "at", "after"}]:
+            msg = f"using({once[0]}=...) is for one job, not for a schedule" + "; pass tr to this call" * ("tr" in once)
+            raise ValueError(msg)
+        zone = "UTC" if timezone is UTC else getattr(timezone, "key", None) or getattr(timezone, "zone", timezone)
+        must_be(zone, str, "a stored schedule needs a time zone with a name, such as 'Europe/Oslo'")
+        if cron is None and zone != "UTC":
+            msg = "an interval has no time zone: for a time of day, give cron"
+            raise ValueError(msg)
+        if cron is not None:
+            must_be(cron, str, "cron must be a line such as '30 2 * * *'")
+        if Times(when, zone).after(jobs.wall()) == math.inf:
+            msg = f"the schedule would never run: {cron!r} has no next time in {zone}"
+            raise ValueError(msg)
+        fields, arguments = task.job_for(args, kwargs or {}, self.store.codec)
+        if len(arguments) > CALL_BYTES_MAX:
+            msg = f"a schedule's arguments may have {CALL_BYTES_MAX} bytes, not {len(arguments)}: pass an id instead"
+            raise ValueError(msg)
+        return partial(stored_schedules.put, name=name, rule=[when, zone], call=call_of(fields, arguments))
+
+    async def _step(self, step: Callable[..., Awaitable[T]], tr: AsyncTransaction | None) -> T:
+        client = self.connection.db.client
+        if tr is None:
+            return await client.run(partial(step, self.store))
+        if not client.owns(tr.client):
+            await self.check_database(tr)
+        return await step(self.store, tr.client)
+
+    def _now(self, step: Callable[..., Awaitable[T]], tr: Transaction | None) -> T:
+        if tr is not None:
+            must_be(tr, Transaction, "this needs the tr of a blocking db.run; in async code, await the async call")
+        return self.connection.run(self._step(step, None if tr is None else tr.transaction))
+
+    def _later(
+        self, call: str, step: Callable[..., Awaitable[T]], tr: AsyncTransaction | None
+    ) -> Coroutine[Any, Any, T]:
+        async def schedule_call() -> T:
+            return await self.connection.arun(self._step(step, None))
+
+        if tr is None:
+            return schedule_call()
+        must_be(tr, AsyncTransaction, f"{call} needs the tr of an async db.run; in blocking code, call {call[1:]}")
+        return must_be_awaited(tr, f"app.{call}", self._step(step, tr))
+
+
+async def _nothing(*_: object) -> None:
+    """A framework's settings have turned kvorum off."""
+
+
+def _name(name: str) -> str:
+    if (size := len(must_be_name(name).encode())) > NAME_BYTES_MAX:
+        msg = f"a schedule's name may have {NAME_BYTES_MAX} bytes, not {size}"
+        raise ValueError(msg)
+    return name
+
+
+def _listing(prefix: str, after: str | None, limit: int) -> Callable[..., Awaitable[list[ScheduleInfo]]]:
+    must_be(prefix, str, "prefix must be a string")
+    must_be("" if after is None else after, str, "after must be the name of a schedule")
+    if type(limit) is not int or not 1 <= limit <= LISTED_MAX:
+        msg = f"limit must be a whole number from 1 to {LISTED_MAX}, not {limit!r}"
+        raise ValueError(msg)
+    return partial(stored_schedules.page, prefix=prefix, after=after, limit=limit)

@@ -1,0 +1,136 @@
+"""
+Any number of callers wait for the ends of jobs, on at most `WATCHES_MAX` connections of their client.
+
+The first few callers have a watch each. All others share the last watch, whose ranges change from call to call.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import json
+import math
+import weakref
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final
+
+from kvorum_client import WatchRange
+from kvorum_client.tasks._stored.records import FINISHED
+from kvorum_client.toolkit import WATCH_RANGES_MAX, WATCH_WAIT_S, monotonic
+
+if TYPE_CHECKING:
+    from kvorum_client import KvorumClient, Watch
+    from kvorum_client.tasks._stored.records import Record
+    from kvorum_client.tasks._stored.store import Store
+
+WATCHES_MAX: Final = 4
+BRIEF_S: Final = 0.02
+BUSY_S: Final = 1.0
+"""For so long after a caller has joined others, calls last only `BRIEF_S`, so that the next caller is soon included."""
+LINGER_S: Final = 2.0
+"""How long a connection without waiters is kept for the next one."""
+
+
+@dataclass(eq=False)
+class _Waiter:
+    key: bytes
+    version: int
+    """Up to this version the job has not finished."""
+    end: asyncio.Future[Record | None]
+    is_behind: bool = False
+    """The version is from before the wait. An end in the first reply may then be undone by a later event."""
+
+
+class _SharedWatch:
+    def __init__(self, watch: Watch) -> None:
+        self.waiters: dict[_Waiter, None] = {}
+        self._watch = watch
+        self._task: asyncio.Task[None] | None = None
+        self._linger: asyncio.TimerHandle | None = None
+        self._busy_until = -math.inf
+        self._is_brief = False
+        """Whether the call under way ends soon by itself. Any other is given up for a new waiter."""
+
+    async def wait(self, key: bytes, version: int, *, is_behind: bool) -> Record | None:
+        waiter = _Waiter(key, version, asyncio.get_running_loop().create_future(), is_behind)
+        if self.waiters:
+            self._busy_until = monotonic() + BUSY_S
+        if self._linger is not None:
+            self._linger.cancel()
+        self.waiters[waiter] = None
+        if self._task is None or self._task.done() or not self._is_brief:
+            self._restart()
+        try:
+            return await waiter.end
+        finally:
+            self.waiters.pop(waiter, None)
+            if not self.waiters and self._task is not None:
+                self._task.cancel()
+                self._task = None
+                self._linger = waiter.end.get_loop().call_later(LINGER_S, self._hang_up)
+
+    def _hang_up(self) -> None:
+        self._linger = None
+        self._watch.hang_up()
+
+    def _restart(self) -> None:
+        if self._task is not None:
+            self._task.cancel()
+        self._is_brief = monotonic() < self._busy_until
+        self._task = asyncio.create_task(self._follow(), context=contextvars.Context())
+
+    async def _follow(self) -> None:
+        while self.waiters:
+            asked: dict[bytes, list[_Waiter]] = {}
+            for waiter in self.waiters:
+                asked.setdefault(waiter.key, []).append(waiter)
+            since, self._is_brief = min(each.version for each in self.waiters), monotonic() < self._busy_until
+            try:
+                wait_s = BRIEF_S if self._is_brief else WATCH_WAIT_S
+                events, version = await self._watch.poll(_covering(sorted(asked)), since, wait_s)
+                self._tell(asked, events, version)
+            except Exception as problem:  # noqa: BLE001 - each waiter raises it
+                for waiter in [*self.waiters]:
+                    del self.waiters[waiter]
+                    if not waiter.end.done():
+                        waiter.end.set_exception(problem)
+
+    def _tell(self, asked: dict[bytes, list[_Waiter]], events: list[Any], version: int) -> None:
+        for event in events:
+            is_clear = event.type == "clear"
+            if not (told := [*self.waiters] if is_clear else asked.get(event.key)):
+                continue
+            record = None if is_clear or event.value is None else json.loads(event.value)
+            for waiter in told if record is None or record["state"] in FINISHED else ():
+                if event.version > waiter.version and not waiter.end.done():
+                    del self.waiters[waiter]
+                    waiter.end.set_result(None if waiter.is_behind and event is not events[-1] else record)
+        for waiters in asked.values():
+            for waiter in waiters:
+                waiter.version, waiter.is_behind = max(waiter.version, version), False
+
+
+def _covering(keys: list[bytes]) -> list[WatchRange]:
+    """A range for each key. Beyond what a watch takes, neighbours share a range, with the jobs between them."""
+    step = math.ceil(len(keys) / WATCH_RANGES_MAX)
+    groups = (keys[first : first + step] for first in range(0, len(keys), step))
+    return [WatchRange(group[0], group[-1] + b"\x00") for group in groups]
+
+
+_watches: Final = weakref.WeakValueDictionary[object, _SharedWatch]()
+"""Each is kept alive by its waiters, and then for `LINGER_S`."""
+
+
+async def end_of(
+    client: KvorumClient, store: Store, job_id: str, version: int, *, is_behind: bool = False
+) -> Record | None:
+    """Wait, on the client's loop, for a job that was unfinished at a version. None: it may be gone, so read it."""
+    # A forked process has another loop. Two subspaces share no range, because rights may end between them.
+    loop = asyncio.get_running_loop()
+    for number in range(WATCHES_MAX):
+        if (watch := _watches.get(place := (client, loop, store.space.prefix, number))) is None:
+            watch = _watches[place] = _SharedWatch(client.watch(from_version=version))
+        if not watch.waiters:
+            break
+    assert watch is not None
+    return await watch.wait(store.key("job", job_id), version, is_behind=is_behind)

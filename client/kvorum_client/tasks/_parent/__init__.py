@@ -1,0 +1,1 @@
+"""The worker's parent: it claims jobs, keeps the lease and does the chores. It runs no task."""

@@ -1,0 +1,227 @@
+"""Which waiting jobs a worker claims next, and its wait while there are none."""
+
+from __future__ import annotations
+
+import json
+import math
+import random
+from typing import TYPE_CHECKING, Any, Final
+
+from kvorum_client import WatchRange
+from kvorum_client.recipes import jobs
+from kvorum_client.tasks._parent.heads import WINDOW_MAX, Heads, first
+from kvorum_client.tasks._stored.joins import LANE
+from kvorum_client.tasks._stored.store import COMMON, PAGE
+from kvorum_client.toolkit import WATCH_WAIT_S, monotonic
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Collection, Sequence
+
+    from kvorum_client import KvorumClient, Transaction, Watch
+    from kvorum_client.tasks._parent.heads import Lane
+    from kvorum_client.tasks._parent.slots import Rules, Slots
+    from kvorum_client.tasks._stored.records import Record
+    from kvorum_client.tasks._stored.store import Store
+
+PATIENCE_S_MAX: Final = 0.05
+"""How long an idle worker that keeps losing the race for new jobs lets the others go first."""
+PATIENCE_S_MIN: Final = 0.001
+"""A watch cannot wait for less."""
+STALE_S: Final = 1.0
+"""What a watch has missed in this time is not worth reading."""
+
+
+class Line:
+    """``rules`` gives those of a task, or None if this worker does not have it. ``kinds`` are the slots in use."""
+
+    def __init__(
+        self,
+        client: KvorumClient,
+        store: Store,
+        queues: Sequence[str],
+        rules: Callable[[str], Rules | None],
+        kinds: Collection[Slots],
+    ) -> None:
+        self._client, self._store, self._rules, self._kinds = client, store, rules, kinds
+        self._heads = Heads(client, store, queues)
+        self._random = random.Random(jobs.new_id())
+        self._spread = 1.0
+        """Among how many batches at the head it picks one; this grows with conflicts."""
+        self._patience_s = 0.0
+        self._looked_at = -math.inf
+        self._ranges = [WatchRange(*span) for span in self._heads.spans]
+        self._watch: Watch | None = None
+        self._is_current = False
+        """The watch has just brought the heads up to date."""
+        self._is_clearing = False
+        """The last claim has moved jobs aside, and more may follow."""
+        self._seen: set[Slots] = set()
+        """Kinds of which the last claim has found jobs. The free slots of the other don't lengthen the next read."""
+        self._dry: set[Slots] = set()
+        """Kinds with nothing in sight to claim."""
+        self.is_moving = False
+        """Jobs are left of a kind whose slots turn over. So the next claim comes soon, and no watch is needed."""
+
+    @property
+    def has_work(self) -> bool:
+        """Whether a kind with room may have a job to claim."""
+        return any(slots not in self._dry and slots.wanted for slots in self._kinds)
+
+    async def choose(self, tr: Transaction) -> list[tuple[Record, Rules]]:
+        """The jobs to claim. Those that would block the common lane are moved to their task's own."""
+        count = sum(slots.wanted for slots in self._kinds if slots in self._seen or not self._seen)
+        limit = WINDOW_MAX if self._is_clearing else min((count + 1) * int(self._spread), WINDOW_MAX)
+        is_current, self._is_current, self._dry = self._is_current, False, set()
+        lanes = await self._heads.update(tr, limit, is_current=is_current)
+        self._looked_at = monotonic()
+        found, has_more = await self._first(tr, lanes, limit)
+        ready, aside = await self._sort(tr, found)
+        self._seen = {*ready}
+        chosen: list[tuple[Record, Rules]] = []
+        left: set[Slots] = set()
+        for slots, candidates in ready.items():
+            chosen += (picked := self._pick(slots, candidates))
+            if len(candidates) > len(picked) or slots in has_more:
+                left.add(slots)
+        if None in has_more:  # jobs of either kind may be out of sight
+            hungry = {k for k in {*self._kinds} - left if max(k.free, k.wanted) > len(ready.get(k, ()))}
+            full = [slots for slots in left if hungry and slots.free <= slots.wanted and slots.is_slow]
+            ids = {record["id"] for record, _ in chosen if full}
+            aside += [
+                r for slots in full for r, _ in ready.get(slots, ()) if r["lane"] == COMMON and r["id"] not in ids
+            ]
+            left = ({*self._kinds} - hungry) | {*ready}
+        self._is_clearing = bool(aside) and (None in has_more or len(aside) > PAGE)
+        self._dry = set() if self._is_clearing else {*self._kinds} - left
+        self.is_moving = not all(slots.is_stalled for slots in left)
+        self._depend(tr, chosen, aside[:PAGE])
+        return chosen
+
+    async def _first(self, tr: Transaction, lanes: list[Lane], limit: int) -> tuple[list[Record], set[Slots | None]]:
+        """The first jobs of the common lanes, and those of each kind's own; and which of these have more."""
+        groups: dict[Slots | None, dict[Lane, int]] = {}
+        for lane in lanes:
+            if lane.name == COMMON:
+                groups.setdefault(None, {})[lane] = limit
+            elif (rules := self._rules(task := lane.name.removesuffix(LANE))) and (
+                free := await self._free(tr, task, rules)
+            ) > 0:
+                groups.setdefault(rules.slots, {})[lane] = int(min(free, limit))
+        found, has_more = list[tuple[bytes, bytes]](), set["Slots | None"]()
+        for kind, group in groups.items():
+            some, more = await first(tr, group, limit)
+            found += some
+            has_more |= {kind} if more else set()
+        return [json.loads(value) for _, value in sorted(found)], has_more
+
+    async def _sort(
+        self, tr: Transaction, found: list[Record]
+    ) -> tuple[dict[Slots, list[tuple[Record, Rules]]], list[Record]]:
+        """The jobs that may run, by kind; and those of the common lanes that may not."""
+        ready: dict[Slots, list[tuple[Record, Rules]]] = {}
+        aside: list[Record] = []
+        known = {task: self._rules(task) for task in dict.fromkeys([record["task"] for record in found])}
+        free = {task: await self._free(tr, task, rules) for task, rules in known.items() if rules}
+        for record in found:
+            if (rules := known[task := record["task"]]) and free[task] > 0:
+                free[task] -= 1
+                ready.setdefault(rules.slots, []).append((record, rules))
+            elif record["lane"] == COMMON:
+                aside.append(record)
+        return ready, aside
+
+    async def _free(self, tr: Transaction, task: str, rules: Rules) -> float:
+        """How many more jobs of a task may run."""
+        if rules.options.limit is None:
+            return math.inf
+        if self._heads.taken(task) is None:
+            await self._heads.read_slots(tr)
+        return rules.options.limit - (self._heads.taken(task) or 0)
+
+    def _pick(self, slots: Slots, candidates: list[tuple[Record, Rules]]) -> list[tuple[Record, Rules]]:
+        """One of the first batches, but never a job behind one of a higher priority."""
+        start, count = 0, slots.wanted
+        if self._patience_s and len(candidates) > count > 0:
+            equals = sum(record["priority"] == candidates[0][0]["priority"] for record, _ in candidates)
+            start = self._random.randrange(0, equals, count)
+        picked = candidates[start : start + count]
+        for index in range(max(slots.free, 0), len(picked)):
+            record, rules = picked[index]
+            if rules.options.limit or "suspect" in record or record["arguments"] is True:  # never claimed ahead
+                slots.ahead = 0
+                return picked[:index]
+        return picked
+
+    def _depend(self, tr: Transaction, chosen: list[tuple[Record, Rules]], aside: list[Record]) -> None:
+        """The claim conflicts with a pause, and with any other that takes these jobs or a slot of their limits."""
+        store = self._store
+        for record in [record for record, _ in chosen] + aside:
+            tr.add_read_conflict_key(store.entry(record))
+        for queue in {record["queue"] for record, _ in chosen}:
+            tr.add_read_conflict_key(store.pause_key(queue))
+        for task in {record["task"] for record, rules in chosen if rules.options.limit}:
+            tr.add_read_conflict_range(*store.space.range(("slot", task)))
+        store.move(tr, [(record, record | {"lane": record["task"]}) for record in aside])
+
+    def raced(self, *, won: bool) -> None:
+        """Hear whether the claim has committed."""
+        if won:
+            self._spread = max(self._spread * 0.9, 1)
+            self._patience_s = 0 if self._spread < 2 else self._patience_s / 2
+        else:
+            self._spread, self._dry = min(self._spread * 2, WINDOW_MAX), set()
+            self._patience_s = min(self._patience_s * 2 + PATIENCE_S_MAX / 16, PATIENCE_S_MAX)
+
+    async def wait(self) -> None:
+        """
+        Wait until there may be a job to claim. It may be cancelled.
+
+        A worker that has lost races watches a little longer. It then sees the winner's claim, and makes none itself.
+        """
+        if monotonic() > self._looked_at + STALE_S:
+            return
+        news: set[bytes] = set()
+        while not await self._follow(news, WATCH_WAIT_S):
+            pass
+        self._dry = set()
+        until = monotonic() + self._patience_s * self._random.uniform(0.5, 1)
+        while news and (left_s := until - monotonic()) >= PATIENCE_S_MIN:
+            await self._follow(news, left_s)
+        self._is_current = True
+
+    async def _follow(self, news: set[bytes], wait_s: float) -> bool:
+        """Apply one reply of the watch. ``news`` has the keys that are worth a look; returns whether there are any."""
+        heads = self._heads
+        if self._watch is None:
+            self._watch = self._client.watch(ranges=self._ranges, from_version=heads.version)
+        events, heads.version = await self._watch.poll(self._ranges, heads.version, wait_s)
+        if len(events) > 2 * WINDOW_MAX:  # reading the heads anew is cheaper
+            heads.forget()
+            return True
+        for event in events:
+            if self._is_news(event):
+                news.add(event.key)
+            elif event.value is None:  # another worker has taken the job
+                news.discard(event.key)
+        return bool(news)
+
+    def _is_news(self, event: Any) -> bool:
+        """Apply a change to the heads, and say whether to look at them."""
+        if event.type == "clear":
+            self._heads.forget()
+            return True
+        if (lane := self._heads.apply(event.key, event.value)) is None:
+            return not self._heads.is_whole
+        task = json.loads(event.value or b"")["task"] if lane == COMMON else lane.removesuffix(LANE)
+        if (rules := self._rules(task)) is None or (self._heads.taken(task) or 0) >= (rules.options.limit or math.inf):
+            return lane == COMMON
+        self._dry.discard(rules.slots)
+        return bool(rules.slots.wanted) or not rules.slots.is_slow
+
+    def close(self) -> None:
+        """Give up the watch, and what it knew of the store."""
+        if self._watch is not None:
+            self._watch.close()
+        self._watch = None
+        self._heads.forget()
+        self._is_current, self._dry = False, set()

@@ -1,0 +1,139 @@
+"""The program whose tasks a worker runs: how it is imported, and how a new interpreter imports it again."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import importlib
+import importlib.machinery
+import importlib.util
+import inspect
+import logging
+import os
+import pickle
+import pkgutil
+import re
+import sys
+from typing import TYPE_CHECKING, Final, Self, TypeAlias
+
+from kvorum_client.tasks._api.app import Tasks
+from kvorum_client.tasks._api.settings import UsageError
+from kvorum_client.tasks._processes.inherited import lost_threads, variables_of
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+    from types import ModuleType
+
+TARGET: Final = "MODULE:NAME of a kvorum.Tasks, as in shop.tasks:app."
+
+Loader: TypeAlias = "str | Callable[[], Tasks]"
+"""``module:name`` of an app, or a function that can be pickled, sets up the program and returns its app."""
+
+
+def load(target: str) -> Tasks:
+    """Import ``module:app``, also from the working directory."""
+    name, _, attribute = target.partition(":")
+    if not re.fullmatch(r"\w+(\.\w+)*:\w+(\.\w+)*", target) or name.endswith(".py"):
+        msg = f"{target!r} is not {TARGET} Write the module as for import, without .py"
+        raise UsageError(msg)
+    sys.path.insert(0, os.getcwd())  # noqa: PTH109 - a string
+    try:
+        module = importlib.import_module(name)
+    except ModuleNotFoundError as problem:
+        if not f"{name}.".startswith(f"{problem.name}."):
+            raise
+        msg = f"there is no module {problem.name!r} in {sys.path[0]} or on Python's path"
+        raise UsageError(msg) from None
+    with contextlib.suppress(AttributeError):
+        if isinstance(app := pkgutil.resolve_name(target), Tasks):
+            return app
+    others = [f"{name}:{key}" for key, value in vars(module).items() if issubclass(type(value), Tasks)]
+    msg = f"{name} has no kvorum.Tasks named {attribute!r}" + f"; try {' or '.join(others)}" * bool(others)
+    raise UsageError(msg)
+
+
+@dataclasses.dataclass(frozen=True)
+class Program:
+    """All that a new interpreter needs to load an app."""
+
+    loader: bytes
+    """Pickled, since unpickling imports the program."""
+    script: tuple[str, str] | None = None
+    """The name and the file of the main module, if that is imported first."""
+    is_guessed: bool = False
+    """Nobody has said that the loader sets up all that the tasks need."""
+    directory: str = dataclasses.field(default_factory=os.getcwd)
+    variables: dict[str, str] = dataclasses.field(default_factory=lambda: dict(os.environ))
+    path: list[str] = dataclasses.field(default_factory=lambda: [*map(str, sys.path)])
+    arguments: list[str] = dataclasses.field(default_factory=lambda: [*sys.argv])
+
+    @classmethod
+    def named(cls, loader: Loader) -> Self:
+        """With the directory, variables and path that this process has now."""
+        try:
+            pickled = pickle.dumps(loader)
+        except (pickle.PicklingError, AttributeError, TypeError) as problem:
+            msg = f"load must be 'module:name', or a function at the top of a module: {problem}"
+            raise UsageError(msg) from None
+        return cls(pickled, _script() if b"__main__" in pickled else None)
+
+    @classmethod
+    def guessed(cls, app: Tasks) -> Self | None:
+        """By a module that has the app as a variable, if there is one. That of a task is preferred."""
+        script = _script()
+        homes = [task.function.__module__ for task in app.tasks.values() if inspect.isfunction(task.function)]
+        for name in dict.fromkeys([*homes, *sys.modules]):
+            if name not in {"__main__", "__mp_main__"} or script:
+                for key, value in [*variables_of(sys.modules.get(name)).items()]:
+                    if value is app:
+                        return cls(pickle.dumps(f"{name}:{key}"), script, is_guessed=True)
+        return None
+
+    def load(self) -> Tasks:
+        """Import it into this process."""
+        sys.argv[:] = self.arguments
+        if self.script is not None:
+            sys.modules["__main__"] = _import_script(*self.script)
+        loader = pickle.loads(self.loader)  # noqa: S301 - from this worker's parent
+        app: object = load(loader) if isinstance(loader, str) else loader()
+        if not isinstance(app, Tasks):
+            msg = f"load must return the kvorum.Tasks, not {type(app).__name__}"
+            raise UsageError(msg)
+        return app
+
+    def traits(self, app: Tasks) -> dict[str, object]:
+        """What must be equal in the parent and in a child. A guess may miss what a script sets up before it works."""
+        if not self.is_guessed:
+            return {"tasks": sorted(app.tasks)}
+        functions = {name: task.function for name, task in app.tasks.items() if inspect.isfunction(task.function)}
+        return {
+            "tasks": sorted(app.tasks),
+            "hooks": len(app.around),
+            "threads": bool(lost_threads()),
+            "log handlers": [type(each).__name__ for each in logging.root.handlers],
+            "settings of Sentry": getattr(sys.modules.get("sentry_sdk"), "is_initialized", bool)(),
+            "global variables": {
+                name: [type(each.__globals__.get(used)).__name__ for used in each.__code__.co_names]
+                for name, each in functions.items()
+            },
+        }
+
+
+def _script() -> tuple[str, str] | None:
+    """Only a script that asks whether it is the main module can be imported without doing all its work again."""
+    main = sys.modules["__main__"]
+    with contextlib.suppress(OSError, TypeError):
+        if re.search(r"""(?m)^if __name__ == ["']__main__["']""", inspect.getsource(main)):
+            file = inspect.getfile(main)
+            return getattr(main.__spec__, "name", None) or inspect.getmodulename(file) or "__script__", file
+    return None
+
+
+def _import_script(name: str, file: str) -> ModuleType:
+    """Under the name that its tasks have."""
+    loader = importlib.machinery.SourceFileLoader(name, file)
+    module = importlib.util.module_from_spec(importlib.machinery.ModuleSpec(name, loader, origin=file))
+    module.__file__ = file
+    sys.modules.setdefault(name, module)
+    loader.exec_module(module)
+    return module

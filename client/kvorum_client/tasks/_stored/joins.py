@@ -1,0 +1,308 @@
+"""
+Jobs that wait for others, and jobs that expire, as parts of a transaction.
+
+A follower is held as a delayed job that is never due. It has a key for each predecessor that it still awaits. The last
+of those is its witness: whoever takes keys away depends on the witness alone, and sees to it that the witness is marked
+as ``followed``. So the last end always knows that it is the last, and other ends don't conflict with each other.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import math
+from typing import TYPE_CHECKING, Any, Final, Protocol
+
+from kvorum_client.recipes import jobs
+from kvorum_client.tasks._stored.records import FINISHED, RESULTS_BYTES_MAX, UNFINISHED, JobNotFoundError, Record
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable, Sequence
+
+    from kvorum_client import Transaction
+    from kvorum_client.database import Subspace
+    from kvorum_client.tasks._stored.records import JobInfo
+
+AFTER_MAX: Final = 1000
+NEVER: Final = 32_503_680_000.0
+"""The due time of a held job, which no worker of any release reaches."""
+LANE: Final = " (needs kvorum 0.5.0)"
+"""Ends the lane of a job that waits or expires. A worker of 0.4.0 finds no task of that name, and leaves the job."""
+MARKS: Final = 32
+"""Predecessors that one transaction depends on. With all of them it would lose against every claim and every end."""
+FOLLOWERS: Final = 200
+"""Of one job, that one commit tells of its end."""
+FULL: Final = (5000, 4 * 1024 * 1024)
+"""With so many writes or bytes a commit tells no further follower, because one may double them."""
+LARGE_READ: Final = 32
+"""Large results that one request reads."""
+REVIEW_S: Final = (5.0, 600.0)
+"""The shortest and the longest time between two reviews of a follower."""
+EXPIRED: Final = "it expired before it began"
+
+
+class Store(Protocol):
+    """What joins need of the store, which calls them in turn."""
+
+    space: Subspace
+
+    def key(self, *parts: Any) -> bytes:
+        """The bytes of a key."""
+
+    def parts(self, key: bytes) -> tuple[Any, ...]:
+        """The elements of a key."""
+
+    def move(self, tr: Transaction, moves: Iterable[tuple[Record | None, Record | None]]) -> None:
+        """Replace records by others."""
+
+    async def attached(self, tr: Transaction, record: Record, part: str) -> bytes | None:
+        """The arguments or the result of a job."""
+
+    def write(self, tr: Transaction, record: Record) -> None:
+        """Store a job and its entry."""
+
+    async def drop(self, tr: Transaction, record: Record, why: str | None = None) -> None:
+        """Cancel a job."""
+
+
+def review_at(store: Store, tr: Transaction, job_id: str, time: float = 0, why: str = "once") -> None:
+    """Have a worker look at a job, by default now."""
+    tr.set(store.key("review", round(time * 1e6), job_id, why), b"true")
+
+
+def is_expired(record: Record, *, claimed: bool = False) -> bool:
+    """Whether it is too late for the first attempt."""
+    return "expires" in record and record["attempts"] == claimed and record["expires"] <= jobs.wall()
+
+
+def held(record: Record) -> Record:
+    """A job as one that waits for its predecessors."""
+    return record | {"state": "delayed", "due": NEVER, "held": record.get("held", record["due"])}
+
+
+async def _read(store: Store, tr: Transaction, ids: Sequence[str]) -> dict[str, Record | None]:
+    """Jobs by their ids, without depending on them."""
+    found = await tr.snapshot.get_many(store.key("job", each) for each in ids)
+    return {each: json.loads(stored or "null") for each, stored in zip(ids, found, strict=True)}
+
+
+async def _awaited(store: Store, tr: Transaction, job_id: str) -> list[str]:
+    return [store.parts(key)[3] for key, _ in await tr.snapshot.get_range(*store.space.range(("join", job_id, "for")))]
+
+
+async def waits_for(store: Store, tr: Transaction, info: JobInfo) -> list[dict[str, str | None]]:
+    """The id, task and state of each predecessor that is not done; the last two are None for one that is gone."""
+    found = await _read(store, tr, await _awaited(store, tr, info.id)) if info.after else {}
+    return [
+        {"id": each, "task": job["task"] if job else None, "state": job["state"] if job else None}
+        for each, job in found.items()
+        if job is None or job["state"] != "done"
+    ]
+
+
+async def predecessors(store: Store, tr: Transaction, record: Record) -> dict[str, Record | None]:
+    """Those of a new job; raises JobNotFoundError."""
+    found = await _read(store, tr, record["after"])
+    if missing := [each for each, job in found.items() if job is None]:
+        msg = f"there is no job {missing[0]!r} to wait for: its keep is over, it was purged, or it has not committed"
+        raise JobNotFoundError(msg)
+    return found
+
+
+async def link(store: Store, tr: Transaction, follower: Record, found: dict[str, Record | None]) -> None:
+    """Have a job that was just stored as held wait for these."""
+    for each, job in found.items():
+        if job is None or job["state"] != "done":
+            tr.set(store.key("join", follower["id"], "for", each), b"true")
+            tr.set(store.key("follower", each, follower["id"]), b"true")
+    await _settle(store, tr, follower, found, is_new=True)
+
+
+async def retry(store: Store, tr: Transaction, job_id: str) -> dict[str, Record | None] | None:
+    """The predecessors that a follower would wait for again; None if one of them has failed or is gone."""
+    found = await _read(store, tr, await _awaited(store, tr, job_id))
+    return None if any(job is None or job["state"] in {"dead", "cancelled"} for job in found.values()) else found
+
+
+async def _settle(
+    store: Store, tr: Transaction, follower: Record, found: dict[str, Record | None], *, is_new: bool = False
+) -> None:
+    """Take in the state of some predecessors, and release the follower if it has nothing left to wait for."""
+    job_id = follower["id"]
+    tr.add_read_conflict_key(store.key("job", job_id))
+    done = [job for job in found.values() if job is not None and job["state"] == "done"]
+    for each, result in (await _copies(store, tr, done, RESULTS_BYTES_MAX // len(follower["after"]))).items():
+        tr.set(store.key("join", job_id, "result", each), result)
+        tr.delete(store.key("join", job_id, "for", each))
+        tr.delete(store.key("follower", each, job_id))
+    if "held" not in follower or follower["state"] in FINISHED:
+        return
+    for each, job in found.items():
+        if job is not None and job["state"] == "cancelled":
+            await store.drop(tr, follower, f"it waited for job {each} of {job['task']}, which was cancelled")
+            return
+        if job is None or job["state"] == "dead":
+            why = "is gone" if job is None else f"is a dead letter of {job['task']}"
+            _release(store, tr, follower, f"it waited for job {each}, which {why}")
+            return
+    unfinished = [job for _, job in sorted(found.items()) if job is not None and job["state"] in UNFINISHED]
+    _mark(store, tr, job_id, [job for job in unfinished if is_new or "followed" not in job])
+    last = await tr.get_keys(*store.space.range(("join", job_id, "for")), limit=1, reverse=True)
+    if not last:
+        _release(store, tr, follower)
+    elif (witness := store.parts(last[0])[3]) not in found:
+        job = (await _read(store, tr, [witness]))[witness]
+        if job is None or job["state"] in FINISHED or "followed" not in job:
+            await _settle(store, tr, follower, await _read(store, tr, await _awaited(store, tr, job_id)))
+
+
+async def _copies(store: Store, tr: Transaction, done: list[Record], share: int) -> dict[str, bytes]:
+    """Results by id; empty for one that is too large. The follower then gets none, so no more are read."""
+    large = [job["id"] for job in done if job["result"] is True]
+    found = {job["id"]: await store.attached(tr, job, "result") or b"" for job in done if job["result"] is not True}
+    for start in range(0, len(large), LARGE_READ):
+        ids = large[start : start + LARGE_READ]
+        stored = await tr.snapshot.get_many([store.key("result", each) for each in ids])
+        found |= {
+            each: value if value and len(value) <= share else b"" for each, value in zip(ids, stored, strict=True)
+        }
+        if b"" in found.values():
+            break
+    return dict.fromkeys(large, b"?") | found
+
+
+def _mark(store: Store, tr: Transaction, follower: str, unmarked: list[Record]) -> None:
+    """Have the ends of these jobs look for followers. A new entry makes a claim or an end under way look again."""
+    others = 0
+    for job in reversed(unmarked):
+        key = store.key("job", job["id"])
+        is_own = tr.written(key)[0]
+        others += not is_own
+        if is_own or others <= MARKS:
+            if not is_own:
+                tr.add_read_conflict_key(key)
+            if "followed" not in job:
+                store.write(tr, job | {"followed": True})
+    if others > MARKS:
+        review_at(store, tr, follower)
+
+
+def _release(store: Store, tr: Transaction, follower: Record, broken: str | None = None) -> None:
+    """A ``broken`` job fails instead of calling its task, so logs and hooks hear of it as of any dead letter."""
+    new, now = follower.copy(), jobs.wall()
+    due = max(new.pop("held"), now)
+    if broken is not None:
+        new["broken"], due = broken, now
+    store.move(tr, [(follower, new | {"state": "delayed" if due > now or "behind" in new else "waiting", "due": due})])
+
+
+async def tell(store: Store, tr: Transaction, ends: dict[str, Record | None]) -> None:
+    """Tell the followers of jobs that have finished or are gone. `review` tells those that don't fit the commit."""
+    reads = [tr.get_keys(*store.space.range(("follower", each)), limit=FOLLOWERS + 1) for each in ends]
+    links = await asyncio.gather(*reads) if len(reads) > 1 else [await reads[0]]  # a blocking task has no loop
+    followers = await _read(store, tr, sorted({store.parts(key)[2] for keys in links for key in keys}))
+    news: dict[str, dict[str, Record | None]] = {}
+    later = {each for each, keys in zip(ends, links, strict=True) if len(keys) > FOLLOWERS}
+    for _, each, job_id in (store.parts(key) for keys in links for key in keys):
+        news.setdefault(job_id, {})[each] = ends[each]
+    for job_id, found in news.items():
+        if _is_full(tr):
+            later |= {*found}
+            continue
+        for each in found:
+            tr.delete(store.key("follower", each, job_id))
+        if (follower := _latest(store, tr, job_id, followers[job_id])) is not None:
+            await _settle(store, tr, follower, found)
+    for each in sorted(later):
+        review_at(store, tr, each)
+
+
+def _is_full(tr: Transaction) -> bool:
+    writes, size = tr.size()
+    return writes > FULL[0] or size > FULL[1]
+
+
+def _latest(store: Store, tr: Transaction, job_id: str, read: Record | None) -> Record | None:
+    """A job that this transaction may have changed since it was read."""
+    is_written, stored = tr.written(store.key("job", job_id))
+    return json.loads(stored or "null") if is_written else read
+
+
+async def admits(store: Store, tr: Transaction, record: Record) -> bool:
+    """Whether a job in line may be claimed; if not, it leaves the line. The caller depends on its entry."""
+    if is_expired(record):
+        await store.drop(tr, record, EXPIRED)
+    elif "held" in record:  # `retry` of 0.4.0 has lined it up
+        store.move(tr, [(record, held(record))])
+        review_at(store, tr, record["id"])
+    else:
+        return True
+    return False
+
+
+async def results(store: Store, tr: Transaction, record: Record) -> tuple[bytes, ...]:
+    """Those of a released job's predecessors, in its order; empty bytes for one that was too large."""
+    if "after" not in record or "broken" in record:
+        return ()
+    pairs = await tr.snapshot.get_range(*store.space.range(("join", record["id"], "result")))
+    found = {store.parts(key)[3]: value for key, value in pairs}
+    return tuple(found.get(each, b"") for each in record["after"])
+
+
+async def review(store: Store, tr: Transaction, now: float) -> float:
+    """Expire jobs, pass failures on, catch up with what 0.4.0 has done, and clear up; returns when more is due."""
+    entries = await tr.snapshot.get_range(*store.space.range("review"), limit=1)
+    if entries and store.parts(entries[0].key)[3] == "expires":  # many of these share a commit
+        entries = await tr.snapshot.get_range(*store.space.range("review"), limit=FOLLOWERS)
+    due = [key for key, _ in entries if store.parts(key)[1] / 1e6 <= now]
+    due = due[: next((n + 1 for n, key in enumerate(due) if store.parts(key)[3] != "expires"), None)]
+    found = await _read(store, tr, [store.parts(key)[2] for key in due])
+    for key in due:
+        _, _, job_id, why = store.parts(key)
+        tr.add_read_conflict_key(key)
+        tr.delete(key)
+        job = _latest(store, tr, job_id, found[job_id])
+        if why != "expires":
+            await _look(store, tr, job_id, job, again=why == "again")
+            return 0  # it may have filled the commit
+        if job is not None and job["state"] in {"waiting", "delayed"} and is_expired(job):
+            tr.add_read_conflict_key(store.key("job", job_id))
+            await store.drop(tr, job, EXPIRED)
+    return 0 if due else min((store.parts(key)[1] / 1e6 for key, _ in entries), default=math.inf)
+
+
+async def _look(store: Store, tr: Transaction, job_id: str, job: Record | None, *, again: bool) -> None:
+    if job is not None and job["state"] in UNFINISHED:
+        if "held" in job:
+            await _settle(store, tr, job, await _read(store, tr, await _awaited(store, tr, job_id)))
+    elif not again:
+        await tell(store, tr, {job_id: job})
+    if again and (job is None or job["state"] == "done"):
+        await _clear(store, tr, job_id)
+    elif again and job is not None:
+        review_again(store, tr, job)
+
+
+async def _clear(store: Store, tr: Transaction, job_id: str) -> None:
+    for key in await tr.get_keys(*store.space.range(("join", job_id))):
+        tr.delete(key)
+        if (parts := store.parts(key))[2] == "for":
+            tr.delete(store.key("follower", parts[3], job_id))
+
+
+async def clear_next(store: Store, tr: Transaction, begin: bytes) -> bytes | None:
+    """Delete what the next follower has left, if it is done or gone; returns the next ``begin``. It only deletes."""
+    first, end = store.space.range("join")
+    if not (keys := await tr.get_keys(max(first, begin), end, limit=1)):
+        return None
+    job_id = store.parts(keys[0])[1]
+    if (job := (await _read(store, tr, [job_id]))[job_id]) is None or job["state"] == "done":
+        await _clear(store, tr, job_id)
+    return store.space.range(("join", job_id))[1]
+
+
+def review_again(store: Store, tr: Transaction, follower: Record) -> None:
+    """A follower has one such review ahead until it is done or gone. The older it is, the rarer they are."""
+    now = jobs.wall()
+    pause_s = min(max(now - follower["enqueued"], REVIEW_S[0]), REVIEW_S[1])
+    review_at(store, tr, follower["id"], now + pause_s, "again")

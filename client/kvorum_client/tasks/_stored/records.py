@@ -1,0 +1,326 @@
+"""What is known of a job, as plain values that can be sent to another process."""
+
+from __future__ import annotations
+
+import re
+from contextvars import ContextVar
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias, TypedDict
+
+from kvorum_client.database import KvorumError, TooLargeError
+from kvorum_client.toolkit import codec_named, decode_value
+
+if TYPE_CHECKING:
+    from asyncio import Future
+    from collections.abc import Callable
+
+    from kvorum_client.database import Codec
+
+
+class JobNotFoundError(KvorumError):
+    """There is no such job: it was deleted or purged, or its transaction has not committed."""
+
+
+class Record(TypedDict, total=False):
+    """A job as it is stored; docs/formats/tasks.md explains each field. Fields of later releases are kept."""
+
+    # From the producer.
+    id: str
+    task: str
+    queue: str
+    lane: str
+    priority: int
+    state: str
+    arguments: str | Literal[True]
+    enqueued: float
+    due: float
+    keep: float
+    attempts: int
+    key: str
+    behind: str
+    meta: dict[str, Any]
+    trace: dict[str, str]
+    context: dict[str, Any]
+    on_failure: list[str]
+    after: list[str]
+    expires: float
+
+    # From joins.
+    held: float
+    broken: str
+    followed: bool
+    dropped: int
+
+    # From the latest claim.
+    worker: str
+    claim: int
+    ahead: bool
+    started: float
+    attempts_max: int
+    backoff: float
+    progress: Literal[True]
+
+    # From the ends of attempts.
+    result: str | Literal[True]
+    finished: float
+    failures: int
+    error: str
+    error_type: str | None
+    failed: tuple[int, float]
+    earlier: list[tuple[int, float | None, str]]
+    run_us: int
+    suspect: bool
+    alone: bool
+
+
+Stack: TypeAlias = tuple[tuple[str, int, str], ...]
+"""The file, line and function of each frame, the outermost first."""
+
+UNFINISHED: Final = ("waiting", "delayed", "running")
+FINISHED: Final = ("done", "dead", "cancelled")
+STATES: Final = UNFINISHED + FINISHED
+KEEP_S: Final = 86_400.0
+RESULTS_BYTES_MAX: Final = 4 * 1024 * 1024
+"""Of all the predecessors of a job."""
+
+current: Final[ContextVar[JobInfo | None]] = ContextVar("kvorum job", default=None)
+"""The job whose task is running here."""
+
+
+def urgency(record: Record) -> tuple[int, float, str]:
+    """Sorts jobs into the order in which they are claimed."""
+    return -record["priority"], record["due"], record["id"]
+
+
+@dataclass(frozen=True)
+class Options:
+    """The rules of a task; see `Tasks.task`."""
+
+    queue: str = "default"
+    priority: int = 0
+    attempts: int = 5
+    backoff: float = 1.0
+    final: tuple[type[BaseException], ...] = ()
+    timeout: float | None = None
+    limit: int | None = None
+    keep: float = KEEP_S
+    soft_timeout: float | None = None
+    expires: float | None = None
+
+
+class Claim(NamedTuple):
+    """A worker's right to run a job once."""
+
+    record: Record
+    arguments: bytes
+    version: int
+    """Of the commit that made it."""
+    is_repeated: bool = False
+    """The attempt has begun before, in a child that has ended. Its ``tr`` may have committed there."""
+    results: tuple[bytes, ...] = ()
+    """Of the jobs that it has waited for."""
+
+
+class Leftovers(NamedTuple):
+    """Threads or processes of a job with a limit that outlast its attempt."""
+
+    ended: Future[None]
+    kill: Callable[[], None]
+
+
+class Outcome(NamedTuple):
+    """How an attempt has ended."""
+
+    kind: Literal["done", "committed", "failed", "returned"]
+    """``committed``: the task's transaction has ended the job. ``returned``: it goes back, and keeps its attempt."""
+    result: bytes = b""
+    error: str = ""
+    error_type: str | None = None
+    final: bool = False
+    """No further attempt, however many are left."""
+    after: float | None = None
+    """Seconds until the next attempt, instead of the back-off."""
+    alone: bool = False
+    """The job has crashed or blocked its child, so its further attempts share none."""
+    leftovers: Leftovers | None = None
+    logged: bool = False
+    """The process that ran the task has logged the failure."""
+    stack: Stack = ()
+    """Where the task stood, if it was stopped or has crashed."""
+    run_us: int = 0
+    """How long the task's function took, if it has returned."""
+    progress: bytes = b""
+    """The last that the task has reported."""
+
+
+class FailedAttempt(NamedTuple):
+    """An attempt of a job that has failed."""
+
+    number: int
+    """1 for the job's first failure. The numbers go on after a retry by hand."""
+    at: float | None
+    """When it failed; None if a worker of 0.4.0 has stored it."""
+    error: str
+
+
+def failed_attempts(record: Record) -> list[FailedAttempt]:
+    """The failures that a job has kept, oldest first."""
+    found = [FailedAttempt(*each[:3]) for each in record.get("earlier", ())]
+    if "error" in record and (number := record.get("failures")) and record.get("dropped") != number:
+        noted, at = record.get("failed", (0, None))
+        found.append(FailedAttempt(number, at if noted == number else None, record["error"]))
+    return found
+
+
+class JobInfo:
+    """A job at one moment. Times are as `time.time` counts."""
+
+    def __init__(self, record: Record, codec: Codec, arguments: bytes | None, result: bytes | None = None) -> None:
+        self.id: str = record["id"]
+        self.task: str = record["task"]
+        self.queue: str = record["queue"]
+        self.state: str = record["state"]
+        """``waiting``, ``delayed``, ``running``, ``done``, ``dead`` or ``cancelled``."""
+        self.priority: int = record["priority"]
+        self.attempts: int = record["attempts"]
+        """How many have begun. Inside a task, the number of the present one."""
+        self.attempts_max: int | None = record.get("attempts_max")
+        """How many its task allows; None until a worker has claimed it."""
+        self.error: str | None = record.get("error")
+        """Why the latest failed attempt failed."""
+        self.error_type: str | None = record.get("error_type")
+        """The module and name of its exception, if there was one."""
+        self.enqueued_at: float = record["enqueued"]
+        self.due_at: float = record.get("held", record["due"])
+        """When the next or the latest attempt is or was due."""
+        self.started_at: float | None = record.get("started")
+        """When the latest attempt was claimed."""
+        self.finished_at: float | None = record.get("finished")
+        self.worker: str | None = record.get("worker")
+        """Which has claimed the latest attempt."""
+        self.trace: dict[str, str] = record.get("trace", {})
+        """The producer's trace context, for ``opentelemetry.propagate.extract``."""
+        self.meta: dict[str, Any] = record.get("meta", {})
+        self.context: dict[str, Any] = record.get("context", {})
+        """What `Tasks.carry` has taken from the caller."""
+        self.progress: Any = None
+        """What its task last gave to `report_progress`."""
+        self.after: list[str] = record.get("after", [])
+        """The ids of the jobs that it waits or has waited for."""
+        self.expires_at: float | None = record.get("expires")
+        """When it is cancelled, unless it has begun."""
+        self._results: tuple[bytes, ...] = ()
+        self.stored_arguments = arguments
+        """As the codec wrote them; None if they are large and were not loaded. The same holds for the result."""
+        self.stored_result = result
+        self._codec = codec
+        self._record = record
+
+    @property
+    def arguments(self) -> tuple[list[Any], dict[str, Any]]:
+        """Those by position, and those by name."""
+        args, kwargs = self._decoded("arguments", self.stored_arguments)
+        return args, kwargs
+
+    @property
+    def result(self) -> Any:
+        """What the task has returned; None until it is done."""
+        if self.stored_result is None and self.state != "done":
+            return None
+        return self._decoded("result", self.stored_result)[0]
+
+    @property
+    def errors(self) -> list[FailedAttempt]:
+        """Its first failed attempt and the latest four, oldest first. All but the last error are shortened."""
+        return failed_attempts(self._record)
+
+    @property
+    def run_s(self) -> float | None:
+        """How long the task's function took; None unless it is done, or if a worker of 0.4.0 ran it."""
+        return self._record["run_us"] / 1e6 if "run_us" in self._record else None
+
+    @property
+    def results(self) -> list[Any]:
+        """What the jobs of `after` have returned, in that order. Only `current_job` has them."""
+        if len(self._results) != len(self.after):
+            msg = f"only the task of job {self.id} has these results, as current_job().results"
+            raise ValueError(msg)
+        if b"" in self._results:
+            share, large = RESULTS_BYTES_MAX // len(self.after), self.after[self._results.index(b"")]
+            msg = f"each of {len(self.after)} results may have {share} bytes, and that of job {large} has more"
+            raise TooLargeError(msg)
+        return [self._decoded("results", each)[0] for each in self._results]
+
+    @property
+    def error_message(self) -> str | None:
+        """The message of the exception in `error`, without its traceback and its class."""
+        if self.error is None or self.error_type is None:
+            return self.error
+        names = [self.error_type, self.error_type.removeprefix("builtins.").removeprefix("__main__.")]
+        name = "|".join(map(re.escape, names))
+        last = re.split(r"(?m)^(?:  \+ Exception Group )?Traceback \(most recent call last\):\n(?=  )", self.error)[-1]
+        found = re.search(rf"(?m)^(?:{name})(?:: ((?s:.*))|$)|^  \| (?:{name}): (.*)", last)
+        return self.error.rpartition("\n")[2] if found is None else found[1] or found[2] or ""
+
+    def _decoded(self, part: str, stored: bytes | None) -> Any:
+        """Both parts are lists, so their first byte tells JSON from CBOR: jobs outlive a change of ``values=``."""
+        if stored is None:
+            msg = f"this listing has no room for the {part} of job {self.id}: call app.job(id).info()"
+            raise ValueError(msg)
+        codec = self._codec
+        if type(codec).__module__.startswith("kvorum_client."):
+            name = {b"[": "json", b"\x81": "cbor", b"\x82": "cbor", b"\xd9": "cbor"}.get(stored[:1])
+            codec = codec if name is None else codec_named(name)
+        return decode_value(codec, self.id, stored)
+
+    def __repr__(self) -> str:
+        return f"JobInfo(id={self.id!r}, task={self.task!r}, state={self.state!r}, attempts={self.attempts})"
+
+
+class TaskQueueStats(NamedTuple):
+    """A queue of tasks at one moment."""
+
+    waiting: int
+    delayed: int
+    """One that is due counts as delayed until a worker sees it."""
+    running: int
+    dead: int
+    done: int
+    """Since the queue was made, as are `cancelled` and `failures`."""
+    cancelled: int
+    failures: int
+    """Attempts that have failed."""
+    paused: bool
+    oldest_due_at: float | None
+    """The earliest due time of a job that is next in line, or is delayed and overdue."""
+
+
+class WorkerInfo(NamedTuple):
+    """A worker that has not left."""
+
+    id: str
+    name: str
+    """Its host and process."""
+    queues: list[str]
+    slots: int
+    started_at: float
+    alive: bool
+    """If not, the next worker removes it and brings its jobs back."""
+
+
+class ScheduleInfo(NamedTuple):
+    """A schedule at one moment; a declared one as the last worker that ran it knew it."""
+
+    name: str
+    task: str
+    queue: str
+    when: str
+    last_at: float | None
+    """When it last enqueued a job."""
+    next_at: float | None
+    """None while it is paused. It stays in the past while the schedule is late."""
+    job: str | None
+    """The id of its latest job."""
+    paused: bool = False
+    stored: bool = False
+    """True for one of `Tasks.set_schedule`, and False for one of `Tasks.schedule`."""

@@ -1,0 +1,196 @@
+"""What workers do to the stored jobs, as parts of a transaction."""
+
+from __future__ import annotations
+
+import json
+import math
+import zlib
+from typing import TYPE_CHECKING, Any, Final
+
+from kvorum_client.recipes import jobs
+from kvorum_client.recipes.tracebacks import ERROR_CHARACTERS
+from kvorum_client.tasks._stored import errors, joins
+from kvorum_client.tasks._stored.records import FINISHED, Options, Outcome, Record
+from kvorum_client.tasks._stored.store import DEAD_S, PAGE, Store, encode
+from kvorum_client.toolkit import KEY_TTL
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    from kvorum_client import KeyValue, Transaction
+
+ERROR_BYTES_MAX: Final = 6000
+"""As JSON, so that a `PAGE` of failed jobs fits into one commit."""
+RETURNED: Final = Outcome("returned")
+LAPSED: Final = Outcome("failed", error=jobs.LAPSED, after=0)
+
+
+def claimed(record: Record, options: Options, worker: str, claim: int, *, ahead: bool = False) -> Record:
+    """A waiting job as a running one. It carries its rules, for a worker that ends it without knowing its task."""
+    rules: Record = {"attempts_max": options.attempts, "backoff": options.backoff, "keep": options.keep}
+    run: Record = {"state": "running", "worker": worker, "claim": claim, "ahead": ahead, "started": jobs.wall()}
+    return record | rules | run | {"attempts": record["attempts"] + 1}
+
+
+def slot_key(store: Store, record: Record) -> bytes:
+    """Counts against the limit of a task from a claim until its run has really ended, also after `Store.cancel`."""
+    return store.key("slot", record["task"], record["worker"], record["claim"])
+
+
+def pause_s(record: Record, outcome: Outcome) -> float | None:
+    """The time until the next attempt of a job that has failed; None if there is none."""
+    if outcome.final or record["attempts"] >= record["attempts_max"]:
+        return None
+    if outcome.after is not None:
+        return min(outcome.after, KEY_TTL[1])
+    longest: float = record["backoff"] * 2 ** min(record["attempts"] - 1, 40)
+    jitter = zlib.crc32(f"{record['id']}{record['attempts']}".encode()) / 2**32
+    return float(min(longest, max(jobs.BACKOFF_S_MAX, record["backoff"])) * (1 - jitter / 2))
+
+
+def ended(store: Store, tr: Transaction, record: Record, outcome: Outcome) -> Record:
+    """What an outcome makes of a running job."""
+    now = jobs.wall()
+    if outcome.progress:
+        record = store.set_progress(tr, record, outcome.progress)
+    if outcome.kind == "done":
+        done: Record = {"state": "done", "finished": now, "run_us": outcome.run_us}
+        return store.attach(tr, record, "result", outcome.result) | done
+    if outcome.kind == "returned":
+        return record | {"state": "waiting", "attempts": record["attempts"] - 1}
+    error = errors.fitted(outcome.error, ERROR_CHARACTERS, ERROR_BYTES_MAX)
+    failure: Record = {"error": error, "error_type": outcome.error_type, "failures": record.get("failures", 0) + 1}
+    failure |= errors.before_next(record, now)
+    if outcome.alone:
+        failure["alone"] = True
+    if (pause := pause_s(record, outcome)) is None:
+        return record | failure | {"state": "dead", "finished": now}
+    return record | failure | {"state": "delayed" if pause else "waiting", "due": now + pause}
+
+
+async def end(store: Store, tr: Transaction, ends: list[tuple[Record, Outcome]], version: int | None = None) -> None:
+    """End the attempts that still hold their jobs. The ``version`` of their common claim spares a read."""
+    ends = [(record, outcome) for record, outcome in ends if outcome.kind != "committed"]
+    keys = [store.entry(record) for record, _ in ends]
+    if version is None or any("followed" in record for record, _ in ends):
+        found = zip(ends, await tr.get_many(keys), strict=True)
+        ends = [(record | json.loads(entry), outcome) for (record, outcome), entry in found if entry is not None]
+    else:
+        tr.set_read_version(version)
+        for key in keys:
+            tr.add_read_conflict_key(key)
+    store.move(tr, moves := [(record, ended(store, tr, record, outcome)) for record, outcome in ends])
+    if followed := [new for _, new in moves if "followed" in new and new["state"] == "done"]:
+        await joins.tell(store, tr, {each["id"]: each for each in followed})
+
+
+def end_with(store: Store, tr: Transaction, record: Record, outcome: Outcome) -> bool:
+    """
+    End a job in its task's transaction, which requires its entry; returns whether the commit must read that entry.
+
+    A follower that comes while the job runs changes the entry. The commit then reads it, and the task is not run again.
+    """
+    key = store.entry(record)
+    is_followed = "followed" in record or tr.written(key)[0]
+    store.move(tr, [(record, done := ended(store, tr, record, outcome))])
+
+    async def look(required: bytes, entry: bytes) -> None:
+        if required == key and (is_followed or "followed" in json.loads(entry)):
+            await joins.tell(store, tr, {done["id"]: done})
+
+    tr.on_required = look
+    return is_followed
+
+
+def sign(store: Store, tr: Transaction, worker: str, lease: int, about: dict[str, Any]) -> None:
+    """Count among the workers for as long as a lease lasts. A claim that is still on its way will conflict."""
+    tr.set(store.key("worker", worker), encode(about))
+    tr.set(store.key("worker", worker, "alive"), b"true", lease=lease)
+    for queue in about["queues"]:
+        tr.add(store.key("count", queue, "waiting"), 0)  # so that `Store.queues` has it
+
+
+async def held_by(
+    store: Store, tr: Transaction, worker: str, queues: Iterable[str]
+) -> tuple[list[KeyValue], list[bytes]]:
+    """The entries of a worker's running jobs, and its slots. ``tr`` does not depend on them."""
+    entries = [p for queue in queues for p in await tr.snapshot.get_range(*store.span(queue, "running", worker))]
+    slots = await tr.snapshot.get_range(*store.space.range("slot"))
+    return entries, [key for key, _ in slots if store.parts(key)[2] == worker]
+
+
+async def lost(store: Store, tr: Transaction, records: list[Record]) -> set[int]:
+    """The claims of these running jobs that were cancelled or taken away, rather than ended by their own ``tr``."""
+    entries = await tr.get_many(store.entry(record) for record in records)
+    gone = [record for record, entry in zip(records, entries, strict=True) if entry is None]
+    found = await tr.get_many(store.key("job", record["id"]) for record in gone)
+    ends = {(now["worker"], now["claim"]) for each in found if each and (now := json.loads(each))["state"] == "done"}
+    return {record["claim"] for record in gone if (record["worker"], record["claim"]) not in ends}
+
+
+async def put_back(
+    store: Store, tr: Transaction, worker: str, queues: Iterable[str], is_stray: Callable[[int], bool]
+) -> bool:
+    """Undo a worker's claims that it does not know of, and depend on no other; True if there are more."""
+    entries, slots = await held_by(store, tr, worker, queues)
+    strays = [pair for pair in entries if is_stray(store.parts(pair.key)[4])]
+    store.move(tr, [(each, ended(store, tr, each, RETURNED)) for each in await store.records(tr, strays[:PAGE])])
+    for key in slots:
+        if is_stray(store.parts(key)[3]):
+            tr.delete(key)
+    return len(strays) > PAGE
+
+
+async def dismiss(store: Store, tr: Transaction, worker: str, queues: Iterable[str], *, died: bool) -> list[Record]:
+    """
+    Remove a worker, and put its jobs back; if it has more than `PAGE`, only so many of those.
+
+    A job that it had claimed ahead may not have begun, and keeps its attempt. But it may have killed the worker, so it
+    is never claimed ahead again. Returns the jobs that have lost an attempt.
+    """
+    for key in (store.key("worker", worker), store.key("worker", worker, "alive")):
+        tr.add_read_conflict_key(key)
+    for queue in queues:
+        tr.add_read_conflict_range(*store.span(queue, "running", worker))
+    entries, slots = await held_by(store, tr, worker, queues)
+    moves = []
+    for record in await store.records(tr, entries[:PAGE]):
+        new = ended(store, tr, record, LAPSED if died and not record["ahead"] else RETURNED)
+        moves.append((record, new | {"suspect": True} if died else new))
+    store.move(tr, moves)
+    if len(entries) <= PAGE:
+        for key in (*slots, *(store.key("worker", worker, *sign) for sign in ((), ("alive",), ("check",)))):
+            tr.delete(key)
+    return [old for old, new in moves if new["attempts"] == old["attempts"]]
+
+
+async def reap(store: Store, tr: Transaction) -> list[Record] | None:
+    """Dismiss a dead worker; returns None if there is none, and else what `dismiss` does."""
+    for worker in await store.workers(tr):
+        if not worker.alive:
+            return await dismiss(store, tr, worker.id, worker.queues, died=True)
+    return None
+
+
+async def promote(store: Store, tr: Transaction, queue: str, now: float) -> float:
+    """Line up delayed jobs that are due; returns when the next one is."""
+    entries = await tr.snapshot.get_range(*store.span(queue, "delayed"), limit=PAGE + 1)
+    dues: list[float] = [*(store.parts(key)[3] / 1e6 for key, _ in entries), math.inf]
+    count = sum(due <= now for due in dues[:PAGE])
+    moves = [(each, await store.when_due(tr, each)) for each in await store.records(tr, entries[:count])]
+    store.move(tr, moves)
+    return min([dues[count], *(new["due"] for _, new in moves if new["state"] == "delayed")])
+
+
+async def sweep(store: Store, tr: Transaction, queue: str) -> bool:
+    """Delete old dead letters, and finished jobs whose time to live an import has dropped; True if there were any."""
+    entries = [
+        pair for state in FINISHED for pair in await tr.snapshot.get_range(*store.span(queue, state), limit=PAGE)
+    ]
+    old = [
+        record
+        for record in await store.records(tr, entries)
+        if record["finished"] + (DEAD_S if record["state"] == "dead" else record["keep"] + 60) < jobs.wall()
+    ]
+    store.move(tr, [(record, None) for record in old])
+    return bool(old)

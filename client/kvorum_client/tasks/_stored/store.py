@@ -1,0 +1,532 @@
+"""
+How tasks are stored (docs/formats/tasks.md), and what producers and operators do, as parts of a transaction.
+
+A job is one record under its id, and one entry in the list of its queue and state. Only `Store.move` changes them.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import math
+from collections import Counter
+from typing import TYPE_CHECKING, Any, Final, cast
+
+from kvorum_client.database import KvorumError
+from kvorum_client.recipes import jobs
+from kvorum_client.tasks._stored import errors, joins, tally
+from kvorum_client.tasks._stored.records import (
+    FINISHED,
+    KEEP_S,
+    STATES,
+    UNFINISHED,
+    JobInfo,
+    Record,
+    ScheduleInfo,
+    TaskQueueStats,
+    WorkerInfo,
+)
+from kvorum_client.toolkit import KEY_TTL, encode_value
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable
+
+    from kvorum_client import KeyValue, Transaction
+    from kvorum_client.database import Codec, Subspace
+
+TASKS: Final = "kvorum.tasks"
+FORMAT: Final = 1
+PAGE: Final = 200
+"""Jobs that one transaction moves."""
+DEAD_S: Final = 30 * 86_400.0
+"""How long a dead letter stays."""
+COUNTED: Final = (*UNFINISHED, "dead")
+"""States whose count falls when a job leaves; the others count all that ever came."""
+COMMON: Final = ""
+"""The lane of jobs that any worker may take. Each task has another, for jobs that would block this one."""
+BEHIND_S: Final = (0.02, 5.0)
+"""The shortest and the longest time after which a successor asks again whether its predecessor has finished."""
+LISTED_BYTES_MAX: Final = 64 * 1024 * 1024
+"""Of the large arguments and results that one listing loads."""
+
+
+class Store:
+    """The tasks in the subspace of a database. It needs none of the program's code."""
+
+    def __init__(self, space: Subspace, codec: Codec, stamp: Callable[[Record], bool] | None = None) -> None:
+        self._stamp = stamp
+        self.space = space / TASKS
+        self.codec = codec
+        self._format_known = False
+
+    def key(self, *parts: Any) -> bytes:
+        """The bytes of a key."""
+        return self.space.pack(parts)
+
+    def parts(self, key: bytes) -> tuple[Any, ...]:
+        """The elements of a key that has several."""
+        return cast("tuple[Any, ...]", self.space.unpack(key))
+
+    def span(self, queue: str, state: str, *more: Any) -> tuple[bytes, bytes]:
+        """The range of a list. That of waiting jobs begins with the `pause_key`."""
+        return self.space.range(("queue", queue, state, *more))
+
+    def pause_key(self, queue: str) -> bytes:
+        """It stands first in line, so that a worker learns of it without another read."""
+        return self.key("queue", queue, "waiting", None)
+
+    def entry(self, record: Record) -> bytes:
+        """A job's key in the list of its state."""
+        state = record["state"]
+        if state == "running":
+            return self.key("queue", record["queue"], state, record["worker"], record["claim"])
+        time = round(record["finished" if state in FINISHED else "due"] * 1e6)
+        rank = (record["lane"], -record["priority"]) if state == "waiting" else ()
+        return self.key("queue", record["queue"], state, *rank, time, record["id"])
+
+    async def check_format(self, tr: Transaction, *, mark: bool = False) -> None:
+        """Refuse the tasks of a later release; with ``mark``, say how these are stored."""
+        if not self._format_known:
+            found = number(await tr.stored(self.key("format")))
+            if found > FORMAT:
+                msg = f"tasks are stored in format {found}, and this release knows {FORMAT}: upgrade kvorum here"
+                raise KvorumError(msg)
+            self._format_known = found == FORMAT
+            if mark and not found:
+                tr.max(self.key("format"), FORMAT)
+
+    def move(
+        self, tr: Transaction, moves: Iterable[tuple[Record | None, Record | None]], *, count: bool = True
+    ) -> None:
+        """Replace records by others; None is no job. The caller makes the transaction depend on the old ones."""
+        counts: Counter[tuple[str, str]] = Counter()
+        ends: list[tuple[Record, Record]] = []
+        for old, new in moves:
+            if old is not None:
+                tr.delete(self.entry(old))
+                counts[old["queue"], old["state"]] -= old["state"] in COUNTED
+                if "key" in old and old["state"] in UNFINISHED and (new is None or new["state"] in FINISHED):
+                    tr.compare_and_clear(self._unique(old), encode(old["id"]))  # its successor may have the key
+                if count and "followed" in old and (new is None or new["state"] in {"dead", "cancelled"}):
+                    joins.review_at(self, tr, old["id"])
+                if new is None:
+                    for key in (self.key("job", old["id"]), *self._large(old)):
+                        tr.delete(key)
+            if new is not None:
+                if self._stamp is not None:
+                    self._stamp(new)
+                if new["state"] == "dead" and (old is None or old["state"] != "dead"):
+                    self._enqueue_hooks(tr, new)
+                self.write(tr, new)
+                counts[new["queue"], new["state"]] += 1
+                counts[new["queue"], "failures"] += new.get("failures", 0) - (old or new).get("failures", 0)
+                if old is not None and new["state"] not in {"running", old["state"]}:
+                    ends += ((old, new),)
+        if ends and count:
+            tally.add(self.key, tr, ends)
+        for name, amount in counts.items():
+            if amount and count:
+                tr.add(self.key("count", *name), amount)
+
+    def _enqueue_hooks(self, tr: Transaction, failed: Record) -> None:
+        self.move(tr, [(None, self._hook_job(tr, failed, name)) for name in failed.get("on_failure", ())])
+
+    def _hook_job(self, tr: Transaction, dead: Record, hook: str) -> Record:
+        """The job that tells a hook of a final failure."""
+        now = jobs.wall()
+        record = cast(
+            "Record", {name: dead.get(name) for name in ("queue", "priority", "context", "trace") if name in dead}
+        )
+        record |= {"id": jobs.new_id(), "task": hook, "state": "waiting", "lane": COMMON, "attempts": 0}
+        record |= {"enqueued": now, "due": now, "keep": KEEP_S}
+        return self.attach(tr, record, "arguments", encode_value(self.codec, hook, [[dead["id"]], {}]))
+
+    def write(self, tr: Transaction, record: Record) -> None:
+        """Store a record and its entry. Only `move` may change its state."""
+        stored, ttl_s = encode(record), None if record["state"] in COUNTED else record["keep"]
+        tr.set(self.key("job", record["id"]), stored, ttl_s=ttl_s)
+        is_next = record["state"] == "waiting"  # a claim then needs no second read
+        brief = {"id": record["id"], "followed": True} if "followed" in record else {"id": record["id"]}
+        tr.set(self.entry(record), stored if is_next else encode(brief), ttl_s=ttl_s)
+        for key in self._large(record) if ttl_s else ():
+            tr.expire(key, ttl_s)
+
+    def _unique(self, record: Record) -> bytes:
+        return self.key("key", record["task"], bytes.fromhex(record["key"]))
+
+    def _large(self, record: Record) -> list[bytes]:
+        return [
+            self.key(part, record["id"]) for part in ("arguments", "result", "progress") if record.get(part) is True
+        ]
+
+    def attach(self, tr: Transaction, record: Record, part: str, stored: bytes) -> Record:
+        """A record with its arguments or its result. Large ones get a key of their own."""
+        if len(stored) <= jobs.INLINE_BYTES:
+            return cast("Record", record | {part: base64.b64encode(stored).decode()})
+        tr.set(self.key(part, record["id"]), stored)
+        return cast("Record", record | {part: True})
+
+    async def attached(self, tr: Transaction, record: Record, part: str) -> bytes | None:
+        """What `attach` was given."""
+        return await tr.snapshot.get(self.key(part, record["id"])) if record.get(part) is True else inline(record, part)
+
+    async def record(self, tr: Transaction, job_id: str) -> Record | None:
+        """A job as it is stored."""
+        await self.check_format(tr)
+        return cast("Record | None", json.loads(await tr.get(self.key("job", job_id)) or "null"))
+
+    async def records(self, tr: Transaction, entries: list[KeyValue], *, tidy: bool = True) -> list[Record]:
+        """The jobs of a list's entries. With ``tidy``, entries whose job is gone or in another list are deleted."""
+        found = await tr.get_many(self.key("job", json.loads(value)["id"]) for _, value in entries)
+        records = []
+        for (key, _), stored in zip(entries, found, strict=True):
+            if stored is not None and self.entry(record := json.loads(stored)) == key:
+                records.append(record)
+            elif tidy:
+                tr.delete(key)
+        return records
+
+    async def lanes(self, tr: Transaction, queue: str, limit: int) -> dict[str, list[KeyValue]] | None:
+        """The first jobs of each lane, with one read for each long one; None while the queue is paused."""
+        (begin, end), lanes = self.span(queue, "waiting"), dict[str, list["KeyValue"]]()
+        while True:
+            page = await tr.snapshot.get_range(begin, end, limit=limit)
+            if page and page[0].key == self.pause_key(queue):
+                return None
+            fresh: dict[str, list[KeyValue]] = {}
+            for pair in page:
+                fresh.setdefault(self.parts(pair.key)[3], []).append(pair)
+            lanes |= fresh
+            if len(page) < limit:
+                return lanes
+            # A lane that the page has cut short is read again from its start.
+            begin = self.span(queue, "waiting", [*fresh][-1])[len(fresh) == 1]
+
+    # --- producers ---
+
+    async def put(self, tr: Transaction, fields: Record, arguments: bytes) -> str:
+        """
+        Add a job, unless an unfinished one of its task has its key; returns the id of whichever it is.
+
+        The job that is named as ``behind`` hands its key on, and the new job stays delayed until that job has finished.
+        """
+        await self.check_format(tr, mark=True)
+        record = fields | {"id": fields.get("id") or jobs.new_id(), "attempts": 0}
+        caller = record.pop("behind", None)
+        before = await joins.predecessors(self, tr, record) if "after" in record else None
+        if "key" in record:
+            holder = await self._holder(tr, record)
+            if holder is not None and holder["id"] != caller:
+                for each in (holder, await self._predecessor(tr, holder)):
+                    if each is not None and await self._is_stranded(tr, each, record):
+                        tr.add_read_conflict_key(self.key("job", each["id"]))
+                        lane = each["lane"] if each["lane"].endswith(joins.LANE) else record["lane"]
+                        self.move(tr, [(each, each | {"queue": record["queue"], "lane": lane})])
+                return holder["id"]
+            if holder is not None:
+                record |= {"state": "delayed", "behind": holder["id"]}
+            tr.set(self._unique(record), encode(record["id"]))
+        record = self.attach(tr, record if before is None else joins.held(record), "arguments", arguments)
+        self.move(tr, [(None, record)])
+        if "expires" in record:
+            joins.review_at(self, tr, record["id"], record["expires"], "expires")
+        if before is not None:
+            joins.review_again(self, tr, record)
+            await joins.link(self, tr, record, before)
+        return record["id"]
+
+    async def read_keys(self, tr: Transaction, records: list[Record]) -> None:
+        """Read the keys of many new jobs at once, so that `put` needs no request for those that are free."""
+        keys = [self._unique(record) for record in records if "key" in record]
+        for key, holder in zip(keys, await tr.get_many(keys), strict=True):
+            if holder is None:
+                tr.delete(key)  # a transaction answers a read from its own writes
+
+    async def unfinished(self, tr: Transaction, job_id: str | None) -> Record | None:
+        """A job, unless it has finished or is gone. The transaction does not depend on it."""
+        record = job_id and json.loads(await tr.snapshot.get(self.key("job", job_id)) or "null")
+        return cast("Record", record) if record and record["state"] in UNFINISHED else None
+
+    async def _holder(self, tr: Transaction, record: Record) -> Record | None:
+        """The job that has the key of a record. An import may have brought a key without its job."""
+        return await self.unfinished(tr, json.loads(await tr.get(self._unique(record)) or "null"))
+
+    async def _predecessor(self, tr: Transaction, record: Record) -> Record | None:
+        """The unfinished job that holds this one back."""
+        return await self.unfinished(tr, record.get("behind")) if record["state"] == "delayed" else None
+
+    async def _hand_back_keys(self, tr: Transaction, removed: list[Record]) -> None:
+        """After successors were cancelled or deleted, their unfinished predecessors have the keys again."""
+        keys = [self.key("job", each["behind"]) for each in removed if "behind" in each and each["state"] == "delayed"]
+        for stored in await tr.get_many(keys):
+            if stored and (record := json.loads(stored))["state"] in UNFINISHED and "key" in record:
+                tr.set(self._unique(record), encode(record["id"]))
+
+    async def _is_stranded(self, tr: Transaction, holder: Record, wanted: Record) -> bool:
+        """Whether a job is in another queue than the wanted one, and no worker there takes it."""
+        if holder["queue"] == wanted["queue"] or holder["state"] == "running":
+            return False
+        was_set_aside = holder["lane"] == holder["task"] and wanted["lane"] == COMMON
+        return was_set_aside or not any(
+            each.alive and holder["queue"] in each.queues for each in await self.workers(tr)
+        )
+
+    async def when_due(self, tr: Transaction, record: Record) -> Record:
+        """What becomes of a delayed job at its due time: it waits in line, unless its predecessor is unfinished."""
+        if await self._predecessor(tr, record) is None:
+            return record | {"state": "waiting"}
+        now = jobs.wall()
+        return record | {"due": now + min(max((now - record["enqueued"]) / 4, BEHIND_S[0]), BEHIND_S[1])}
+
+    # --- operators ---
+
+    async def info(self, tr: Transaction, job_id: str) -> JobInfo | None:
+        """A job with its arguments and its result; None if there is none, or it has expired."""
+        if (record := await self.record(tr, job_id)) is None:
+            return None
+        info = JobInfo(record, self.codec, *[await self.attached(tr, record, each) for each in ("arguments", "result")])
+        await self.add_progress(tr, [(record, info)])
+        return info
+
+    def set_progress(self, tr: Transaction, record: Record, stored: bytes) -> Record:
+        """A record with progress. Its key has a TTL, since workers of 0.4.0 would delete the job without it."""
+        tr.set(self.key("progress", record["id"]), stored, ttl_s=min(record["keep"] + DEAD_S, KEY_TTL[1]))
+        return record | {"progress": True}
+
+    async def add_progress(self, tr: Transaction, found: Iterable[tuple[Record, JobInfo]]) -> None:
+        """Load the progress of those jobs that have any."""
+        if infos := [info for record, info in found if "progress" in record]:
+            stored = await tr.get_many(self.key("progress", info.id) for info in infos)
+            for info, each in zip(infos, stored, strict=True):
+                info.progress = json.loads(each or "null")
+
+    async def cancel(self, tr: Transaction, job_id: str) -> bool:
+        """End a job that is not finished; returns whether it was such a one. Its worker is told to stop it."""
+        record = await self.record(tr, job_id)
+        if record is None or record["state"] in FINISHED:
+            return False
+        await self.drop(tr, record)
+        if record["state"] == "running":
+            tr.set(self.key("worker", record["worker"], "check"), b"true")
+        return True
+
+    async def drop(self, tr: Transaction, record: Record, why: str | None = None) -> None:
+        """Cancel an unfinished job. With a reason, the hooks for failures hear of it."""
+        new = record | {"state": "cancelled", "finished": jobs.wall()}
+        if why is not None:
+            new |= errors.dropped(record, why)
+            if not (self._stamp and self._stamp(new)) and "on_failure" not in new:  # enqueued by its name
+                new["on_failure"] = json.loads(await tr.snapshot.get(self.key("hooks", new["queue"])) or "[]")
+        if "followed" in new or (why is not None and new.get("on_failure")):  # followers and hooks hear of it later
+            new["keep"] = max(new["keep"], KEEP_S)
+        self.move(tr, [(record, new)])
+        if why is not None:
+            self._enqueue_hooks(tr, new)
+        await self._hand_back_keys(tr, [record])
+
+    async def retry(self, tr: Transaction, job_id: str) -> bool:
+        """Line up a dead or cancelled job with all its attempts, or a delayed one now; not if another has its key."""
+        old = await self.record(tr, job_id)
+        if old is None or old["state"] not in {"dead", "cancelled", "delayed"}:
+            return False
+        if await self.unfinished(tr, old.get("behind")) is not None:
+            return False
+        new, before = old | {"state": "waiting", "due": jobs.wall()}, None
+        if "held" in old or "broken" in old:
+            if old["state"] == "delayed" or (before := await joins.retry(self, tr, job_id)) is None:
+                return False
+            new = joins.held(new) | {"held": jobs.wall()}
+            new.pop("broken", None)
+        if old["state"] in FINISHED:
+            new.pop("expires", None)
+            if new.pop("dropped", None) == new.get("failures", 0):
+                del new["error"], new["error_type"]
+            if "key" in new:
+                if await self._holder(tr, new) is not None:
+                    return False
+                tr.set(self._unique(new), encode(job_id))
+            new["attempts"] = 0
+            del new["finished"]
+            if new.pop("progress", None):
+                tr.delete(self.key("progress", job_id))
+            for key in self._large(new):
+                tr.expire(key, None)
+        self.move(tr, [(old, new)])
+        if before is not None:
+            await joins.link(self, tr, new, before)
+        return True
+
+    async def pause(self, tr: Transaction, queue: str, *, paused: bool = True) -> None:
+        """Have no job of a queue claimed from now on, or again."""
+        await self.check_format(tr, mark=paused)
+        if paused:
+            tr.set(self.pause_key(queue), b"true")
+            tr.add(self.key("count", queue, "waiting"), 0)  # so that `queues` has it
+        else:
+            tr.delete(self.pause_key(queue))
+
+    def listed(self, queue: str, state: str) -> tuple[bytes, bytes]:
+        """The range of a list's jobs, without the `pause_key`."""
+        begin, end = self.span(queue, must_be_state(state))
+        return self.pause_key(queue) + b"\x00" if state == "waiting" else begin, end
+
+    async def purge(
+        self, tr: Transaction, queue: str, state: str, *, before: bytes | None = None, at_quota: bool = False
+    ) -> list[bytes]:
+        """
+        Delete the last `PAGE` jobs of a list, or the last ``before`` an entry; returns their entries, last first.
+
+        Workers take from the head of a list, and new jobs join its tail. So a purge from the tail meets neither.
+
+        The quota lets only deletes pass. So the count then stays too high until the last page, which deletes it.
+        """
+        await self.check_format(tr)
+        begin, end = self.listed(queue, state)
+        entries = await tr.snapshot.get_range(begin, end if at_quota else before or end, limit=PAGE, reverse=True)
+        records = await self.records(tr, entries)
+        self.move(tr, [(record, None) for record in records], count=not at_quota)
+        if not at_quota:
+            await self._hand_back_keys(tr, records)
+        elif len(entries) < PAGE and state in COUNTED:
+            tr.add_read_conflict_range(begin, end)
+            tr.delete(self.key("count", queue, state))
+        return [key for key, _ in entries]
+
+    async def must_be_empty(self, tr: Transaction, queue: str) -> None:
+        """Raise ValueError if a queue has unfinished jobs or dead letters."""
+        await self.check_format(tr)
+        if left := [state for state in COUNTED if await tr.get_keys(*self.listed(queue, state), limit=1)]:
+            msg = f"the queue {queue!r} still has {' and '.join(left)} jobs: let them finish, or purge them"
+            raise ValueError(msg)
+
+    async def forget(self, tr: Transaction, queue: str) -> None:
+        """Delete the counts and the pause of an empty queue, so that `queues` no longer has it."""
+        await self.must_be_empty(tr, queue)
+        for key in (*await tr.get_keys(*self.space.range(("count", queue))), self.pause_key(queue)):
+            tr.delete(key)
+        self.name_hooks(tr, queue, [])
+
+    def name_hooks(self, tr: Transaction, queue: str, hooks: list[str]) -> None:
+        """Note the failure hooks of a queue's workers, for a process that cancels a job without having its task."""
+        tr.set(self.key("hooks", queue), encode(hooks)) if hooks else tr.delete(self.key("hooks", queue))
+
+    async def recount(self, tr: Transaction, queue: str) -> None:
+        """Mend the counts of short lists, which a purge at the quota or an import may have left wrong."""
+        for state in COUNTED:
+            key, entries = (
+                self.key("count", queue, state),
+                await tr.snapshot.get_range(*self.listed(queue, state), limit=PAGE),
+            )
+            if len(entries) < PAGE and (missing := len(entries) - number(await tr.snapshot.get(key))):
+                tr.add_read_conflict_key(key)
+                tr.add(key, missing)
+
+    async def page(
+        self, tr: Transaction, queue: str, state: str, *, after: str | None = None, limit: int = 50
+    ) -> tuple[list[JobInfo], str | None]:
+        """Jobs in one state, finished ones latest first; and the ``after`` of the next page, if there may be one."""
+        await self.check_format(tr)
+        (begin, end), reverse = self.listed(queue, state), state in FINISHED
+        stem = self.key("queue", queue, state)
+        if after is not None:
+            last = stem + bytes.fromhex(after)
+            begin, end = (begin, min(last, end)) if reverse else (max(last + b"\x00", begin), end)
+        entries = await tr.get_range(begin, max(begin, end), limit=limit, reverse=reverse)
+        found = await self.records(tr, entries, tidy=False)
+        infos = [JobInfo(each, self.codec, inline(each, "arguments"), inline(each, "result")) for each in found]
+        await self.add_progress(tr, zip(found, infos, strict=True))
+        return infos, entries[-1].key.removeprefix(stem).hex() if entries and len(entries) == limit else None
+
+    async def listing(self, tr: Transaction, queue: str, state: str, limit: int) -> list[JobInfo]:
+        """The first `page`, with large arguments and results up to `LISTED_BYTES_MAX`."""
+        infos, room = (await self.page(tr, queue, state, limit=limit))[0], LISTED_BYTES_MAX
+        missing = [(info, "arguments") for info in infos if info.stored_arguments is None]
+        missing += [(info, "result") for info in infos if info.stored_result is None and state == "done"]
+        while missing and room > 0:
+            batch, missing = missing[:8], missing[8:]
+            found = await tr.get_many(self.key(part, info.id) for info, part in batch)
+            for (info, part), stored in zip(batch, found, strict=True):
+                setattr(info, f"stored_{part}", stored)
+                room -= len(stored or b"")
+        return infos
+
+    async def queues(self, tr: Transaction) -> list[str]:
+        """All that have had a job or a worker, and were not deleted since."""
+        await self.check_format(tr)
+        (begin, end), names = self.space.range("count"), set[str]()
+        while True:
+            keys = await tr.get_keys(begin, end, limit=PAGE)
+            names |= {self.parts(key)[1] for key in keys}
+            if len(keys) < PAGE:
+                return sorted(names)
+            begin = self.space.range(self.parts(keys[-1])[:2])[1]  # past the totals of that queue's tasks
+
+    async def stats(self, tr: Transaction, queue: str) -> TaskQueueStats:
+        """Count without walking through the jobs."""
+        await self.check_format(tr)
+        names = TaskQueueStats._fields[:-2]
+        *counts, paused = await tr.get_many([*(self.key("count", queue, n) for n in names), self.pause_key(queue)])
+        (begin, end), dues = self.listed(queue, "waiting"), list[float]()
+        while len(dues) < PAGE and (keys := await tr.get_keys(begin, end, limit=1 if len(dues) < 2 else PAGE)):
+            ranked = [self.parts(key)[3:6] for key in keys]  # a longer page takes many short lanes at once
+            dues += {(lane, priority): due / 1e6 for lane, priority, due in reversed(ranked)}.values()
+            begin = self.span(queue, "waiting", *ranked[-1][:2])[1]
+        for key, _ in await tr.get_range(*self.span(queue, "delayed"), limit=1):
+            dues += [due for due in [self.parts(key)[3] / 1e6] if due <= jobs.wall()]
+        found: list[Any] = [*map(number, counts), paused is not None, min(dues, default=None)]
+        return TaskQueueStats(*found)
+
+    async def workers(self, tr: Transaction) -> list[WorkerInfo]:
+        """All that have not left, oldest first. An import may have brought a sign of life without its lease."""
+        await self.check_format(tr)
+        found = {self.parts(key)[1:]: value for key, value in await tr.snapshot.get_range(*self.space.range("worker"))}
+        names = [parts[0] for parts in found if len(parts) == 1]
+        left = await tr.ttl_many([self.key("worker", name, "alive") for name in names]) if names else []
+        return [
+            WorkerInfo(name, *fields(found[name,], WorkerInfo._fields[1:-1]), ttl not in {None, math.inf})  # type: ignore[call-arg]
+            for name, ttl in zip(names, left, strict=True)
+        ]
+
+    async def schedules(self, tr: Transaction) -> list[ScheduleInfo]:
+        """The declared ones that a worker has run, by name."""
+        await self.check_format(tr)
+        found = await tr.get_range(*self.space.range("schedule"))
+        return [schedule_info(self.parts(key)[1], value) for key, value in found]
+
+
+def schedule_info(name: str, stored: bytes) -> ScheduleInfo:
+    """A worker of 0.4.0 gives a paused schedule a next time."""
+    task, queue, when, last_at, next_at, job, paused, rule = fields(stored, (*ScheduleInfo._fields[1:-1], "rule"))
+    is_paused = paused is not None
+    return ScheduleInfo(name, task, queue, when, last_at, None if is_paused else next_at, job, is_paused, bool(rule))
+
+
+def must_be_state(state: str) -> str:
+    """Refuse what is no state of a job."""
+    if state not in STATES:
+        msg = f"there is no state {state!r}, but {', '.join(STATES)}"
+        raise ValueError(msg)
+    return state
+
+
+def fields(stored: bytes, names: Iterable[str]) -> list[Any]:
+    """Some fields of a stored object."""
+    return [*map(json.loads(stored).get, names)]
+
+
+def inline(record: Record, part: str) -> bytes | None:
+    """The arguments or the result of a job, if its record holds them."""
+    return base64.b64decode(text) if isinstance(text := record.get(part), str) else None
+
+
+encode_json: Final = json.JSONEncoder(separators=(",", ":")).encode
+
+
+def encode(value: object) -> bytes:
+    """Compact JSON."""
+    return encode_json(value).encode()
+
+
+def number(stored: bytes | None) -> int:
+    """The value of a counter."""
+    return int.from_bytes(stored or b"", "little", signed=True)
