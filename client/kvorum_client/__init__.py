@@ -8,6 +8,7 @@ DESIGN.md beside this file is a map of the package.
 
 from __future__ import annotations
 
+from kvorum_client import _former
 from kvorum_client._api.client import KvorumClient
 from kvorum_client._base.counters import CounterOverflowError, NotACounterError
 from kvorum_client._calls.watch import Watch
@@ -96,3 +97,5 @@ __all__ = [
     "WrongPortError",
     "split_endpoint",
 ]
+
+_former.keep_former_paths()

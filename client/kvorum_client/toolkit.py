@@ -11,6 +11,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
+from kvorum_client import _former
 from kvorum_client._api.inspection import Inspector
 from kvorum_client._base.inline import here, next_of, on_loop
 from kvorum_client._base.interrupts import is_interrupt
@@ -64,6 +65,8 @@ __all__ = [
     "ttl_of",
     "values_of",
 ]
+
+_former.keep_former_paths()
 
 T = TypeVar("T")
 

@@ -16,6 +16,7 @@ from kvorum_client._base.arguments import (
     check_family,
     check_integer,
     check_seconds,
+    end_of_prefix,
     milliseconds,
 )
 from kvorum_client._base.counters import as_amount
@@ -26,7 +27,7 @@ from kvorum_client._calls.direct import DirectCaller
 from kvorum_client._calls.inquiries import Inquiries
 from kvorum_client._calls.moments import Moments
 from kvorum_client._calls.sessions import random_client_id
-from kvorum_client._calls.watch import Watch, end_of_prefix
+from kvorum_client._calls.watch import Watch
 from kvorum_client._connections.connection import REQUEST_BYTES_MAX
 from kvorum_client._connections.tls import connect_tls
 from kvorum_client._connections.tokens import Token

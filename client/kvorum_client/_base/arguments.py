@@ -72,6 +72,12 @@ def as_range(begin: object, end: object, limit: int | None = None) -> tuple[byte
     return as_bytes("begin", begin), None if end is None else as_bytes("end", end)
 
 
+def end_of_prefix(prefix: bytes) -> bytes | None:
+    """The first key after all that begin like this; None if there is none."""
+    stem = prefix.rstrip(b"\xff")
+    return stem[:-1] + bytes((stem[-1] + 1,)) if stem else None
+
+
 def check_integer(name: str, number: object) -> None:
     """
     Check a version or a limit, which may be None.

@@ -14,6 +14,7 @@ from collections import deque
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any, Final, Self
 
+from kvorum_client._base.arguments import end_of_prefix as end_of_prefix  # noqa: PLC0414 - 0.5.0 had it here
 from kvorum_client._base.retry import Backoff, Deadline, Retry, error_of, rule_of
 from kvorum_client._connections.connection import look_at
 from kvorum_client._connections.wire import Method, new_struct
@@ -51,12 +52,6 @@ EVENTS_MAX: Final = 10_000
 
 _PAUSE: Final = Backoff(first_s=0.02, longest_s=1.0)
 _METHOD: Final = Method("watch")
-
-
-def end_of_prefix(prefix: bytes) -> bytes | None:
-    """The first key after all that begin like this; None if there is none."""
-    stem = prefix.rstrip(b"\xff")
-    return stem[:-1] + bytes((stem[-1] + 1,)) if stem else None
 
 
 class Watch:

@@ -7,6 +7,7 @@ Underneath is `kvorum_client.KvorumClient`, which speaks bytes and the contract.
 
 from __future__ import annotations
 
+from kvorum_client import _former
 from kvorum_client._base.counters import CounterOverflowError, NotACounterError
 from kvorum_client.database._aio.aio import AsyncDatabase, connect_async
 from kvorum_client.database._aio.aio_transaction import AsyncReadTransaction, AsyncTransaction
@@ -100,3 +101,5 @@ __all__ = [
     "connect_async",
     "transactional",
 ]
+
+_former.keep_former_paths()

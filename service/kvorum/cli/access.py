@@ -15,7 +15,7 @@ from kvorum.cli.declare import command
 from kvorum.cli.http_ports import end
 from kvorum.cli.output import note, print_json, usage_error
 from kvorum.cli.target import Target, cluster
-from kvorum_client._calls.watch import end_of_prefix
+from kvorum_client._base.arguments import end_of_prefix
 from kvorum_client.database._aio.url import split, stray_in
 from kvorum_client.subspace import BEHIND_ALL, Subspace
 from kvorum_client.tuples import unpack

@@ -18,7 +18,7 @@ from kvorum.config.text import decode_text
 from kvorum.core.exit_codes import ExitCode
 from kvorum.core.limits import KEY_BYTES_CEILING
 from kvorum_client import KvorumClient, WatchEvent
-from kvorum_client._calls.watch import end_of_prefix
+from kvorum_client._base.arguments import end_of_prefix
 
 STDIN: Final = "-"
 BEHIND_ALL_KEYS: Final = b"\xff" * (KEY_BYTES_CEILING + 1)

@@ -6,7 +6,7 @@ import re
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.console import tree, values
-from kvorum_client._calls.watch import end_of_prefix
+from kvorum_client._base.arguments import end_of_prefix
 from kvorum_client.tuples import pack
 
 if TYPE_CHECKING:

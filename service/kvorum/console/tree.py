@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 from uuid import UUID
 
 from kvorum.console.source import END
-from kvorum_client._calls.watch import end_of_prefix
+from kvorum_client._base.arguments import end_of_prefix
 from kvorum_client.subspace import BEHIND_ALL
 from kvorum_client.tuples import Versionstamp, pack, unpack
 

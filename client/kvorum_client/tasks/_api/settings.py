@@ -123,7 +123,7 @@ def queues_of(app: Tasks) -> list[str]:
 
 def without_effect(app: Tasks, settings: Settings, queues: list[str]) -> Iterator[str]:
     """A warning for each setting that does nothing for this app."""
-    if getattr(app.resolve, "__module__", None) != Tasks.__module__:  # it may find any task later
+    if getattr(app.resolve, "__module__", None) != Tasks.__init__.__module__:  # it may find any task later
         return
     if not app.tasks:
         yield "the app has no task, so this worker runs no job: import the modules with @app.task where the app is made"

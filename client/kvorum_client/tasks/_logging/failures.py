@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum_client.tasks._logging import logs
 from kvorum_client.tasks._logging.scopes import sentry_scope, tell_sentry
-from kvorum_client.tasks._processes.inherited import variables_of
 from kvorum_client.tasks._stored import steps
 
 if TYPE_CHECKING:
@@ -86,6 +85,11 @@ def _stand_in(outcome: Outcome) -> BaseException:
         kind = TimeoutError if name == "TimeoutError" else type(name, (Exception,), {"__module__": module})
         text = text.rpartition(f"{name}: ")[2]
     return kind(text).with_traceback(_traceback_of(outcome.stack))
+
+
+def variables_of(module: object) -> dict[str, object]:
+    """Those of an entry of `sys.modules`. Any other way to ask would load a lazy module."""
+    return object.__getattribute__(module, "__dict__") if issubclass(type(module), type(sys)) else {}
 
 
 def _traceback_of(stack: Stack) -> TracebackType | None:

@@ -17,6 +17,8 @@ import weakref
 from pathlib import Path
 from typing import Any, Final
 
+from kvorum_client.tasks._logging.failures import variables_of as variables_of  # noqa: PLC0414 - 0.5.0 had it here
+
 OWN_THREADS: Final = ("kvorum", "rocksdb")
 """How the names of a database's threads begin. A fork starts these anew."""
 SETTLE_S: Final = 0.2
@@ -46,11 +48,6 @@ def _threads() -> list[str]:
     names |= {each.native_id: each.name for each in threading.enumerate() if each is not threading.current_thread()}
     names.pop(threading.get_native_id(), None)
     return sorted({name for name in names.values() if not name.startswith(OWN_THREADS)})
-
-
-def variables_of(module: object) -> dict[str, object]:
-    """Those of an entry of `sys.modules`. Any other way to ask would load a lazy module."""
-    return object.__getattribute__(module, "__dict__") if issubclass(type(module), type(sys)) else {}
 
 
 def _all(*kinds: type) -> list[Any]:

@@ -18,7 +18,8 @@ from typing import TYPE_CHECKING, Final, Self, TypeAlias
 
 from kvorum_client.tasks._api.app import Tasks
 from kvorum_client.tasks._api.settings import UsageError
-from kvorum_client.tasks._processes.inherited import lost_threads, variables_of
+from kvorum_client.tasks._logging.failures import variables_of
+from kvorum_client.tasks._processes.inherited import lost_threads
 
 if TYPE_CHECKING:
     from collections.abc import Callable
