@@ -33,8 +33,8 @@ QUICK := client/tests service/tests/unit service/tests/scripts
 quick: $(READY) ## run the unit tests, the protocol transcripts and the tests of the client
 	@$(BIN)/pytest --numprocesses=3 --dist=loadfile $(QUICK) $(TESTS)
 
-# More processes than two cores need, because tests of real nodes often wait. Each runs one cluster at a time.
-WORKERS ?= 5
+# Processes of pytest. auto follows the usable cores and memory: service/tests/support/scheduling.py.
+WORKERS ?= auto
 
 test: $(READY) ## run all tests
 	@$(BIN)/pytest --numprocesses=$(WORKERS) --dist=loadgroup $(TESTS)

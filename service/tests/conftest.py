@@ -12,6 +12,7 @@ from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
 from kvorum.testing import Process, ports
+from tests.support.scheduling import WORKERS_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -21,15 +22,17 @@ if "PYTEST_XDIST_WORKER" in os.environ:
     os.environ.pop("COVERAGE_PROCESS_START", None)
     # Every process of pytest has ports of its own, so that a node that restarts finds its port free. The other
     # ports of a node are a thousand and two thousand below its client port, so the last three digits decide.
-    workers = int(os.environ["PYTEST_XDIST_WORKER_COUNT"])
+    workers = min(int(os.environ["PYTEST_XDIST_WORKER_COUNT"]), WORKERS_MAX)
     worker = int(os.environ["PYTEST_XDIST_WORKER"].removeprefix("gw"))
-    ports.PORTS = [port for port in ports.PORTS if port % 1000 % workers == worker]
+    ports.PORTS = [port for port in ports.PORTS if port % 1000 % workers == worker % workers]
 
 from tests.support import fork_server
 
 # Examples are seeded, and a busy machine is no defect of a test; also for other folders in the same run.
 settings.register_profile("busy machine", derandomize=True, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("busy machine")
+# Hypothesis also draws the literals of imported modules: what tests import must not change its examples.
+providers._get_local_constants = lambda: providers._local_constants
 
 SEEDED = ("tests/sim/", "tests/crash/", "tests/unit/raft/test_raft_simulation.py")
 """Tests that run the same story with one seed after the other; measuring makes them take more than twice as long."""
@@ -49,14 +52,6 @@ def _nodes_are_forked() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(Process, "_spawn", spawn)
         yield
-
-
-@pytest.hookimpl(wrapper=True)
-def pytest_runtestloop() -> Iterator[object]:
-    """Hypothesis also draws the literals of imported modules: what tests import must not change its examples."""
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(providers, "_get_local_constants", lambda: providers._local_constants)
-        return (yield)
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:

@@ -21,16 +21,10 @@ FAILED = pytest.StashKey[bool]()
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
-    """
-    Everything in this folder starts processes, and so does whatever else asks for `make_cluster`.
-
-    The tests of a file go to one worker, so that a cluster which they share starts once. pytest-xdist begins with the
-    files that have the most tests, and ends with the single tests of the other folders.
-    """
+    """Everything in this folder starts processes, and so does whatever else asks for `make_cluster`."""
     for item in items:
         if "tests/process/" in item.path.as_posix() or "make_cluster" in getattr(item, "fixturenames", ()):
             item.add_marker(pytest.mark.process)
-            item.add_marker(pytest.mark.xdist_group(item.path.stem))
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -1,8 +1,18 @@
-"""The pytest plugin that decides in which order tests run, and on which worker."""
+"""
+The pytest plugin that decides how many workers run the tests, and which tests each worker gets.
+
+Tests with processes often wait, and the other tests only compute. Both kinds run side by side, so that no core is idle:
+most workers take tests from the front of the list, where those with processes stand, and a few take them from its end.
+The workers meet among the short tests in the middle, so that no worker ends alone.
+"""
 
 from __future__ import annotations
 
+import contextlib
 import gc
+import math
+import os
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
@@ -10,12 +20,74 @@ import pytest
 if TYPE_CHECKING:
     from collections.abc import Generator
 
+WORKERS_PER_CORE = 3
+WORKERS_MAX = 16
+"""So many get ports of their own."""
+BYTES_PER_WORKER = 2**30
+"""With its nodes."""
+COMPUTING_EVERY = 6
+"""One of so many workers takes its tests from the end."""
+CGROUP = Path("/sys/fs/cgroup")
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_auto_num_workers() -> int:
+    """As many as the cores and the memory of this process allow, also in a container."""
+    cores, memory = len(os.sched_getaffinity(0)), os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+    with contextlib.suppress(OSError, ValueError):  # "max" is no limit
+        quota, period = map(int, (CGROUP / "cpu.max").read_text().split())
+        cores = min(cores, math.ceil(quota / period))
+    with contextlib.suppress(OSError, ValueError):
+        memory = min(memory, int((CGROUP / "memory.max").read_text()))
+    return max(1, min(cores * WORKERS_PER_CORE, memory // BYTES_PER_WORKER, WORKERS_MAX))
+
+
+@pytest.hookimpl(optionalhook=True)
+def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> object:
+    """With `--dist=loadgroup`, some workers take their tests from the end."""
+    from xdist.scheduler import LoadGroupScheduling  # noqa: PLC0415 - the environments for frameworks lack it
+
+    class FromBothEnds(LoadGroupScheduling):
+        def _assign_work_unit(self, node: object) -> None:
+            if self.nodes.index(node) % COMPUTING_EVERY == 1:
+                self.workqueue.move_to_end(next(reversed(self.workqueue)), last=False)
+            super()._assign_work_unit(node)
+
+    if config.option.dist != "loadgroup":
+        return None
+    config.option.loadscopereorder = False
+    return FromBothEnds(config, log)
+
+
+def _has_fixture_of_module(item: pytest.Item) -> bool:
+    used = item._fixtureinfo.name2fixturedefs.values()
+    return any(each.scope == "module" for definitions in used for each in definitions)
+
+
+def _group(items: list[pytest.Item]) -> None:
+    """One worker gets the tests that share something: a file's fixtures, or the fork servers of earlier releases."""
+    sharing = {item.path for item in items if _has_fixture_of_module(item)}
+    for item in items:
+        if item.path.parent.name == "releases":
+            item.add_marker(pytest.mark.xdist_group("releases"))
+        elif item.path in sharing and not item.get_closest_marker("xdist_group"):
+            item.add_marker(pytest.mark.xdist_group(item.path.stem))
+
+
+def _place(item: pytest.Item) -> list[bool]:
+    folder, has = item.path.parent.name, item.get_closest_marker
+    if folder == "releases" or has("process") or has("needs"):
+        return [False, folder != "releases", not has("xdist_group")]
+    return [True, folder in {"sim", "crash"} or bool(has("slow")), bool(has("xdist_group"))]
+
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> Generator[None]:
-    """Long tests first, so that no worker ends alone; within each kind the order stays random."""
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> Generator[None]:
+    """Tests with processes, short tests, long computations. Groups stand at the ends; otherwise the order is random."""
     yield
-    items.sort(key=lambda item: [not item.get_closest_marker(name) for name in ("process", "slow")])
+    if config.getoption("loadgroup", default=False):
+        _group(items)
+        items.sort(key=_place)
 
 
 @pytest.hookimpl(wrapper=True)
