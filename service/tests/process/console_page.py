@@ -102,7 +102,7 @@ NEW = {"name": "new", "form": "json", "text": "1"}
 
 def standalone(make_cluster, settings):
     """A node without a list of peers serves at once."""
-    cluster = make_cluster(1)
+    cluster = make_cluster(1).alone()
     (node,) = cluster.nodes
     cluster.config.write_text(settings)
     node.arguments = ["--config", str(cluster.config), "--db-path", "data", "--port", str(node.port)]

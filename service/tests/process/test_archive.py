@@ -29,7 +29,7 @@ from kvorum.testing.process import wait_for
 from tests.process.console_page import Page
 from tests.releases.released import THIRD
 from tests.support.bad_link import Proxy
-from tests.support.fork_server import KVORUM, kvorum_with
+from tests.support.fork_server import KVORUM, hasty, kvorum_with
 from tests.support.harness import kvorum
 from tests.support.object_store import BUCKET, Weed
 from tests.support.tunnel import tunnel
@@ -41,12 +41,6 @@ SMALL_LOG = f"[wal]\nsegment_bytes = {MIB}\nretain_entries = 0\nretain_bytes = {
 @pytest.fixture(autouse=True)
 def _patient_reports(monkeypatch):
     monkeypatch.setattr("kvorum.archiver.nodes.TIMEOUT_S", 30)
-
-
-def hasty(program):
-    """The same program, whose only node does not listen for others for seconds at each start."""
-    change = "from kvorum.cluster import birth, sole_voter; birth.ALONE_PATIENCE_S = sole_voter.ALONE_PATIENCE_S = 0"
-    return [*program[:-2], "-c", f"{change}; import runpy; runpy.run_module('kvorum', run_name='__main__')"]
 
 
 def start(cluster, program=KVORUM):

@@ -174,7 +174,7 @@ def restored(place, *options):
 
 async def test_archiver_follows_its_secret(weed, make_cluster, tmp_path, monkeypatch):
     """It begins with wrong keys, which its environment keeps, as in a pod. Then the recipients change."""
-    node, secret, place = await make_cluster(nodes=1).serve(), tmp_path / "secret", f"s3://{BUCKET}/secret/"
+    node, secret, place = await make_cluster(nodes=1).alone().serve(), tmp_path / "secret", f"s3://{BUCKET}/secret/"
     old, new = (pyrage.x25519.Identity.generate() for _ in range(2))
     good = weed.variables | {"KVORUM_ENCRYPT_TO": str(old.to_public())}
     wrong = good | {"AWS_SECRET_ACCESS_KEY": "wrong", "AWS_SESSION_TOKEN": "expired"}
@@ -209,7 +209,7 @@ async def test_archiver_follows_its_secret(weed, make_cluster, tmp_path, monkeyp
 
 async def test_piece_that_is_refused_for_ever_is_made_anew(weed, make_cluster, tmp_path, monkeypatch):
     """As when another archiver has taken its name, and the store refuses to overwrite."""
-    node, place, cursed = await make_cluster(nodes=1).serve(), f"s3://{BUCKET}/anew/", []
+    node, place, cursed = await make_cluster(nodes=1).alone().serve(), f"s3://{BUCKET}/anew/", []
 
     class Refuses(Relay):
         def refusal(self):
@@ -227,7 +227,7 @@ async def test_piece_that_is_refused_for_ever_is_made_anew(weed, make_cluster, t
 
 async def test_lingering_archiver_stores_what_the_nodes_take_after_its_signal(make_cluster, tmp_path):
     """Its rounds are rare otherwise. A second signal ends it, and it names its last version."""
-    node, place = await make_cluster(nodes=1).serve(), f"{tmp_path}/backups/"
+    node, place = await make_cluster(nodes=1).alone().serve(), f"{tmp_path}/backups/"
 
     def archived():
         return (node.page().get("archive") or {}).get("stored", 0)

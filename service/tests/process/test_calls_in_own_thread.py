@@ -19,6 +19,7 @@ from kvorum_client._connections import line
 from kvorum_client._topology.leader import LeaderTracker
 from kvorum_client.database._blocking.loop_thread import loop_thread
 from tests.support.certificates import Authority
+from tests.support.harness import Cluster, shared
 
 
 class Link:
@@ -75,16 +76,25 @@ class Link:
             each.close()
 
 
+@pytest.fixture(scope="module")
+def authority(tmp_path_factory):
+    return Authority(tmp_path_factory.mktemp("tls"))
+
+
+@pytest.fixture(scope="module")
+def node(authority, tmp_path_factory):
+    cluster = Cluster(tmp_path_factory.mktemp("node"), 1, authority.settings("localhost", "127.0.0.1"))
+    with shared(cluster.alone()):
+        yield cluster.nodes[0]
+
+
 @pytest.fixture(params=["kvorum", "kvorums"])
-async def served(request, make_cluster, tmp_path, monkeypatch):
-    """A node that can be reached only through a link, and its URL."""
+def served(request, node, authority, tmp_path, monkeypatch):
+    """A link that is the only way to the node, and the URL of an empty subspace behind that link."""
     monkeypatch.setattr(LeaderTracker, "take_spares", lambda _: [])
-    authority = Authority(tmp_path / "tls")
-    cluster = make_cluster(nodes=1, settings=authority.settings("localhost", "127.0.0.1"))
-    node = await cluster.serve()
     with contextlib.closing(Link(node.port)) as link:
         options = f"?ca_file={authority.file}" if request.param == "kvorums" else ""
-        yield link, f"{request.param}://{link.endpoint}/app{options}"
+        yield link, f"{request.param}://{link.endpoint}/{tmp_path.name}{options}"
 
 
 @pytest.fixture

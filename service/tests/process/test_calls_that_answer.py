@@ -18,7 +18,7 @@ YEAR_S = 365 * 24 * 3600
 @pytest.fixture
 async def client(make_cluster):
     """Of a single node."""
-    cluster = make_cluster(1)
+    cluster = make_cluster(1).alone()
     await cluster.serve()
     async with KvorumClient([cluster.nodes[0].endpoint]) as made:
         await made.delete("ready")  # written by the harness

@@ -14,6 +14,7 @@ import pytest
 
 import kvorum
 from kvorum_client._transactions.attempts import Attempts
+from tests.support import harness
 from tests.support.fork_server import run
 from tests.support.programs import PYTHON
 
@@ -24,15 +25,16 @@ if TYPE_CHECKING:
     from tests.support.harness import Cluster
 
 
+@pytest.fixture(scope="module")
+def three_nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
+    with harness.shared(harness.Cluster(tmp_path_factory.mktemp("cluster"))) as cluster:
+        yield cluster
+
+
 @pytest.fixture(params=["file", "cluster"])
-def url(request: pytest.FixtureRequest, make_cluster: Callable[..., Cluster], tmp_path: Path) -> Iterator[str]:
+def url(request: pytest.FixtureRequest, three_nodes: Cluster, tmp_path: Path) -> str:
     """An empty database."""
-    if request.param == "file":
-        yield f"file:{tmp_path}/data"
-        return
-    cluster = make_cluster()
-    asyncio.run(cluster.serve())
-    yield f"kvorum://{','.join(node.endpoint for node in cluster.nodes)}/app?timeout=60"
+    return f"file:{tmp_path}/data" if request.param == "file" else f"{three_nodes.url}/{tmp_path.name}?timeout=60"
 
 
 def test_program_does_the_same_everywhere(url: str) -> None:

@@ -108,7 +108,7 @@ def test_bad_line_is_named(line, said):
 
 async def test_one_application_gets_its_keys_back(make_cluster, tmp_path):
     """From history and from a backup, with their times to live, while another one keeps what it wrote since."""
-    cluster = make_cluster(nodes=1)
+    cluster = make_cluster(nodes=1).alone()
     url = f"kvorum://{(await cluster.serve()).endpoint}"
     with kvorum.connect(url) as root, root.lease(100) as lease:
         shop, other = root / "shop", root / "shop2"

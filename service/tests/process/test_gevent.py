@@ -90,7 +90,7 @@ except kvorum.KvorumError as problem:
 
 async def test_greenlets_share_a_database(make_cluster: Callable[..., Cluster]) -> None:
     """Transactions, changes, locks and jobs, with a host that has to be looked up, and a wait that is given up."""
-    cluster = make_cluster(1)
+    cluster = make_cluster(1).alone()
     await cluster.serve()
     url = f"kvorum://localhost:{cluster.nodes[0].endpoint.rpartition(':')[2]}/app?timeout=60"
     ended = await asyncio.to_thread(

@@ -13,7 +13,7 @@ from tests.support.harness import says
 @pytest.mark.parametrize("setting", ["at", "at_version"])
 async def test_only_a_moment_that_was_not_restored_is_warned_of(make_cluster, tmp_path, setting):
     """The operator restores, and then asks for another moment without moving the data away."""
-    old, prefix = await make_cluster(nodes=1).serve(), f"{tmp_path}/backups/"
+    old, prefix = await make_cluster(nodes=1).alone().serve(), f"{tmp_path}/backups/"
     archiver = Process(KVORUM, ["archive", prefix, "--every", "1s", "--endpoints", old.endpoint], tmp_path / "out")
 
     def window():
@@ -31,7 +31,7 @@ async def test_only_a_moment_that_was_not_restored_is_warned_of(make_cluster, tm
         f'"{show_time(each["until_ms"])}"' if setting == "at" else each["last"] for each in (window(), first)
     )
 
-    new = make_cluster(1, f'[restore]\nfrom = "{prefix}"\n{setting} = {good}')
+    new = make_cluster(1, f'[restore]\nfrom = "{prefix}"\n{setting} = {good}').alone()
     node = await new.serve()
     await says(node, "as the new cluster")
     node.stop()

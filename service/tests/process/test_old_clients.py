@@ -17,7 +17,7 @@ async def test_old_client_reads_every_reply_to_versionstamped_commits_and_cut_ra
     make_cluster: Callable[..., Cluster],
 ) -> None:
     """No reply holds a binary field that it does not know: generated keys and values, or the key of the next page."""
-    cluster = make_cluster(1)
+    cluster = make_cluster(1).alone()
     node = await cluster.serve()
     operations = [
         (b"SET_VERSIONSTAMPED_KEY", b"\xfe" + bytes(10), b"v"),

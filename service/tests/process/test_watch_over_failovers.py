@@ -148,7 +148,7 @@ async def test_watchers_that_do_not_read_cost_bounded_memory_and_disturb_nobody(
     make_cluster: Callable[..., Cluster],
 ) -> None:
     """Eighty clients ask for 40 MiB of history again and again, and take nothing; another one hears of each change."""
-    cluster = make_cluster(nodes=1)
+    cluster = make_cluster(nodes=1).alone()
     node = await cluster.serve()
     async with KvorumClient([node.endpoint], timeout_s=60.0) as client:
         begin = await client.get_read_version()
@@ -170,7 +170,7 @@ async def test_watchers_that_do_not_read_cost_bounded_memory_and_disturb_nobody(
 
 async def test_watcher_can_keep_a_copy_through_clears_and_expiries(make_cluster: Callable[..., Cluster]) -> None:
     """A large range that is cleared is one event, a small one is a delete for each key; what ends by itself says so."""
-    cluster = make_cluster(nodes=1)
+    cluster = make_cluster(nodes=1).alone()
     node = await cluster.serve()
     async with KvorumClient([node.endpoint], timeout_s=60.0) as client, client.watch(b"w/") as watch:
 

@@ -3,7 +3,7 @@ Starts `python -m kvorum` and `python -c PROGRAM` in milliseconds: a server has 
 
 Imports are most of what a node, a command or a program costs a test. The process is a real one, with its own id,
 directory, environment and streams. Only its parent differs, so the exit code comes by a socket. Each way of calling
-Python, such as that of an earlier release, has a server of its own.
+Python, such as that of an earlier release, has a server of its own. A process is killed when its socket is closed.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ import os
 import pkgutil
 import runpy
 import select
+import shlex
 import signal
 import socket
 import subprocess
@@ -82,6 +83,25 @@ def kvorum_with(module, **constants):
     return [sys.executable, "-c", f"{change}; import runpy; runpy.run_module('kvorum', run_name='__main__')"]
 
 
+def hasty(program=KVORUM):
+    """The command of a release, whose only node does not listen for other nodes for seconds at each start."""
+    change = "from kvorum.cluster import birth, sole_voter; birth.ALONE_PATIENCE_S = sole_voter.ALONE_PATIENCE_S = 0"
+    return [*program[:-2], "-c", f"{change}; import runpy; runpy.run_module('kvorum', run_name='__main__')"]
+
+
+def for_a_shell():
+    """Commands after which Bash has `kvorum` and `python` forked, and the sockets that it must inherit for that."""
+    if not enabled:
+        return "", []
+    server = _server((sys.executable,), _read_at_start(os.environ)).fileno()
+    python = shlex.join([sys.executable, "-IS", str(Path(__file__).with_name("fork_client.py")), str(server)])
+    return shlex.join(["alias", f"python={python}", f"kvorum={python} -m kvorum"]) + "\n", [server]
+
+
+def _read_at_start(env):
+    return frozenset(item for item in env.items() if item[0].startswith(READ_AT_START))
+
+
 def _interpreter(command):
     """The words that call Python, if `-m kvorum` or `-c` follows them."""
     if command[0] in {sys.executable, "env"}:
@@ -107,7 +127,7 @@ class Forked(subprocess.Popen):
     def _execute_child(self, command, _executable, _preexec, _close, _pass, cwd, env, _info, _flags, _shell, *more):
         pipes, interpreter = more[:6], _interpreter(command)
         streams = [own if given == -1 else given for own, given in enumerate((pipes[0], pipes[3], pipes[5]))]
-        early = frozenset(item for item in env.items() if item[0].startswith(READ_AT_START))
+        early = _read_at_start(env)
         late = dict(env.items() - early)
         request = json.dumps([command[len(interpreter) :], late, str(Path(cwd or ".").absolute())]).encode()
         self._line, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
@@ -159,11 +179,17 @@ def _serve():
     signal.set_wakeup_fd(wake.fileno())
     signal.signal(signal.SIGCHLD, lambda *_: None)
     while True:
-        if woken in select.select([requests, woken], [], [])[0]:
+        readable = select.select([requests, woken, *lines.values()], [], [])[0]
+        for pid in [pid for pid, line in lines.items() if line in readable]:  # whoever asked for it is gone
+            os.kill(pid, signal.SIGKILL)
+            os.waitpid(pid, 0)
+            lines.pop(pid).close()
+        if woken in readable:
             woken.recv(4096)
             while lines and (ended := os.waitpid(-1, os.WNOHANG))[0]:
                 with lines.pop(ended[0]) as line, contextlib.suppress(OSError):
                     line.send(b"%d" % os.waitstatus_to_exitcode(ended[1]))
+        if requests not in readable:
             continue
         request, files, _, _ = socket.recv_fds(requests, MESSAGE_BYTES, 4)
         if not request:
@@ -172,7 +198,8 @@ def _serve():
         if not (pid := os.fork()):
             break
         lines[pid] = line
-        line.send(b"%d" % pid)
+        with contextlib.suppress(OSError):
+            line.send(b"%d" % pid)
         for stream in streams:
             os.close(stream)
     signal.set_wakeup_fd(-1)
@@ -189,6 +216,19 @@ def _serve():
     return words
 
 
+def _run_program():
+    """That of `-c`, or a file."""
+    program = sys.modules["__main__"] = ModuleType("__main__")
+    if sys.argv[0] == "-c":
+        sys.path.insert(0, "")
+        exec(sys.argv.pop(1), vars(program))
+    else:
+        file = Path(sys.argv[0]).absolute()
+        program.__file__ = str(file)
+        sys.path.insert(0, str(file.parent))
+        exec(compile(file.read_bytes(), file, "exec"), vars(program))
+
+
 def _main():
     """
     Serve; in each new process, run its command or program.
@@ -200,14 +240,12 @@ def _main():
     atexit.register(lambda: codes and (sys.stdout.flush(), sys.stderr.flush(), os._exit(codes[0])))
     _import_everything()
     gc.freeze()
-    option, source, *arguments = _serve()
-    sys.argv = [option, *arguments]
-    if option == "-c":
-        program = sys.modules["__main__"] = ModuleType("__main__")
-        exec(source, vars(program))
+    sys.argv = _serve()
+    if sys.argv[0] != "-m":
+        _run_program()
         return
     try:
-        runpy.run_module(source, run_name="__main__")
+        runpy.run_module(sys.argv.pop(1), run_name="__main__")
     except SystemExit as end:
         codes += [end.code] if isinstance(end.code, int) else []
         raise

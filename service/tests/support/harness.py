@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import signal
 import urllib.request
@@ -11,13 +12,13 @@ from typing import TYPE_CHECKING, Any, Self
 
 from kvorum.testing import LocalCluster, NodeProcess, find_free_ports
 from kvorum.testing.settling import is_settled
-from tests.support.fork_server import KVORUM, run
+from tests.support.fork_server import KVORUM, hasty, run
 from tests.support.waiting import PATIENCE_S, eventually
 from tests.support.wire import Connection, ConnectionLost, get, get_status, set_key
 
 if TYPE_CHECKING:
     import subprocess
-    from collections.abc import Sequence
+    from collections.abc import Iterator, Sequence
     from pathlib import Path
 
     from tests.support.wire import Call, Reply
@@ -130,6 +131,12 @@ class Cluster(LocalCluster):
     def data_directory(self, number: int) -> Path:
         return self.folder / "data" / f"node_{number}"
 
+    def alone(self) -> Self:
+        """No other node will ever call this cluster's only node, so that node need not listen for one."""
+        (node,) = self.nodes
+        node.program = hasty()
+        return self
+
     def kill(self) -> None:
         """SIGKILL all of them at one moment."""
         for node in self.nodes:
@@ -238,6 +245,18 @@ class Cluster(LocalCluster):
             status = None if node.process is None else node.process.poll()
             parts += [f"=== {node}, exit status {status}", *node.text.splitlines()[-lines:]]
         return "\n".join(parts)
+
+
+@contextlib.contextmanager
+def shared(cluster: Cluster) -> Iterator[Cluster]:
+    """Serve the tests of a file that break nothing. As with `make_cluster`, no node may print a traceback."""
+    try:
+        asyncio.run(cluster.serve())
+        yield cluster
+    finally:
+        cluster.end()
+    for node in cluster.nodes:
+        assert "Traceback (most recent call last)" not in node.text, f"{node} printed a traceback:\n{node.text}"
 
 
 async def _writes(node: Node) -> bool:
