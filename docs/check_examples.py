@@ -14,6 +14,10 @@ from pathlib import Path
 from typing import Final
 
 ROOT: Final = Path(__file__).resolve().parents[1]
+sys.path.append(str(ROOT / "service"))
+
+from tests.support.markdown import blocks  # noqa: E402 - the tests are not installed
+
 EXAMPLES: Final = ROOT / "build" / "examples"
 GUIDES: Final = (
     "README.md",
@@ -31,9 +35,6 @@ GUIDES: Final = (
     "docs/migrate.md",
     *(str(page.relative_to(ROOT)) for part in ("python", "tasks") for page in sorted(ROOT.glob(f"docs/{part}/*.md"))),
 )
-PROGRAM: Final = re.compile(r"^```python\n(.*?)^```$", re.MULTILINE | re.DOTALL)
-NAMED: Final = re.compile(r"# (\w+\.py)\n")
-"""Programs that import each other name their files in their first lines."""
 PYRIGHT: Final = "pyright@1.1.414"
 
 
@@ -43,13 +44,12 @@ def main() -> int:
     files = []
     for guide in GUIDES:
         text = (ROOT / guide).read_text(encoding="utf-8")
-        for number, program in enumerate(PROGRAM.findall(text), 1):
+        for number, block in enumerate(blocks(text, "python"), 1):
             name = f"{re.sub('[-/]', '_', guide.removesuffix('.md')).lower()}_{number}.py"
-            named = NAMED.match(program)
-            if named and (guide == "docs/tutorial.md" or f"\nfrom {named[1].removesuffix('.py')} import " in text):
-                name = named[1]
+            if block.file and (guide == "docs/tutorial.md" or f"\nfrom {Path(block.file).stem} import " in text):
+                name = block.file  # other programs import it
             files.append(EXAMPLES / name)
-            files[-1].write_text(program, encoding="utf-8")
+            files[-1].write_text(block.text, encoding="utf-8")
     checks = [[sys.executable, "-m", "mypy", "--strict", *map(str, files)]]
     if "--pyright" in sys.argv:
         checks.append(["npx", "--yes", PYRIGHT, "--pythonpath", sys.executable, *map(str, files)])

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final
 import yaml
 
 from cluster.release import CLIENT_PORT, NAME, ROOT
+from tests.support import markdown
 
 if TYPE_CHECKING:
     from cluster.commands import Kubectl
@@ -53,7 +54,7 @@ def program(name: str, release: Release, subspace: str, source: str, *arguments:
 def worker_examples(of_release: str = "data", of_workers: str = "shop") -> dict[str, Any]:
     """The objects of docs/workers.md by kind, and its ``values`` of the chart, for these two namespaces."""
     page = (ROOT / "docs" / "workers.md").read_text(encoding="utf-8")
-    text = "---\n".join(re.findall(r"```yaml\n(.*?)```", page, re.DOTALL))
+    text = "---\n".join(markdown.code(page, "yaml"))
     text = re.sub(r'(?<=kvorum[.-])data\b|(?<=namespace=")data\b', of_release, text)
     text = re.sub(r"(?<=namespace: )shop\b|(?<=[\[ ])shop(?=/)", of_workers, text)
     return {each.get("kind", "values"): each for each in yaml.safe_load_all(text)}

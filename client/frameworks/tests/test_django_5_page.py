@@ -11,6 +11,7 @@ import pytest
 from django.core.management import call_command
 
 import kvorum
+from tests.support.markdown import blocks
 
 PAGE = (Path(__file__).parents[3] / "docs/tasks/django-5.md").read_text(encoding="utf-8")
 REQUESTS = """
@@ -36,7 +37,8 @@ def site(tmp_path, monkeypatch):
     (tmp_path / "news").mkdir()
     (tmp_path / "news/__init__.py").touch()
     mails = 'EMAIL_BACKEND = "django.core.mail.backends.filebased.EmailBackend"\nEMAIL_FILE_PATH = "mails"\n'
-    for name, text in [*re.findall(r"```py\n# (\S+)\n(.*?)```", PAGE, re.DOTALL), ("mysite/settings.py", mails)]:
+    files = [(block.file, block.text) for block in blocks(PAGE, "py") if block.file]
+    for name, text in [*files, ("mysite/settings.py", mails)]:
         with (tmp_path / name).open("a", encoding="utf-8") as file:
             file.write(text)
     return tmp_path

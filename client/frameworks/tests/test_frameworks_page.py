@@ -8,12 +8,13 @@ from fastapi.testclient import TestClient
 from flask import Flask
 
 from kvorum_client.backends.django import KvorumCache
+from tests.support.markdown import code
 
 PAGES = Path(__file__).parents[3] / "docs" / "python"
 
 
 def examples(page):
-    return re.findall(r"```py\n(.*?)```", (PAGES / page).read_text(encoding="utf-8"), re.DOTALL)
+    return code((PAGES / page).read_text(encoding="utf-8"), "py")
 
 
 def run(example, url, capsys):

@@ -12,6 +12,7 @@ from sqlalchemy import create_engine, event, text
 from sqlalchemy.orm import Session
 
 import kvorum
+from tests.support.markdown import code
 
 DOCS = Path(__file__).parents[3] / "docs"
 WAIT_S = 90
@@ -19,7 +20,7 @@ WAIT_S = 90
 
 def test_only_committed_work_is_enqueued(tmp_path):
     """Rollbacks, savepoints and a closed session drop their jobs."""
-    (example,) = re.findall(r"```py\n(from sqlalchemy.*?)```", (DOCS / "tasks/sqlalchemy.md").read_text(), re.DOTALL)
+    (example,) = code((DOCS / "tasks/sqlalchemy.md").read_text(), "py", "from sqlalchemy")
     exec(example, made := {"kvorum": kvorum})
     engine, later = create_engine(f"sqlite:///{tmp_path}/shop.db"), made["enqueue_on_commit"]
     with kvorum.connect("memory:") as db, Session(engine) as session:
@@ -52,7 +53,7 @@ def test_only_committed_work_is_enqueued(tmp_path):
 
 def test_a_changed_task_is_reloaded(tmp_path):
     """With the page's own command."""
-    (command,) = re.findall(r"```sh\n(watchfiles .*)\n", (DOCS / "workers.md").read_text())
+    (command,) = code((DOCS / "workers.md").read_text(), "sh", "watchfiles ")
     program, url = "import kvorum\napp = kvorum.Tasks()\napp.task(name='v')(lambda: {!r})\n", f"file:{tmp_path}/data"
     (tmp_path / "shop.py").write_text(program.format("old"))
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"

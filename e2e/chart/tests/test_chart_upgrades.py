@@ -15,6 +15,7 @@ from cluster.commands import CommandError, run
 from cluster.earlier import COMMITS, unpack
 from cluster.release import CHART, ROOT
 from cluster.rendering import needs_helm, notes, one_worker, render
+from tests.support import markdown
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -239,7 +240,7 @@ def test_chart_names_of_jobs_fit_and_stay_apart():
 def documented(heading: str) -> list[dict]:
     """The chart with the values that other-tools.md gives below a heading."""
     section = (ROOT / "docs" / "operations" / "other-tools.md").read_text().partition(f"## {heading}\n")[2]
-    return render(JOBS, file=re.search(r"```yaml\n(.*?)```", section, re.DOTALL)[1])
+    return render(JOBS, file=markdown.code(section, "yaml")[0])
 
 
 def test_chart_leaves_the_ids_to_openshift():

@@ -7,6 +7,7 @@ from pathlib import Path
 import kvorum as library
 from kvorum.testing import Process
 from kvorum.testing.process import wait_for
+from tests.support import markdown
 from tests.support.fork_server import KVORUM
 from tests.support.harness import kvorum, says
 
@@ -15,7 +16,7 @@ PAGE = Path(__file__).parents[3] / "docs/operations/undo.md"
 
 async def test_one_application_gets_its_keys_back_as_the_page_says(make_cluster, tmp_path):
     """The other one keeps what it wrote since. A node that is to restore a moment outside forms no cluster."""
-    cluster, prefix = make_cluster(nodes=1), f"{tmp_path}/backups/"
+    cluster, prefix = make_cluster(nodes=1).alone(), f"{tmp_path}/backups/"
     node = await cluster.serve()
     archiver = Process(KVORUM, ["archive", prefix, "--every", "1s", "--endpoints", node.endpoint], tmp_path / "out")
 
@@ -25,7 +26,7 @@ async def test_one_application_gets_its_keys_back_as_the_page_says(make_cluster,
         assert ended.returncode == 0, ended.stderr
         return ended.stdout
 
-    find, export, put_back = re.findall(r"```sh\n(.*)\n```", PAGE.read_text())[:3]
+    find, export, put_back = markdown.code(PAGE.read_text(), "sh")[:3]
     with library.connect(f"kvorum://{node.endpoint}?timeout=60") as root:
         shop, other = root / "shop", root / "other"
         archiver.start()

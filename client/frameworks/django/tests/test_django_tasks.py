@@ -1,7 +1,6 @@
 """What kvorum adds to Django's contract, tested as a site would test its tasks."""
 
 import logging
-import re
 import sys
 import unittest
 from datetime import UTC, datetime, timedelta
@@ -20,6 +19,7 @@ from django.test import TestCase, TransactionTestCase, override_settings
 
 import kvorum
 from kvorum_client.tasks.django import TasksMixin, site_tasks
+from tests.support.markdown import blocks
 
 BACKEND = "kvorum_client.tasks.django.KvorumBackend"
 PAGE = (Path(__file__).parents[4] / "docs/tasks/django.md").read_text(encoding="utf-8")
@@ -263,7 +263,7 @@ def test_the_command_says_why_it_cannot_start(arguments, why):
 
 def test_the_examples_of_the_page_run(tmp_path, monkeypatch):
     """Its test passes on its tasks, under its settings."""
-    found = dict(re.findall(r"```py\n# (\S+)\n(.*?)```", PAGE, re.DOTALL))
+    found = {block.file: block.text for block in blocks(PAGE, "py")}
     settings, tests = {"INSTALLED_APPS": []}, {}
     exec(found["settings.py"], settings)
     (tmp_path / "of_the_page.py").write_text(found["shop/tasks.py"].replace("shop.models", "bakery.models"))

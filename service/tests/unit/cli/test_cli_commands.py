@@ -16,6 +16,7 @@ from kvorum.cli.commands import app
 from kvorum.cli.http_ports import http_endpoint
 from kvorum.cli.local_cluster import LocalCluster, find_free_ports
 from kvorum.cli.verify import Verdict
+from tests.support import markdown
 
 RUNNER = CliRunner()
 ENCRYPT = Path(__file__).parents[4] / "docs/operations/encrypt.md"
@@ -112,7 +113,7 @@ def test_check_config_says_what_a_node_would_be(tmp_path):
 
 def test_check_config_reads_certificates_as_the_docs_make_them(tmp_path):
     """A certificate for another host is a warning; one that has only a common name is refused."""
-    commands = ENCRYPT.read_text(encoding="utf-8").partition("```sh\n")[2].partition("```")[0]
+    commands = markdown.code(ENCRYPT.read_text(encoding="utf-8"), "sh")[0]
     subprocess.run(["sh", "-ec", commands], cwd=tmp_path, check=True, capture_output=True)
     file = tmp_path / "kvorum.toml"
     file.write_text(

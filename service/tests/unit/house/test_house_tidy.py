@@ -13,6 +13,7 @@ import pytest
 
 from kvorum.config.settings import Section, Settings
 from kvorum.core.cluster_version import NEWEST
+from tests.support import markdown
 
 ROOT = Path(__file__).resolve().parents[4]
 PURE_ROOMS = ("core", "raft", "paxos", "statemachine")
@@ -240,7 +241,7 @@ def test_house_guarantees_name_tests_that_exist() -> None:
 
 def _anchors(page: str) -> set[str]:
     """What a link can name on a page: its headings, as GitHub writes them."""
-    headings = re.findall(r"^#+ (.+)$", re.sub(r"```.*?```", "", _text(page), flags=re.DOTALL), re.MULTILINE)
+    headings = re.findall(r"^#+ (.+)$", markdown.prose(_text(page)), re.MULTILINE)
     return {re.sub(r"[^\w\- ]", "", heading.lower()).strip().replace(" ", "-") for heading in headings}
 
 
