@@ -12,7 +12,7 @@ from kvorum_client.database import AsyncDatabase
 from kvorum_client.recipes import jobs
 from kvorum_client.tasks._attempt.running import arun_job, run_job
 from kvorum_client.tasks._logging.failures import log_failure
-from kvorum_client.tasks._stored import joins, steps
+from kvorum_client.tasks._stored import joins, schema, steps
 from kvorum_client.tasks._stored.records import Claim, JobInfo, Outcome, Record, urgency
 from kvorum_client.tasks._stored.store import PAGE
 from kvorum_client.toolkit import Bridge
@@ -123,7 +123,7 @@ async def _candidates(app: Tasks, tr: Transaction) -> tuple[list[Record], list[R
     for queue in await store.queues(tr):
         if (lanes := await store.lanes(tr, queue, PAGE)) is not None:
             waiting += [json.loads(value) for pairs in lanes.values() for _, value in pairs]
-            later += await store.records(tr, await tr.get_range(*store.span(queue, "delayed"), limit=PAGE))
+            later += await store.records(tr, await tr.get_range(*schema.DELAYED.range(store.space, queue), limit=PAGE))
     later = [each for each in later if "held" not in each and not await store.unfinished(tr, each.get("behind"))]
     return [each for each in waiting if app.find(each["task"])], [each for each in later if app.find(each["task"])]
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 from kvorum.console.question import invalid
 from kvorum.console.tasks import JOBS_MAX, _in_transaction
-from kvorum_client.tasks._stored import stored_schedules
+from kvorum_client.tasks._stored import schema, stored_schedules
 
 if TYPE_CHECKING:
     from kvorum.console.question import Question
@@ -20,7 +20,7 @@ async def listing(question: Question, store: Store, tr: Transaction) -> dict[str
     """A page of the schedules whose names begin with a text, each with the state of its latest job."""
     found = await stored_schedules.page(store, tr, question.text("text"), question.text("from") or None, JOBS_MAX + 1)
     shown = found[:JOBS_MAX]
-    latest = await tr.get_many(store.key("job", each.job) for each in shown)
+    latest = await tr.get_many(schema.JOB.key(store.space, each.job) for each in shown)
     rows = [
         each._asdict() | {"state": job and json.loads(job)["state"]} for each, job in zip(shown, latest, strict=True)
     ]
@@ -44,7 +44,7 @@ async def run(question: Question, store: Store, tr: Transaction) -> dict[str, An
         job = await stored_schedules.run_now(store, tr, question.text("name"))
     except (stored_schedules.ScheduleNotFoundError, ValueError) as problem:
         invalid(f"Nothing was enqueued: {problem}.")
-    return {"is_new": tr.written(store.key("job", job))[0]}
+    return {"is_new": tr.written(schema.JOB.key(store.space, job))[0]}
 
 
 @_in_transaction

@@ -13,7 +13,7 @@ from kvorum.console.coordination import readable
 from kvorum.console.question import invalid
 from kvorum_client.database._aio.codecs import CODECS
 from kvorum_client.subspace import Subspace
-from kvorum_client.tasks._stored import joins, tally, totals
+from kvorum_client.tasks._stored import joins, schema, tally, totals
 from kvorum_client.tasks._stored.records import STATES
 from kvorum_client.tasks._stored.store import COUNTED, TASKS, Store
 from kvorum_client.tuples import unpack
@@ -165,7 +165,7 @@ async def workers(question: Question, store: Store, tr: Transaction) -> dict[str
     found, following = _page(question, await store.workers(tr), JOBS_MAX)
     rows = []
     for each in found:
-        spans = [store.span(queue, "running", each.id) for queue in each.queues[:QUEUES_MAX]]
+        spans = [schema.RUNNING.range(store.space, queue, each.id) for queue in each.queues[:QUEUES_MAX]]
         rows.append(each._asdict() | {"running": sum([await tr.count(*span) for span in spans])})
     return {"rows": rows, "next": following}
 

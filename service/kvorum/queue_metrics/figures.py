@@ -15,12 +15,12 @@ from kvorum_client import KeyValue, KvorumError
 from kvorum_client.database._aio.codecs import CODECS
 from kvorum_client.recipes import jobs
 from kvorum_client.subspace import Subspace
-from kvorum_client.tasks._stored import stored_schedules
+from kvorum_client.tasks._stored import schema, stored_schedules
 from kvorum_client.tasks._stored.store import TASKS, Store, number
 from kvorum_client.tuples import pack, unpack
 
 if TYPE_CHECKING:
-    from collections.abc import AsyncIterator, Iterator
+    from collections.abc import AsyncIterator, Callable, Iterator
 
     from kvorum.queue_metrics.search import QueueSearch
     from kvorum_client import Transaction
@@ -106,23 +106,25 @@ class Figures:
             async for _ in read(Subspace(tuple(path)), labels):
                 yield True
 
-    async def _names(self, space: Subspace) -> AsyncIterator[str]:
-        begin, end = space.prefix + b"\x02", space.prefix + b"\x03"
+    async def _names(self, stem: bytes, name_in: Callable[[bytes], Any]) -> AsyncIterator[str]:
+        """The queues whose names follow a stem in keys."""
+        begin, end = stem + b"\x02", stem + b"\x03"
         while self._room["queue"] > -OMITTED_MAX and (key := await self._search.first(begin, end)):
-            name = cast("str", unpack(key, len(space.prefix))[0])
-            begin = pack((name,), space.prefix) + b"\xff"
+            name = name_in(key)
+            begin = pack((name,), stem) + b"\xff"
             yield name
 
     async def _tasks(self, space: Subspace, labels: dict[str, str]) -> AsyncIterator[None]:
         store, tr = Store(space, CODECS["bytes"]), cast("Transaction", self._reads)
         workers = Counter(queue for each in await store.workers(tr) if each.alive for queue in set(each.queues))
-        async for name in self._names(store.space / "count"):
+        async for name in self._names(schema.COUNT.key(store.space), lambda key: store.parse(key).queue):
             if self._has_room("queue"):
                 with self._readable():
                     stats = await store.stats(tr, name)
                     self._queue(labels | {"queue": name}, stats._asdict() | {"workers": workers[name]})
             yield
-        async for name in self._names(store.space / "due"):  # one series for all, since there may be thousands
+        async for name in self._names(schema.DUE.key(store.space), lambda key: store.parse(key).queue):
+            # One series for all, since there may be thousands.
             self._schedule(labels | {"queue": name}, "*", next=await stored_schedules.earliest(store, tr, name))
             yield
         for each in await store.schedules(tr):
@@ -130,7 +132,8 @@ class Figures:
             yield
 
     async def _plain_queues(self, space: Subspace, labels: dict[str, str]) -> AsyncIterator[None]:
-        async for name in self._names(space / jobs.QUEUES):
+        stem = space.pack(jobs.QUEUES)
+        async for name in self._names(stem, lambda key: unpack(key, len(stem))[0]):
             if self._has_room("queue"):
                 with self._readable():
                     await self._plain_queue(space / jobs.QUEUES / name, labels | {"queue": name})

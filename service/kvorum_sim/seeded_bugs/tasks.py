@@ -8,10 +8,6 @@ from kvorum_sim.seeded_bugs.mutation import Bug, Edit
 
 _TASKS: Final = "kvorum_client.tasks"
 _KINDS: Final = ("killed worker",)
-_UNWATCHED: Final = """\
-    async def _keys(tr, *span, **options):
-        return [key for key, _ in await tr.snapshot.get_range(*span, **options)]
-    done = ["""
 
 BUGS: Final = (
     Bug(
@@ -48,8 +44,8 @@ BUGS: Final = (
         "The end of a predecessor does not depend on the one that it has seen unfinished.",
         (
             Edit(
-                f"{_TASKS}._stored.joins:_settle",
-                (("last = await tr.get_keys(", "last = await _keys(tr, "), ("    done = [", _UNWATCHED)),
+                f"{_TASKS}._stored.joins:_check_witness",
+                (("tr.get_keys(", "tr.snapshot.get_range("), ("last[0]", "last[0].key")),
             ),
         ),
         kinds=_KINDS,

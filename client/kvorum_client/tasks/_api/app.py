@@ -22,7 +22,7 @@ from kvorum_client.tasks._api.handles import JobHandle, TaskQueue
 from kvorum_client.tasks._api.hooks import Hooks, must_take, with_job
 from kvorum_client.tasks._api.schedule_calls import ScheduleCalls
 from kvorum_client.tasks._logging import failures
-from kvorum_client.tasks._stored import joins
+from kvorum_client.tasks._stored import joins, schema
 from kvorum_client.tasks._stored.records import KEEP_S, Options, current
 from kvorum_client.tasks._stored.schedules import Schedule
 from kvorum_client.tasks._stored.store import COMMON, Store
@@ -429,7 +429,7 @@ class Tasks(ScheduleCalls):
 
     async def check_database(self, tr: AsyncTransaction) -> None:
         """Refuse a transaction of another connection unless it sees what this one writes: the job would be lost."""
-        key = self.store.key("probe", self._probe)
+        key = schema.PROBE.key(self.store.space, self._probe)
         if tr.client not in self._checked and await tr.client.ttl_many([key]) == [None]:
             write = self.connection.db.client.set(key, b"true", ttl_s=3600)
             await (write if current_task() is None else self.connection.arun(write))

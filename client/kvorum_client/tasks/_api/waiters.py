@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client import WatchRange
+from kvorum_client.tasks._stored import schema
 from kvorum_client.tasks._stored.records import FINISHED
 from kvorum_client.toolkit import WATCH_RANGES_MAX, WATCH_WAIT_S, monotonic
 
@@ -133,4 +134,4 @@ async def end_of(
         if not watch.waiters:
             break
     assert watch is not None
-    return await watch.wait(store.key("job", job_id), version, is_behind=is_behind)
+    return await watch.wait(schema.JOB.key(store.space, job_id), version, is_behind=is_behind)

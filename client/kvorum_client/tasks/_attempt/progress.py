@@ -12,6 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.database import AsyncDatabase, KvorumError
+from kvorum_client.tasks._stored import schema
 from kvorum_client.tasks._stored.store import encode
 from kvorum_client.toolkit import Bridge
 
@@ -86,9 +87,9 @@ class Progress:
 
     async def _write(self, stored: bytes, tr: Transaction) -> None:
         store, job_id = self._app.store, self._record["id"]
-        entry, job = await tr.get_many([store.entry(self._record), store.key("job", job_id)])
+        entry, job = await tr.get_many([store.entry(self._record), schema.JOB.key(store.space, job_id)])
         if entry is None or job is None:  # the attempt has lost its job
             self._is_over = True
             return
         if (marked := store.set_progress(tr, record := json.loads(job), stored)) != record:
-            tr.set(store.key("job", job_id), encode(marked))
+            tr.set(schema.JOB.key(store.space, job_id), encode(marked))

@@ -12,7 +12,7 @@ from kvorum_client import WatchRange
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.taker import CLOCK_S
 from kvorum_client.tasks._logging.failures import log_failure
-from kvorum_client.tasks._stored import joins, steps
+from kvorum_client.tasks._stored import joins, schema, steps
 from kvorum_client.tasks._stored.stored_schedules import Runner
 
 if TYPE_CHECKING:
@@ -35,7 +35,7 @@ class Chores:
         self, client: KvorumClient, store: Store, queues: Sequence[str], schedules: list[Schedule] | None
     ) -> None:
         """With None for the declared ``schedules``, it runs no stored ones either."""
-        self._indexes = () if schedules is None else ("due", "nudge")
+        self._indexes = () if schedules is None else (schema.DUE, schema.NUDGE)
         self._client, self._store, self._queues = client, store, queues
         for schedule in schedules or ():
             schedule.job(store)  # now, and not at its first due time
@@ -93,9 +93,8 @@ class Chores:
         ``check`` is called if a job of this worker was cancelled, and ``doubt`` if it may not count as alive any more.
         """
         store = self._store
-        spans = [store.space.range("worker"), *(store.span(queue, "delayed") for queue in self._queues)]
-        spans += map(store.space.range, self._indexes)
-        spans.append(store.space.range("review"))
+        spans = [schema.DELAYED.range(store.space, queue) for queue in self._queues]
+        spans += [kind.range(store.space) for kind in (schema.WORKER, *self._indexes, schema.REVIEW)]
         async with self._client.watch(ranges=[WatchRange(*span) for span in spans]) as watch:
             doubt()
             for name in self._due:
@@ -104,19 +103,22 @@ class Chores:
             async for event in watch:
                 if event.type == "clear":
                     return
-                parts = store.parts(event.key)
-                if parts[0] == "queue":
+                key = store.parse(event.key)
+                if key.kind not in {schema.WORKER, schema.ALIVE, schema.CHECK}:
                     if event.value is not None:
-                        self._bring_forward(("delayed", parts[1]), parts[3] / 1e6)
-                elif parts[0] in self._indexes:
-                    if event.value is not None and parts[0] == "due":
-                        self._bring_forward(("due", parts[1]), parts[2] / 1e6)
-                    elif event.value is not None:
-                        self._bring_forward(("schedule", parts[1]), 0)
-                elif parts[0] == "review":
-                    if event.value is not None:
-                        self._bring_forward(("review", ""), parts[1] / 1e6)
-                elif parts[1] == worker and (event.value is None or parts[2:] == ("check",)):
+                        self._hear_of(key)
+                elif key.worker == worker and (event.value is None or key.kind is schema.CHECK):
                     doubt() if event.value is None else check()
-                elif parts[2:] == ("alive",):  # deleted, or perhaps imported without its lease
+                elif key.kind is schema.ALIVE:  # deleted, or perhaps imported without its lease
                     self._bring_forward(("reap", ""), 0)
+
+    def _hear_of(self, key: schema.Key) -> None:
+        """Bring forward the chore for which a key was written."""
+        if key.kind is schema.DELAYED:
+            self._bring_forward(("delayed", key.queue), key.time)
+        elif key.kind is schema.DUE:
+            self._bring_forward(("due", key.queue), key.time)
+        elif key.kind is schema.NUDGE:
+            self._bring_forward(("schedule", key.name), 0)
+        elif key.kind is schema.REVIEW:
+            self._bring_forward(("review", ""), key.time)

@@ -30,7 +30,7 @@ from kvorum_client.tasks._logging.failures import log_failure
 from kvorum_client.tasks._parent.chores import Chores
 from kvorum_client.tasks._parent.line import Line
 from kvorum_client.tasks._parent.slots import AHEAD_S, Held, Rules, Slots
-from kvorum_client.tasks._stored import joins, steps
+from kvorum_client.tasks._stored import joins, schema, steps
 from kvorum_client.tasks._stored.records import Claim, Outcome
 from kvorum_client.tasks._stored.store import PAGE, Store
 from kvorum_client.toolkit import LEASE_TTL, holder_name, monotonic, ttl_of
@@ -279,7 +279,7 @@ class Engine:
 
         async def sign(lease: int, tr: Transaction) -> None:
             await self._store.check_format(tr, mark=True)
-            tr.add_read_conflict_key(self._store.key("worker", self.id))
+            tr.add_read_conflict_key(schema.WORKER.key(self._store.space, self.id))
             steps.sign(self._store, tr, self.id, lease, self._about)
             for queue in self.queues:
                 self._store.name_hooks(tr, queue, [*self._app._hooks.failures])  # noqa: SLF001 - of this package
@@ -403,8 +403,8 @@ class Engine:
         if moves:
             assert self._lease is not None
             store.move(tr, moves)
-            tr.add_read_conflict_key(store.key("worker", self.id))
-            tr.set(store.key("claiming", self.id), b"true", lease=self._lease.id)  # so it fails without the lease
+            tr.add_read_conflict_key(schema.WORKER.key(store.space, self.id))
+            tr.set(schema.CLAIMING.key(store.space, self.id), b"true", lease=self._lease.id)  # needs the lease
         version = await tr.commit()
         if tr.committed_version is not None:
             self._line.raced(won=True)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final
 
 from kvorum_client import FutureVersionError, TransactionTooOldError
+from kvorum_client.tasks._stored import schema
 from kvorum_client.tasks._stored.joins import LANE
 from kvorum_client.toolkit import changes_since
 
@@ -28,8 +29,8 @@ class Lane:
     """The first jobs of one lane, by their rank: the part of their key that orders them across lanes."""
 
     def __init__(self, store: Store, queue: str, name: str) -> None:
-        self.name, self._span = name, store.span(queue, "waiting", name)
-        self._stem = len(store.key("queue", queue, "waiting", name))
+        self.name, self._span = name, schema.WAITING.range(store.space, queue, name)
+        self._stem = len(schema.WAITING.key(store.space, queue, name))
         self.jobs: dict[bytes, bytes] = {}
         self.last: bytes | None = None
         """The rank up to which `jobs` is complete; None if it is the whole lane."""
@@ -66,7 +67,7 @@ class Heads:
 
     def __init__(self, client: KvorumClient, store: Store, queues: Sequence[str]) -> None:
         self._client, self._store, self._queues = client, store, queues
-        self.spans = [store.space.range("slot"), *(store.span(queue, "waiting") for queue in queues)]
+        self.spans = [schema.SLOT.range(store.space), *(schema.WAITING.range(store.space, queue) for queue in queues)]
         self.version = 0
         self._lanes: dict[str, dict[str, Lane] | None] = {}
         """By queue and name; None while a queue is paused. A missing queue has to be read."""
@@ -126,26 +127,27 @@ class Heads:
 
     def apply(self, key: bytes, value: bytes | None) -> str | None:
         """Follow a change; returns the name of the lane that may have a job to claim now, if any."""
-        parts = self._store.parts(key)
-        if parts[0] == "slot":
-            if self._slots is not None:
-                taken = self._slots.setdefault(parts[1], set())
-                taken.discard(key) if value is None else taken.add(key)
-            waiting = (
-                each[n] for each in self._lanes.values() if each for n in (parts[1], parts[1] + LANE) if n in each
-            )
-            return parts[1] if value is None and any(lane.jobs or lane.last for lane in waiting) else None
-        queue, name = parts[1], parts[3]
-        if name is None:  # paused or resumed
+        parsed = self._store.parse(key)
+        if parsed.kind is schema.SLOT:
+            return self._apply_slot(parsed.task, key, value)
+        queue = parsed.queue
+        if parsed.kind is schema.PAUSE:
             self._lanes[queue] = None
-            if value is None:
+            if value is None:  # resumed
                 del self._lanes[queue]
         elif (lanes := self._lanes.get(queue)) is not None:
-            if name not in lanes:
+            if (name := parsed.lane) not in lanes:
                 lanes[name] = Lane(self._store, queue, name)
             lanes[name].apply(key, value)
             return None if value is None else name
         return None
+
+    def _apply_slot(self, task: str, key: bytes, value: bytes | None) -> str | None:
+        if self._slots is not None:
+            taken = self._slots.setdefault(task, set())
+            taken.discard(key) if value is None else taken.add(key)
+        waiting = (each[name] for each in self._lanes.values() if each for name in (task, task + LANE) if name in each)
+        return task if value is None and any(lane.jobs or lane.last for lane in waiting) else None
 
     @property
     def is_whole(self) -> bool:
@@ -160,7 +162,7 @@ class Heads:
         """Those of all tasks, with one request."""
         slots: dict[str, set[bytes]] = {}
         for key, _ in await tr.snapshot.get_range(*self.spans[0]):
-            slots.setdefault(self._store.parts(key)[1], set()).add(key)
+            slots.setdefault(self._store.parse(key).task, set()).add(key)
         self._slots = slots
 
 

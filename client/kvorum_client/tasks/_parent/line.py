@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvorum_client import WatchRange
 from kvorum_client.recipes import jobs
 from kvorum_client.tasks._parent.heads import WINDOW_MAX, Heads, first
+from kvorum_client.tasks._stored import schema
 from kvorum_client.tasks._stored.joins import LANE
 from kvorum_client.tasks._stored.store import COMMON, PAGE
 from kvorum_client.toolkit import WATCH_WAIT_S, monotonic
@@ -29,6 +30,13 @@ PATIENCE_S_MIN: Final = 0.001
 """A watch cannot wait for less."""
 STALE_S: Final = 1.0
 """What a watch has missed in this time is not worth reading."""
+
+
+def _in_the_way(ready: dict[Slots, list[tuple[Record, Rules]]], left: set[Slots], chosen: set[str]) -> list[Record]:
+    """The jobs of slow, full kinds that would stay in the common lanes."""
+    full = [slots for slots in left if slots.free <= slots.wanted and slots.is_slow]
+    records = [record for slots in full for record, _ in ready[slots]]
+    return [record for record in records if record["lane"] == COMMON and record["id"] not in chosen]
 
 
 class Line:
@@ -69,9 +77,10 @@ class Line:
 
     async def choose(self, tr: Transaction) -> list[tuple[Record, Rules]]:
         """The jobs to claim. Those that would block the common lane are moved to their task's own."""
-        count = sum(slots.wanted for slots in self._kinds if slots in self._seen or not self._seen)
-        limit = WINDOW_MAX if self._is_clearing else min((count + 1) * int(self._spread), WINDOW_MAX)
-        is_current, self._is_current, self._dry = self._is_current, False, set()
+        limit = self._window()
+        is_current = self._is_current
+        self._is_current = False
+        self._dry = set()
         lanes = await self._heads.update(tr, limit, is_current=is_current)
         self._looked_at = monotonic()
         found, has_more = await self._first(tr, lanes, limit)
@@ -80,22 +89,31 @@ class Line:
         chosen: list[tuple[Record, Rules]] = []
         left: set[Slots] = set()
         for slots, candidates in ready.items():
-            chosen += (picked := self._pick(slots, candidates))
+            picked = self._pick(slots, candidates)
+            chosen += picked
             if len(candidates) > len(picked) or slots in has_more:
                 left.add(slots)
         if None in has_more:  # jobs of either kind may be out of sight
             hungry = {k for k in {*self._kinds} - left if max(k.free, k.wanted) > len(ready.get(k, ()))}
-            full = [slots for slots in left if hungry and slots.free <= slots.wanted and slots.is_slow]
-            ids = {record["id"] for record, _ in chosen if full}
-            aside += [
-                r for slots in full for r, _ in ready.get(slots, ()) if r["lane"] == COMMON and r["id"] not in ids
-            ]
+            if hungry:
+                aside += _in_the_way(ready, left, {record["id"] for record, _ in chosen})
             left = ({*self._kinds} - hungry) | {*ready}
-        self._is_clearing = bool(aside) and (None in has_more or len(aside) > PAGE)
-        self._dry = set() if self._is_clearing else {*self._kinds} - left
-        self.is_moving = not all(slots.is_stalled for slots in left)
+        self._plan(left, len(aside), is_cut_short=None in has_more)
         self._depend(tr, chosen, aside[:PAGE])
         return chosen
+
+    def _window(self) -> int:
+        """How many jobs at the head of each lane to look at."""
+        if self._is_clearing:
+            return WINDOW_MAX
+        count = sum(slots.wanted for slots in self._kinds if slots in self._seen or not self._seen)
+        return min((count + 1) * int(self._spread), WINDOW_MAX)
+
+    def _plan(self, left: set[Slots], aside: int, *, is_cut_short: bool) -> None:
+        """Note what the next claim can expect. ``left`` are the kinds that may still have jobs."""
+        self._is_clearing = aside > PAGE or (aside > 0 and is_cut_short)
+        self._dry = set() if self._is_clearing else {*self._kinds} - left
+        self.is_moving = not all(slots.is_stalled for slots in left)
 
     async def _first(self, tr: Transaction, lanes: list[Lane], limit: int) -> tuple[list[Record], set[Slots | None]]:
         """The first jobs of the common lanes, and those of each kind's own; and which of these have more."""
@@ -160,7 +178,7 @@ class Line:
         for queue in {record["queue"] for record, _ in chosen}:
             tr.add_read_conflict_key(store.pause_key(queue))
         for task in {record["task"] for record, rules in chosen if rules.options.limit}:
-            tr.add_read_conflict_range(*store.space.range(("slot", task)))
+            tr.add_read_conflict_range(*schema.SLOT.range(store.space, task))
         store.move(tr, [(record, record | {"lane": record["task"]}) for record in aside])
 
     def raced(self, *, won: bool) -> None:

@@ -11,13 +11,14 @@ from __future__ import annotations
 import asyncio
 import json
 import math
-from typing import TYPE_CHECKING, Any, Final, Protocol
+from typing import TYPE_CHECKING, Final, Protocol
 
 from kvorum_client.recipes import jobs
+from kvorum_client.tasks._stored import schema
 from kvorum_client.tasks._stored.records import FINISHED, RESULTS_BYTES_MAX, UNFINISHED, JobNotFoundError, Record
 
 if TYPE_CHECKING:
-    from collections.abc import Iterable, Sequence
+    from collections.abc import Sequence
 
     from kvorum_client import Transaction
     from kvorum_client.database import Subspace
@@ -46,13 +47,10 @@ class Store(Protocol):
 
     space: Subspace
 
-    def key(self, *parts: Any) -> bytes:
-        """The bytes of a key."""
+    def parse(self, key: bytes) -> schema.Key:
+        """The record of a key."""
 
-    def parts(self, key: bytes) -> tuple[Any, ...]:
-        """The elements of a key."""
-
-    def move(self, tr: Transaction, moves: Iterable[tuple[Record | None, Record | None]]) -> None:
+    def move(self, tr: Transaction, moves: Sequence[tuple[Record | None, Record | None]]) -> None:
         """Replace records by others."""
 
     async def attached(self, tr: Transaction, record: Record, part: str) -> bytes | None:
@@ -67,7 +65,7 @@ class Store(Protocol):
 
 def review_at(store: Store, tr: Transaction, job_id: str, time: float = 0, why: str = "once") -> None:
     """Have a worker look at a job, by default now."""
-    tr.set(store.key("review", round(time * 1e6), job_id, why), b"true")
+    tr.set(schema.REVIEW.key(store.space, schema.microseconds(time), job_id, why), b"true")
 
 
 def is_expired(record: Record, *, claimed: bool = False) -> bool:
@@ -82,12 +80,12 @@ def held(record: Record) -> Record:
 
 async def _read(store: Store, tr: Transaction, ids: Sequence[str]) -> dict[str, Record | None]:
     """Jobs by their ids, without depending on them."""
-    found = await tr.snapshot.get_many(store.key("job", each) for each in ids)
+    found = await tr.snapshot.get_many(schema.JOB.key(store.space, each) for each in ids)
     return {each: json.loads(stored or "null") for each, stored in zip(ids, found, strict=True)}
 
 
 async def _awaited(store: Store, tr: Transaction, job_id: str) -> list[str]:
-    return [store.parts(key)[3] for key, _ in await tr.snapshot.get_range(*store.space.range(("join", job_id, "for")))]
+    return [store.parse(key).id for key, _ in await tr.snapshot.get_range(*schema.AWAITED.range(store.space, job_id))]
 
 
 async def waits_for(store: Store, tr: Transaction, info: JobInfo) -> list[dict[str, str | None]]:
@@ -113,8 +111,8 @@ async def link(store: Store, tr: Transaction, follower: Record, found: dict[str,
     """Have a job that was just stored as held wait for these."""
     for each, job in found.items():
         if job is None or job["state"] != "done":
-            tr.set(store.key("join", follower["id"], "for", each), b"true")
-            tr.set(store.key("follower", each, follower["id"]), b"true")
+            tr.set(schema.AWAITED.key(store.space, follower["id"], each), b"true")
+            tr.set(schema.FOLLOWER.key(store.space, each, follower["id"]), b"true")
     await _settle(store, tr, follower, found, is_new=True)
 
 
@@ -128,32 +126,48 @@ async def _settle(
     store: Store, tr: Transaction, follower: Record, found: dict[str, Record | None], *, is_new: bool = False
 ) -> None:
     """Take in the state of some predecessors, and release the follower if it has nothing left to wait for."""
-    job_id = follower["id"]
-    tr.add_read_conflict_key(store.key("job", job_id))
-    done = [job for job in found.values() if job is not None and job["state"] == "done"]
-    for each, result in (await _copies(store, tr, done, RESULTS_BYTES_MAX // len(follower["after"]))).items():
-        tr.set(store.key("join", job_id, "result", each), result)
-        tr.delete(store.key("join", job_id, "for", each))
-        tr.delete(store.key("follower", each, job_id))
+    tr.add_read_conflict_key(schema.JOB.key(store.space, follower["id"]))
+    await _take_results(store, tr, follower, found)
     if "held" not in follower or follower["state"] in FINISHED:
         return
     for each, job in found.items():
-        if job is not None and job["state"] == "cancelled":
-            await store.drop(tr, follower, f"it waited for job {each} of {job['task']}, which was cancelled")
-            return
-        if job is None or job["state"] == "dead":
-            why = "is gone" if job is None else f"is a dead letter of {job['task']}"
-            _release(store, tr, follower, f"it waited for job {each}, which {why}")
+        if job is None or job["state"] in {"dead", "cancelled"}:
+            await _fail(store, tr, follower, each, job)
             return
     unfinished = [job for _, job in sorted(found.items()) if job is not None and job["state"] in UNFINISHED]
-    _mark(store, tr, job_id, [job for job in unfinished if is_new or "followed" not in job])
-    last = await tr.get_keys(*store.space.range(("join", job_id, "for")), limit=1, reverse=True)
+    _mark(store, tr, follower["id"], [job for job in unfinished if is_new or "followed" not in job])
+    await _check_witness(store, tr, follower, found)
+
+
+async def _take_results(store: Store, tr: Transaction, follower: Record, found: dict[str, Record | None]) -> None:
+    """Copy the results of the predecessors that are done. The follower no longer awaits those."""
+    job_id = follower["id"]
+    done = [job for job in found.values() if job is not None and job["state"] == "done"]
+    for each, result in (await _copies(store, tr, done, RESULTS_BYTES_MAX // len(follower["after"]))).items():
+        tr.set(schema.COPY.key(store.space, job_id, each), result)
+        tr.delete(schema.AWAITED.key(store.space, job_id, each))
+        tr.delete(schema.FOLLOWER.key(store.space, each, job_id))
+
+
+async def _fail(store: Store, tr: Transaction, follower: Record, failed_id: str, failed: Record | None) -> None:
+    """End the wait of a follower whose predecessor will give no result."""
+    if failed is None:
+        _release(store, tr, follower, f"it waited for job {failed_id}, which is gone")
+    elif failed["state"] == "dead":
+        _release(store, tr, follower, f"it waited for job {failed_id}, which is a dead letter of {failed['task']}")
+    else:
+        await store.drop(tr, follower, f"it waited for job {failed_id} of {failed['task']}, which was cancelled")
+
+
+async def _check_witness(store: Store, tr: Transaction, follower: Record, found: dict[str, Record | None]) -> None:
+    """Release a follower that has no witness. If the witness's end would not tell it, settle all predecessors."""
+    last = await tr.get_keys(*schema.AWAITED.range(store.space, follower["id"]), limit=1, reverse=True)
     if not last:
         _release(store, tr, follower)
-    elif (witness := store.parts(last[0])[3]) not in found:
+    elif (witness := store.parse(last[0]).id) not in found:
         job = (await _read(store, tr, [witness]))[witness]
         if job is None or job["state"] in FINISHED or "followed" not in job:
-            await _settle(store, tr, follower, await _read(store, tr, await _awaited(store, tr, job_id)))
+            await _settle(store, tr, follower, await _read(store, tr, await _awaited(store, tr, follower["id"])))
 
 
 async def _copies(store: Store, tr: Transaction, done: list[Record], share: int) -> dict[str, bytes]:
@@ -162,7 +176,7 @@ async def _copies(store: Store, tr: Transaction, done: list[Record], share: int)
     found = {job["id"]: await store.attached(tr, job, "result") or b"" for job in done if job["result"] is not True}
     for start in range(0, len(large), LARGE_READ):
         ids = large[start : start + LARGE_READ]
-        stored = await tr.snapshot.get_many([store.key("result", each) for each in ids])
+        stored = await tr.snapshot.get_many([schema.PARTS["result"].key(store.space, each) for each in ids])
         found |= {
             each: value if value and len(value) <= share else b"" for each, value in zip(ids, stored, strict=True)
         }
@@ -175,7 +189,7 @@ def _mark(store: Store, tr: Transaction, follower: str, unmarked: list[Record]) 
     """Have the ends of these jobs look for followers. A new entry makes a claim or an end under way look again."""
     others = 0
     for job in reversed(unmarked):
-        key = store.key("job", job["id"])
+        key = schema.JOB.key(store.space, job["id"])
         is_own = tr.written(key)[0]
         others += not is_own
         if is_own or others <= MARKS:
@@ -198,19 +212,19 @@ def _release(store: Store, tr: Transaction, follower: Record, broken: str | None
 
 async def tell(store: Store, tr: Transaction, ends: dict[str, Record | None]) -> None:
     """Tell the followers of jobs that have finished or are gone. `review` tells those that don't fit the commit."""
-    reads = [tr.get_keys(*store.space.range(("follower", each)), limit=FOLLOWERS + 1) for each in ends]
+    reads = [tr.get_keys(*schema.FOLLOWER.range(store.space, each), limit=FOLLOWERS + 1) for each in ends]
     links = await asyncio.gather(*reads) if len(reads) > 1 else [await reads[0]]  # a blocking task has no loop
-    followers = await _read(store, tr, sorted({store.parts(key)[2] for keys in links for key in keys}))
     news: dict[str, dict[str, Record | None]] = {}
+    for told in (store.parse(key) for keys in links for key in keys):
+        news.setdefault(told.follower, {})[told.id] = ends[told.id]
+    followers = await _read(store, tr, sorted(news))
     later = {each for each, keys in zip(ends, links, strict=True) if len(keys) > FOLLOWERS}
-    for _, each, job_id in (store.parts(key) for keys in links for key in keys):
-        news.setdefault(job_id, {})[each] = ends[each]
     for job_id, found in news.items():
         if _is_full(tr):
             later |= {*found}
             continue
         for each in found:
-            tr.delete(store.key("follower", each, job_id))
+            tr.delete(schema.FOLLOWER.key(store.space, each, job_id))
         if (follower := _latest(store, tr, job_id, followers[job_id])) is not None:
             await _settle(store, tr, follower, found)
     for each in sorted(later):
@@ -224,7 +238,7 @@ def _is_full(tr: Transaction) -> bool:
 
 def _latest(store: Store, tr: Transaction, job_id: str, read: Record | None) -> Record | None:
     """A job that this transaction may have changed since it was read."""
-    is_written, stored = tr.written(store.key("job", job_id))
+    is_written, stored = tr.written(schema.JOB.key(store.space, job_id))
     return json.loads(stored or "null") if is_written else read
 
 
@@ -244,31 +258,31 @@ async def results(store: Store, tr: Transaction, record: Record) -> tuple[bytes,
     """Those of a released job's predecessors, in its order; empty bytes for one that was too large."""
     if "after" not in record or "broken" in record:
         return ()
-    pairs = await tr.snapshot.get_range(*store.space.range(("join", record["id"], "result")))
-    found = {store.parts(key)[3]: value for key, value in pairs}
+    pairs = await tr.snapshot.get_range(*schema.COPY.range(store.space, record["id"]))
+    found = {store.parse(key).id: value for key, value in pairs}
     return tuple(found.get(each, b"") for each in record["after"])
 
 
 async def review(store: Store, tr: Transaction, now: float) -> float:
     """Expire jobs, pass failures on, catch up with what 0.4.0 has done, and clear up; returns when more is due."""
-    entries = await tr.snapshot.get_range(*store.space.range("review"), limit=1)
-    if entries and store.parts(entries[0].key)[3] == "expires":  # many of these share a commit
-        entries = await tr.snapshot.get_range(*store.space.range("review"), limit=FOLLOWERS)
-    due = [key for key, _ in entries if store.parts(key)[1] / 1e6 <= now]
-    due = due[: next((n + 1 for n, key in enumerate(due) if store.parts(key)[3] != "expires"), None)]
-    found = await _read(store, tr, [store.parts(key)[2] for key in due])
+    entries = await tr.snapshot.get_range(*schema.REVIEW.range(store.space), limit=1)
+    if entries and store.parse(entries[0].key).why == "expires":  # many of these share a commit
+        entries = await tr.snapshot.get_range(*schema.REVIEW.range(store.space), limit=FOLLOWERS)
+    due = [key for key, _ in entries if store.parse(key).time <= now]
+    due = due[: next((n + 1 for n, key in enumerate(due) if store.parse(key).why != "expires"), None)]
+    found = await _read(store, tr, [store.parse(key).id for key in due])
     for key in due:
-        _, _, job_id, why = store.parts(key)
+        asked = store.parse(key)
         tr.add_read_conflict_key(key)
         tr.delete(key)
-        job = _latest(store, tr, job_id, found[job_id])
-        if why != "expires":
-            await _look(store, tr, job_id, job, again=why == "again")
+        job = _latest(store, tr, asked.id, found[asked.id])
+        if asked.why != "expires":
+            await _look(store, tr, asked.id, job, again=asked.why == "again")
             return 0  # it may have filled the commit
         if job is not None and job["state"] in {"waiting", "delayed"} and is_expired(job):
-            tr.add_read_conflict_key(store.key("job", job_id))
+            tr.add_read_conflict_key(schema.JOB.key(store.space, asked.id))
             await store.drop(tr, job, EXPIRED)
-    return 0 if due else min((store.parts(key)[1] / 1e6 for key, _ in entries), default=math.inf)
+    return 0 if due else min((store.parse(key).time for key, _ in entries), default=math.inf)
 
 
 async def _look(store: Store, tr: Transaction, job_id: str, job: Record | None, *, again: bool) -> None:
@@ -284,21 +298,21 @@ async def _look(store: Store, tr: Transaction, job_id: str, job: Record | None, 
 
 
 async def _clear(store: Store, tr: Transaction, job_id: str) -> None:
-    for key in await tr.get_keys(*store.space.range(("join", job_id))):
+    for key in await tr.get_keys(*schema.JOIN.range(store.space, job_id)):
         tr.delete(key)
-        if (parts := store.parts(key))[2] == "for":
-            tr.delete(store.key("follower", parts[3], job_id))
+        if (parsed := store.parse(key)).kind is schema.AWAITED:
+            tr.delete(schema.FOLLOWER.key(store.space, parsed.id, job_id))
 
 
 async def clear_next(store: Store, tr: Transaction, begin: bytes) -> bytes | None:
     """Delete what the next follower has left, if it is done or gone; returns the next ``begin``. It only deletes."""
-    first, end = store.space.range("join")
+    first, end = schema.JOIN.range(store.space)
     if not (keys := await tr.get_keys(max(first, begin), end, limit=1)):
         return None
-    job_id = store.parts(keys[0])[1]
+    job_id = store.parse(keys[0]).follower
     if (job := (await _read(store, tr, [job_id]))[job_id]) is None or job["state"] == "done":
         await _clear(store, tr, job_id)
-    return store.space.range(("join", job_id))[1]
+    return schema.JOIN.range(store.space, job_id)[1]
 
 
 def review_again(store: Store, tr: Transaction, follower: Record) -> None:

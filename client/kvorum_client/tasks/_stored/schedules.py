@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias, cast
 
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.cron import CronLine
+from kvorum_client.tasks._stored import schema
 from kvorum_client.tasks._stored.store import encode
 
 if TYPE_CHECKING:
@@ -100,10 +101,15 @@ def late_since(state: State) -> float | None:
     return skipped["first_at"] if skipped and skipped["count"] >= SKIPS_LATE else None
 
 
+def keys_of(store: Store, name: str) -> list[bytes]:
+    """The keys of a name's declared schedule, of its stored one, and of a deleted one."""
+    return [kind.key(store.space, name) for kind in (schema.DECLARED, schema.STORED, schema.ENDED)]
+
+
 def write_declared(store: Store, tr: Transaction, name: str, state: State, following: float) -> None:
     """A pause is not forgotten."""
     ttl_s = min(max(following - jobs.wall(), 0), 400 * FORGET_S) + FORGET_S
-    tr.set(store.key("schedule", name), encode(state), ttl_s=None if "paused" in state else ttl_s)
+    tr.set(schema.DECLARED.key(store.space, name), encode(state), ttl_s=None if "paused" in state else ttl_s)
 
 
 class Schedule:
@@ -134,11 +140,11 @@ class Schedule:
         now = jobs.wall()
         self._began = min(self._began, now)
         await store.check_format(tr)
-        found, rival, ended = await tr.get_many(store.key(part, self.name) for part in ("schedule", "stored", "ended"))
+        found, rival, ended = await tr.get_many(keys_of(store, self.name))
         if rival is not None:
             self._warn("does not run, because set_schedule has stored one of this name")
             if found is not None:
-                tr.delete(store.key("schedule", self.name))
+                tr.delete(schema.DECLARED.key(store.space, self.name))
             return now + RECHECK_S
         old = json.loads(found or "{}")
         new = {"since": max(now, json.loads(ended or "0"))} | old

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.tracebacks import ERROR_CHARACTERS
-from kvorum_client.tasks._stored import errors, joins
+from kvorum_client.tasks._stored import errors, joins, schema
 from kvorum_client.tasks._stored.records import FINISHED, Options, Outcome, Record
 from kvorum_client.tasks._stored.store import DEAD_S, PAGE, Store, encode
 from kvorum_client.toolkit import KEY_TTL
@@ -34,7 +34,7 @@ def claimed(record: Record, options: Options, worker: str, claim: int, *, ahead:
 
 def slot_key(store: Store, record: Record) -> bytes:
     """Counts against the limit of a task from a claim until its run has really ended, also after `Store.cancel`."""
-    return store.key("slot", record["task"], record["worker"], record["claim"])
+    return schema.SLOT.key(store.space, record["task"], record["worker"], record["claim"])
 
 
 def pause_s(record: Record, outcome: Outcome) -> float | None:
@@ -104,26 +104,27 @@ def end_with(store: Store, tr: Transaction, record: Record, outcome: Outcome) ->
 
 def sign(store: Store, tr: Transaction, worker: str, lease: int, about: dict[str, Any]) -> None:
     """Count among the workers for as long as a lease lasts. A claim that is still on its way will conflict."""
-    tr.set(store.key("worker", worker), encode(about))
-    tr.set(store.key("worker", worker, "alive"), b"true", lease=lease)
+    tr.set(schema.WORKER.key(store.space, worker), encode(about))
+    tr.set(schema.ALIVE.key(store.space, worker), b"true", lease=lease)
     for queue in about["queues"]:
-        tr.add(store.key("count", queue, "waiting"), 0)  # so that `Store.queues` has it
+        tr.add(schema.COUNT.key(store.space, queue, "waiting"), 0)  # so that `Store.queues` has it
 
 
 async def held_by(
     store: Store, tr: Transaction, worker: str, queues: Iterable[str]
 ) -> tuple[list[KeyValue], list[bytes]]:
     """The entries of a worker's running jobs, and its slots. ``tr`` does not depend on them."""
-    entries = [p for queue in queues for p in await tr.snapshot.get_range(*store.span(queue, "running", worker))]
-    slots = await tr.snapshot.get_range(*store.space.range("slot"))
-    return entries, [key for key, _ in slots if store.parts(key)[2] == worker]
+    spans = [schema.RUNNING.range(store.space, queue, worker) for queue in queues]
+    entries = [pair for span in spans for pair in await tr.snapshot.get_range(*span)]
+    slots = await tr.snapshot.get_range(*schema.SLOT.range(store.space))
+    return entries, [key for key, _ in slots if store.parse(key).worker == worker]
 
 
 async def lost(store: Store, tr: Transaction, records: list[Record]) -> set[int]:
     """The claims of these running jobs that were cancelled or taken away, rather than ended by their own ``tr``."""
     entries = await tr.get_many(store.entry(record) for record in records)
     gone = [record for record, entry in zip(records, entries, strict=True) if entry is None]
-    found = await tr.get_many(store.key("job", record["id"]) for record in gone)
+    found = await tr.get_many(schema.JOB.key(store.space, record["id"]) for record in gone)
     ends = {(now["worker"], now["claim"]) for each in found if each and (now := json.loads(each))["state"] == "done"}
     return {record["claim"] for record in gone if (record["worker"], record["claim"]) not in ends}
 
@@ -133,10 +134,10 @@ async def put_back(
 ) -> bool:
     """Undo a worker's claims that it does not know of, and depend on no other; True if there are more."""
     entries, slots = await held_by(store, tr, worker, queues)
-    strays = [pair for pair in entries if is_stray(store.parts(pair.key)[4])]
+    strays = [pair for pair in entries if is_stray(store.parse(pair.key).claim)]
     store.move(tr, [(each, ended(store, tr, each, RETURNED)) for each in await store.records(tr, strays[:PAGE])])
     for key in slots:
-        if is_stray(store.parts(key)[3]):
+        if is_stray(store.parse(key).claim):
             tr.delete(key)
     return len(strays) > PAGE
 
@@ -148,10 +149,10 @@ async def dismiss(store: Store, tr: Transaction, worker: str, queues: Iterable[s
     A job that it had claimed ahead may not have begun, and keeps its attempt. But it may have killed the worker, so it
     is never claimed ahead again. Returns the jobs that have lost an attempt.
     """
-    for key in (store.key("worker", worker), store.key("worker", worker, "alive")):
+    for key in (schema.WORKER.key(store.space, worker), schema.ALIVE.key(store.space, worker)):
         tr.add_read_conflict_key(key)
     for queue in queues:
-        tr.add_read_conflict_range(*store.span(queue, "running", worker))
+        tr.add_read_conflict_range(*schema.RUNNING.range(store.space, queue, worker))
     entries, slots = await held_by(store, tr, worker, queues)
     moves = []
     for record in await store.records(tr, entries[:PAGE]):
@@ -159,7 +160,7 @@ async def dismiss(store: Store, tr: Transaction, worker: str, queues: Iterable[s
         moves.append((record, new | {"suspect": True} if died else new))
     store.move(tr, moves)
     if len(entries) <= PAGE:
-        for key in (*slots, *(store.key("worker", worker, *sign) for sign in ((), ("alive",), ("check",)))):
+        for key in (*slots, *(kind.key(store.space, worker) for kind in (schema.WORKER, schema.ALIVE, schema.CHECK))):
             tr.delete(key)
     return [old for old, new in moves if new["attempts"] == old["attempts"]]
 
@@ -174,8 +175,8 @@ async def reap(store: Store, tr: Transaction) -> list[Record] | None:
 
 async def promote(store: Store, tr: Transaction, queue: str, now: float) -> float:
     """Line up delayed jobs that are due; returns when the next one is."""
-    entries = await tr.snapshot.get_range(*store.span(queue, "delayed"), limit=PAGE + 1)
-    dues: list[float] = [*(store.parts(key)[3] / 1e6 for key, _ in entries), math.inf]
+    entries = await tr.snapshot.get_range(*schema.DELAYED.range(store.space, queue), limit=PAGE + 1)
+    dues: list[float] = [*(store.parse(key).time for key, _ in entries), math.inf]
     count = sum(due <= now for due in dues[:PAGE])
     moves = [(each, await store.when_due(tr, each)) for each in await store.records(tr, entries[:count])]
     store.move(tr, moves)

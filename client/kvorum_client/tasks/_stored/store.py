@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvorum_client.database import KvorumError
 from kvorum_client.recipes import jobs
-from kvorum_client.tasks._stored import errors, joins, tally
+from kvorum_client.tasks._stored import errors, joins, schema, tally
 from kvorum_client.tasks._stored.records import (
     FINISHED,
     KEEP_S,
@@ -29,12 +29,12 @@ from kvorum_client.tasks._stored.records import (
 from kvorum_client.toolkit import KEY_TTL, encode_value
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Iterable
+    from collections.abc import Callable, Iterable, Sequence
 
     from kvorum_client import KeyValue, Transaction
     from kvorum_client.database import Codec, Subspace
 
-TASKS: Final = "kvorum.tasks"
+TASKS: Final = schema.TASKS
 FORMAT: Final = 1
 PAGE: Final = 200
 """Jobs that one transaction moves."""
@@ -50,83 +50,75 @@ LISTED_BYTES_MAX: Final = 64 * 1024 * 1024
 """Of the large arguments and results that one listing loads."""
 
 
-class Store:
+class Store(schema.Keys):
     """The tasks in the subspace of a database. It needs none of the program's code."""
 
     def __init__(self, space: Subspace, codec: Codec, stamp: Callable[[Record], bool] | None = None) -> None:
+        super().__init__(space)
         self._stamp = stamp
-        self.space = space / TASKS
         self.codec = codec
         self._format_known = False
-
-    def key(self, *parts: Any) -> bytes:
-        """The bytes of a key."""
-        return self.space.pack(parts)
-
-    def parts(self, key: bytes) -> tuple[Any, ...]:
-        """The elements of a key that has several."""
-        return cast("tuple[Any, ...]", self.space.unpack(key))
-
-    def span(self, queue: str, state: str, *more: Any) -> tuple[bytes, bytes]:
-        """The range of a list. That of waiting jobs begins with the `pause_key`."""
-        return self.space.range(("queue", queue, state, *more))
-
-    def pause_key(self, queue: str) -> bytes:
-        """It stands first in line, so that a worker learns of it without another read."""
-        return self.key("queue", queue, "waiting", None)
-
-    def entry(self, record: Record) -> bytes:
-        """A job's key in the list of its state."""
-        state = record["state"]
-        if state == "running":
-            return self.key("queue", record["queue"], state, record["worker"], record["claim"])
-        time = round(record["finished" if state in FINISHED else "due"] * 1e6)
-        rank = (record["lane"], -record["priority"]) if state == "waiting" else ()
-        return self.key("queue", record["queue"], state, *rank, time, record["id"])
 
     async def check_format(self, tr: Transaction, *, mark: bool = False) -> None:
         """Refuse the tasks of a later release; with ``mark``, say how these are stored."""
         if not self._format_known:
-            found = number(await tr.stored(self.key("format")))
+            found = number(await tr.stored(schema.FORMAT.key(self.space)))
             if found > FORMAT:
                 msg = f"tasks are stored in format {found}, and this release knows {FORMAT}: upgrade kvorum here"
                 raise KvorumError(msg)
             self._format_known = found == FORMAT
             if mark and not found:
-                tr.max(self.key("format"), FORMAT)
+                tr.max(schema.FORMAT.key(self.space), FORMAT)
 
     def move(
-        self, tr: Transaction, moves: Iterable[tuple[Record | None, Record | None]], *, count: bool = True
+        self, tr: Transaction, moves: Sequence[tuple[Record | None, Record | None]], *, count: bool = True
     ) -> None:
         """Replace records by others; None is no job. The caller makes the transaction depend on the old ones."""
+        for old, new in moves:
+            if old is not None:
+                self._leave(tr, old, new["state"] if new else None, review=count)
+            if new is not None:
+                self._enter(tr, new, old["state"] if old else None)
+        if count and moves:
+            self._count(tr, moves)
+
+    def _leave(self, tr: Transaction, old: Record, next_state: str | None, *, review: bool) -> None:
+        """Take a job out of its list. Without a next state, the job is deleted."""
+        tr.delete(self.entry(old))
+        if "key" in old and old["state"] in UNFINISHED and next_state in (*FINISHED, None):
+            tr.compare_and_clear(self._unique(old), encode(old["id"]))  # its successor may have the key
+        if review and "followed" in old and next_state in {"dead", "cancelled", None}:
+            joins.review_at(self, tr, old["id"])
+        if next_state is None:
+            for key in (schema.JOB.key(self.space, old["id"]), *self._large(old)):
+                tr.delete(key)
+
+    def _enter(self, tr: Transaction, new: Record, last_state: str | None) -> None:
+        """Put a job into its list."""
+        if self._stamp is not None:
+            self._stamp(new)
+        if new["state"] == "dead" and last_state != "dead":
+            self._enqueue_hooks(tr, new)
+        self.write(tr, new)
+
+    def _count(self, tr: Transaction, moves: Sequence[tuple[Record | None, Record | None]]) -> None:
+        """Update the counts of queues and the totals of tasks, with one write for each number."""
         counts: Counter[tuple[str, str]] = Counter()
         ends: list[tuple[Record, Record]] = []
         for old, new in moves:
-            if old is not None:
-                tr.delete(self.entry(old))
-                counts[old["queue"], old["state"]] -= old["state"] in COUNTED
-                if "key" in old and old["state"] in UNFINISHED and (new is None or new["state"] in FINISHED):
-                    tr.compare_and_clear(self._unique(old), encode(old["id"]))  # its successor may have the key
-                if count and "followed" in old and (new is None or new["state"] in {"dead", "cancelled"}):
-                    joins.review_at(self, tr, old["id"])
-                if new is None:
-                    for key in (self.key("job", old["id"]), *self._large(old)):
-                        tr.delete(key)
+            if old is not None and old["state"] in COUNTED:
+                counts[old["queue"], old["state"]] -= 1
             if new is not None:
-                if self._stamp is not None:
-                    self._stamp(new)
-                if new["state"] == "dead" and (old is None or old["state"] != "dead"):
-                    self._enqueue_hooks(tr, new)
-                self.write(tr, new)
                 counts[new["queue"], new["state"]] += 1
-                counts[new["queue"], "failures"] += new.get("failures", 0) - (old or new).get("failures", 0)
-                if old is not None and new["state"] not in {"running", old["state"]}:
-                    ends += ((old, new),)
-        if ends and count:
-            tally.add(self.key, tr, ends)
-        for name, amount in counts.items():
-            if amount and count:
-                tr.add(self.key("count", *name), amount)
+            if old is not None and new is not None:
+                counts[new["queue"], "failures"] += new.get("failures", 0) - old.get("failures", 0)
+                if new["state"] not in {"running", old["state"]}:
+                    ends.append((old, new))
+        if ends:
+            tally.add(self.space, tr, ends)
+        for (queue, name), amount in counts.items():
+            if amount:
+                tr.add(schema.COUNT.key(self.space, queue, name), amount)
 
     def _enqueue_hooks(self, tr: Transaction, failed: Record) -> None:
         self.move(tr, [(None, self._hook_job(tr, failed, name)) for name in failed.get("on_failure", ())])
@@ -144,7 +136,7 @@ class Store:
     def write(self, tr: Transaction, record: Record) -> None:
         """Store a record and its entry. Only `move` may change its state."""
         stored, ttl_s = encode(record), None if record["state"] in COUNTED else record["keep"]
-        tr.set(self.key("job", record["id"]), stored, ttl_s=ttl_s)
+        tr.set(schema.JOB.key(self.space, record["id"]), stored, ttl_s=ttl_s)
         is_next = record["state"] == "waiting"  # a claim then needs no second read
         brief = {"id": record["id"], "followed": True} if "followed" in record else {"id": record["id"]}
         tr.set(self.entry(record), stored if is_next else encode(brief), ttl_s=ttl_s)
@@ -152,32 +144,32 @@ class Store:
             tr.expire(key, ttl_s)
 
     def _unique(self, record: Record) -> bytes:
-        return self.key("key", record["task"], bytes.fromhex(record["key"]))
+        return schema.UNIQUE.key(self.space, record["task"], bytes.fromhex(record["key"]))
 
     def _large(self, record: Record) -> list[bytes]:
-        return [
-            self.key(part, record["id"]) for part in ("arguments", "result", "progress") if record.get(part) is True
-        ]
+        return [kind.key(self.space, record["id"]) for part, kind in schema.PARTS.items() if record.get(part) is True]
 
     def attach(self, tr: Transaction, record: Record, part: str, stored: bytes) -> Record:
         """A record with its arguments or its result. Large ones get a key of their own."""
         if len(stored) <= jobs.INLINE_BYTES:
             return cast("Record", record | {part: base64.b64encode(stored).decode()})
-        tr.set(self.key(part, record["id"]), stored)
+        tr.set(schema.PARTS[part].key(self.space, record["id"]), stored)
         return cast("Record", record | {part: True})
 
     async def attached(self, tr: Transaction, record: Record, part: str) -> bytes | None:
         """What `attach` was given."""
-        return await tr.snapshot.get(self.key(part, record["id"])) if record.get(part) is True else inline(record, part)
+        if record.get(part) is True:
+            return await tr.snapshot.get(schema.PARTS[part].key(self.space, record["id"]))
+        return inline(record, part)
 
     async def record(self, tr: Transaction, job_id: str) -> Record | None:
         """A job as it is stored."""
         await self.check_format(tr)
-        return cast("Record | None", json.loads(await tr.get(self.key("job", job_id)) or "null"))
+        return cast("Record | None", json.loads(await tr.get(schema.JOB.key(self.space, job_id)) or "null"))
 
     async def records(self, tr: Transaction, entries: list[KeyValue], *, tidy: bool = True) -> list[Record]:
         """The jobs of a list's entries. With ``tidy``, entries whose job is gone or in another list are deleted."""
-        found = await tr.get_many(self.key("job", json.loads(value)["id"]) for _, value in entries)
+        found = await tr.get_many(schema.JOB.key(self.space, json.loads(value)["id"]) for _, value in entries)
         records = []
         for (key, _), stored in zip(entries, found, strict=True):
             if stored is not None and self.entry(record := json.loads(stored)) == key:
@@ -188,19 +180,19 @@ class Store:
 
     async def lanes(self, tr: Transaction, queue: str, limit: int) -> dict[str, list[KeyValue]] | None:
         """The first jobs of each lane, with one read for each long one; None while the queue is paused."""
-        (begin, end), lanes = self.span(queue, "waiting"), dict[str, list["KeyValue"]]()
+        (begin, end), lanes = schema.WAITING.range(self.space, queue), dict[str, list["KeyValue"]]()
         while True:
             page = await tr.snapshot.get_range(begin, end, limit=limit)
             if page and page[0].key == self.pause_key(queue):
                 return None
             fresh: dict[str, list[KeyValue]] = {}
             for pair in page:
-                fresh.setdefault(self.parts(pair.key)[3], []).append(pair)
+                fresh.setdefault(self.parse(pair.key).lane, []).append(pair)
             lanes |= fresh
             if len(page) < limit:
                 return lanes
             # A lane that the page has cut short is read again from its start.
-            begin = self.span(queue, "waiting", [*fresh][-1])[len(fresh) == 1]
+            begin = schema.WAITING.range(self.space, queue, [*fresh][-1])[len(fresh) == 1]
 
     # --- producers ---
 
@@ -219,7 +211,7 @@ class Store:
             if holder is not None and holder["id"] != caller:
                 for each in (holder, await self._predecessor(tr, holder)):
                     if each is not None and await self._is_stranded(tr, each, record):
-                        tr.add_read_conflict_key(self.key("job", each["id"]))
+                        tr.add_read_conflict_key(schema.JOB.key(self.space, each["id"]))
                         lane = each["lane"] if each["lane"].endswith(joins.LANE) else record["lane"]
                         self.move(tr, [(each, each | {"queue": record["queue"], "lane": lane})])
                 return holder["id"]
@@ -244,7 +236,7 @@ class Store:
 
     async def unfinished(self, tr: Transaction, job_id: str | None) -> Record | None:
         """A job, unless it has finished or is gone. The transaction does not depend on it."""
-        record = job_id and json.loads(await tr.snapshot.get(self.key("job", job_id)) or "null")
+        record = job_id and json.loads(await tr.snapshot.get(schema.JOB.key(self.space, job_id)) or "null")
         return cast("Record", record) if record and record["state"] in UNFINISHED else None
 
     async def _holder(self, tr: Transaction, record: Record) -> Record | None:
@@ -257,8 +249,8 @@ class Store:
 
     async def _hand_back_keys(self, tr: Transaction, removed: list[Record]) -> None:
         """After successors were cancelled or deleted, their unfinished predecessors have the keys again."""
-        keys = [self.key("job", each["behind"]) for each in removed if "behind" in each and each["state"] == "delayed"]
-        for stored in await tr.get_many(keys):
+        ids = [each["behind"] for each in removed if "behind" in each and each["state"] == "delayed"]
+        for stored in await tr.get_many(schema.JOB.key(self.space, each) for each in ids):
             if stored and (record := json.loads(stored))["state"] in UNFINISHED and "key" in record:
                 tr.set(self._unique(record), encode(record["id"]))
 
@@ -290,13 +282,17 @@ class Store:
 
     def set_progress(self, tr: Transaction, record: Record, stored: bytes) -> Record:
         """A record with progress. Its key has a TTL, since workers of 0.4.0 would delete the job without it."""
-        tr.set(self.key("progress", record["id"]), stored, ttl_s=min(record["keep"] + DEAD_S, KEY_TTL[1]))
+        tr.set(
+            schema.PARTS["progress"].key(self.space, record["id"]),
+            stored,
+            ttl_s=min(record["keep"] + DEAD_S, KEY_TTL[1]),
+        )
         return record | {"progress": True}
 
     async def add_progress(self, tr: Transaction, found: Iterable[tuple[Record, JobInfo]]) -> None:
         """Load the progress of those jobs that have any."""
         if infos := [info for record, info in found if "progress" in record]:
-            stored = await tr.get_many(self.key("progress", info.id) for info in infos)
+            stored = await tr.get_many(schema.PARTS["progress"].key(self.space, info.id) for info in infos)
             for info, each in zip(infos, stored, strict=True):
                 info.progress = json.loads(each or "null")
 
@@ -307,7 +303,7 @@ class Store:
             return False
         await self.drop(tr, record)
         if record["state"] == "running":
-            tr.set(self.key("worker", record["worker"], "check"), b"true")
+            tr.set(schema.CHECK.key(self.space, record["worker"]), b"true")
         return True
 
     async def drop(self, tr: Transaction, record: Record, why: str | None = None) -> None:
@@ -316,7 +312,9 @@ class Store:
         if why is not None:
             new |= errors.dropped(record, why)
             if not (self._stamp and self._stamp(new)) and "on_failure" not in new:  # enqueued by its name
-                new["on_failure"] = json.loads(await tr.snapshot.get(self.key("hooks", new["queue"])) or "[]")
+                new["on_failure"] = json.loads(
+                    await tr.snapshot.get(schema.HOOKS.key(self.space, new["queue"])) or "[]"
+                )
         if "followed" in new or (why is not None and new.get("on_failure")):  # followers and hooks hear of it later
             new["keep"] = max(new["keep"], KEEP_S)
         self.move(tr, [(record, new)])
@@ -345,23 +343,27 @@ class Store:
                 if await self._holder(tr, new) is not None:
                     return False
                 tr.set(self._unique(new), encode(job_id))
-            new["attempts"] = 0
-            del new["finished"]
-            if new.pop("progress", None):
-                tr.delete(self.key("progress", job_id))
-            for key in self._large(new):
-                tr.expire(key, None)
+            self._revive(tr, new)
         self.move(tr, [(old, new)])
         if before is not None:
             await joins.link(self, tr, new, before)
         return True
+
+    def _revive(self, tr: Transaction, record: Record) -> None:
+        """Give a finished job all its attempts again, and take the TTL off its keys."""
+        record["attempts"] = 0
+        del record["finished"]
+        if record.pop("progress", None):
+            tr.delete(schema.PARTS["progress"].key(self.space, record["id"]))
+        for key in self._large(record):
+            tr.expire(key, None)
 
     async def pause(self, tr: Transaction, queue: str, *, paused: bool = True) -> None:
         """Have no job of a queue claimed from now on, or again."""
         await self.check_format(tr, mark=paused)
         if paused:
             tr.set(self.pause_key(queue), b"true")
-            tr.add(self.key("count", queue, "waiting"), 0)  # so that `queues` has it
+            tr.add(schema.COUNT.key(self.space, queue, "waiting"), 0)  # so that `queues` has it
         else:
             tr.delete(self.pause_key(queue))
 
@@ -389,7 +391,7 @@ class Store:
             await self._hand_back_keys(tr, records)
         elif len(entries) < PAGE and state in COUNTED:
             tr.add_read_conflict_range(begin, end)
-            tr.delete(self.key("count", queue, state))
+            tr.delete(schema.COUNT.key(self.space, queue, state))
         return [key for key, _ in entries]
 
     async def must_be_empty(self, tr: Transaction, queue: str) -> None:
@@ -402,21 +404,20 @@ class Store:
     async def forget(self, tr: Transaction, queue: str) -> None:
         """Delete the counts and the pause of an empty queue, so that `queues` no longer has it."""
         await self.must_be_empty(tr, queue)
-        for key in (*await tr.get_keys(*self.space.range(("count", queue))), self.pause_key(queue)):
+        for key in (*await tr.get_keys(*schema.COUNT.range(self.space, queue)), self.pause_key(queue)):
             tr.delete(key)
         self.name_hooks(tr, queue, [])
 
     def name_hooks(self, tr: Transaction, queue: str, hooks: list[str]) -> None:
         """Note the failure hooks of a queue's workers, for a process that cancels a job without having its task."""
-        tr.set(self.key("hooks", queue), encode(hooks)) if hooks else tr.delete(self.key("hooks", queue))
+        key = schema.HOOKS.key(self.space, queue)
+        tr.set(key, encode(hooks)) if hooks else tr.delete(key)
 
     async def recount(self, tr: Transaction, queue: str) -> None:
         """Mend the counts of short lists, which a purge at the quota or an import may have left wrong."""
         for state in COUNTED:
-            key, entries = (
-                self.key("count", queue, state),
-                await tr.snapshot.get_range(*self.listed(queue, state), limit=PAGE),
-            )
+            key = schema.COUNT.key(self.space, queue, state)
+            entries = await tr.snapshot.get_range(*self.listed(queue, state), limit=PAGE)
             if len(entries) < PAGE and (missing := len(entries) - number(await tr.snapshot.get(key))):
                 tr.add_read_conflict_key(key)
                 tr.add(key, missing)
@@ -427,7 +428,7 @@ class Store:
         """Jobs in one state, finished ones latest first; and the ``after`` of the next page, if there may be one."""
         await self.check_format(tr)
         (begin, end), reverse = self.listed(queue, state), state in FINISHED
-        stem = self.key("queue", queue, state)
+        stem = schema.ENTRY.key(self.space, queue, state)
         if after is not None:
             last = stem + bytes.fromhex(after)
             begin, end = (begin, min(last, end)) if reverse else (max(last + b"\x00", begin), end)
@@ -444,7 +445,7 @@ class Store:
         missing += [(info, "result") for info in infos if info.stored_result is None and state == "done"]
         while missing and room > 0:
             batch, missing = missing[:8], missing[8:]
-            found = await tr.get_many(self.key(part, info.id) for info, part in batch)
+            found = await tr.get_many(schema.PARTS[part].key(self.space, info.id) for info, part in batch)
             for (info, part), stored in zip(batch, found, strict=True):
                 setattr(info, f"stored_{part}", stored)
                 room -= len(stored or b"")
@@ -453,45 +454,47 @@ class Store:
     async def queues(self, tr: Transaction) -> list[str]:
         """All that have had a job or a worker, and were not deleted since."""
         await self.check_format(tr)
-        (begin, end), names = self.space.range("count"), set[str]()
+        (begin, end), names = schema.COUNT.range(self.space), set[str]()
         while True:
             keys = await tr.get_keys(begin, end, limit=PAGE)
-            names |= {self.parts(key)[1] for key in keys}
+            names |= {self.parse(key).queue for key in keys}
             if len(keys) < PAGE:
                 return sorted(names)
-            begin = self.space.range(self.parts(keys[-1])[:2])[1]  # past the totals of that queue's tasks
+            begin = schema.COUNT.range(self.space, self.parse(keys[-1]).queue)[1]  # past the totals of its tasks
 
     async def stats(self, tr: Transaction, queue: str) -> TaskQueueStats:
         """Count without walking through the jobs."""
         await self.check_format(tr)
-        names = TaskQueueStats._fields[:-2]
-        *counts, paused = await tr.get_many([*(self.key("count", queue, n) for n in names), self.pause_key(queue)])
+        counters = [schema.COUNT.key(self.space, queue, name) for name in TaskQueueStats._fields[:-2]]
+        *counts, paused = await tr.get_many([*counters, self.pause_key(queue)])
         (begin, end), dues = self.listed(queue, "waiting"), list[float]()
         while len(dues) < PAGE and (keys := await tr.get_keys(begin, end, limit=1 if len(dues) < 2 else PAGE)):
-            ranked = [self.parts(key)[3:6] for key in keys]  # a longer page takes many short lanes at once
-            dues += {(lane, priority): due / 1e6 for lane, priority, due in reversed(ranked)}.values()
-            begin = self.span(queue, "waiting", *ranked[-1][:2])[1]
-        for key, _ in await tr.get_range(*self.span(queue, "delayed"), limit=1):
-            dues += [due for due in [self.parts(key)[3] / 1e6] if due <= jobs.wall()]
+            ranked = [self.parse(key) for key in keys]  # a longer page takes many short lanes at once
+            dues += {(each.lane, each.negated_priority): each.time for each in reversed(ranked)}.values()
+            begin = schema.WAITING.range(self.space, queue, ranked[-1].lane, ranked[-1].negated_priority)[1]
+        for key, _ in await tr.get_range(*schema.DELAYED.range(self.space, queue), limit=1):
+            dues += [due for due in [self.parse(key).time] if due <= jobs.wall()]
         found: list[Any] = [*map(number, counts), paused is not None, min(dues, default=None)]
         return TaskQueueStats(*found)
 
     async def workers(self, tr: Transaction) -> list[WorkerInfo]:
         """All that have not left, oldest first. An import may have brought a sign of life without its lease."""
         await self.check_format(tr)
-        found = {self.parts(key)[1:]: value for key, value in await tr.snapshot.get_range(*self.space.range("worker"))}
-        names = [parts[0] for parts in found if len(parts) == 1]
-        left = await tr.ttl_many([self.key("worker", name, "alive") for name in names]) if names else []
+        pairs = [
+            (self.parse(key), value) for key, value in await tr.snapshot.get_range(*schema.WORKER.range(self.space))
+        ]
+        found = {key.worker: value for key, value in pairs if key.kind is schema.WORKER and not key.surplus}
+        left = await tr.ttl_many([schema.ALIVE.key(self.space, name) for name in found]) if found else []
         return [
-            WorkerInfo(name, *fields(found[name,], WorkerInfo._fields[1:-1]), ttl not in {None, math.inf})  # type: ignore[call-arg]
-            for name, ttl in zip(names, left, strict=True)
+            WorkerInfo(name, *fields(found[name], WorkerInfo._fields[1:-1]), ttl not in {None, math.inf})  # type: ignore[call-arg]
+            for name, ttl in zip(found, left, strict=True)
         ]
 
     async def schedules(self, tr: Transaction) -> list[ScheduleInfo]:
         """The declared ones that a worker has run, by name."""
         await self.check_format(tr)
-        found = await tr.get_range(*self.space.range("schedule"))
-        return [schedule_info(self.parts(key)[1], value) for key, value in found]
+        found = await tr.get_range(*schema.DECLARED.range(self.space))
+        return [schedule_info(self.parse(key).name, value) for key, value in found]
 
 
 def schedule_info(name: str, stored: bytes) -> ScheduleInfo:

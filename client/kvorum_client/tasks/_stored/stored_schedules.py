@@ -13,6 +13,7 @@ import math
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.recipes import jobs
+from kvorum_client.tasks._stored import schema
 from kvorum_client.tasks._stored.schedules import (
     CALL_BYTES_MAX,
     NEVER,
@@ -21,6 +22,7 @@ from kvorum_client.tasks._stored.schedules import (
     Times,
     fire,
     job_of,
+    keys_of,
     late_since,
     write_declared,
 )
@@ -47,9 +49,9 @@ class ScheduleNotFoundError(LookupError):
 
 def _entries(store: Store, name: str, state: State | None) -> set[bytes]:
     """A stored schedule's keys in the indexes."""
-    times = {"due": state.get("due"), "skipping": late_since(state)} if state else {}
+    times = {schema.DUE: state.get("due"), schema.SKIPPING: late_since(state)} if state else {}
     queue = state and state["queue"]
-    return {store.key(index, queue, round(at * 1e6), name) for index, at in times.items() if at is not None}
+    return {kind.key(store.space, queue, schema.microseconds(at), name) for kind, at in times.items() if at is not None}
 
 
 def _write(store: Store, tr: Transaction, name: str, old: State | None, new: State | None) -> None:
@@ -60,9 +62,9 @@ def _write(store: Store, tr: Transaction, name: str, old: State | None, new: Sta
     for key in sorted(after):
         tr.set(key, b"true")
     if new is None:
-        tr.delete(store.key("stored", name))
+        tr.delete(schema.STORED.key(store.space, name))
     else:
-        tr.set(store.key("stored", name), encode(new | {"next_at": late_since(new) or new["due"]}))
+        tr.set(schema.STORED.key(store.space, name), encode(new | {"next_at": late_since(new) or new["due"]}))
 
 
 def _planned(state: State, times: Times) -> State:
@@ -73,8 +75,8 @@ def _planned(state: State, times: Times) -> State:
 async def _read(store: Store, tr: Transaction, name: str) -> list[Any]:
     """The stored schedule of a name, the declared one, and the last due time of a deleted one; each may be None."""
     await store.check_format(tr)
-    found = await tr.get_many(store.key(part, name) for part in ("stored", "schedule", "ended"))
-    return [json.loads(each or "null") for each in found]
+    declared, stored, ended = await tr.get_many(keys_of(store, name))
+    return [json.loads(each or "null") for each in (stored, declared, ended)]
 
 
 async def _existing(store: Store, tr: Transaction, name: str) -> tuple[State, bool]:
@@ -99,7 +101,7 @@ async def put(store: Store, tr: Transaction, name: str, rule: list[Any], call: d
         new |= {"rule": rule, "when": times.text, "since": max(new["since"], jobs.wall())}
     if new != old:
         _write(store, tr, name, old, _planned(new, times))
-        tr.add(store.key("count", queue, "waiting"), 0)  # so that `Store.queues` has it
+        tr.add(schema.COUNT.key(store.space, queue, "waiting"), 0)  # so that `Store.queues` has it
 
 
 async def pause(store: Store, tr: Transaction, name: str, *, paused: bool = True) -> None:
@@ -117,7 +119,7 @@ async def pause(store: Store, tr: Transaction, name: str, *, paused: bool = True
         _write(store, tr, name, old, new | {"due": due})
     else:
         write_declared(store, tr, name, new | {"next_at": None if paused else now}, now)
-        tr.set(store.key("nudge", name), b"true", ttl_s=SKEW_S)
+        tr.set(schema.NUDGE.key(store.space, name), b"true", ttl_s=SKEW_S)
 
 
 async def run_now(store: Store, tr: Transaction, name: str) -> str:
@@ -144,9 +146,9 @@ async def delete(store: Store, tr: Transaction, name: str) -> bool:
     if (old := stored or declared) is None:
         return False
     _write(store, tr, name, stored, None)
-    tr.delete(store.key("schedule", name))
+    tr.delete(schema.DECLARED.key(store.space, name))
     if "job" in old and (since := old.get("paused", old["since"])) > jobs.wall() - SKEW_S:
-        tr.set(store.key("ended", name), encode(since), ttl_s=SKEW_S)
+        tr.set(schema.ENDED.key(store.space, name), encode(since), ttl_s=SKEW_S)
     return True
 
 
@@ -154,19 +156,19 @@ async def page(store: Store, tr: Transaction, prefix: str, after: str | None, li
     """Schedules of both kinds, by name."""
     await store.check_format(tr)
     found: dict[str, ScheduleInfo] = {}
-    for part in ("schedule", "stored"):
-        stem = store.key(part, prefix)[:-1]
-        begin = stem if after is None else max(stem, store.key(part, after) + b"\x00")
-        for key, value in await tr.snapshot.get_range(begin, max(begin, stem + b"\xff"), limit=limit):
-            name = store.parts(key)[1]
+    for kind in (schema.DECLARED, schema.STORED):
+        first, end = kind.starting_with(store.space, prefix)
+        begin = first if after is None else max(first, kind.key(store.space, after) + b"\x00")
+        for key, value in await tr.snapshot.get_range(begin, max(begin, end), limit=limit):
+            name = store.parse(key).name
             found[name] = schedule_info(name, value)
     return [found[name] for name in sorted(found)[:limit]]
 
 
 async def earliest(store: Store, tr: Transaction, queue: str) -> float | None:
     """The earliest ``next_at`` among the stored schedules of a queue."""
-    heads = [await tr.get_keys(*store.space.range((index, queue)), limit=1) for index in ("due", "skipping")]
-    return min((store.parts(key)[2] / 1e6 for keys in heads for key in keys), default=None)
+    heads = [await tr.get_keys(*kind.range(store.space, queue), limit=1) for kind in (schema.DUE, schema.SKIPPING)]
+    return min((store.parse(key).time for keys in heads for key in keys), default=None)
 
 
 class Runner:
@@ -179,7 +181,7 @@ class Runner:
 
     def __init__(self, store: Store, queue: str) -> None:
         self._store, self._queue = store, queue
-        self._first, self._end = store.space.range(("due", queue))
+        self._first, self._end = schema.DUE.range(store.space, queue)
         self._begin, self._retry_at = self._first, math.inf
         self._logged_at = -math.inf
 
@@ -189,15 +191,16 @@ class Runner:
         if self._retry_at <= now:
             self._begin, self._retry_at = self._first, math.inf
         head = await tr.snapshot.get_range(self._begin, self._end, limit=1)
-        if (first := store.parts(head[0].key)[2] / 1e6 if head else math.inf) > now:
+        if (first := store.parse(head[0].key).time if head else math.inf) > now:
             return min(first, self._retry_at)
         await store.check_format(tr)
-        end = store.key("due", self._queue, round(now * 1e6) + 1)
+        end = schema.DUE.key(store.space, self._queue, schema.microseconds(now) + 1)
         keys = [key for key, _ in await tr.snapshot.get_range(self._begin, end, limit=BATCH)]
-        names = [store.parts(key)[3] for key in keys]
+        names = [store.parse(key).name for key in keys]
         ready: list[tuple[str, State, Times, float, tuple[Record, bytes]]] = []
         is_leading = True
-        for key, name, found in zip(keys, names, await tr.get_many(store.key("stored", n) for n in names), strict=True):
+        stored = await tr.get_many(schema.STORED.key(store.space, name) for name in names)
+        for key, name, found in zip(keys, names, stored, strict=True):
             try:
                 if key in _entries(store, name, state := json.loads(found or "null")):
                     times = Times(*state["rule"])

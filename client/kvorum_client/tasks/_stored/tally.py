@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections import defaultdict
 from typing import TYPE_CHECKING, Final
 
-if TYPE_CHECKING:
-    from collections.abc import Callable
+from kvorum_client.tasks._stored import schema
 
+if TYPE_CHECKING:
     from kvorum_client import Transaction
+    from kvorum_client.database import Subspace
     from kvorum_client.tasks._stored.records import Record
 
 NAME_CHARACTERS: Final = 500
@@ -22,7 +23,7 @@ def name_of(task: str) -> str:
     return task[:NAME_CHARACTERS].encode(errors="replace").decode()
 
 
-def add(key: Callable[..., bytes], tr: Transaction, ends: list[tuple[Record, Record]]) -> None:
+def add(space: Subspace, tr: Transaction, ends: list[tuple[Record, Record]]) -> None:
     """Count these moves, with one write for each total that they change."""
     tasks: defaultdict[tuple[str, str], list[tuple[Record, Record]]] = defaultdict(list)
     for move in ends:
@@ -33,9 +34,9 @@ def add(key: Callable[..., bytes], tr: Transaction, ends: list[tuple[Record, Rec
         if len(runs) < len(moves):
             amounts["cancelled"] = sum(new["state"] == "cancelled" for _, new in moves)
             amounts["failures"] = sum(new.get("failures", 0) - old.get("failures", 0) for old, new in moves)
-        stem = "count", queue, "task", name_of(task)
+        short_name = name_of(task)
         for name, amount in amounts.items():
             if amount:
-                tr.add(key(*stem, name), amount)
+                tr.add(schema.TOTAL.key(space, queue, short_name, name), amount)
         if (longest_ms := round(max(runs, default=0) / 1000)) >= LONG_MS:
-            tr.max(key(*stem, "longest_ms"), longest_ms)
+            tr.max(schema.TOTAL.key(space, queue, short_name, "longest_ms"), longest_ms)

@@ -11,6 +11,7 @@ import json
 from collections import Counter, defaultdict
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum_client.tasks._stored import schema
 from kvorum_client.tasks._stored.tally import name_of
 
 if TYPE_CHECKING:
@@ -27,9 +28,9 @@ async def read(store: Store, tr: Transaction, queue: str) -> dict[str, dict[str,
     """The totals of each task that has some."""
     await store.check_format(tr)
     found: defaultdict[str, Counter[str]] = defaultdict(Counter)
-    for key, value in await tr.snapshot.get_range(*store.space.range(("count", queue, "task"))):
-        task, name = store.parts(key)[3:]
-        found[task][name] = int.from_bytes(value, "little")
+    for key, value in await tr.snapshot.get_range(*schema.TOTAL.range(store.space, queue)):
+        if not (total := store.parse(key)).surplus:
+            found[total.task][total.name] = int.from_bytes(value, "little")
     return {task: figures(stored) for task, stored in found.items()}
 
 
@@ -45,7 +46,7 @@ async def count(
     store: Store, tr: Transaction, queue: str, state: str, after: bytes = b"", limit: int = SCANNED
 ) -> tuple[Counter[str], bytes | None]:
     """How many of the next jobs of a list each task has; and the ``after`` of the rest, if there is a rest."""
-    (begin, end), stem = store.listed(queue, state), store.key("queue", queue, state)
+    (begin, end), stem = store.listed(queue, state), schema.ENTRY.key(store.space, queue, state)
     begin = min(max(begin, stem + after + b"\x00"), end)
     found = await tr.snapshot.get_range(begin, end, limit=limit + 1)
     entries = found[:limit]
@@ -60,9 +61,9 @@ async def count(
 async def forget(store: Store, tr: Transaction, queue: str) -> bool:
     """Delete totals of an empty queue, those of one task together; True if there are more."""
     await store.must_be_empty(tr, queue)
-    keys = await tr.get_keys(*store.space.range(("count", queue, "task")), limit=FORGOTTEN)
-    spared = store.parts(keys[-1])[3] if len(keys) == FORGOTTEN else None
+    keys = await tr.get_keys(*schema.TOTAL.range(store.space, queue), limit=FORGOTTEN)
+    spared = store.parse(keys[-1]).task if len(keys) == FORGOTTEN else None
     for key in keys:
-        if store.parts(key)[3] != spared:
+        if store.parse(key).task != spared:
             tr.delete(key)
     return spared is not None

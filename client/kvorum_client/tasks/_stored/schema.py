@@ -1,0 +1,149 @@
+"""
+The keys of tasks (docs/formats/tasks.md). No other module spells a key, or reads one by position.
+
+`JOB.key(space, id)` builds a key, `DELAYED.range(space, queue)` gives a range, and `store.parse(key).id` reads a field.
+"""
+
+from __future__ import annotations
+
+from operator import itemgetter
+from typing import TYPE_CHECKING, Any, Final
+
+from kvorum_client.tasks._stored.records import FINISHED
+from kvorum_client.tuples import pack, unpack
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from kvorum_client.database import Subspace
+    from kvorum_client.tasks._stored.records import Record
+
+TASKS: Final = "kvorum.tasks"
+_KINDS: Final[dict[tuple[Any, ...], Kind]] = {}  # by their head and their tag
+
+
+class Key:
+    """A parsed key. It has the fields of its kind; a field that a foreign key lacks raises IndexError."""
+
+    __slots__ = ()
+    kind: Kind
+    surplus: tuple[Any, ...]  # the elements after the last field; only a foreign key has any
+    id: str
+    follower: str
+    queue: str
+    lane: str
+    negated_priority: int
+    task: str
+    name: str
+    worker: str
+    claim: int
+    why: str
+    time_us: int
+
+    @property
+    def time(self) -> float:
+        """In seconds since 1970."""
+        return self.time_us / 1e6
+
+
+class Kind:
+    """A kind of key. Its elements are the ``head``, the first field, the fixed ``tag``, and the other fields."""
+
+    def __init__(self, head: str, fields: str = "", tag: tuple[str | None, ...] = ()) -> None:
+        self.fields, self._head, self._tag = fields.split(), (head,), tag
+        places = [1, *range(2 + len(tag), 1 + len(tag) + len(self.fields))]
+        members = {name: property(itemgetter(at)) for name, at in zip(self.fields, places, strict=False)}
+        members["surplus"] = property(itemgetter(slice(1 + len(tag) + len(self.fields), None)))
+        # A tuple is the cheapest object to make. Type checkers see only `Key`, and so refuse an index.
+        self.record: Callable[..., Key] = type("Key", (Key, tuple), {"__slots__": (), "kind": self, **members})
+        _KINDS[head, *tag] = self
+
+    def key(self, space: Subspace, *values: Any) -> bytes:
+        """The key with these fields. With only the first fields, it is how all such keys begin."""
+        return pack(self._head + values[:1] + self._tag + values[1:], space.prefix)
+
+    def range(self, space: Subspace, *values: Any) -> tuple[bytes, bytes]:
+        """The range of the keys that continue after these fields, whatever their kind."""
+        return space.range(self._head + values[:1] + self._tag + values[1:])
+
+    def starting_with(self, space: Subspace, text: str) -> tuple[bytes, bytes]:
+        """The range of the keys whose first field begins with a text."""
+        stem = self.key(space, text).removesuffix(b"\x00")
+        return stem, stem + b"\xff"
+
+
+FORMAT: Final = Kind("format")
+JOB: Final = Kind("job", "id")
+PARTS: Final = {part: Kind(part, "id") for part in ("arguments", "result", "progress")}
+PAUSE: Final = Kind("queue", "queue", tag=("waiting", None))
+WAITING: Final = Kind("queue", "queue lane negated_priority time_us id", tag=("waiting",))
+DELAYED: Final = Kind("queue", "queue time_us id", tag=("delayed",))
+RUNNING: Final = Kind("queue", "queue worker claim", tag=("running",))
+ENTRY: Final = Kind("queue", "queue state time_us id")  # of a finished job; the other entries begin alike
+COUNT: Final = Kind("count", "queue name")
+TOTAL: Final = Kind("count", "queue task name", tag=("task",))
+UNIQUE: Final = Kind("key", "task packed_key")
+SLOT: Final = Kind("slot", "task worker claim")
+WORKER: Final = Kind("worker", "worker")
+ALIVE: Final = Kind("worker", "worker", tag=("alive",))
+CHECK: Final = Kind("worker", "worker", tag=("check",))
+CLAIMING: Final = Kind("claiming", "worker")
+DECLARED: Final = Kind("schedule", "name")
+STORED: Final = Kind("stored", "name")
+DUE: Final = Kind("due", "queue time_us name")
+SKIPPING: Final = Kind("skipping", "queue time_us name")
+ENDED: Final = Kind("ended", "name")
+NUDGE: Final = Kind("nudge", "name")
+JOIN: Final = Kind("join", "follower")  # no key itself, but the range of the next two kinds
+AWAITED: Final = Kind("join", "follower id", tag=("for",))
+COPY: Final = Kind("join", "follower id", tag=("result",))
+FOLLOWER: Final = Kind("follower", "id follower")
+HOOKS: Final = Kind("hooks", "queue")
+REVIEW: Final = Kind("review", "time_us id why")
+PROBE: Final = Kind("probe", "id")
+UNKNOWN: Final = Kind("")
+
+
+def microseconds(time: float) -> int:
+    """A time as keys hold it."""
+    return round(time * 1e6)
+
+
+class Keys:
+    """The keys of the tasks in a program's subspace."""
+
+    def __init__(self, space: Subspace) -> None:
+        self.space = space / TASKS
+
+    def parse(self, key: bytes) -> Key:
+        """The record of a key in `space`."""
+        parts = unpack(key, len(self.space.prefix))
+        head = parts[:1]
+        kind = _KINDS.get(head + parts[2:4]) or _KINDS.get(head + parts[2:3]) or _KINDS.get(head, UNKNOWN)
+        return kind.record(parts)
+
+    def entry(self, record: Record) -> bytes:
+        """A job's key in the list of its state."""
+        state, queue = record["state"], record["queue"]
+        if state == "running":
+            return RUNNING.key(self.space, queue, record["worker"], record["claim"])
+        time_us = microseconds(record["finished" if state in FINISHED else "due"])
+        if state == "waiting":
+            return WAITING.key(self.space, queue, record["lane"], -record["priority"], time_us, record["id"])
+        return ENTRY.key(self.space, queue, state, time_us, record["id"])
+
+    def span(self, queue: str, state: str, *more: Any) -> tuple[bytes, bytes]:
+        """The range of a list. That of waiting jobs begins with the `pause_key`."""
+        return ENTRY.range(self.space, queue, state, *more)
+
+    def pause_key(self, queue: str) -> bytes:
+        """It stands first in line, so that a worker learns of it without another read."""
+        return PAUSE.key(self.space, queue)
+
+    def key(self, *parts: Any) -> bytes:
+        """The bytes of any key, for programs that use `Tasks.store`. kvorum itself uses `Kind.key`."""
+        return self.space.pack(parts)
+
+    def parts(self, key: bytes) -> Any:
+        """The elements of any key, for programs that use `Tasks.store`. kvorum itself uses `parse`."""
+        return self.space.unpack(key)
