@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import gc
+import math
 
 import pytest
 
+import kvorum
 import kvorum_idl
 from kvorum_client import (
     ClientClosedError,
@@ -131,6 +133,79 @@ async def test_poll_takes_up_a_cancelled_call_that_covers_it(nodes, changes, eve
 
     assert ([event.key for event in events], version) == ([b"wanted"], 2)
     assert sum(node.count("watch") for node in nodes) == calls
+
+
+def asked(nodes) -> int:
+    return sum(node.count("watch") for node in nodes)
+
+
+@pytest.mark.parametrize("wait_s", [15, 25])
+async def test_long_poll_returns_when_its_wait_is_over(nodes, everybody, wait_s) -> None:
+    """On the tests' clock. Such a wait is longer than the patience of one call."""
+
+    async def quiet(request) -> dict:
+        await asyncio.sleep(request.timeout_ms / 1000)
+        return {"events": [], "success": True, "resume_version": request.from_version + 1, "has_more": False}
+
+    for node in nodes:
+        node.on("watch", quiet)
+    clock = asyncio.get_running_loop().time
+    began = clock()
+    events, version = await asyncio.wait_for(everybody.watch(from_version=0).poll([WatchRange()], 0, wait_s), 40)
+
+    assert (events, version) == ([], asked(nodes))
+    assert clock() - began == pytest.approx(wait_s, abs=1)
+
+
+@pytest.mark.parametrize("wait_s", [5, math.inf])
+async def test_close_ends_a_poll_and_refuses_the_next(nodes, changes, everybody, wait_s) -> None:
+    """A loop of polls that returned at once would never let other tasks run."""
+    polled = everybody.watch(from_version=0)
+    waiting = asyncio.create_task(polled.poll([WatchRange()], 3, wait_s))
+    await eventually(lambda: asked(nodes))
+    polled.close()
+
+    assert await waiting == ([], 3)
+    with pytest.raises(ClientClosedError, match="watch is closed"):
+        await polled.poll([WatchRange()], 3, wait_s)
+
+
+async def time_out(changes, timeout: float, times: int) -> None:
+    for _ in range(times):
+        with pytest.raises(TimeoutError):
+            await changes.next(timeout)
+
+
+@pytest.mark.parametrize("timeout", [0, -1, 0.001])
+async def test_timeouts_share_one_request_and_lose_nothing(nodes, changes, timeout) -> None:
+    """Also those that are too short to open a connection."""
+    async with kvorum.connect_async(f"kvorum://{nodes[0].endpoint}?values=str") as db, db.watch() as watched:
+        await time_out(watched, timeout, 200)
+        assert asked(nodes) == 1
+        changes.write(db.space.pack("k"))
+        assert await watched.next(60) == kvorum.Change("k", "v")
+
+
+async def test_timeouts_in_an_outage_keep_the_pauses_between_attempts(nodes, changes) -> None:
+    """A watch that is dropped meanwhile stops trying."""
+    async with kvorum.connect_async(f"kvorum://{nodes[0].endpoint}?values=str&timeout=1") as db:
+        watched = await db.watch().__aenter__()
+        nodes[0].on("watch", refusal("UNAVAILABLE"))
+        await time_out(watched, 0.01, 300)
+        assert 2 < asked(nodes) < 20
+        nodes[0].on("watch", changes.serve)
+        changes.write(db.space.pack("k"))
+        assert (await watched.next(60)).key == "k"
+
+        nodes[0].on("watch", refusal("UNAVAILABLE"))
+        changes.more.set()
+        await time_out(watched, 1, 1)
+        del watched
+        gc.collect()
+        await asyncio.sleep(0.1)
+        before = asked(nodes)
+        await asyncio.sleep(3)
+        assert asked(nodes) == before
 
 
 async def test_watch_version_moves_behind_whole_commits_only(changes, everybody) -> None:

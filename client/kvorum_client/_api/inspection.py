@@ -6,7 +6,7 @@ import json
 from typing import TYPE_CHECKING, Any
 
 from kvorum_client._calls.batches import operation
-from kvorum_client._connections.wire import new_struct
+from kvorum_client._calls.watch import watch_request
 from kvorum_client._transactions.transaction import means_unknown_family
 from kvorum_client.errors import InvalidRequestError
 from kvorum_client.results import LeaseInfo, NodeStatus, node_status
@@ -84,12 +84,8 @@ class Inspector:
 
     async def changes(self, ranges: Sequence[tuple[bytes, bytes]], after: int, limit: int) -> Any:
         """The reply of a watch that does not wait."""
-        named = [
-            new_struct("WatchRange", begin_key=low, end_key=high, column_family=self.family) for low, high in ranges
-        ]
-        return await self._caller.call(
-            "watch", {"ranges": named, "from_version": after, "timeout_ms": 0, "limit": limit}
-        )
+        named = [(low, high, self.family) for low, high in ranges]
+        return await self._caller.call("watch", watch_request(named, after, 0, limit))
 
     async def leases(self, after: int, limit: int) -> tuple[list[LeaseInfo], bool]:
         """The leases after one, and whether there are more."""

@@ -6,7 +6,7 @@ import math
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvorum_client._calls.batches import PAGE_KEYS, key_pages, look_up
-from kvorum_client._connections.wire import new_struct
+from kvorum_client._calls.watch import watch_request
 from kvorum_client._transactions.transaction import means_unknown_family
 from kvorum_client.errors import InvalidRequestError
 
@@ -43,6 +43,7 @@ class Past:
     def __init__(self, client: KvorumClient, begin: bytes, end: bytes, family: str | None, version: int) -> None:
         self._call = client._caller.call  # noqa: SLF001 - of this package
         self._range = {"begin_key": begin, "end_key": end, "column_family": family}
+        self._watched = [(begin, end, family)]
         self._family = family
         self._version = self._followed = version
         self._expired: set[bytes] = set()
@@ -51,11 +52,10 @@ class Past:
 
     async def events(self, until: int) -> AsyncIterator[Any]:
         """The structs ``WatchEvent`` that were not given yet, up to a version at least."""
-        ranges = [new_struct("WatchRange", **self._range)]
-        wait_ms = 0
+        wait_s = 0.0
         while self._followed < until:
-            reply = await self._call("watch", {"ranges": ranges, "from_version": self._followed, "timeout_ms": wait_ms})
-            wait_ms = WAIT_MS if reply.resume_version == self._followed else 0
+            reply = await self._call("watch", watch_request(self._watched, self._followed, wait_s))
+            wait_s = WAIT_MS / 1000 if reply.resume_version == self._followed else 0
             self._followed = reply.resume_version
             for event in reply.events:
                 yield event

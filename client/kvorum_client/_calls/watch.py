@@ -10,14 +10,13 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections import deque
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from kvorum_client._base.arguments import end_of_prefix as end_of_prefix  # noqa: PLC0414 - 0.5.0 had it here
 from kvorum_client._base.retry import Backoff, Deadline, Retry, error_of, rule_of
 from kvorum_client._connections.connection import look_at
-from kvorum_client._connections.wire import Method, new_struct
+from kvorum_client._connections.wire import Method, struct_type
 from kvorum_client.errors import (
     CertificateRefusedError,
     ClientClosedError,
@@ -34,7 +33,7 @@ from kvorum_client.results import WatchEvent
 from kvorum_idl.methods import CallKind
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Iterable, Sequence
     from types import TracebackType
 
     from kvorum_client._calls.calls import Caller
@@ -54,6 +53,43 @@ _PAUSE: Final = Backoff(first_s=0.02, longest_s=1.0)
 _METHOD: Final = Method("watch")
 
 
+def watch_request(
+    ranges: Iterable[tuple[bytes, bytes | None, str | None]], after: int | None, wait_s: float, limit: int = EVENTS_MAX
+) -> dict[str, object]:
+    """The fields of a watch call. Each range is a begin, an end and a family."""
+    structs = [struct_type("WatchRange")(*each) for each in ranges]
+    return {"ranges": structs, "from_version": after, "timeout_ms": int(wait_s * 1000), "limit": limit}
+
+
+class Backlog:
+    """The events that have arrived and were not handed out. The loop adds them, and any thread may pop an entry."""
+
+    def __init__(self, version: int | None) -> None:
+        self.entries: list[tuple[int | None, int, Any]] = []
+        """Each event with the `position` before it. The oldest event stands last."""
+        self.version = version
+        """The version up to which all events have arrived."""
+
+    def add(self, events: list[Any], version: int | None) -> None:
+        """Take in whole commits, which are complete up to a version."""
+        before, beyond = self.version, 0
+        batch: list[tuple[int | None, int, Any]] = []
+        for event in events:
+            if batch and batch[-1][2].version != event.version:
+                before, beyond = batch[-1][2].version, 0
+            batch.append((before, beyond, event))
+            beyond += 1
+        self.entries[:0] = reversed(batch)
+        self.version = version
+
+    @property
+    def position(self) -> tuple[int | None, int]:
+        """The version up to which all events were handed out, and how many of the next commit were."""
+        version = self.version  # read first, because `add` sets it last
+        oldest = self.entries[-1:]
+        return oldest[0][:2] if oldest else (version, 0)
+
+
 class Watch:
     """
     An asynchronous iterator of events, made by `KvorumClient.watch`.
@@ -70,15 +106,10 @@ class Watch:
 
     def __init__(self, caller: Caller, ranges: Sequence[WatchRange], from_version: int | None) -> None:
         self._caller = caller
-        self._ranges = _on_wire(ranges)
-        self.version = from_version
-        """
-        Every event up to this version was handed out: where another watch has to go on, once you are done with the
-        latest event. None before the first step if no version was given.
-        """
+        self._ranges = ranges
+        self._backlog = Backlog(from_version)
         self._position = from_version
-        """The same for what has arrived."""
-        self._events: deque[Any] = deque()
+        """The version after which the next call asks for events."""
         self._connection: Connection | None = None  # `__del__` reads it, also if the next line raises
         self._loop = asyncio.get_running_loop()
         self.endpoint = ""
@@ -90,10 +121,18 @@ class Watch:
         self._start = caller.start_watch(from_version)
         self._closed = False
         self._wait_s = WAIT_S
-        self._prefers_leader = False
-        self._polled: Sequence[WatchRange] | None = None
+        self._is_polled = False
         self._tried_leader: str | None = None
         """`poll` moves to each new leader once; one that refuses the connection is not asked at every call."""
+
+    @property
+    def version(self) -> int | None:
+        """
+        Every event up to this version was handed out: where another watch has to go on once you are done with it.
+
+        None before the first step if no version was given.
+        """
+        return self._backlog.position[0]
 
     async def __aenter__(self) -> Self:
         """Wait until the cluster has said at which version the watch starts."""
@@ -116,28 +155,11 @@ class Watch:
 
     async def __anext__(self) -> WatchEvent:
         """Give the next event, whenever it comes."""
-        events = self._events
-        if not events:
-            await self._begin()
-        while not events:
-            if self._closed:
+        while not self._backlog.entries:
+            if self._closed and self._position is not None:
                 raise StopAsyncIteration
-            reply = await self._next_reply()
-            if reply is None:
-                continue
-            events.extend(reply.events)
-            self._position = reply.resume_version
-            if events:
-                self._caller.news += 1
-            else:
-                self.version = self._position
-            # The next answer may come while these events are looked at.
-            self._ask()
-        event = events.popleft()
-        if not events:
-            self.version = self._position
-        elif events[0].version != event.version:
-            self.version = event.version
+            self._backlog.add(*await self._read())
+        _, _, event = self._backlog.entries.pop()
         is_clear = event.type == "clear"
         return WatchEvent(
             event.version,
@@ -155,7 +177,7 @@ class Watch:
             if self._start.cancelled():
                 text = "the client is closed"
                 raise ClientClosedError(text)
-            self.version = self._position = int(self._start.result().read_version)
+            self._backlog.version = self._position = int(self._start.result().read_version)
             self._begun = True
 
     async def poll(self, ranges: Sequence[WatchRange], from_version: int, wait_s: float) -> tuple[list[Any], int]:
@@ -164,37 +186,50 @@ class Watch:
 
         Returns the events as they arrive, none if ``wait_s`` has passed, and the version up to which they are complete.
         A call that was cancelled is taken up again if it covers this one. It may then end early, without events.
+        `close` also ends a call without events; a call after that raises `ClientClosedError`.
         """
-        is_same, leader = ranges == self._polled, self._caller.nodes.leader
-        covers = is_same and (self._position or 0) <= from_version and self._wait_s <= wait_s
+        if self._closed:
+            text = "the watch is closed"
+            raise ClientClosedError(text)
+        leader, end = self._caller.nodes.leader, self._loop.time() + wait_s
+        covers = ranges == self._ranges and (self._position or 0) <= from_version and self._wait_s <= wait_s
         if self._reply is not None and not covers:
             self.hang_up()
         if self._reply is None and leader not in {None, self._tried_leader}:
             self._tried_leader = leader
             if leader != self.endpoint:
                 self.hang_up()
-        if not is_same:
-            self._polled, self._ranges = [*ranges], _on_wire(ranges)
-        self._position, self._wait_s = from_version, wait_s
-        self._prefers_leader = True  # a follower hears of a commit one message later
-        reply = await self._next_reply()
-        events = [event for event in reply.events if event.version > from_version]
-        self._caller.news += bool(events)
-        return events, max(reply.resume_version, from_version)
+        self._ranges, self._position, self._is_polled = [*ranges], from_version, True
+        while True:  # a long wait takes several calls, so that a dead connection is noticed
+            self._wait_s = min(wait_s, WAIT_S)
+            events, _ = await self._read()
+            if events or wait_s <= WAIT_S or self._closed:
+                return events, self._position
+            wait_s = max(end - self._loop.time(), 0)
 
     # --- calls --------------------------------------------------------------------------------------------------------
+
+    async def _read(self) -> tuple[list[Any], int | None]:
+        """The events of one reply, and the version up to which they are complete; the start is an empty batch."""
+        if self._position is None:
+            await self._begin()
+            return [], self._position
+        reply = await self._next_reply()
+        if reply is None:
+            return [], self._position
+        events = [event for event in reply.events if event.version > self._position]
+        self._position = max(reply.resume_version, self._position)
+        self._caller.news += bool(events)
+        if not self._is_polled:
+            self._ask()  # the next reply may come while these events are looked at
+        return events, self._position
 
     def _ask(self) -> None:
         """Send the next call, if the connection still stands."""
         connection = self._connection
         if connection is None or connection.retired:
             return
-        fields: dict[str, object] = {
-            "ranges": self._ranges,
-            "from_version": self._position,
-            "timeout_ms": int(self._wait_s * 1000),
-            "limit": EVENTS_MAX,
-        }
+        fields = watch_request(self._ranges, self._position, self._wait_s)
         sequence = connection.next_sequence()
         request = _METHOD.encode(_METHOD.request(fields), sequence)
         self._reply = connection.call(_METHOD, sequence, request, now=self._loop.time(), patience_s=WAIT_S + SLACK_S)
@@ -259,7 +294,8 @@ class Watch:
         if self._reply is None:
             if self._connection is None or self._connection.retired:
                 deadline = Deadline(self._caller.settings.connect_timeout_s)
-                pool = await self._caller.nodes.choose(avoid, deadline, prefer_leader=self._prefers_leader)
+                # A follower hears of a commit one message later than the leader.
+                pool = await self._caller.nodes.choose(avoid, deadline, prefer_leader=self._is_polled)
                 self.endpoint = pool.endpoint
                 self._connection = await pool.connect(deadline)
                 if self._closed:
@@ -283,10 +319,6 @@ class Watch:
         assert self._connection is not None
         text = self._connection.explained(code, answer.error or "no text")
         raise error_of(code, text, self.endpoint, kind=CallKind.SNAPSHOT)
-
-
-def _on_wire(ranges: Sequence[WatchRange]) -> list[Any]:
-    return [new_struct("WatchRange", begin_key=begin, end_key=end, column_family=name) for begin, end, name in ranges]
 
 
 def _end(connection: Connection | None, reply: asyncio.Future[Any] | None) -> None:

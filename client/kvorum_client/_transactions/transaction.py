@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Self
 from kvorum_client._base.arguments import as_bytes, as_keys, as_range, binding, check_family
 from kvorum_client._base.counters import as_amount
 from kvorum_client._calls.batches import commit, look_up, operation, times_left
+from kvorum_client._calls.watch import watch_request
 from kvorum_client._connections.wire import new_struct, struct_type
 from kvorum_client._transactions.overlay import (
     DEFAULT_END,
@@ -705,15 +706,8 @@ class Transaction:
         """The first key that others wrote although this transaction depends on it; None if it cannot be found soon."""
         keys, ranges = self._conflicts.normalised()
         spans = [(DEFAULT_FAMILY, key, key + b"\x00") for key in keys] + ranges
-        fields: dict[str, object] = {
-            "ranges": [
-                new_struct("WatchRange", begin_key=begin, end_key=end, column_family=family)
-                for family, begin, end in spans[:WATCH_RANGES_MAX]
-            ],
-            "from_version": self._read_version,
-            "timeout_ms": 0,
-            "limit": 1,
-        }
+        watched = [(begin, end, family) for family, begin, end in spans[:WATCH_RANGES_MAX]]
+        fields = watch_request(watched, self._read_version, 0, limit=1)
         try:
             reply = await self._caller.call("watch", fields, timeout_s=FIND_CONFLICT_S)
         except KvorumError:

@@ -37,7 +37,7 @@ BUGS: Final = (
         "watcher restarts behind half a commit",
         0,
         "The client names a version as reached while it still has changes of that commit to hand out.",
-        (Edit("kvorum_client._calls.watch:Watch.__anext__", (("elif events[0].version != event.version:", "else:"),)),),
+        (Edit("kvorum_client._calls.watch:Backlog.add", ((" and batch[-1][2].version != event.version:", ":"),)),),
         kinds=("client cut",),
     ),
     Bug(

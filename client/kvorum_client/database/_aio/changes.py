@@ -2,20 +2,24 @@
 
 from __future__ import annotations
 
-from collections import deque
+import asyncio
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Self
 
-from kvorum_client.database._aio.codecs import decode_pair, decode_value
-from kvorum_client.errors import ClientClosedError, HistoryGoneError, TransactionTooOldError
-from kvorum_client.results import WatchRange
+from kvorum_client._base.interrupts import pass_on
+from kvorum_client._calls.watch import Backlog
+from kvorum_client._connections.connection import look_at
+from kvorum_client.database._aio.codecs import decode_value
+from kvorum_client.database._aio.given import timeout_of
+from kvorum_client.errors import HistoryGoneError, TransactionTooOldError
+from kvorum_client.results import WatchEvent, WatchRange
 
 if TYPE_CHECKING:
     from types import TracebackType
 
     from kvorum_client._api.client import KvorumClient
-    from kvorum_client._calls.watch import Watch
     from kvorum_client.database._aio.codecs import Codec
-    from kvorum_client.results import KeyValue, WatchEvent
+    from kvorum_client.database._aio.given import Seconds
+    from kvorum_client.results import KeyValue
     from kvorum_client.subspace import Key, Subspace
 
 PAGE_PAIRS: Final = 1000
@@ -36,27 +40,30 @@ class Change(NamedTuple):
 
 
 class _Present:
-    """The pairs of a range at one version, page by page. A call that is cancelled loses nothing."""
+    """The pairs of a range at one version, page by page."""
 
     def __init__(self, client: KvorumClient, begin: bytes, end: bytes) -> None:
         self._transaction = client.transaction()
         self._begin, self._end = begin, end
         self._limit = 16
-        self.pairs: deque[KeyValue] = deque()
+        self._pairs: list[KeyValue] = []
 
-    async def read_ahead(self) -> int:
-        """Have two pairs at hand unless there are no more, so that the last one is known as that; give the version."""
-        while len(self.pairs) < 2 and self._begin < self._end:
+    async def _read(self) -> tuple[list[WatchEvent], int | None]:
+        """The next pairs as events. Only the last batch has their version; a pair is kept back for that batch."""
+        while len(self._pairs) < 2 and self._begin < self._end:
             try:
                 page = await self._transaction.snapshot.get_range(self._begin, self._end, limit=self._limit)
             except TransactionTooOldError as problem:
                 msg = f"the present values were taken too slowly: begin a new watch ({problem})"
                 raise HistoryGoneError(msg, code=problem.code, endpoint=problem.endpoint) from problem
-            self.pairs += page
+            self._pairs += page
             self._begin = page[-1].key + b"\x00" if len(page) == self._limit else self._end
             largest = max((len(key) + len(value) for key, value in page), default=1)
             self._limit = min(PAGE_PAIRS, PAGE_BYTES // largest + 1)
-        return await self._transaction.get_read_version()
+        version = await self._transaction.get_read_version()
+        events = [WatchEvent(version, "set", "", key, value) for key, value in self._pairs]
+        del self._pairs[:-1]
+        return (events[:-1], None) if self._begin < self._end else (events, version)
 
 
 class AsyncChanges:
@@ -65,6 +72,9 @@ class AsyncChanges:
 
     It starts before any later call of the same database. ``async with`` waits until it has started, and closes it.
     """
+
+    _reading: asyncio.Task[tuple[list[Any], int | None]] | None = None
+    """The read of the next batch. All who wait share it, and it goes on when they give up."""
 
     def __init__(
         self,
@@ -88,12 +98,11 @@ class AsyncChanges:
         if start != () and prefix is None:
             begin = space.pack(start)  # stands directly before those below it
         self._range = WatchRange(begin, end)
-        self._present = _Present(client, begin, end) if initial else None
-        self._watch: Watch | None = None if initial else client.watch(ranges=[self._range], from_version=from_version)
-        """None until the present values were handed out."""
+        self._source = (
+            _Present(client, begin, end) if initial else client.watch(ranges=[self._range], from_version=from_version)
+        )
+        self._backlog = Backlog(from_version)
         self._closed = False
-        self.beyond = 0
-        """How many changes after `version` were handed out: the first ones of a commit that has more."""
 
     @property
     def version(self) -> int | None:
@@ -102,24 +111,20 @@ class AsyncChanges:
 
         None before the beginning, and until the last of the present values was handed out.
         """
-        return None if self._watch is None else self._watch.version
+        return self._backlog.position[0]
+
+    @property
+    def beyond(self) -> int:
+        """How many changes after `version` were handed out: the first ones of a commit that has more."""
+        version, count = self._backlog.position
+        return 0 if version is None else count
 
     async def __aenter__(self) -> Self:
-        if self._present is not None:
-            await self._take_present(self._present, 0)
-        if self._watch is not None:
-            await self._watch.__aenter__()
+        if self.version is None and not self._backlog.entries and not self._closed:
+            await self._receive(None)
+        if not isinstance(self._source, _Present):
+            await self._source.__aenter__()
         return self
-
-    async def _take_present(self, present: _Present, count: int) -> list[KeyValue]:
-        """Take no pair or one; after the last, the changes since their version follow."""
-        version = await present.read_ahead()
-        if self._present is None:  # closed meanwhile
-            return []
-        taken = [present.pairs.popleft() for _ in range(min(count, len(present.pairs)))]
-        if not present.pairs:
-            self._present, self._watch = None, self._client.watch(ranges=[self._range], from_version=version)
-        return taken
 
     async def __aexit__(
         self, kind: type[BaseException] | None, problem: BaseException | None, traceback: TracebackType | None
@@ -129,40 +134,70 @@ class AsyncChanges:
     def close(self) -> None:
         """End the iteration, also one that waits."""
         self._closed = True
-        self._present = None
-        if self._watch is not None:
-            self._watch.close()
+        if self._reading is not None:
+            self._reading.cancel()
+            self._reading = None
+        if not isinstance(self._source, _Present):
+            self._source.close()
+        if self.version is None:  # the rest of the present values is not handed out
+            self._backlog.version = None
+            self._backlog.entries.clear()
+
+    def __del__(self) -> None:
+        """End the read of a watch that was left."""
+        if self._reading is not None and not self._reading.get_loop().is_closed():
+            self._reading.get_loop().call_soon_threadsafe(self._reading.cancel)
 
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> Change:
         """Wait for the next change."""
-        try:
-            if self._present is not None and (taken := await self._take_present(self._present, 1)):
-                return Change(*decode_pair(self._space, self._codec, *taken[0]))
-            if self._watch is None:
-                raise StopAsyncIteration
-            event = await anext(self._watch)
-        except ClientClosedError:
-            if self._closed:
-                raise StopAsyncIteration from None
-            raise
-        self.beyond = 0 if (self._watch.version or 0) >= event.version else self.beyond + 1
-        return self._change(event)
+        return await self.next()
 
-    def _change(self, event: WatchEvent) -> Change:
+    async def next(self, timeout: Seconds | None = None) -> Change:  # noqa: ASYNC109 - the twin of `Changes.next`
+        """Like ``anext(changes)``, but raises TimeoutError after ``timeout`` seconds. The watch stays usable."""
+        wait_s = timeout_of(timeout)
+        if not self._backlog.entries and not await self._wait(wait_s, asyncio.get_running_loop().time()):
+            raise StopAsyncIteration
+        return self._change(self._backlog.entries.pop()[2])
+
+    async def _wait(self, wait_s: float | None, began: float) -> bool:
+        """Wait until the backlog has an event; False if the watch is closed and has none."""
+        while not self._backlog.entries and not self._closed:
+            await self._receive(None if wait_s is None else began + wait_s - asyncio.get_running_loop().time())
+        return bool(self._backlog.entries)
+
+    async def _receive(self, wait_s: float | None) -> None:
+        """Wait for the next batch, which may be empty. The first waiter that wakes adds it to the backlog."""
+        if self._reading is None:
+            self._reading = asyncio.create_task(self._source._read())  # noqa: SLF001 - of this package
+            self._reading.add_done_callback(look_at)
+        reading = self._reading
+        await asyncio.wait((reading,), timeout=wait_s)
+        if not reading.done():
+            msg = "no change has arrived in time; the watch is still open"
+            raise TimeoutError(msg)
+        if reading is self._reading:
+            self._reading = None
+            self._backlog.add(*reading.result())
+            if isinstance(self._source, _Present) and self._backlog.version is not None:
+                watch = self._client.watch(ranges=[self._range], from_version=self._backlog.version)
+                self._source = await watch.__aenter__()
+
+    def _change(self, event: Any) -> Change:
         if event.type == "clear":
             return Change(self._cleared(event), None, cleared=True)
         key = self._space.unpack(event.key)
         value = None if event.value is None else decode_value(self._codec, key, event.value)
-        return Change(key, value, expired=event.expired)
+        return Change(key, value, expired=bool(event.expired))
 
-    def _cleared(self, event: WatchEvent) -> Key:
+    def _cleared(self, event: Any) -> Key:
         """The longest key that every deleted one begins with, as far as the bounds tell; at least what is watched."""
         stem = event.key[:-1]
         try:
             key = self._space.unpack(stem)
-        except ValueError:
+        except ValueError as error:
+            pass_on(error)
             return self._start
-        return key if (event.key, event.end) == self._space.range(key) else self._start
+        return key if (event.key, event.value or None) == self._space.range(key) else self._start

@@ -9,7 +9,7 @@ import sys
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 from kvorum_client._base.inline import next_of
-from kvorum_client._base.interrupts import pass_on
+from kvorum_client._base.interrupts import is_interrupt, pass_on
 from kvorum_client.database._aio.aio import AsyncDatabase, connect_async
 from kvorum_client.database._aio.aio_transaction import AsyncTransaction
 from kvorum_client.database._aio.codecs import decode_page, decode_value, encode_pairs, encode_value
@@ -348,13 +348,12 @@ class Changes:
     def __init__(self, changes: AsyncChanges, thread: LoopThread) -> None:
         self.changes = changes
         self._thread = thread
-        self._fetched: list[tuple[int | None, Change | None]] = []
-        """The version before the next change, and that change: it stays here if the thread's wait is interrupted."""
+        self._closed = False
 
     @property
     def version(self) -> int | None:
         """Every change up to here was handed out; a later watch goes on from it."""
-        return next((before for before, _ in self._fetched), self.changes.version)
+        return self.changes.version
 
     def __enter__(self) -> Self:
         return self
@@ -367,19 +366,33 @@ class Changes:
     def close(self) -> None:
         """End the iteration, also one that waits in another thread."""
         self._thread.loop.call_soon_threadsafe(self.changes.close)
+        self._closed = True
 
     def __iter__(self) -> Self:
         return self
 
     def __next__(self) -> Change:
         """Wait for the next change."""
+        return self.next()
 
-        async def fetch() -> None:
-            if not self._fetched:
-                self._fetched.append((self.changes.version, await anext(self.changes, None)))
-
-        self._thread.call(fetch())
-        _, change = self._fetched.pop()
-        if change is None:
-            raise StopIteration
-        return change
+    def next(self, timeout: Seconds | None = None) -> Change:
+        """Like ``next(changes)``, but raises TimeoutError after ``timeout`` seconds. The watch stays usable."""
+        changes, thread = self.changes, self._thread
+        wait_s = timeout_of(timeout)
+        began = thread.loop.time()
+        entries = changes._backlog.entries  # noqa: SLF001 - one class in two faces
+        taken: list[Any] = []
+        try:
+            while not taken:
+                needs_loop = not entries or self._closed or thread.process != os.getpid()
+                if needs_loop and not thread.call(changes._wait(wait_s, began)):  # noqa: SLF001
+                    break
+                # Pop an entry if there is one, in a single step that no thread and no signal handler can divide.
+                taken += map(list.pop, filter(None, [entries]))
+            else:
+                return changes._change(taken[0][2])  # noqa: SLF001
+        except BaseException as error:
+            if not isinstance(error, Exception) or is_interrupt(error):
+                entries += taken  # only an event that cannot be decoded is skipped
+            raise
+        raise StopIteration
