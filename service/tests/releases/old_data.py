@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import re
 from typing import TYPE_CHECKING
 
 import pytest
@@ -11,7 +12,7 @@ import kvorum
 from kvorum.testing import Process
 from kvorum_client import PermissionDeniedError
 from tests.releases import program, shop
-from tests.releases.released import HERE
+from tests.releases.released import HERE, ROOT, TODAY
 from tests.support import harness
 from tests.support.harness import eventually
 
@@ -33,6 +34,13 @@ def url_of_tasks(release: Release, kind: str, folder: Path, monkeypatch) -> str:
     for name, value in keeping_ttls(release).items():
         monkeypatch.setenv(name, value)
     return f"file:{folder}/data?values=cbor&timeout=120"
+
+
+def listed_kinds(*, released: bool):
+    """The keys in the table of the format page of tasks; with ``released``, only those that a release has written."""
+    table = (ROOT / "docs/formats/tasks.md").read_text().partition("| field |")[0]
+    rows = [row for row in table.splitlines() if row.startswith("| `") and not (released and f"Since {TODAY}" in row)]
+    return [tuple(key.strip("()").split(", ")) for row in rows for key in re.findall("`(.+?)`", row.split("|")[1])]
 
 
 @contextlib.contextmanager

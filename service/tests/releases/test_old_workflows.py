@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import re
-
 import pytest
 
 import kvorum
 from tests.releases import orders
-from tests.releases.old_data import url_of_tasks, working
-from tests.releases.released import EARLIER, ROOT, TODAY
+from tests.releases.old_data import listed_kinds, url_of_tasks, working
+from tests.releases.released import EARLIER, TODAY
 from tests.support.waiting import until
 
 each_release = pytest.mark.parametrize("release", [each for each in EARLIER if each.has_workflows], ids=str)
@@ -53,13 +51,6 @@ def test_old_workflows_show_what_they_showed_and_are_finished(release, tmp_path,
         assert paused == {"declared": True, "paused": True, "skipped": False, "stored": False}
 
 
-def listed_kinds():
-    """The keys in the table of the format page, but for those that no release has written yet."""
-    table = (ROOT / "docs/formats/tasks.md").read_text().partition("| field |")[0]
-    rows = [row for row in table.splitlines() if row.startswith("| `") and f"Since {TODAY}" not in row]
-    return [tuple(key.strip("()").split(", ")) for row in rows for key in re.findall("`(.+?)`", row.split("|")[1])]
-
-
 def kind_of(key, kinds):
     """Of the kinds that fit a key, the one with the most fixed elements."""
 
@@ -74,7 +65,7 @@ def kind_of(key, kinds):
 
 def test_data_of_the_last_release_has_every_kind_of_key(tmp_path, monkeypatch) -> None:
     """The format page lists the kinds. For a new one, extend `mailer.py` or `orders.py`."""
-    kinds, found = listed_kinds(), set()
+    kinds, found = listed_kinds(released=True), set()
     for data in ("tasks", "workflows"):
         with kvorum.connect(url_of_tasks(EARLIER[-1], data, tmp_path / data, monkeypatch)) as db:
             keys = (db / "kvorum.tasks").keys()

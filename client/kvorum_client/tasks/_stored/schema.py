@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from kvorum_client.tasks._stored.records import Record
 
 TASKS: Final = "kvorum.tasks"
-_KINDS: Final[dict[tuple[Any, ...], Kind]] = {}  # by their head and their tag
+_KINDS: Final[dict[bytes, dict[tuple[Any, ...], Kind]]] = {}  # by their packed head, then by their tag
 
 
 class Key:
@@ -50,21 +50,23 @@ class Kind:
     """A kind of key. Its elements are the ``head``, the first field, the fixed ``tag``, and the other fields."""
 
     def __init__(self, head: str, fields: str = "", tag: tuple[str | None, ...] = ()) -> None:
-        self.fields, self._head, self._tag = fields.split(), (head,), tag
-        places = [1, *range(2 + len(tag), 1 + len(tag) + len(self.fields))]
-        members = {name: property(itemgetter(at)) for name, at in zip(self.fields, places, strict=False)}
-        members["surplus"] = property(itemgetter(slice(1 + len(tag) + len(self.fields), None)))
+        self.fields, self._head, self._tag = fields.split(), head, tag
+        self._packed_head = pack((head,))
+        members = {name: property(itemgetter(at + len(tag) if at else 0)) for at, name in enumerate(self.fields)}
+        members["surplus"] = property(itemgetter(slice(len(tag) + len(self.fields), None)))
         # A tuple is the cheapest object to make. Type checkers see only `Key`, and so refuse an index.
         self.record: Callable[..., Key] = type("Key", (Key, tuple), {"__slots__": (), "kind": self, **members})
-        _KINDS[head, *tag] = self
+        _KINDS.setdefault(self._packed_head, {})[tag] = self
 
     def key(self, space: Subspace, *values: Any) -> bytes:
         """The key with these fields. With only the first fields, it is how all such keys begin."""
-        return pack(self._head + values[:1] + self._tag + values[1:], space.prefix)
+        if self._tag:
+            values = values[:1] + self._tag + values[1:]
+        return pack(values, space.prefix + self._packed_head)
 
     def range(self, space: Subspace, *values: Any) -> tuple[bytes, bytes]:
         """The range of the keys that continue after these fields, whatever their kind."""
-        return space.range(self._head + values[:1] + self._tag + values[1:])
+        return space.range((self._head, *values[:1], *self._tag, *values[1:]))
 
     def starting_with(self, space: Subspace, text: str) -> tuple[bytes, bytes]:
         """The range of the keys whose first field begins with a text."""
@@ -117,10 +119,12 @@ class Keys:
 
     def parse(self, key: bytes) -> Key:
         """The record of a key in `space`."""
-        parts = unpack(key, len(self.space.prefix))
-        head = parts[:1]
-        kind = _KINDS.get(head + parts[2:4]) or _KINDS.get(head + parts[2:3]) or _KINDS.get(head, UNKNOWN)
-        return kind.record(parts)
+        begin = len(self.space.prefix)
+        end = key.find(0, begin) + 1
+        if (kinds := _KINDS.get(key[begin:end])) is None:
+            return UNKNOWN.record()
+        parts = unpack(key, end)
+        return (kinds.get(parts[1:3]) or kinds.get(parts[1:2]) or kinds[()]).record(parts)
 
     def entry(self, record: Record) -> bytes:
         """A job's key in the list of its state."""
