@@ -121,6 +121,7 @@ class DataDirectory:
 
     @property
     def _here(self) -> Path:
+        self.pin.check()  # Safety: the directory may have stayed while a copy's files have taken the place of its own
         return self.pin.route(self.path)
 
     @classmethod

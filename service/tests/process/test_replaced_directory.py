@@ -159,6 +159,20 @@ def test_files_replaced_one_by_one_are_not_flushed_over(directories, monkeypatch
     assert contents(live) == contents(copy)
 
 
+def test_store_that_is_replaced_alone_stops_its_owner_and_is_filled_from_the_log(directories, monkeypatch):
+    """The log has stayed, and has every write."""
+    live, copy, aside = directories
+    monkeypatch.setattr("kvorum.app.node.SPACE_LOOK_S", 3600)
+    db = kvorum.connect(f"file:{live}")
+    db.set("written", "today")
+    (live / "node_0" / "state").rename(aside)
+    (copy / "node_0" / "state").rename(live / "node_0" / "state")
+    with pytest.raises(ServerError, match=LOST):
+        db.close()
+    with kvorum.connect(f"file:{live}") as db:
+        assert db.get("written") == "today"
+
+
 def test_closed_database_keeps_no_descriptor_of_its_directory(tmp_path):
     """A program may open thousands of them."""
     with kvorum.connect(f"file:{tmp_path}/data") as db:

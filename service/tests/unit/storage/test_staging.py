@@ -13,6 +13,7 @@ from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.errors import OutOfSpaceError, StartupError
 from kvorum.core.snapshot import Base, Manifest
 from kvorum.storage.data_directory import DataDirectory
+from kvorum.storage.pin import DirectoryLostError
 from kvorum.storage.rocksdict_engine import RocksdictEngine
 from kvorum.storage.staging import StagedStores
 from kvorum.storage.wal.segmented_log import SegmentedLog
@@ -183,3 +184,22 @@ def test_store_pointer_that_is_damaged_is_refused_by_name(old: Path) -> None:
     file.write_text(json.dumps(pointer | {"format": 2}))
     with pytest.raises(StartupError, match="has format 2"):
         DataDirectory.open(old)
+
+
+def test_install_does_not_name_its_store_in_a_copy_that_has_taken_the_place(old: Path, tmp_path: Path) -> None:
+    """The directory stays, and its contents are exchanged. The copy would open empty, and delete its own store."""
+    copy, aside = shutil.copytree(old, tmp_path / "copy"), tmp_path / "aside"
+    directory = DataDirectory.open(old)
+    stores = StagedStores(directory, RocksdictEngine.open)
+    asyncio.run(stores.begin())
+    aside.mkdir()
+    for source, target in ((old, aside), (copy, old)):
+        for path in list(source.iterdir()):
+            path.rename(target / path.name)
+
+    with pytest.raises(DirectoryLostError):
+        asyncio.run(stores.commit(MANIFEST))
+    with pytest.raises(DirectoryLostError):
+        stores.close()
+    directory.close()
+    assert found(old) == found(aside) == (b"old", 0)
