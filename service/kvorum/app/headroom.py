@@ -72,6 +72,8 @@ class Headroom:
         """By how much the node's files may grow until only the headroom is left."""
         self.write_bytes = inf
         """The bytes of writes that fit into that room for certain."""
+        self.replay_bytes = 0
+        """The size of the log at the start, until the store has caught up with it."""
         self.is_used_up = False
         """Whether less than half of the headroom is free."""
 
@@ -90,6 +92,8 @@ class Headroom:
         capacity = free = self._space.free_bytes
         if free < SMALL_VOLUME_BYTES:
             capacity += _bytes_in(self._settings.data_directory)
+            self.replay_bytes = _bytes_in(self._settings.data_directory / "log")
+            tuning = replace(tuning, coming_bytes=lambda: self.replay_bytes)
         tuning = replace(tuning, scale=min(1.0, max(SCALE_MIN, capacity / SMALL_VOLUME_BYTES)))
         if rocksdb.write_buffer_size_mb == default.rocksdb.write_buffer_size_mb:
             tuning = replace(tuning, write_buffer_size_mb=rocksdb.write_buffer_size_mb * tuning.scale)
@@ -109,8 +113,10 @@ class Headroom:
         headroom = min(self._capacity_bytes * self._share, HEADROOM_BYTES_MAX)
         if not self._settings.quota.volume_share:
             headroom = max(headroom, RESERVES_MIN * self._space.kept_bytes)
+        # Files from a larger volume, or from an earlier release, are not scaled to fit.
+        needed = max(headroom, store.unmerged_bytes * (1 + HEADROOM_SHARE))
         coming = store.unflushed_bytes + COPIES * uncommitted_bytes
-        self.room_bytes = room = self._capacity_bytes - used - coming - headroom
+        self.room_bytes = room = self._capacity_bytes - used - coming - needed
         slack = headroom / SLACK_PARTS
         if room <= (slack if self.fullness == Fullness.FULL else 0):
             self.fullness, self.write_bytes = Fullness.FULL, 0

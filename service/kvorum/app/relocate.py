@@ -21,6 +21,7 @@ from kvorum.core.entries import HEADER_BYTES, Entry, EntryBatch, EntryKind
 from kvorum.core.errors import OutOfSpaceError, StartupError
 from kvorum.core.snapshot import Base
 from kvorum.storage.data_directory import DataDirectory
+from kvorum.storage.wal.layout import COMMAND_SEGMENT_BYTES
 from kvorum.storage.wal.segmented_log import SegmentedLog
 from kvorum.storage.wal.system import pinned
 
@@ -62,7 +63,7 @@ def relocate(settings: Settings, check: Callable[[Sequence[Member]], None]) -> R
             directory.log_path,
             run_on_loop=lambda _: None,
             fail=lambda _: None,
-            segment_bytes=settings.wal.segment_bytes,
+            segment_bytes=COMMAND_SEGMENT_BYTES,
             system=pinned(directory.pin),
             installed=directory.installed,
         )

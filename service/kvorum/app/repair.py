@@ -11,6 +11,7 @@ from kvorum.restore.directory_snapshot import manifest_of
 from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.storage.data_directory import DataDirectory
 from kvorum.storage.engines import open_engine
+from kvorum.storage.wal.layout import COMMAND_SEGMENT_BYTES
 from kvorum.storage.wal.segmented_log import SegmentedLog
 from kvorum.storage.wal.system import pinned
 
@@ -43,6 +44,7 @@ def drop_last_group(path: Path) -> tuple[str, ...]:
                 directory.log_path,
                 run_on_loop=lambda _: None,
                 fail=lambda _: None,
+                segment_bytes=COMMAND_SEGMENT_BYTES,
                 system=pinned(directory.pin),
                 installed=installed,
                 drop_last_group=True,

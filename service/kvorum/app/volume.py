@@ -40,6 +40,8 @@ class VolumeWatch:
     def look(self) -> None:
         """Measure the volume, and pass on what follows."""
         consensus, space, headroom, quota = self._consensus, self._space, self._headroom, self._quota
+        if consensus.standing.applied_index >= self._log.recovered.last_index:
+            headroom.replay_bytes = 0
         self._look_at_headroom()
         consensus.manager.space_changed(Silence.RESERVE_USED, space.enough)
         room_bytes = min(space.free_bytes - space.reserve_bytes, headroom.room_bytes)

@@ -18,6 +18,7 @@ from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum.statemachine.transfer import Export
 from kvorum.storage.data_directory import DataDirectory
 from kvorum.storage.engines import open_engine
+from kvorum.storage.wal.layout import COMMAND_SEGMENT_BYTES
 from kvorum.storage.wal.segmented_log import SegmentedLog
 from kvorum.storage.wal.system import pinned
 
@@ -59,6 +60,7 @@ def directory_snapshot(path: Path, up_to: Index | None = None) -> Generator[byte
             directory.log_path,
             run_on_loop=lambda _: None,
             fail=lambda _: None,
+            segment_bytes=COMMAND_SEGMENT_BYTES,
             system=pinned(directory.pin),
             installed=directory.installed,
         )

@@ -44,6 +44,7 @@ from kvorum.storage.data_directory import RESTORING, DataDirectory, sync_directo
 from kvorum.storage.engines import open_engine
 from kvorum.storage.ownership import make_directories
 from kvorum.storage.rocksdb import COMMAND_TUNING
+from kvorum.storage.wal.layout import COMMAND_SEGMENT_BYTES
 from kvorum.storage.wal.segmented_log import SegmentedLog
 from kvorum.storage.wal.system import pinned
 
@@ -165,6 +166,7 @@ def _fill(
         directory.log_path,
         run_on_loop=lambda _: None,
         fail=lambda _: None,
+        segment_bytes=COMMAND_SEGMENT_BYTES,
         system=pinned(directory.pin),
         installed=manifest,
     )

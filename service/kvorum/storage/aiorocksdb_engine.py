@@ -142,6 +142,13 @@ class _Tables:
     def file_bytes(self) -> int:
         return int(self._native.property(LIVE_BYTES))
 
+    def row_sizes(self) -> Iterator[int]:
+        """The files stand for their rows."""
+        yield self.file_bytes()
+
+    def pause_compactions(self, *, paused: bool) -> None:
+        """The package cannot change the options of an open database."""
+
     def compact_range(self, first: bytes, last: bytes | None) -> None:
         if hasattr(self._native, "compact_range"):
             self._native.compact_range(first, last or b"")

@@ -109,6 +109,8 @@ class EngineTuning:
     """LZ4: 3 % of a put and 7 % of a cached get with data that does not compress; saves disk with data that does."""
     is_awaited: Callable[[], bool] = lambda: False
     """Whether another process waits to open the store; then closing leaves a compaction to it."""
+    coming_bytes: Callable[[], int] = lambda: 0
+    """Free space that the replay of the log may still take. A compaction must not count on it."""
     scale: float = 1.0
     """Below 1 on a small volume: files, levels and the steps of compactions shrink by this factor."""
 

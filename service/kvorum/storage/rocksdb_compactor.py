@@ -4,6 +4,9 @@ Removes deleted rows from RocksDB's files, also where RocksDB would never see a 
 Every flushed file spans all key spaces, so such a compaction rewrites the whole store, one stretch of keys after the
 other. Two files in the store's directory carry over to the next process: `compaction-due` holds the key from which to
 go on, and `compaction-done` has the time at which the last compaction ended.
+
+No compaction may fill the disk: RocksDB then refuses flushes and compactions until that one's whole input would fit,
+however little of it is alive. So RocksDB's own compactions pause while they might not fit.
 """
 
 from __future__ import annotations
@@ -12,12 +15,14 @@ import contextlib
 import shutil
 import threading
 import time
+from math import inf
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kvorum.core.ports import EngineFiles
-from kvorum.storage.rocksdb import MEBIBYTE, be_nice, unmerged_bytes
+from kvorum.storage.rocksdb import FLUSHED_FILES_MAX, MEBIBYTE, be_nice, unmerged_bytes
 
 if TYPE_CHECKING:
+    from collections.abc import Iterator
     from pathlib import Path
 
     from kvorum.storage.rocksdb import EngineTuning
@@ -32,6 +37,12 @@ SPACE_RETRY_S: Final = 10.0
 
 KEPT_SHARE_MIN: Final = 0.25
 """A compaction needs space for at least this share of its input: what it keeps is only estimated."""
+
+SPACE_MARGIN: Final = 1.125
+"""Log and flushes go on during a compaction, so it needs so many times the size of what it writes."""
+
+AMPLE_BYTES: Final = 2048 * MEBIBYTE
+"""With so much free space, RocksDB may begin to compact as soon as it opens."""
 
 _UNDER_WAY: Final = ("cur-size-all-mem-tables", "num-running-flushes", "num-running-compactions")
 
@@ -51,6 +62,14 @@ class Tables(Protocol):
         """Last key and size of each table file."""
         ...
 
+    def row_sizes(self) -> Iterator[int]:
+        """Size of each row that is not deleted, before compression."""
+        ...
+
+    def pause_compactions(self, *, paused: bool) -> None:
+        """Whether RocksDB begins none by itself. It then makes no write and no flush wait for one either."""
+        ...
+
     def compact_range(self, first: bytes, last: bytes | None) -> None:
         """Flush, and compact from a key to another one or to the end; it blocks, without the interpreter lock."""
         ...
@@ -58,6 +77,14 @@ class Tables(Protocol):
     def cancel_compaction(self) -> None:
         """Make that return soon; the store can only be closed afterwards."""
         ...
+
+
+def free_bytes(path: Path) -> float:
+    """The free space for a store."""
+    try:
+        return shutil.disk_usage(path).free
+    except OSError:  # a new store needs none, and a directory that is gone ends the node
+        return inf
 
 
 class Compactor:
@@ -81,9 +108,12 @@ class Compactor:
         self._wanted: bytes | None = None
         """The key from which the thread is to begin anew."""
         self._kept_share = 1.0
+        self._alive_bytes: float | None = None
+        """Of all rows that are not deleted, if they were counted for this request."""
         self._closing = self._lacks_space = False
         self.cancelled = False
         """Whether closing had to cancel a compaction."""
+        self.pause_if_cramped()
         try:
             self._done_at = self._done_file.stat().st_mtime
         except FileNotFoundError:
@@ -98,10 +128,21 @@ class Compactor:
         rested_s = abs(time.time() - self._done_at) if self._thread is None else 0.0
         tables = self._tables
         unflushed, *running = (int(tables.text(f"rocksdb.{name}") or 0) for name in _UNDER_WAY)
-        unmerged = unmerged_bytes(tables.text)
+        unmerged = self.pause_if_cramped()
         return EngineFiles(
             tables.file_bytes(), rested_s, compacting, self._lacks_space, unmerged, unflushed, is_writing=any(running)
         )
+
+    def pause_if_cramped(self) -> int:
+        """Let RocksDB compact by itself only while the unmerged files would fit once more; returns their size."""
+        unmerged = unmerged_bytes(self._tables.text)
+        if not self._closing:
+            self._tables.pause_compactions(paused=self._room_bytes() < unmerged)
+        return unmerged
+
+    def _room_bytes(self) -> float:
+        """How much a compaction may write."""
+        return max(0, free_bytes(self._path) - self._tuning.coming_bytes()) / SPACE_MARGIN
 
     def request(self, kept_share: float = 1.0, first: bytes = b"") -> None:
         """Have everything that was deleted so far removed from the files; returns at once."""
@@ -119,9 +160,13 @@ class Compactor:
     def close(self) -> None:
         """Finish a compaction that is due, or cancel it if it takes too long; the next process gets what is left."""
         with self._changed:
+            if self._closing:
+                return
             self._closing = True
             self._changed.notify()
             thread = self._thread
+        if int(self._tables.text("rocksdb.num-files-at-level0") or 0) >= FLUSHED_FILES_MAX:
+            self._tables.pause_compactions(paused=True)  # else the last flush could wait for one that never fits
         if thread is not None:
             thread.join(0 if self._tuning.is_awaited() else CLOSE_WAIT_S)
             if thread.is_alive():
@@ -149,16 +194,29 @@ class Compactor:
                 first = None
             elif self._wanted is not None:
                 first, self._wanted = self._wanted, None
+                self._alive_bytes = None
             if first is None:
                 self._thread = None
             return first
 
     def _has_space(self) -> bool:
         """A compaction that fills the disk would stop all writes."""
-        needed = 2 * min(self._tables.file_bytes() * self._kept_share, self._tuning.compaction_bytes)
-        with contextlib.suppress(OSError):  # a directory that is gone ends the node
-            self._lacks_space = shutil.disk_usage(self._path).free < needed
+        tables, free = self._tables, self._room_bytes()
+        needed = 2 * min(tables.file_bytes() * self._kept_share, self._tuning.compaction_bytes)
+        needed = max(needed, unmerged_bytes(tables.text) * self._kept_share)
+        if free < needed and self._alive_bytes is None:
+            self._alive_bytes = self._count_alive(needed)
+        self._lacks_space = free < min(needed, self._alive_bytes or inf)
         return not self._lacks_space
+
+    def _count_alive(self, limit: float) -> float:
+        """The most that a compaction can write, or infinity above a limit. The estimate knows only the last sweep."""
+        total = MEBIBYTE  # for the files' indexes, and a flush
+        for size in self._tables.row_sizes():
+            total += size
+            if total > limit or self.cancelled:
+                return inf
+        return total
 
     def _compact_stretch(self, first: bytes) -> bytes | None:
         """Returns where the next stretch begins; None after the last one."""

@@ -7,6 +7,7 @@ rocksdict raises bare ``Exception`` for every error; this module turns their tex
 
 from __future__ import annotations
 
+import contextlib
 from typing import TYPE_CHECKING
 
 from rocksdict import (
@@ -24,6 +25,7 @@ from rocksdict import (
 )
 from rocksdict import WriteBatch as RocksdictBatch
 
+from kvorum.core.errors import WriteStalledError
 from kvorum.storage.rocksdb import (
     BLOCK_BYTES,
     DELETIONS_TRIGGER,
@@ -47,7 +49,7 @@ from kvorum.storage.rocksdb import (
     row_bytes,
     statistics,
 )
-from kvorum.storage.rocksdb_compactor import Compactor
+from kvorum.storage.rocksdb_compactor import AMPLE_BYTES, Compactor, free_bytes
 
 if TYPE_CHECKING:
     from collections.abc import Iterator, Sequence
@@ -98,8 +100,9 @@ def _options(tuning: EngineTuning) -> Options:
 class _Tables:
     """`rocksdb_compactor.Tables` of an open database."""
 
-    def __init__(self, database: Rdict) -> None:
+    def __init__(self, database: Rdict, *, paused: bool) -> None:
         self._database = database
+        self._paused = paused
         self.text = database.property_value
 
     def file_bytes(self) -> int:
@@ -107,6 +110,17 @@ class _Tables:
 
     def file_ends(self) -> list[tuple[bytes, int]]:
         return [(file["end_key"], file["size"]) for file in self._database.live_files() if file["end_key"]]
+
+    def row_sizes(self) -> Iterator[int]:
+        once = ReadOptions()
+        once.fill_cache(False)  # type: ignore[call-arg]  # the type stub is wrong
+        return (len(key) + len(value) for key, value in self._database.items(read_opt=once))  # type: ignore[arg-type]
+
+    def pause_compactions(self, *, paused: bool) -> None:
+        if paused != self._paused:
+            self._paused = paused
+            with contextlib.suppress(Exception):  # the option holds although RocksDB could not write it into a file
+                self._database.set_options({"disable_auto_compactions": str(paused).lower()})
 
     def compact_range(self, first: bytes, last: bytes | None) -> None:
         options = CompactOptions()
@@ -122,12 +136,12 @@ class _Tables:
 class RocksdictEngine:
     """`core.ports.StorageEngine` on one RocksDB directory."""
 
-    def __init__(self, database: Rdict, options: Options, path: Path, tuning: EngineTuning) -> None:
+    def __init__(self, database: Rdict, options: Options, path: Path, tuning: EngineTuning, *, paused: bool) -> None:
         self._database = database
         self._options = options
         self._path = path
         self._write = database.write
-        self._compactor = Compactor(path, _Tables(database), tuning)
+        self._compactor = Compactor(path, _Tables(database, paused=paused), tuning)
         # For speed, reads call the C methods directly, without a Python frame. So an I/O error in a read is rocksdict's
         # bare Exception; callers treat any exception as a failed read.
         self.get = database.get  # type: ignore[method-assign]
@@ -144,6 +158,8 @@ class RocksdictEngine:
         """
         tuning = tuning or EngineTuning()
         options = _options(tuning)
+        paused = free_bytes(path) < AMPLE_BYTES
+        options.set_disable_auto_compactions(paused)
         # Unless the column family is named, rocksdict opens it with what it can load from the directory: the sizes of
         # the last run, a cache of 8 MiB, and no filters.
         database = opened(path, lambda: Rdict(str(path), options, {"default": options}))
@@ -153,7 +169,7 @@ class RocksdictEngine:
         # rocksdict holds the interpreter lock during a write: waiting for a stall would also stop heartbeats.
         write_options.no_slowdown = True
         database.set_write_options(write_options)
-        return cls(database, options, path, tuning)
+        return cls(database, options, path, tuning, paused=paused)
 
     def get(self, key: bytes) -> bytes | None:
         """Value of a key, or None."""
@@ -230,7 +246,10 @@ class RocksdictEngine:
         try:
             self._write(batch)  # type: ignore[arg-type]
         except Exception as error:
-            raise self._translated(error) from error
+            translated = self._translated(error)
+            if isinstance(translated, WriteStalledError):
+                self._compactor.pause_if_cramped()
+            raise translated from error
 
     def snapshot(self) -> View:
         """A view of the current state. It keeps memtables and files alive, so drop it when done."""
@@ -245,6 +264,7 @@ class RocksdictEngine:
             StorageFailedError: The disk failed.
         """
         try:
+            self._compactor.pause_if_cramped()
             self._database.flush(wait=True)
         except Exception as error:
             raise self._translated(error) from error

@@ -12,6 +12,9 @@ import pytest
 
 import kvorum
 from kvorum.config.settings import Expiry, Mvcc
+from kvorum.restore.directory_snapshot import directory_snapshot
+from kvorum.storage.rocksdict_engine import RocksdictEngine
+from tests.releases.released import FIFTH, output
 from tests.support.volumes import fill, small_volume
 from tests.support.waiting import until
 
@@ -95,6 +98,69 @@ def test_directory_that_has_filled_its_volume_opens_and_heals(volume, retain, wa
         until(lambda: has_free(volume, 0.45 if left > 1 else 0.85), "the space comes back")
         until(lambda: takes(db, 4), "writes are taken again")
         assert db.count("page") == left
+
+
+FILL = """
+import os, sys, kvorum
+with kvorum.connect(sys.argv[1]) as db:
+    for number in range(150):
+        db.set(("page", number), os.urandom(300_000))
+"""
+
+
+def test_directory_of_an_earlier_release_heals_although_its_table_fits_no_merge(tmp_path, retain):
+    """0.5.0 has left a table of 43 MiB, and 12 MiB are free. What is not deleted takes 6 MiB."""
+    with small_volume(tmp_path / "volume", 100 * MEBIBYTE) as volume:
+        url = f"file:{volume}/cache?values=bytes&timeout=60"
+        output([*FIFTH.python, "-c", FILL, url])
+        fill(volume, leave=MEBIBYTE)
+        kvorum.connect(url).close()  # which trims the log
+        fill(volume, leave=12 * MEBIBYTE)
+        retain(1)
+        with kvorum.connect(url) as db:
+            for number in range(20, 150):
+                db.delete(("page", number))
+            until(lambda: shutil.disk_usage(volume).free > 40 * MEBIBYTE, "the space comes back")
+            until(lambda: takes(db, 4), "writes are taken again")
+            assert db.count("page") == 20
+
+
+def test_store_flushes_and_closes_although_no_merge_fits(tmp_path):
+    """RocksDB would make the twentieth file wait for a merge for ever."""
+    with small_volume(tmp_path / "volume", 16 * MEBIBYTE) as volume:
+        engine = RocksdictEngine.open(volume / "store")
+        for size in (11 * MEBIBYTE, *[1] * 25):
+            batch = engine.batch()
+            batch.put(b"first", b"")
+            batch.put(b"key %d" % size, VALUES.randbytes(size))
+            engine.write(batch)
+            engine.flush()
+        engine.close()
+        engine = RocksdictEngine.open(volume / "store")
+        assert len(engine.get(b"key %d" % (11 * MEBIBYTE))) == 11 * MEBIBYTE
+        engine.close()
+
+
+def test_snapshot_is_made_of_a_directory_that_has_filled_its_volume(volume):
+    """That is how its data moves to a larger one."""
+    with kvorum.connect(f"file:{volume}/cache?values=bytes&timeout=60") as db:
+        count = write_until_refused(db)
+    assert sum(map(len, directory_snapshot(volume / "cache" / "node_0"))) > count * 100_000
+
+
+def test_directory_goes_on_after_another_program_has_filled_and_freed_the_volume(volume):
+    """Meanwhile writes are refused with the reason, and closing does not wait for space."""
+    url = f"file:{volume}/cache?values=bytes&timeout=60"
+    with kvorum.connect(url) as db:
+        filler = fill(volume)
+        count = write_until_refused(db, value_bytes=1)
+        filler.unlink()
+        until(lambda: takes(db, 4), "writes are taken again")
+        db.set("last", b"1")
+        filler = fill(volume)
+    filler.unlink()
+    with kvorum.connect(url) as db:
+        assert (db.count("page"), db.get("last")) == (count, b"1")
 
 
 def test_open_directory_heals_again_and_again(volume, retain):

@@ -25,6 +25,9 @@ SUFFIX: Final = ".log"
 SEGMENT_BYTES: Final = 64 * 1024 * 1024
 """Default size of a segment: some 20 s of full write speed, so creating one is rare and dropping one is worth it."""
 
+COMMAND_SEGMENT_BYTES: Final = 64 * 1024
+"""For a command that opens a log and appends nothing, perhaps on a volume that is nearly full."""
+
 _FILE_HEADER: Final = struct.Struct(">7sBQII")
 FILE_HEADER_BYTES: Final = _FILE_HEADER.size
 _CHECKED_FILE_HEADER_BYTES: Final = FILE_HEADER_BYTES - 4

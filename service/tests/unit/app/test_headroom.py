@@ -63,6 +63,13 @@ def test_headroom_is_a_quarter_and_at_most_a_gibibyte(tmp_path, free, store, unf
     assert (headroom.fullness, headroom.write_bytes > 0) == (expected, expected != FULL)
 
 
+def test_headroom_holds_the_merge_of_files_that_were_not_scaled(tmp_path):
+    """Further writes would take the space that their compaction needs."""
+    headroom, _ = headroom_of(tmp_path, 200)
+    headroom.look(EngineFiles(180 * MIB, 0, unmerged_bytes=180 * MIB), 0, 0)
+    assert headroom.fullness == FULL
+
+
 def test_headroom_beside_other_files_is_well_above_the_reserve(tmp_path):
     """A quarter of what is left would let the node withdraw before it refuses a write."""
     headroom, space = headroom_of(tmp_path, 200)
