@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from kvorum_client import _former
 from kvorum_client._api.inspection import Inspector
-from kvorum_client._base.inline import here, next_of, on_loop
+from kvorum_client._base.inline import here, next_of, on_loop, the_loop
 from kvorum_client._base.interrupts import is_interrupt
 from kvorum_client._calls.watch import WAIT_S as WATCH_WAIT_S
 from kvorum_client._transactions.transaction import WATCH_RANGES_MAX
@@ -21,7 +21,6 @@ from kvorum_client.database._aio.codecs import codec_named, decode_value, encode
 from kvorum_client.database._aio.embedded import never_own
 from kvorum_client.database._aio.given import KEY_TTL, LEASE_TTL, Seconds, seconds_of, timeout_of, ttl_of
 from kvorum_client.database._aio.leases import ELECTION, LOCKS, SEMAPHORE, SUBSCRIPTION, AsyncLock, Kind, holder_name
-from kvorum_client.database._aio.renewal import the_loop
 from kvorum_client.database._aio.url import parse
 from kvorum_client.database._blocking.bridge import Bridge
 from kvorum_client.subspace import Key

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import kvorum
 import kvorum_client
-from kvorum_client import database, errors, recipes, toolkit
+from kvorum_client import _toolkit, database, errors, recipes, toolkit
 
 PACKAGE = Path(kvorum_client.__file__).parent
 
@@ -52,9 +52,9 @@ def nodes_of(*, users):
     return [(path, node) for path in paths for node in ast.walk(ast.parse(path.read_text(encoding="utf-8")))]
 
 
-def test_recipes_and_back_ends_import_only_public_names():
-    """Beside those of their own package; tasks build on both. So a program can do whatever they do."""
-    public = {module.__name__: module.__all__ for module in (kvorum_client, database, recipes, toolkit)}
+def test_recipes_and_back_ends_import_only_public_names_and_one_private_module():
+    """Beside the names of their own package; tasks build on both others."""
+    public = {module.__name__: module.__all__ for module in (kvorum_client, database, recipes, toolkit, _toolkit)}
     public["kvorum_client.tuples"] = ["pack", "unpack"]
     imported = set()
     for path, node in nodes_of(users=True):
@@ -65,9 +65,7 @@ def test_recipes_and_back_ends_import_only_public_names():
             imported |= {name for name in names if not name.startswith(tuple(f"kvorum_client.{o}." for o in own))}
     ours = {name for name in imported if name.startswith("kvorum")}
     assert "kvorum_client.toolkit.Bridge" in ours
-    assert ours - {f"{module}.{name}" for module, names in public.items() for name in names} == {
-        "kvorum_client._former"
-    }
+    assert not ours - {f"{module}.{name}" for module, names in public.items() for name in names}
 
 
 def test_recipes_and_back_ends_use_no_private_attribute_of_the_client():

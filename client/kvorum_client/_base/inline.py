@@ -7,12 +7,12 @@ They change shared state only in single steps, so a signal handler never finds o
 
 from __future__ import annotations
 
+import asyncio
 import sys
 import threading
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeVar
 
 if TYPE_CHECKING:
-    import asyncio
     import selectors
     from collections.abc import AsyncIterator, Coroutine
 
@@ -76,3 +76,8 @@ async def next_of(items: AsyncIterator[T]) -> T | None:
         return await anext(items, None)
     finally:
         sys.set_asyncgen_hooks(*hooks)
+
+
+def the_loop() -> asyncio.AbstractEventLoop:
+    """The running one, or that which serves a coroutine that runs `inline`."""
+    return asyncio.get_running_loop() if here.host is None else here.host.loop

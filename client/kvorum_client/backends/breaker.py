@@ -10,6 +10,7 @@ import asyncio
 import logging
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
+from kvorum_client._toolkit import PAUSE_S, Outage  # noqa: F401 - 0.5.0 had PAUSE_S here
 from kvorum_client.database import KvorumError, OutcomeUnknownError, UnavailableError
 from kvorum_client.toolkit import on_loop, the_loop
 
@@ -21,8 +22,7 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 OUTAGE: Final = (UnavailableError, OutcomeUnknownError)
-PAUSE_S: Final = 0.1
-"""Between two probes, each of which tries for the client's timeout."""
+"""Neither a conflict nor the quota: callers shall hear of those."""
 
 log: Final = logging.getLogger("kvorum")
 
@@ -55,12 +55,13 @@ async def _trip(client: KvorumClient, cause: str) -> None:
 
 
 async def _probe(client: KvorumClient) -> None:
+    outage = Outage(client)
     try:
         while True:
             try:
                 await client.get_read_version(consistency="read_index")  # like a write, this needs a quorum
-            except OUTAGE:
-                await asyncio.sleep(PAUSE_S)
+            except OUTAGE as problem:
+                await asyncio.sleep(outage.pause_s(problem))
             except KvorumError:  # the client is closed, or has no rights: callers shall hear that
                 return
             else:

@@ -9,9 +9,9 @@ import threading
 from typing import TYPE_CHECKING, Any, NamedTuple, Self, cast
 
 from kvorum_client import WatchRange
+from kvorum_client._toolkit import Outage
 from kvorum_client.database import AsyncLock, KvorumError
 from kvorum_client.recipes.checks import must_be_async
-from kvorum_client.recipes.stop import PAUSE_S
 from kvorum_client.toolkit import (
     ELECTION,
     LEASE_TTL,
@@ -155,6 +155,7 @@ class AsyncElection:
 
     async def observe(self) -> AsyncGenerator[Leader | None, None]:
         """What `leader` gives now, and then each change of it, in order. Once begun, it outlasts any outage."""
+        outage = Outage(self._db.client, "the observer of election %s waits for the cluster: %s", repr(self._name))
         told: object = ()
         while True:
             try:
@@ -164,9 +165,9 @@ class AsyncElection:
                             told = head
                             yield self._decoded(head)
             except KvorumError as problem:  # history that is gone is among the transient ones
-                if told == () or not problem.transient:
+                if told == () or not outage.waits_out(problem):
                     raise
-                await asyncio.sleep(PAUSE_S)
+                await asyncio.sleep(outage.pause_s(problem))
 
     async def _heads(self) -> AsyncGenerator[tuple[int, bytes] | None, None]:
         """The first place, now and after each commit; ends if the queue has to be read again."""

@@ -8,12 +8,14 @@ from collections import deque
 from itertools import islice, takewhile
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum_client._toolkit import PAUSE_S_MAX as RETRY_S  # noqa: F401 - 0.5.0 had it here
+from kvorum_client._toolkit import Outage
 from kvorum_client.database import KvorumError
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.checks import must_be
 from kvorum_client.recipes.cron import CronLine
 from kvorum_client.recipes.queue import AsyncQueue, must_be_name
-from kvorum_client.recipes.stop import Stop, outlasted
+from kvorum_client.recipes.stop import Stop
 from kvorum_client.recipes.taker import CLOCK_S, log
 from kvorum_client.toolkit import encode_value, on_loop
 
@@ -23,7 +25,6 @@ if TYPE_CHECKING:
     from kvorum_client import Transaction
 
 CATCH_UP_MAX: Final = 1000
-RETRY_S: Final = 1.0
 COMMIT_BYTES: Final = 1024 * 1024
 """Values of jobs that one commit puts; those that are caught up with may need several."""
 
@@ -110,20 +111,18 @@ class AsyncSchedule:
 
     async def run(self) -> None:
         """Do `tick` at each due time, until `stop`. It outlasts any outage, and the quota."""
-        following, warned = 0.0, False
+        outage = Outage(self._client, "schedule %r waits: %s", self.name)
+        following = 0.0
         while not self._stop.is_set:
             if (left := following - jobs.wall()) > 0:
                 await on_loop(self._stop.wait(min(left + 0.001, CLOCK_S)))
                 continue
             try:
-                following, warned = await self.tick(), False
+                following = await self.tick()
             except KvorumError as problem:
-                if not outlasted(problem):
+                if not outage.waits_out(problem):
                     raise
-                if not warned:
-                    warned = True
-                    log.warning("schedule %r waits: %s", self.name, problem)
-                await on_loop(self._stop.wait(RETRY_S))
+                await on_loop(self._stop.wait(outage.pause_s(problem)))
 
     def stop(self) -> None:
         """Have `run` return; for good, with this object. Any thread may call it, and so may a signal handler."""

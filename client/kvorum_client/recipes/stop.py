@@ -1,24 +1,16 @@
-"""What ends a recipe that runs for good: a request to stop, which ends waits at once, and some errors."""
+"""What ends a recipe that runs for good: a request to stop, which ends waits at once."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING
 
-from kvorum_client.database import KvorumError, QuotaExceededError
-from kvorum_client.toolkit import current_task, is_interrupt
+from kvorum_client._toolkit import PAUSE_S, outlasted  # noqa: F401 - 0.5.0 had them here
+from kvorum_client.toolkit import current_task
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
-
-PAUSE_S: Final = 0.1
-"""Before a call that has failed is made again."""
-
-
-def outlasted(problem: KvorumError) -> bool:
-    """Whether to try again later: an outage ends, and the quota lifts, without a restart of the program."""
-    return (problem.transient or isinstance(problem, QuotaExceededError)) and not is_interrupt(problem)
 
 
 def watch_task() -> Callable[[], bool]:

@@ -13,6 +13,8 @@ import inspect
 import logging
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum_client._toolkit import PAUSE_S_MAX as RETRY_S  # noqa: F401 - 0.5.0 had it here
+from kvorum_client._toolkit import Outage
 from kvorum_client.database import (
     AsyncLock,
     Change,
@@ -27,7 +29,7 @@ from kvorum_client.database import (
     UnavailableError,
 )
 from kvorum_client.recipes.checks import must_be_async
-from kvorum_client.recipes.stop import Stop, outlasted, watch_task
+from kvorum_client.recipes.stop import Stop, watch_task
 from kvorum_client.toolkit import LEASE_TTL, SUBSCRIPTION, Bridge, monotonic, new_lock, on_loop, ttl_of
 from kvorum_client.tuples import pack, unpack
 
@@ -46,8 +48,6 @@ FAMILY: Final = "kvorum.subscriptions"
 
 IDLE_S: Final = 60.0
 """How often the position moves while nothing changes: history ends by time, also where nothing is written."""
-
-RETRY_S: Final = 1.0
 
 GROWTH: Final = 1.05
 """Of a batch that had to be halved, with each commit."""
@@ -112,8 +112,9 @@ class AsyncSubscription:
         It may be called again for a change, as any function of a transaction. What it raises ends the run; the next
         run begins with the first change of that transaction.
         """
-        warned = False
+        outage = Outage(self._db.client, "subscription %s waits: %s", repr(self._name))
         while not self._stop.is_set:
+            pause_s = 0.0
             # A handler that keeps the interpreter lock keeps the lease from being renewed, and would do so each time.
             ttl = max(self._ttl, 3 * self._handled_s)
             lock = new_lock(self._db, self._name, SUBSCRIPTION, ttl=ttl)
@@ -122,13 +123,12 @@ class AsyncSubscription:
                 if lock.token:
                     await self._follow(lock, handler)
             except KvorumError as problem:
-                if not outlasted(problem):
+                if not outage.waits_out(problem):
                     raise
-                _log.log(logging.INFO if warned else logging.WARNING, "subscription %r waits: %s", self._name, problem)
-                warned = True
+                pause_s = outage.pause_s(problem)
             finally:
                 await on_loop(_let_go(lock))
-            await on_loop(self._stop.wait(RETRY_S))
+            await on_loop(self._stop.wait(pause_s))
 
     def stop(self) -> None:
         """Have `run` return once its transaction is over, and from then on at once. Any thread may call it."""

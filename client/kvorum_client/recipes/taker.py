@@ -13,6 +13,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client import WatchRange
+from kvorum_client._toolkit import Outage
 from kvorum_client.database import (
     ConflictError,
     HistoryGoneError,
@@ -22,7 +23,6 @@ from kvorum_client.database import (
     ReadTimeoutError,
 )
 from kvorum_client.recipes import jobs
-from kvorum_client.recipes.stop import PAUSE_S, outlasted
 from kvorum_client.toolkit import holder_name, monotonic, on_loop, sleep, the_loop
 
 if TYPE_CHECKING:
@@ -98,28 +98,30 @@ class Taker:
     async def take(self, wait_s: float | None) -> jobs.Job | None:
         """The next job; None after that time, or once it is stopped. Until then, or for `work`, it outlasts outages."""
         end = math.inf if wait_s is None else monotonic() + wait_s
-        warned = reached = False
+        outage = Outage(self._client, "a worker waits for the cluster: %s")
+        give_up_at = end
         while not self._stop.is_set:
             try:
                 if (job := await self._next()) is not None or monotonic() >= end:
                     return job
-                if self._signed != self._name:
-                    await self._client.run(self._show_up)
-                    self._signed = self._name
-                await on_loop(self._wait(end))
+                await self._idle(end)
             except (jobs.JobLostError, HistoryGoneError):
                 pass
             except LeaseNotFoundError:
                 await on_loop(self._end_lease())
             except KvorumError as problem:
-                reached |= self._has_reached_a_node(problem)
-                if not outlasted(problem) or (monotonic() >= end and not (self._for_work and reached)):
+                if self._for_work and self._has_reached_a_node(problem):
+                    give_up_at = math.inf
+                if not outage.waits_out(problem) or monotonic() >= give_up_at:
                     raise
-                if not warned:
-                    warned = True  # else a wrong URL would look like an empty queue
-                    log.warning("a worker waits for the cluster: %s", problem)
-                await sleep(PAUSE_S)
+                await sleep(outage.pause_s(problem))
         return None
+
+    async def _idle(self, end: float) -> None:
+        if self._signed != self._name:
+            await self._client.run(self._show_up)
+            self._signed = self._name
+        await on_loop(self._wait(end))
 
     def _has_reached_a_node(self, problem: KvorumError) -> bool:
         """If none has ever answered or taken a request, the URL is more likely wrong than the cluster down."""
@@ -238,13 +240,14 @@ class Taker:
 
     async def persist(self, step: Callable[[Transaction], Awaitable[object]]) -> None:
         """Commit a step that does no harm if it is repeated, through any outage."""
+        outage = Outage(self._client, "a worker waits for the cluster: %s")
         while True:
             try:
                 await self._client.run(step)
             except KvorumError as problem:
-                if self._stop.is_set or not outlasted(problem):
+                if self._stop.is_set or not outage.waits_out(problem):
                     raise
-                await sleep(PAUSE_S)
+                await sleep(outage.pause_s(problem))
             else:
                 self._due = 0  # it may have delayed a job
                 return

@@ -8,9 +8,10 @@ import traceback
 from functools import partial
 from typing import TYPE_CHECKING, Final, TypeAlias
 
+from kvorum_client._toolkit import PAUSE_S_MAX, Outage, outlasted  # noqa: F401 - 0.5.0 had PAUSE_S_MAX here
 from kvorum_client.database import KvorumError
 from kvorum_client.recipes.jobs import BLOCKED, LAPSED, JobLostError
-from kvorum_client.recipes.stop import PAUSE_S, outlasted, watch_task
+from kvorum_client.recipes.stop import watch_task
 from kvorum_client.recipes.taker import log
 from kvorum_client.toolkit import is_interrupt, monotonic, on_loop
 
@@ -23,8 +24,7 @@ if TYPE_CHECKING:
 
 Handler: TypeAlias = "Callable[[AsyncTransaction, Job], Awaitable[object]]"
 
-PAUSE_S_MAX: Final = 1.0
-"""Between two tries of a job's commit."""
+_WAITS: Final = "queue %r: job %s waits for the cluster, and goes back only if this worker ends: %s"
 
 
 class Worker:
@@ -34,10 +34,8 @@ class Worker:
         self._db, self._name, self._jobs, self._taker = db, name, stored, taker
         self._in_handler = False
         """Stays True if the handler raises."""
-        self._waits = 0
-        """How often a call of the present job was repeated."""
         self._in_doubt = False
-        """One of those calls was a commit that may have been done."""
+        """A commit of the present job was repeated, and may have been done before."""
         self._stopped_waiting = False
         """`stop` has ended such a wait: the error that the handler then raises is not the job's."""
 
@@ -83,7 +81,7 @@ class Worker:
 
     async def _attempt(self, handler: Handler, job: Job, claim: Claim, tr: AsyncTransaction) -> None:
         self._in_handler = False
-        tr.client.on_failure = partial(self._wait_out, job, claim)
+        tr.client.on_failure = partial(self._wait_out, Outage(self._db.client, _WAITS, self._name, job.id), claim)
         if claim.transaction is not None:  # it is begun again, perhaps because the job was lost
             await self._jobs.find(tr.client, claim)
         claim.transaction, self._in_handler = tr.client, True
@@ -99,44 +97,44 @@ class Worker:
         else:
             await self._jobs.finish(tr.client, claim, self._taker.recent_claim)
 
-    async def _wait_out(self, job: Job, claim: Claim, problem: KvorumError) -> bool:
+    async def _wait_out(self, outage: Outage, claim: Claim, problem: KvorumError) -> bool:
         """Keep a job's reads and its commit waiting through an outage, so that its handler need not run again."""
         if not _is_trouble(problem) or claim.failed:
             return False
-        if not self._waits:
-            text = "queue %r: job %s waits for the cluster, and goes back only if this worker ends: %s"
-            log.warning(text, self._name, job.id, problem)
-        self._waits += 1
         self._in_doubt |= not problem.outcome_known
-        self._stopped_waiting = not await self._taker.pause(min(PAUSE_S * self._waits, PAUSE_S_MAX))
+        self._stopped_waiting = not await self._taker.pause(outage.pause_s(problem))
         return not self._stopped_waiting
 
     async def _handle(self, job: Job, handler: Handler) -> bool:
         claim, is_cancelled = self._jobs.claim_of(job), watch_task()
-        self._waits, self._in_doubt, self._stopped_waiting = 0, False, False
+        self._in_doubt = self._stopped_waiting = False
         if job.error == LAPSED:
             log.warning("queue %r: job %s runs again: %s, %s", self._name, job.id, LAPSED, BLOCKED)
         try:
             await self._db.run(partial(self._attempt, handler, job, claim))
         except BaseException as problem:  # whatever a handler raises fails its job
-            if _ends_worker(problem, is_cancelled):
-                raise
-            if not self._in_handler and (is_interrupt(problem) or not isinstance(problem, Exception)):
+            if _ends_worker(problem, is_cancelled) or not (self._in_handler or _is_ordinary(problem)):
                 raise
             raised = self._in_handler and not (self._stopped_waiting and _is_trouble(problem))
             self._in_handler = False
-            if raised or not (isinstance(problem, JobLostError) or _is_trouble(problem)):
-                await self._fail(job, _from_the_handler(problem))
-                return False
-            if not isinstance(problem, JobLostError):
-                log.warning("queue %r: job %s goes back, unless its commit was done: %s", self._name, job.id, problem)
-                self._taker.give_back([claim.key])
-                return False
-            if not await self._was_committed(claim):
-                text = "queue %r: a commit %s refused, and its writes dropped: %s. This worker lost the cluster, %s"
-                log.warning(text, self._name, "may have been" if self._in_doubt else "was", problem, BLOCKED)
+            if not await self._settle(job, claim, problem, raised=raised):
                 return False
         return not claim.failed and claim.fails_with is not claim.transaction
+
+    async def _settle(self, job: Job, claim: Claim, problem: BaseException, *, raised: bool) -> bool:
+        """Fail the job or give it back; True if it has turned out to be committed. ``raised``: by its handler."""
+        if raised or not (isinstance(problem, JobLostError) or _is_trouble(problem)):
+            await self._fail(job, _from_the_handler(problem))
+            return False
+        if not isinstance(problem, JobLostError):
+            log.warning("queue %r: job %s goes back, unless its commit was done: %s", self._name, job.id, problem)
+            self._taker.give_back([claim.key])
+            return False
+        if await self._was_committed(claim):
+            return True
+        text = "queue %r: a commit %s refused, and its writes dropped: %s. This worker lost the cluster, %s"
+        log.warning(text, self._name, "may have been" if self._in_doubt else "was", problem, BLOCKED)
+        return False
 
     async def _was_committed(self, claim: Claim) -> bool:
         """Whether a job that is gone was ended by a commit of this worker whose reply got lost."""
@@ -177,6 +175,11 @@ def _may_be_the_jobs(ending: BaseException) -> bool:
     """Whether a handler may have brought about the end of its worker, as with sys.exit or an alarm."""
     is_signalled = is_interrupt(ending) and not isinstance(ending, KeyboardInterrupt)
     return is_signalled or isinstance(ending, SystemExit | BaseExceptionGroup)
+
+
+def _is_ordinary(problem: BaseException) -> bool:
+    """Whether it is an error of a call, and does not come from a signal handler."""
+    return isinstance(problem, Exception) and not is_interrupt(problem)
 
 
 def _is_trouble(problem: BaseException) -> bool:

@@ -7,7 +7,7 @@ that claims jobs from the `line`, and an executor that hands each to `running`. 
 
 from __future__ import annotations
 
-from kvorum_client import _former
+from kvorum_client._toolkit import keep_former_paths
 from kvorum_client.tasks._api.app import Task, Tasks
 from kvorum_client.tasks._api.handles import JobFailedError, JobHandle, TaskQueue
 from kvorum_client.tasks._attempt.progress import report_progress
@@ -34,4 +34,4 @@ __all__ = [
     "report_progress",
 ]
 
-_former.keep_former_paths()
+keep_former_paths()

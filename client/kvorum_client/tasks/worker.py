@@ -17,7 +17,7 @@ import traceback
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client import _former
+from kvorum_client._toolkit import keep_former_paths
 from kvorum_client.database import KvorumError
 from kvorum_client.recipes.queue import must_be_name
 from kvorum_client.tasks._api.settings import Settings, UsageError, add_arguments, flags, queues_of, without_effect
@@ -38,7 +38,7 @@ if TYPE_CHECKING:
 
 __all__ = ["TARGET", "Settings", "UsageError", "add_arguments", "command", "flags", "load", "main", "work"]
 
-_former.keep_former_paths()
+keep_former_paths()
 
 ABOUT: Final = "Run the tasks and schedules of a program until SIGTERM."
 PROBE_S: Final = 5.0

@@ -7,11 +7,12 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from kvorum_client._base.arguments import milliseconds
-from kvorum_client._base.inline import here
+from kvorum_client._base.inline import here, the_loop
 from kvorum_client._base.interrupts import pass_on
+from kvorum_client._base.outage import Outage
 from kvorum_client._base.retry import Deadline
 from kvorum_client._transactions.transaction import takes_one_request
-from kvorum_client.database._aio.renewal import PAUSE_S, Renewal, the_loop
+from kvorum_client.database._aio.renewal import Renewal
 from kvorum_client.errors import KvorumError
 
 if TYPE_CHECKING:
@@ -81,15 +82,16 @@ class Joining:
         return self._undoing
 
     async def _undo(self) -> None:
+        outage = Outage(self._client, quota=False)
         try:
             while True:
                 try:
                     lease, _ = await self.send()
                     break
                 except KvorumError as problem:
-                    if not problem.transient:
+                    if not outage.waits_out(problem):
                         return
-                await asyncio.sleep(PAUSE_S)
+                    await asyncio.sleep(outage.pause_s(problem))
         finally:
             self._close()
             self._caller.join_in_doubt = False

@@ -5,19 +5,20 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-import logging
 import os
 import socket
 import threading
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, Protocol, Self, cast
 
+from kvorum_client._base.inline import the_loop
 from kvorum_client._base.interrupts import pass_on
+from kvorum_client._base.outage import PAUSE_S, Outage
 from kvorum_client._transactions.transaction import Transaction
 from kvorum_client.database._aio.given import timeout_of
 from kvorum_client.database._aio.joining import Joining
 from kvorum_client.database._aio.pending import MayBeAwaited
-from kvorum_client.database._aio.renewal import PAUSE_S, Holding, Renewal, the_loop
-from kvorum_client.errors import KvorumError, LeaseLostError, LeaseNotFoundError, UnavailableError
+from kvorum_client.database._aio.renewal import Holding, Renewal
+from kvorum_client.errors import KvorumError, LeaseLostError, LeaseNotFoundError
 from kvorum_client.results import WatchRange
 from kvorum_client.subspace import Subspace
 from kvorum_idl.values import HOLDER_BYTES_MAX
@@ -340,31 +341,31 @@ class AsyncLock:
 
     async def _acquire(self, limit: asyncio.Timeout, due: float | None) -> Renewal:
         """Wait for its turn in the queue, through any outage. Whoever loses its place joins again."""
-        warned = False
+        outage = Outage(self._client, "a lock waits until the cluster answers: %s", quota=False)
         while True:
             try:
-                lease, is_first = (self._lease, False) if self._lease else await self._join()
-                while not is_first and (ahead := await self._client.run(self._ahead)) is not None:
-                    self._obstacle = self._kind.taken
-                    if self._timeout == 0:
-                        raise TimeoutError
-                    limit.reschedule(due)
-                    await self._deleted(*ahead, lease)
-                if lease.is_late:
-                    await lease.renew()
+                return await self._wait_for_turn(limit, due)
             except LeaseNotFoundError:
                 if self._lease is not None:
                     self._lease.give_up()
                     self._lease = None
+                await asyncio.sleep(PAUSE_S)
             except KvorumError as problem:
-                if self._timeout == 0 or not problem.transient:
+                if self._timeout == 0 or not outage.waits_out(problem):
                     raise
-                if not warned and isinstance(problem, UnavailableError):
-                    warned = True  # else a wrong URL would look like a lock that is never free
-                    logging.getLogger("kvorum").warning("a lock waits until the cluster answers: %s", problem)
-            else:
-                return lease
-            await asyncio.sleep(PAUSE_S)
+                await asyncio.sleep(outage.pause_s(problem))
+
+    async def _wait_for_turn(self, limit: asyncio.Timeout, due: float | None) -> Renewal:
+        lease, is_first = (self._lease, False) if self._lease else await self._join()
+        while not is_first and (ahead := await self._client.run(self._ahead)) is not None:
+            self._obstacle = self._kind.taken
+            if self._timeout == 0:
+                raise TimeoutError
+            limit.reschedule(due)
+            await self._deleted(*ahead, lease)
+        if lease.is_late:
+            await lease.renew()
+        return lease
 
     def _holder(self) -> bytes:
         return json.dumps(holder_name()).encode() if self._value is None else self._value

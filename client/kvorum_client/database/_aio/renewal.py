@@ -10,8 +10,9 @@ import math
 import os
 from typing import TYPE_CHECKING, Final, Self
 
-from kvorum_client._base.inline import here, on_loop
+from kvorum_client._base.inline import here, on_loop, the_loop
 from kvorum_client._base.interrupts import pass_on
+from kvorum_client._base.outage import Outage
 from kvorum_client.errors import (
     CertificateRefusedError,
     ClientClosedError,
@@ -30,15 +31,10 @@ RENEWALS: Final = 3
 """How often a lease is renewed within its time."""
 
 PAUSE_S: Final = 0.1
-"""Before a call that has failed is made again."""
+"""The least time between two renewals."""
 
 DRIFT: Final = 0.01
 """By how much a lease ends earlier here than in the cluster, as a share of its time: clocks run unequally."""
-
-
-def the_loop() -> asyncio.AbstractEventLoop:
-    """The running one, or that which serves a coroutine that runs `inline`."""
-    return asyncio.get_running_loop() if here.host is None else here.host.loop
 
 
 class _NewLeases:
@@ -217,13 +213,14 @@ class KeptLease:
         return self._task
 
     async def _revoke(self) -> None:
+        outage = Outage(self._client, quota=False)
         while True:
             try:
                 return await self._client.revoke_lease(self.id)
             except KvorumError as problem:
-                if not problem.transient:
+                if not outage.waits_out(problem):
                     return None
-            await asyncio.sleep(PAUSE_S)
+                await asyncio.sleep(outage.pause_s(problem))
 
 
 class Renewal(KeptLease):

@@ -6,8 +6,8 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar, cast
 
-from kvorum_client.database import HistoryGoneError, KvorumError
-from kvorum_client.recipes.stop import PAUSE_S
+from kvorum_client._toolkit import Outage
+from kvorum_client.database import KvorumError
 from kvorum_client.tasks._api import waiters
 from kvorum_client.tasks._stored import purging, totals
 from kvorum_client.tasks._stored.records import FINISHED, JobInfo, JobNotFoundError, current
@@ -102,16 +102,16 @@ class JobHandle(Generic[R]):
         return cast("R", info.result)
 
     async def _wait(self, seconds: float | None) -> JobInfo | None:
+        outage = Outage(self._app.connection.db.client, "a job's result waits for the cluster: %s")
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(seconds):
                 while True:
                     try:
                         return await self._finished()
                     except KvorumError as problem:
-                        has_answered = self._app.connection.db.client.cluster_version is not None
-                        if not (isinstance(problem, HistoryGoneError) or (problem.transient and has_answered)):
+                        if not outage.waits_out(problem):
                             raise
-                    await asyncio.sleep(PAUSE_S)
+                        await asyncio.sleep(outage.pause_s(problem))
         return None
 
     def info(self) -> JobInfo:

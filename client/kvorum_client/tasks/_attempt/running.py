@@ -11,10 +11,12 @@ import time
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
+from kvorum_client._toolkit import PAUSE_S as OUTAGE_PAUSE_S  # noqa: F401 - 0.5.0 had it here
+from kvorum_client._toolkit import Outage
 from kvorum_client.database import KvorumError, TooLargeError
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.jobs import JobLostError
-from kvorum_client.recipes.stop import outlasted, watch_task
+from kvorum_client.recipes.stop import watch_task
 from kvorum_client.recipes.tracebacks import describe
 from kvorum_client.tasks._api.handles import JobFailedError
 from kvorum_client.tasks._attempt import progress, stopwatch
@@ -33,7 +35,6 @@ if TYPE_CHECKING:
     from kvorum_client.toolkit import Seconds
 
 RESULT_BYTES_MAX: Final = 1024 * 1024
-OUTAGE_PAUSE_S: Final = 0.5
 
 OnFailure: TypeAlias = "Callable[[Outcome, BaseException], Outcome]"
 """Gets a failed attempt with its exception, while `current_job` still gives the job."""
@@ -161,7 +162,7 @@ class _Attempt:
         tries = itertools.count(self._claim.is_repeated)
 
         async def body(tr: AsyncTransaction) -> Outcome:
-            tr.client.on_failure = self._wait_out
+            tr.client.on_failure = partial(self._wait_out, Outage(self._db.client))
             tr.client.on_read = self._on_read if self._soft else self._report
             if next(tries) and await tr.client.stored(entry) is None:
                 raise lost
@@ -195,11 +196,11 @@ class _Attempt:
                 self._mark("start")  # for the hooks
             return
 
-    async def _wait_out(self, problem: KvorumError) -> bool:
+    async def _wait_out(self, outage: Outage, problem: KvorumError) -> bool:
         """Reads and the commit wait through an outage. The commit deletes a key that it needs, so it is done once."""
-        if waits := outlasted(problem) and not problem.retry_transaction:
+        if waits := outage.waits_out(problem) and not problem.retry_transaction:
             self._has_waited = True
-            await sleep(OUTAGE_PAUSE_S)
+            await sleep(outage.pause_s(problem))
         return waits
 
 

@@ -13,6 +13,7 @@ import math
 from functools import partial
 from typing import TYPE_CHECKING, Final, Protocol
 
+from kvorum_client._toolkit import Outage
 from kvorum_client.database import (
     ConflictError,
     KeptLease,
@@ -23,7 +24,6 @@ from kvorum_client.database import (
 )
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.queue import must_be_name
-from kvorum_client.recipes.stop import PAUSE_S, outlasted
 from kvorum_client.tasks._attempt.running import RESULT_BYTES_MAX, arun_job, failure
 from kvorum_client.tasks._attempt.stopwatch import Stopwatch, report, timed_out
 from kvorum_client.tasks._logging.failures import log_failure
@@ -242,16 +242,14 @@ class Engine:
                 lease.stop()
 
     async def _repeat(self, step: Callable[[], Awaitable[None]]) -> None:
-        pause_s = 0.0
+        outage = Outage(self._client, "the worker waits for the cluster: %s")
         while True:
             try:
                 await step()
-                pause_s = 0
             except KvorumError as problem:
-                if not (outlasted(problem) or isinstance(problem, LeaseNotFoundError)):
+                if not (outage.waits_out(problem) or isinstance(problem, LeaseNotFoundError)):
                     raise
-                self._warn("the worker waits for the cluster: %s", problem)
-                await asyncio.sleep(pause_s := min(pause_s + PAUSE_S, 1))
+                await asyncio.sleep(outage.pause_s(problem))
 
     def _warn(self, text: str, *arguments: object) -> None:
         if monotonic() > self._warned_at.get(text, -math.inf) + 60:
