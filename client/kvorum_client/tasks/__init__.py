@@ -1,9 +1,4 @@
-"""
-Functions that workers run later; docs/tasks.md is the manual.
-
-`app` and `handles` are what programs use. `store` has the stored format and each step of a job. A worker is an `engine`
-that claims jobs from the `line`, and an executor that hands each to `running`. `eager` runs them in a test.
-"""
+"""Functions that workers run later. docs/tasks.md is the manual, and DESIGN.md beside this file is the map."""
 
 from __future__ import annotations
 

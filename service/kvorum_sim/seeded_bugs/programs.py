@@ -33,7 +33,7 @@ BUGS: Final = (
         "A waiter of a semaphore that sees somebody leave takes that permit, without counting who still stands ahead.",
         (
             Edit(
-                f"{_LOCK}._acquire",
+                f"{_LOCK}._wait_for_turn",
                 (("(*ahead, lease)", "(*ahead, lease); is_first = self._kind.permits > 1"),),
             ),
         ),
@@ -57,7 +57,7 @@ BUGS: Final = (
         "waiter gives up in an outage",
         0,
         "A waiter without a timeout raises the error of a single call.",
-        (Edit(f"{_LOCK}._acquire", (("self._timeout == 0 or not problem.transient", "True"),)),),
+        (Edit(f"{_LOCK}._acquire", (("self._timeout == 0 or not outage.waits_out(problem)", "True"),)),),
         kinds=("downtime",),
     ),
     Bug(

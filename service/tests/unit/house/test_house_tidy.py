@@ -33,6 +33,8 @@ MAY_CREATE_TASKS: frozenset[str] = frozenset(
         "client/kvorum_client/database/_aio/joining.py",
         "client/kvorum_client/database/_blocking/loop_thread.py",
         "client/kvorum_client/database/_aio/renewal.py",
+        # A watch keeps the read of its next batch, and ends it in `close`.
+        "client/kvorum_client/database/_aio/changes.py",
         # A worker's child answers with the end of each; the parent cancels its greeting when it stops.
         "client/kvorum_client/tasks/_processes/child.py",
         "client/kvorum_client/tasks/worker.py",
