@@ -75,7 +75,7 @@ class Tls:
         """
         return self._filled(_new_context(ssl.PROTOCOL_TLS_CLIENT))  # checks certificate and name
 
-    def refusal(self, problem: BaseException | None) -> str | None:
+    def _refusal(self, problem: BaseException | None) -> str | None:
         """If this error is a server's refusal of the client's certificate, say so in words; otherwise None."""
         alert = (getattr(problem, "reason", None) or "").partition("_ALERT_")[2]
         if alert == "CERTIFICATE_REQUIRED":
@@ -118,7 +118,7 @@ def connect_tls(tls: Tls) -> Connector:
             raise OSError(explain(problem, host, tls.ca_file)) from problem
         if isinstance(protocol, Connection):
             protocol.certificate = tls.cert_file
-            protocol.refusal = lambda problem: tls.refusal(problem) or _silent_refusal(tls)
+            protocol.refusal = lambda problem: tls._refusal(problem) or _silent_refusal(tls)  # noqa: SLF001 - of this module
         return transport, protocol
 
     return connect

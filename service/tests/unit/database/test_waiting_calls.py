@@ -148,9 +148,6 @@ CASES = [lock, semaphore, campaign, observe, watch, take, work, schedule, subscr
 RAISES = {
     (observe, "start"): kvorum.UnavailableError,
     (watch, "start"): kvorum.UnavailableError,
-    (lock, "quota"): kvorum.QuotaExceededError,
-    (semaphore, "quota"): kvorum.QuotaExceededError,
-    (campaign, "quota"): kvorum.QuotaExceededError,
 }
 """The differences that docs/python/failover.md lists."""
 
