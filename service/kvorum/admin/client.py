@@ -71,7 +71,7 @@ class NodeConnection(HTTPConnection):
 
     def refusal(self, problem: Exception) -> str | None:
         """If this error is the node's refusal of the client's certificate, say so in words."""
-        return None if self.files is None else self.files.refusal(problem)
+        return None if self.files is None else self.files._refusal(problem)  # noqa: SLF001 - not promised to programs
 
     def _use_socket(self, peer: str) -> None:
         local = _dial(local_socket(self.port, peer), self.timeout)
