@@ -77,6 +77,7 @@ def test_a_zone_of_pytz_is_taken_by_its_name():
         ("0 9 * * monday-Thurs", "0 9 * * 1-4"),
         ("0 0 9 * * Sunday#2", "0 0 9 * * 0#2"),
         ("0 9 L November-feb *", "0 9 L 1,2,11,12 *"),
+        ("5-5/10 9,11-11/2 * * MON-MON/2", "5 9,11 * * 1"),
         (" @DAILY", "0 0 * * *"),
     ],
 )

@@ -32,6 +32,8 @@ MONTHS: Final = (
 )
 YEARS_MAX: Final = 50
 """How far ahead to look: a line may match only times that daylight saving skips."""
+_RANGE_OF_ONE: Final = re.compile(r"\b0*([0-9]+)-0*\1/0*[1-9][0-9]*(?=,|$)")
+"""Such as 5-5/10, which is 5. Before 2.9, cronsim reads it as 5, 15, 25 and so on."""
 
 
 class CronLine:
@@ -42,7 +44,7 @@ class CronLine:
         fields = NICKNAMES.get(self._given.strip().lower(), self._given).upper().split()
         if len(fields) >= 5:
             fields[-2:] = _plain(fields[-2], MONTHS, 1), _plain(fields[-1], DAYS, 0)
-        self._line = " ".join(fields)
+        self._line = " ".join(_RANGE_OF_ONE.sub(r"\1", field) for field in fields)
         self._zone = _zone(timezone)
         self._readings(datetime.now())  # noqa: DTZ005 - any will do
         self._is_fixed = len(fields) == 5 and not any(field.startswith("*") for field in fields[:2])

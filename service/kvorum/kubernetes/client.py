@@ -1,10 +1,10 @@
 """
 Talks to the Kubernetes API: each call has a timeout, and none raises.
 
-Of the `kubernetes` package only `ApiClient` is used (service account or kubeconfig, certificates, a token that changes,
-HTTP), with plain JSON. Its typed methods would cost 26 MB more, and their models check more than the API server
-promises, such as an EndpointSlice without endpoints. The package is synchronous, so it is imported and called in a
-thread of its own.
+The `kubernetes` package gives the configuration (service account or kubeconfig, certificates, a token that changes) and
+a pool of connections, over which plain JSON is sent. Those two are the same in all its releases, unlike `call_api`. Its
+typed methods would cost 26 MB more, and their models check more than the API server promises, such as an EndpointSlice
+without endpoints. The package is synchronous, so it is imported and called in a thread of its own.
 """
 
 from __future__ import annotations
@@ -32,6 +32,12 @@ BODY_BYTES_MAX: Final = 4 * 1024 * 1024
 
 KEYS_TYPE: Final = "application/jwk-set+json"
 """The API server gives its public keys in no other type."""
+
+HEADERS: Final = {
+    "Accept": f"application/json, {KEYS_TYPE}",
+    "Content-Type": "application/json",
+    "User-Agent": "kvorum",
+}
 
 
 class Reason(StrEnum):
@@ -115,7 +121,6 @@ class Client:
             msg = f"{error}: install kvorum[k8s], or set [discovery] api = false"
             raise Failure(Reason.CONFIGURATION, msg) from error
         found = Configuration()
-        found.retries = False
         try:
             if self._kubeconfig is None:
                 config.load_incluster_config(found)  # type: ignore[no-untyped-call]
@@ -126,16 +131,22 @@ class Client:
             raise Failure(Reason.CONFIGURATION, msg) from error
         self._troubles = (ApiException, HTTPError, config.ConfigException, OSError)
         self._client = ApiClient(found)
-        self._client.user_agent = "kvorum"
 
     def _request(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> dict[str, Any]:
         """JSON in, JSON out. The client reads the token again when it is due, and tries nothing twice."""
-        headers = {"Accept": f"application/json, {KEYS_TYPE}", "Content-Type": "application/json"}
+        from urllib3 import Timeout  # noqa: PLC0415  # loaded by `_connect`
+
+        configuration = self._client.configuration
         try:
-            request = self._client.param_serialize(
-                method, path, header_params=headers, body=body, auth_settings=["BearerToken"]
+            response = self._client.rest_client.pool_manager.request(
+                method,
+                configuration.host + path,
+                body=None if body is None else json.dumps(body),
+                headers=HEADERS | {each["key"]: each["value"] for each in configuration.auth_settings().values()},
+                timeout=Timeout(connect=CONNECT_S, read=READ_S),
+                retries=False,
+                preload_content=False,
             )
-            response = self._client.call_api(*request, _request_timeout=(CONNECT_S, READ_S)).response
             content = response.read(BODY_BYTES_MAX, decode_content=True)
             response.release_conn()
         except self._troubles as error:

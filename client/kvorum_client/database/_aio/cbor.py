@@ -10,12 +10,14 @@ from __future__ import annotations
 import io
 import re
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any, Final
 from uuid import UUID
 
-from cbor2 import CBORDecoder, CBORError, CBORTag, dumps
+import cbor2
+from cbor2 import CBORDecoder, CBOREncoder, CBORError, CBORTag
 
 from kvorum_client.tuples import Versionstamp
 from kvorum_idl.values import COUNTER_BYTES, as_counter, is_counter
@@ -35,6 +37,9 @@ _SELF_DESCRIBED: Final = b"\xd9\xd9\xf7"
 """A tag that means nothing. It lengthens what would have the length of a counter."""
 _COUNTER_AS_TEXT: Final = re.compile(rb"-?[0-9]{17,19}")
 _SCALARS: Final = (str, int, float, bytes, type(None), bytearray, memoryview, date, time, timedelta, Decimal, UUID)
+_UNREADABLE: Final = (CBORError, ArithmeticError, LookupError, MemoryError, RecursionError, TypeError, ValueError)
+"""cbor2 6 raises only the first; cbor2 5 lets the others through."""
+_IS_CBOR2_5: Final = hasattr(CBOREncoder(io.BytesIO()), "_encoders")
 
 
 class CborCodec:
@@ -49,7 +54,7 @@ class CborCodec:
             raise TypeError(msg)
         _check((value,), 0)
         try:
-            encoded = dumps(value, encoders=_ENCODERS)
+            encoded = _dumps(value)
         except CBORError as error:
             raise TypeError(str(error)) from None
         return _SELF_DESCRIBED + encoded if len(encoded) == COUNTER_BYTES else encoded
@@ -63,7 +68,7 @@ class CborCodec:
         stream = io.BytesIO(value.removeprefix(_SELF_DESCRIBED))
         try:
             found = CBORDecoder(stream, tag_hook=_from_tag).decode()
-        except CBORError as error:
+        except _UNREADABLE as error:
             cause = str(error)
         else:
             if not stream.read(1):
@@ -93,9 +98,27 @@ def _check(items: Any, depth: int) -> None:
         _check(item, depth + 1)
 
 
+def _dumps(value: Any) -> bytes:
+    if not _IS_CBOR2_5:
+        return cbor2.dumps(value, encoders=_ENCODERS)
+    stream = io.BytesIO()
+    encoder: Any = CBOREncoder(stream)
+    encoders = encoder._encoders  # noqa: SLF001 - cbor2 5 has no argument for them
+    encoders.pop(("decimal", "Decimal"), None)  # the library would import it later, and replace our entry
+    encoders.update(_ENCODERS | _ENCODERS_OF_5)
+    with suppress(AttributeError):  # only its encoder in C has this
+        encoder.enc_style = 2  # look up every type, also datetime
+    encoder.encode(value)
+    return stream.getvalue()
+
+
+def _write_object(encoder: Any, *name_and_arguments: object) -> None:
+    encoder.encode(CBORTag(_OBJECT, name_and_arguments))
+
+
 def _write_datetime(encoder: Any, value: datetime) -> None:
     if value.utcoffset() is None:
-        encoder.encode_semantic(_OBJECT, ["datetime", value.isoformat()])
+        _write_object(encoder, "datetime", value.isoformat())
     else:
         encoder.encode_datetime(value)
 
@@ -104,23 +127,28 @@ def _write_decimal(encoder: Any, value: Decimal) -> None:
     if value.is_finite() and (value or not value.is_signed()):
         encoder.encode_decimal(value)
     else:  # would come back as a float, or without its sign
-        encoder.encode_semantic(_OBJECT, ["Decimal", str(value)])
+        _write_object(encoder, "Decimal", str(value))
 
 
 _ENCODERS: Final[dict[type, Any]] = {
     datetime: _write_datetime,
     Decimal: _write_decimal,
-    time: lambda encoder, value: encoder.encode_semantic(_OBJECT, ["time", value.isoformat()]),
-    timedelta: lambda encoder, value: encoder.encode_semantic(
-        _OBJECT, ["timedelta", value.days, value.seconds, value.microseconds]
+    time: lambda encoder, value: _write_object(encoder, "time", value.isoformat()),
+    timedelta: lambda encoder, value: _write_object(
+        encoder, "timedelta", value.days, value.seconds, value.microseconds
     ),
-    Versionstamp: lambda encoder, value: encoder.encode_semantic(_OBJECT, ["Versionstamp", *value]),
+    Versionstamp: lambda encoder, value: _write_object(encoder, "Versionstamp", *value),
     memoryview: lambda encoder, value: encoder.encode(bytes(value)),
 }
+_ENCODERS_OF_5: Final[dict[type, Any]] = {
+    Mapping: lambda encoder, value: encoder.encode(dict(value)),
+    Sequence: lambda encoder, value: encoder.encode(list(value)),
+}
+"""What cbor2 6 knows by itself."""
 
 
-def _from_tag(tag: CBORTag, _immutable: bool) -> Any:  # noqa: FBT001 - called by the library
-    """The library reports whatever this raises as an error of its own."""
+def _from_tag(first: Any, second: Any) -> Any:
+    tag = second if _IS_CBOR2_5 else first
     if tag.tag != _OBJECT:
         msg = f"unknown tag {tag.tag}"
         raise ValueError(msg)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import dataclasses
+import hashlib
 import json
 import sys
 from datetime import UTC, date, datetime, time, timedelta, timezone
@@ -60,6 +61,17 @@ def test_cbor_keeps_any_value(value):
     stored = CBOR.encode(value)
     assert CBOR.decode(stored) == value
     assert len(stored) != 8 or type(value) is int
+
+
+def test_cbor_keeps_long_strings():
+    """The library reads them in chunks, and some of its releases get that wrong."""
+    for value in ("a" + "é" * 70_000, bytes(range(251)) * 1000):
+        assert CBOR.decode(CBOR.encode(value)) == value
+
+
+def test_cbor_writes_the_same_bytes_with_every_version_of_its_library():
+    """Those of release 0.5.0."""
+    assert hashlib.sha256(CBOR.encode(VALUES)).hexdigest()[:16] == "a2d11bfe113de607"
 
 
 def test_cbor_is_what_other_libraries_read():
