@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo quick test conditions frameworks django limits coverage e2e e2e-kind check fix bench programs failover queue queue-soak tasks tasks-soak moments archive strategies calls steady endurance restart sim crash teeth abuse lock docs metrics-docs aiorocksdb raftos clean
+.PHONY: help install demo quick test conditions frameworks django oldest limits coverage e2e e2e-kind check fix bench programs failover queue queue-soak tasks tasks-soak moments archive strategies calls steady endurance restart sim crash teeth abuse lock docs metrics-docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -48,9 +48,10 @@ conditions: ## run all tests in a fresh clone, as on other machines; needs root;
 # Django, LangGraph and FastMCP are large, so they stay out of .venv.
 FRAMEWORKS := build/frameworks
 FRAMEWORKS_LOCK := .ci/requirements-frameworks.lock
+FRAMEWORKS_TESTS := client/frameworks/tests
 
 frameworks: $(FRAMEWORKS)/django/.ready ## test the back ends for frameworks, also with their makers' suites
-	@$(FRAMEWORKS)/bin/pytest -o pythonpath="service client $(FRAMEWORKS)/django/tests" client/frameworks/tests $(TESTS)
+	@$(FRAMEWORKS)/bin/pytest -o pythonpath="service client $(FRAMEWORKS)/django/tests" $(FRAMEWORKS_TESTS) $(TESTS)
 
 # Only Django's source package has its tests.
 $(FRAMEWORKS)/django/.ready: pyproject.toml $(FRAMEWORKS_LOCK)
@@ -74,6 +75,21 @@ $(DJANGO)/source/.ready: pyproject.toml $(DJANGO_LOCK)
 	@$(DJANGO)/bin/python -m pip download --quiet --disable-pip-version-check --no-deps --no-binary django --dest $(@D) $$(grep '^django==' $(DJANGO_LOCK))
 	@tar -xzf $(@D)/*.tar.gz -C $(@D) --strip-components=1 --wildcards '*/tests/tasks'
 	@touch $@
+
+# Debian 12's Python is the oldest that kvorum supports. Another one: `make oldest OLDEST_PYTHON=/path/to/python3.11`.
+OLDEST := build/oldest
+OLDEST_LOCK := .ci/requirements-oldest.lock
+OLDEST_PYTHON ?= $(shell /usr/bin/python3.11 -c 'import ensurepip' 2>/dev/null && echo /usr/bin/python3.11 || echo $(PYTHON))
+OLDEST_CLUSTERS := $(patsubst %,service/tests/process/test_%.py,tls rights backups failover old_data_directory)
+OLDEST_BACKENDS := $(patsubst %,client/frameworks/tests/test_%.py,backends_surface django_suites django_5_tasks key_value_backend langgraph_backend limits_backend)
+# The back ends run on file: only. The other three need a newer LangGraph, or FastAPI.
+OLDEST_BACKENDS += -p no:randomly -k 'not (cluster or delta_channel or lost_its_lock or fastapi)'
+# Two tests expect the words of a new library: a refusal of PyJWT, and typer's notation in the manual.
+OLDEST_QUICK := $(QUICK) -k 'not (refusal_may_quote_characters or reference_of_commands)'
+
+oldest: ## run the quick tests, real clusters and the back ends with each library at its lower bound
+	@$(MAKE) --no-print-directory frameworks FRAMEWORKS=$(OLDEST) FRAMEWORKS_LOCK=$(OLDEST_LOCK) FRAMEWORKS_TESTS="$(OLDEST_BACKENDS)" PYTHON=$(OLDEST_PYTHON)
+	@$(OLDEST)/bin/pytest --numprocesses=3 --dist=loadfile $(OLDEST_CLUSTERS) $(OLDEST_QUICK) $(TESTS)
 
 limits: $(FRAMEWORKS)/limits/.ready ## run the strategy tests of limits on kvorum; they depend on timing
 	@cd $(<D) && PYTHONPATH=.:$(CURDIR)/client/frameworks ../bin/pytest -c /dev/null --rootdir=. --noconftest -p limits_suite -o asyncio_mode=auto -o asyncio_default_fixture_loop_scope=function tests/test_strategy.py tests/aio/test_strategy.py $(TESTS)
@@ -210,7 +226,7 @@ e2e-kind: $(READY) ## the same on a new kind cluster, which is deleted afterward
 lock: $(READY) ## update the locked versions of all dependencies
 	@test -x .venv/lock/bin/pip-compile || { $(BIN)/python -m venv .venv/lock && .venv/lock/bin/pip install --quiet pip-tools; }
 	@test -x .venv/lock-newest/bin/pip-compile || { $(NEWEST) -m venv .venv/lock-newest && .venv/lock-newest/bin/pip install --quiet pip-tools; }
-	@$(BIN)/python .ci/lock .venv/lock/bin/pip-compile $(LOCK) .ci/requirements.lock $(FRAMEWORKS_LOCK)
+	@$(BIN)/python .ci/lock .venv/lock/bin/pip-compile $(LOCK) .ci/requirements.lock $(FRAMEWORKS_LOCK) $(OLDEST_LOCK)
 	@$(BIN)/python .ci/lock .venv/lock-newest/bin/pip-compile $(DJANGO_LOCK)
 
 docs: $(READY) ## build the documentation site in build/site

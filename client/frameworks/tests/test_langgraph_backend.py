@@ -8,7 +8,6 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Annotated, TypedDict
 
 import pytest
-from langgraph.channels.delta import DeltaChannel
 from langgraph.checkpoint.base import empty_checkpoint
 from langgraph.checkpoint.base import id as ids
 from langgraph.checkpoint.conformance import checkpointer_test, validate
@@ -66,7 +65,8 @@ def test_a_conversation_is_interrupted_resumed_forked_and_copied(url):
         return [message.content for message in graph.get_state(config).values.get("messages", [])]
 
     graph, replica = (graph_of(KvorumSaver(url), ask, MessagesState) for _ in range(2))
-    assert graph.invoke({"messages": [("user", "hi")]}, THREAD)["__interrupt__"][0].value == "what now?"
+    graph.invoke({"messages": [("user", "hi")]}, THREAD)
+    assert replica.get_state(THREAD).tasks[0].interrupts[0].value == "what now?"
     asyncio.run(replica.ainvoke(Command(resume="tea"), THREAD))
     last, asked, _ = graph.get_state_history(THREAD)
     fork = graph.update_state(asked.config, {"messages": [("ai", "coffee")]}, as_node="node")
@@ -98,6 +98,7 @@ def test_pruning_frees_the_space_of_a_thread_of_50_mb(url):
 
 def test_pruning_keeps_what_a_delta_channel_is_rebuilt_from(url):
     """Before its first snapshot and after; what lies before a snapshot goes."""
+    from langgraph.channels.delta import DeltaChannel  # noqa: PLC0415 - the LangGraph of `make oldest` lacks it
 
     class Deltas(TypedDict):
         log: Annotated[

@@ -8,9 +8,6 @@ from types import SimpleNamespace
 import flask
 import flask_limiter
 import pytest
-import slowapi
-from fastapi import FastAPI, Request
-from fastapi.testclient import TestClient
 from limits import parse, strategies
 from limits.aio import strategies as aio_strategies
 from limits.errors import ConfigurationError, StorageError
@@ -95,6 +92,9 @@ class TestLimits:
 
 def test_replicas_of_flask_and_of_fastapi_answer_429_together(uri):
     """Each has a limiter of its own."""
+    import slowapi  # noqa: PLC0415 - `make oldest` has no FastAPI, which needs a newer pydantic
+    from fastapi import FastAPI, Request  # noqa: PLC0415
+    from fastapi.testclient import TestClient  # noqa: PLC0415
 
     def with_flask():
         app = flask.Flask("shop")

@@ -59,7 +59,7 @@ def complaint(words, *, whole):
     except (typer.Exit, SystemExit) as end:  # --help and --version
         if getattr(end, "code", 0):
             return f"exit code {end.code}"
-    except typer.TyperException as error:
+    except Exception as error:  # noqa: BLE001 - the class of a usage error depends on the version of typer
         if whole or not re.search("^Missing |requires an argument", error.format_message()):
             return error.format_message()
     return None
