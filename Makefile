@@ -82,8 +82,8 @@ OLDEST_LOCK := .ci/requirements-oldest.lock
 OLDEST_PYTHON ?= $(shell /usr/bin/python3.11 -c 'import ensurepip' 2>/dev/null && echo /usr/bin/python3.11 || echo $(PYTHON))
 OLDEST_CLUSTERS := $(patsubst %,service/tests/process/test_%.py,tls rights backups failover old_data_directory)
 OLDEST_BACKENDS := $(patsubst %,client/frameworks/tests/test_%.py,backends_surface django_suites django_5_tasks key_value_backend langgraph_backend limits_backend)
-# The back ends run on file: only. The other three need a newer LangGraph, or FastAPI.
-OLDEST_BACKENDS += -p no:randomly -k 'not (cluster or delta_channel or lost_its_lock or fastapi)'
+# The back ends run on file: only. The other four need a newer LangGraph, or FastAPI.
+OLDEST_BACKENDS += -p no:randomly -k 'not (cluster or delta_channel or lost_its_lock or 50_mb or fastapi)'
 # Two tests expect the words of a new library: a refusal of PyJWT, and typer's notation in the manual.
 OLDEST_QUICK := $(QUICK) -k 'not (refusal_may_quote_characters or reference_of_commands)'
 
