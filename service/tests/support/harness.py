@@ -23,6 +23,10 @@ if TYPE_CHECKING:
 
     from tests.support.wire import Call, Reply
 
+SMALL_SEGMENTS = f"[wal]\nsegment_bytes = {4 * 2**20}"
+"""For a cluster without a `[wal]` of its own. Segments of 64 MiB take most of the CPU time of a node's restart."""
+DEFAULT_SEGMENTS = "[wal]"
+
 
 def kvorum(*arguments: str) -> subprocess.CompletedProcess[str]:
     """Run one command to its end."""
@@ -122,7 +126,8 @@ class Cluster(LocalCluster):
 
     def __init__(self, folder: Path, nodes: int = 3, settings: str = "") -> None:
         self.folder = folder
-        super().__init__(folder, size=nodes, settings=f"\n{settings}\n")
+        wal = "" if "[wal]" in settings else SMALL_SEGMENTS
+        super().__init__(folder, size=nodes, settings=f"\n{settings}\n{wal}\n")
 
     def make_node(self, number: int, port: int) -> Node:
         arguments = ["--config", str(self.config), "--node-id", str(number)]
