@@ -105,6 +105,8 @@ class Weather:
         class Bad(Relay):
             def refusal(self):
                 with lock:
+                    # The outage counts from its first request, which a busy machine may send seconds later.
+                    weather._outage_ends = min(weather._outage_ends, time.monotonic() + weather._outage_s)
                     refuses = time.monotonic() < weather._outage_ends
                     weather.refusals += refuses
                 return 503 if refuses else None
@@ -115,7 +117,7 @@ class Weather:
                     weather.moved += size
                     breaks = weather.moved % break_every < size
                     if weather.moved >= weather._outage_at:
-                        weather._outage_at, weather._outage_ends = float("inf"), time.monotonic() + weather._outage_s
+                        weather._outage_at = weather._outage_ends = float("inf")
                         breaks = True
                     weather.breaks += breaks
                 return not breaks
