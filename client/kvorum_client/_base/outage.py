@@ -39,7 +39,7 @@ class Outage:
         self._client = client
         self._warning = warning
         self._quota = quota
-        self._pause_s = 0.0
+        self._interval_s = 0.0
         self._resumed_at = -math.inf
 
     def waits_out(self, problem: KvorumError) -> bool:
@@ -47,14 +47,15 @@ class Outage:
         return outlasted(problem) and (self._quota or not isinstance(problem, QuotaExceededError))
 
     def pause_s(self, problem: KvorumError) -> float:
-        """Warn, and return the seconds until the next try. Pauses grow only while tries fail faster than they last."""
+        """Warn, and return the seconds until the next try. The time that the failed try took counts as a pause."""
         now = the_loop().time()
         if self._warning and not isinstance(problem, HistoryGoneError):  # that only asks for a new read
             self._warn(problem, now)
-        failed_at_once = now - self._resumed_at < self._pause_s
-        self._pause_s = min(self._pause_s + PAUSE_S, PAUSE_S_MAX) if failed_at_once else PAUSE_S
-        self._resumed_at = now + self._pause_s
-        return self._pause_s
+        tried_s = now - self._resumed_at
+        self._interval_s = min(self._interval_s + PAUSE_S, PAUSE_S_MAX) if tried_s < PAUSE_S_MAX else PAUSE_S
+        pause_s = max(self._interval_s - tried_s, PAUSE_S)
+        self._resumed_at = now + pause_s
+        return pause_s
 
     def _warn(self, problem: KvorumError, now: float) -> None:
         """Without a warning, a wrong URL would look like an empty queue, or a lock that is never free."""

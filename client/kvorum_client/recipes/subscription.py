@@ -13,7 +13,7 @@ import inspect
 import logging
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client._toolkit import PAUSE_S_MAX as RETRY_S  # noqa: F401 - 0.5.0 had it here
+from kvorum_client._toolkit import PAUSE_S_MAX as RETRY_S
 from kvorum_client._toolkit import Outage
 from kvorum_client.database import (
     AsyncLock,
@@ -114,7 +114,7 @@ class AsyncSubscription:
         """
         outage = Outage(self._db.client, "subscription %s waits: %s", repr(self._name))
         while not self._stop.is_set:
-            pause_s = 0.0
+            pause_s = RETRY_S
             # A handler that keeps the interpreter lock keeps the lease from being renewed, and would do so each time.
             ttl = max(self._ttl, 3 * self._handled_s)
             lock = new_lock(self._db, self._name, SUBSCRIPTION, ttl=ttl)

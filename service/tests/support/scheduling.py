@@ -30,7 +30,7 @@ COMPUTING_EVERY = 6
 CGROUP = Path("/sys/fs/cgroup")
 
 
-@pytest.hookimpl(optionalhook=True)
+@pytest.hookimpl(optionalhook=True, tryfirst=True)  # xdist answers too
 def pytest_xdist_auto_num_workers() -> int:
     """As many as the cores and the memory of this process allow, also in a container."""
     cores, memory = len(os.sched_getaffinity(0)), os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
@@ -42,7 +42,7 @@ def pytest_xdist_auto_num_workers() -> int:
     return max(1, min(cores * WORKERS_PER_CORE, memory // BYTES_PER_WORKER, WORKERS_MAX))
 
 
-@pytest.hookimpl(optionalhook=True)
+@pytest.hookimpl(optionalhook=True, tryfirst=True)
 def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> object:
     """With `--dist=loadgroup`, some workers take their tests from the end."""
     from xdist.scheduler import LoadGroupScheduling  # noqa: PLC0415 - the environments for frameworks lack it

@@ -73,8 +73,8 @@ class AsyncChanges:
     It starts before any later call of the same database. ``async with`` waits until it has started, and closes it.
     """
 
-    _reading: asyncio.Task[tuple[list[Any], int | None]] | None = None
-    """The read of the next batch. All who wait share it, and it goes on when they give up."""
+    _reading: asyncio.Future[tuple[list[Any], int | None]] | None = None
+    """The read of the next batch. All who wait share it. A task does the read if it must outlast a timeout."""
 
     def __init__(
         self,
@@ -170,11 +170,14 @@ class AsyncChanges:
 
     async def _receive(self, wait_s: float | None) -> None:
         """Wait for the next batch, which may be empty. The first waiter that wakes adds it to the backlog."""
-        if self._reading is None:
-            self._reading = asyncio.create_task(self._source._read())  # noqa: SLF001 - of this package
-            self._reading.add_done_callback(look_at)
         reading = self._reading
-        await asyncio.wait((reading,), timeout=wait_s)
+        if reading is None and wait_s is None:
+            reading = await self._read_here()
+        elif reading is None:
+            reading = self._reading = asyncio.create_task(self._source._read())  # noqa: SLF001 - of this package
+            reading.add_done_callback(look_at)
+        if not reading.done():
+            await asyncio.wait((reading,), timeout=wait_s)
         if not reading.done():
             msg = "no change has arrived in time; the watch is still open"
             raise TimeoutError(msg)
@@ -184,6 +187,19 @@ class AsyncChanges:
             if isinstance(self._source, _Present) and self._backlog.version is not None:
                 watch = self._client.watch(ranges=[self._range], from_version=self._backlog.version)
                 self._source = await watch.__aenter__()
+
+    async def _read_here(self) -> asyncio.Future[Any]:
+        """Read in the caller's task, which spares two turns of the loop. If that fails, another waiter reads anew."""
+        reading = self._reading = asyncio.get_running_loop().create_future()
+        try:
+            batch = await self._source._read()  # noqa: SLF001 - of this package
+        except BaseException:
+            self._reading = None
+            reading.cancel()
+            raise
+        if not reading.done():  # `close` cancels it
+            reading.set_result(batch)
+        return reading
 
     def _change(self, event: Any) -> Change:
         if event.type == "clear":

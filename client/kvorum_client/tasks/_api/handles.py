@@ -52,6 +52,14 @@ def _patience(timeout: Seconds | None) -> float | None:
     return timeout_of(timeout)
 
 
+def _why_no_result(info: JobInfo) -> str:
+    if info.state != "cancelled":
+        return f"is a dead letter: {info.error}"
+    if info.error and info.error.startswith(("it expired ", "it waited ")):
+        return f"was cancelled: {info.error}"
+    return "was cancelled"
+
+
 class JobHandle(Generic[R]):
     """One call of a task; `Task.enqueue` and `Tasks.job` give it."""
 
@@ -92,12 +100,11 @@ class JobHandle(Generic[R]):
         info = await self._info() if seconds is not None and seconds <= 0 else await self._wait(seconds)
         if info is None or info.state not in FINISHED:
             msg = f"job {self.id} has not finished within {seconds:g} s"
+            if self._app.connection.db.client.cluster_version is None:
+                msg += "; no node has answered yet"
             raise TimeoutError(msg)
         if info.state != "done":
-            why = "was cancelled" if info.state == "cancelled" else f"is a dead letter: {info.error}"
-            if info.state == "cancelled" and info.error and info.error.startswith(("it expired ", "it waited ")):
-                why += f": {info.error}"
-            msg = f"job {self.id} of {info.task} {why}"
+            msg = f"job {self.id} of {info.task} {_why_no_result(info)}"
             raise JobFailedError(msg)
         return cast("R", info.result)
 

@@ -134,9 +134,13 @@ async def _settle(
         if job is None or job["state"] in {"dead", "cancelled"}:
             await _fail(store, tr, follower, each, job)
             return
-    unfinished = [job for _, job in sorted(found.items()) if job is not None and job["state"] in UNFINISHED]
-    _mark(store, tr, follower["id"], [job for job in unfinished if is_new or "followed" not in job])
+    _mark(store, tr, follower["id"], _to_mark(found, is_new=is_new))
     await _check_witness(store, tr, follower, found)
+
+
+def _to_mark(found: dict[str, Record | None], *, is_new: bool) -> list[Record]:
+    unfinished = [job for _, job in sorted(found.items()) if job is not None and job["state"] in UNFINISHED]
+    return [job for job in unfinished if is_new or "followed" not in job]
 
 
 async def _take_results(store: Store, tr: Transaction, follower: Record, found: dict[str, Record | None]) -> None:

@@ -192,23 +192,24 @@ async def test_result_keeps_its_timeout_in_an_outage_at_the_start(site):
     site.cut("program")
     began = site.world.now()
 
-    with pytest.raises(TimeoutError, match="within 40 s"):
+    with pytest.raises(TimeoutError, match="within 40 s; no node has answered"):
         await kvorum.Tasks(db).job("0" * 28).aresult(40)
 
     assert site.world.now() - began == pytest.approx(40)
 
 
 @simulated
-async def test_pauses_grow_only_while_tries_fail_at_once(site):
+async def test_quick_failures_slow_down_to_one_try_a_second(site):
     """A try that has waited for its whole timeout has paused enough."""
     outage, problem = Outage(site), kvorum.QuotaExceededError("full")
     pauses = []
-    for try_s in [0] * 12 + [15, 15]:
+    for try_s in [0] * 12 + [0.3, 15, 15]:
         await asyncio.sleep(try_s)
         pauses.append(outage.pause_s(problem))
         await asyncio.sleep(pauses[-1])
 
-    assert pauses == pytest.approx([PAUSE_S * step for step in range(1, 11)] + [PAUSE_S_MAX] * 2 + [PAUSE_S] * 2)
+    later = [PAUSE_S_MAX - 0.3, PAUSE_S, PAUSE_S]
+    assert pauses == pytest.approx([PAUSE_S * step for step in range(1, 11)] + [PAUSE_S_MAX] * 2 + later)
 
 
 @simulated
