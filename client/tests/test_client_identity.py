@@ -39,7 +39,8 @@ async def test_foreign_node_gets_nothing_but_the_question_who_it_is(nodes, tell,
     given.on("setKey", [hint, UNAVAILABLE, {"success": True}])
     given.on("renewLease", [hint, {"success": True, "ttl_ms": 1000}])
     given.on("get", {"found": True, "value": b"v"})
-    given.on("watch", [UNAVAILABLE | {"events": [], "resume_version": 1}, {"success": True, "events": [event]}])
+    changed = {"success": True, "events": [event], "resume_version": 2}
+    given.on("watch", [UNAVAILABLE | {"events": [], "resume_version": 1}, changed])
 
     async with KvorumClient([given.endpoint], strategy=strategy, token=Token("secret"), random=Random(1)) as client:
         await client.set(b"k", b"v")
