@@ -14,7 +14,7 @@ FINDINGS = {
     "cancelled job runs on": (1, r"still run|jobs ran at once"),
     "two claims take the last slot": (5, r"jobs ran at once"),
     "limited job outlives its lease": (8, r"jobs ran at once"),
-    "last two ends miss each other": (1, r"was released at"),
+    "last two ends miss each other": (8, r"was released at"),
 }
 """Each with the seed to try first; `make teeth` tries all."""
 
