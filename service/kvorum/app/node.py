@@ -428,6 +428,8 @@ class Node:
     def halt(self) -> None:
         """Close the files at once, as the process is about to end: what was acknowledged is in the log."""
         self.consensus.halt()
+        if self._space_timer is not None:
+            self._space_timer.cancel()
         try:
             self.log.halt()  # Safety: its thread must not write once another process can open the directory
         finally:

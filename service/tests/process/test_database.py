@@ -544,6 +544,19 @@ print(next(rows))
     assert (ended.returncode, ended.stdout, ended.stderr) == (0, "('x', 1)\n", "")
 
 
+def test_program_ends_while_a_look_at_the_volume_is_due() -> None:
+    """The loop goes on for a moment after the store has closed. Here a look is due in every turn."""
+    program = """
+import kvorum, kvorum.app.node
+kvorum.app.node.SPACE_LOOK_S = 0
+db = kvorum.connect("memory:")
+db.set("x", 1)
+"""
+    ended = run([sys.executable, "-c", program])
+
+    assert (ended.returncode, ended.stdout, ended.stderr) == (0, "", "")
+
+
 def test_memory_is_gone_with_its_process() -> None:
     """No file stays, also if nobody closes it."""
     program = "import kvorum; db = kvorum.connect('memory:'); db.set('x', 1); print(db.db.client._node.directory)"
