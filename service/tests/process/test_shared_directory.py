@@ -116,17 +116,19 @@ def test_locks_leases_and_watches_outlast_the_owner(end, tmp_path):
 def test_processes_that_start_at_once_and_leave_one_by_one_lose_no_write(tmp_path):
     """They race for a directory that is not there yet, and each hands it on to whoever is still busy."""
     program = """
-import multiprocessing, sys, kvorum
+import multiprocessing, os, sys, kvorum
 fork, url = multiprocessing.get_context("fork"), f"file:{sys.argv[1]}/new/data?timeout=120"
-start = fork.Barrier(8)
+gate, latch = os.pipe()  # a Barrier would need room in /dev/shm
 def work(number):
-    start.wait()
+    os.close(latch)
+    os.read(gate, 1)  # ends when all have closed the latch
     with kvorum.connect(url) as db:
         for _ in range(5 * number):
             with db.lock("job", ttl=60):
                 db.set("n", db.get("n", 0) + 1)
 workers = [fork.Process(target=work, args=[number]) for number in range(8)]
 [worker.start() for worker in workers]
+os.close(latch)
 [worker.join() for worker in workers]
 print(kvorum.connect(url).get("n"))
 """
@@ -143,14 +145,13 @@ db = kvorum.connect(url)
 db.set("n", 100)
 if sys.argv[2] == "True":
     db.close()
-def begin():
-    global db
-    if sys.argv[2] == "True":
-        db = kvorum.connect(url)
-def work(_):
-    db.add("n")
-with multiprocessing.get_context("fork").Pool(3, begin) as pool:
-    pool.map(work, range(30))
+def work():
+    own = kvorum.connect(url) if sys.argv[2] == "True" else db
+    for _ in range(10):
+        own.add("n")
+pool = [multiprocessing.get_context("fork").Process(target=work) for _ in range(3)]  # a Pool needs room in /dev/shm
+[worker.start() for worker in pool]
+[worker.join() for worker in pool]
 print(kvorum.connect(url).get("n"))
 """
     assert run(program, tmp_path, closed) == ["130"]
@@ -310,9 +311,12 @@ def test_deleted_directory_is_not_made_anew_by_a_takeover(tmp_path):
     with owner_of(url), kvorum.connect(url) as db, ThreadPoolExecutor() as threads:
         waiting = threads.submit(next, db.watch())
         shutil.rmtree(tmp_path / "data")
-        for call in (waiting.result, lambda: db.set("k", 2)):
-            with pytest.raises(kvorum.DatabaseFailedError, match="was deleted or moved"):
-                call()
+        with pytest.raises(kvorum.DatabaseFailedError, match="was deleted or moved"):
+            waiting.result()
+        # The first write may still go out on a connection to the owner, which is about to end.
+        for error in ((kvorum.DatabaseFailedError, kvorum.OutcomeUnknownError), kvorum.DatabaseFailedError):
+            with pytest.raises(error, match="was deleted or moved"):
+                db.set("k", 2)
         assert not (tmp_path / "data").exists()
 
 
