@@ -245,7 +245,9 @@ def test_programs_that_live_for_one_slice_count_sweep_and_compact_together(node)
             node.upkeep._start_if_due()
             node.executor.sweeper.step()
         node.restart()
+    node.settle()  # a compaction takes longer than a slice, and RocksDB's own one depends on the machine's speed
 
+    assert node.executor.sweeper.removed_total == 0, "the short lives have left rows"
     assert node.engine.files().bytes < 0.7 * full
     assert not node.holds(value)
 

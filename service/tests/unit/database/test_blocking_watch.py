@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import gc
 import math
 import os
 import sys
@@ -58,10 +59,12 @@ def test_version_and_decoding_errors_belong_to_single_events(db):
 
 
 @pytest.mark.parametrize("alarm", [ValueError(), KeyboardInterrupt()])
-def test_interrupt_at_any_line_loses_and_repeats_nothing(db, alarm):
+def test_interrupt_at_any_line_loses_and_repeats_nothing(db, alarm, request):
     """The version stays, too. A trace function stands for the signal handler."""
     changes, struck, seen = db.watch("k"), set(), []
     write(db, range(3))
+    gc.disable()  # the handler would also strike the finalizers of other tests' garbage
+    request.addfinalizer(gc.enable)
 
     def handler(frame, event, _):
         place = frame.f_code.co_filename, frame.f_lineno
