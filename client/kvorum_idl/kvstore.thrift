@@ -82,13 +82,18 @@ struct DatabaseStats {
   10: optional i64 compaction_pending_bytes,
 }
 
-/** A member of the configuration in force; `last_contact_ms` is an age and absent if there never was contact. */
+/**
+ * A member of the configuration in force; `last_contact_ms` is an age and absent if there never was contact.
+ * `sickness` and `aside` are those of GetStatusResponse, as far as the answering node knows them.
+ */
 struct MemberInfo {
   1: required i32 node_id,
   2: required string kv_endpoint,
   3: optional string peer_endpoint,
   4: required bool voter = true,
   5: optional i64 last_contact_ms,
+  45: optional string sickness,
+  46: optional bool aside,
 }
 
 /** Keys with begin_key <= key < end_key in one family. Absent: from its first key on, or without an upper bound. */
@@ -609,6 +614,8 @@ struct GetStatusRequest {
 /**
  * `cluster_id` is hexadecimal, and empty while the node belongs to no cluster. A restored cluster has a new one.
  * `overview`, if asked for, is JSON for the console: checks, sizes and recent traffic.
+ * `sickness` says what makes the node slower than its peers: disk, full, store, cpu or network. A healthy node has none.
+ * `aside` is there, and true, while the node leaves its work to a healthy majority: clients should use the others.
  */
 struct GetStatusResponse {
   1: required bool success,
@@ -628,6 +635,8 @@ struct GetStatusResponse {
   33: optional string cluster_id,
   38: optional i32 cluster_version,
   44: optional string overview,
+  45: optional string sickness,
+  46: optional bool aside,
 }
 
 // --- the service ---------------------------------------------------------------------------------------------------

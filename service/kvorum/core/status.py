@@ -18,6 +18,21 @@ class Health:
     UNKNOWN = "unknown"
 
 
+class Sickness:
+    """What makes a node slower than its peers."""
+
+    DISK = "disk"
+    """Its log is slow or hangs."""
+    FULL = "full"
+    STORE = "store"
+    """Reads or applies are slow."""
+    CPU = "cpu"
+    """Its loop is starved."""
+    NETWORK = "network"
+    """Its links are slow or cut."""
+    ALL = (DISK, FULL, STORE, CPU, NETWORK)
+
+
 @dataclass(frozen=True, slots=True)
 class MemberStatus:
     """One configured member as seen from the answering node (contract section 7, NodeStatus and MemberInfo)."""
@@ -33,6 +48,9 @@ class MemberStatus:
     """Seconds since anything was last heard from it; 0 for the node itself, None if never."""
     uptime_s: float | None
     """Its own process age if learned, else None."""
+    sickness: str | None = None
+    aside: bool = False
+    """Both as in `NodeReport`, as far as the answering node knows them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,3 +69,7 @@ class NodeReport:
     members: tuple[MemberStatus, ...]
     cluster_id: bytes | None = None
     """None while it belongs to no cluster."""
+    sickness: str | None = None
+    """One of `Sickness`; None for a healthy node."""
+    aside: bool = False
+    """It has stepped aside: it leaves its work to a healthy majority."""

@@ -67,10 +67,16 @@ def status(report: NodeReport) -> dict[str, object]:
         "members": [_member_info(member) for member in report.members],
         "uptime_seconds": max(0, int(report.uptime_s)),
         "cluster_id": (report.cluster_id or b"").hex(),  # as text: old clients cannot skip other bytes
+        **_sickness(report),
     }
     if report.leader_id is not None:
         fields |= {"leader_id": report.leader_id, "leader_endpoint": report.leader_endpoint}
     return fields
+
+
+def _sickness(node: NodeReport | MemberStatus) -> dict[str, object]:
+    """The fields that only a sick node has."""
+    return {name: value for name, value in (("sickness", node.sickness), ("aside", node.aside)) if value}
 
 
 def _member_info(member: MemberStatus) -> object:
@@ -78,6 +84,7 @@ def _member_info(member: MemberStatus) -> object:
         "node_id": member.node_id,
         "kv_endpoint": member.client_endpoint,
         "voter": member.voter,
+        **_sickness(member),
     }
     if member.peer_endpoint:
         row["peer_endpoint"] = member.peer_endpoint

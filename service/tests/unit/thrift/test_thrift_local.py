@@ -120,6 +120,17 @@ async def test_status_of_the_answering_node(edge, line) -> None:
     assert (None, None) == (status.leader_id, status.leader_endpoint)
 
 
+async def test_status_names_only_sick_nodes(edge, line) -> None:
+    """A healthy node has neither field, so its status is that of earlier releases."""
+    nodes = three_nodes(edge.routing.nodes)
+    sick = replace(nodes.members[1], sickness="disk", aside=True)
+    edge.routing.nodes = replace(nodes, sickness="disk", aside=True, members=(nodes.members[0], sick))
+    status = await line.call("getStatus")
+
+    assert ("disk", True) == (status.sickness, status.aside)
+    assert [(None, None), ("disk", True)] == [(member.sickness, member.aside) for member in status.members]
+
+
 async def test_database_stats_count_what_happened(edge, line, wire) -> None:
     """Successful reads and writes, commits by outcome, each once; details only when asked for."""
     empty = (await line.call("getDatabaseStats")).database_stats
