@@ -7,7 +7,7 @@ import sys
 from typing import TYPE_CHECKING
 
 from kvorum.core.algorithms import DEFAULT
-from kvorum_sim import births, nemesis
+from kvorum_sim import births, nemesis, sick_nodes
 from kvorum_sim.cores.world import MACHINES
 from kvorum_sim.programs import story
 from kvorum_sim.scenario import Scenario, play_out
@@ -49,7 +49,7 @@ def main(arguments: list[str]) -> None:
     parser.add_argument(
         "--kind",
         action="append",
-        choices=sorted((*births.KINDS, *nemesis.ALL_KINDS, *story.KINDS)),
+        choices=sorted((*births.KINDS, *nemesis.ALL_KINDS, *story.KINDS, *sick_nodes.KINDS)),
         help="instead of the seed's own mix",
     )
     parser.add_argument("--edge", action=argparse.BooleanOptionalAction, help="whether clients use kvorum_client")

@@ -193,8 +193,10 @@ class Applications(Workload):
         """Let some clients watch the changes of the others."""
         await self._followers.run()
 
-    def judge_watchers(self, reference: Reference) -> None:
-        """Check that each of them saw exactly the changes of its range."""
+    def judge_clients(self, reference: Reference) -> None:
+        """Check that each watcher saw exactly the changes of its range, and that no write landed late."""
+        if wrong := self._edge.ledger.judge(reference, self.world.probes):
+            self.world.violated(wrong)
         self._followers.judge(reference)
 
     def judge_end(self, process: Process) -> None:

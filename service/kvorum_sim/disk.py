@@ -157,6 +157,8 @@ class LogDisk:
     sync_delay_s: float
     segment_bytes: int
     shadow: Shadow = field(default_factory=Shadow)
+    slow_s: float = 0.0
+    """What a sickness adds to each sync."""
     lying: bool = False
     """Reports writes as durable without syncing them. No log survives this; tests use it to show that the checks
     notice."""
@@ -352,7 +354,7 @@ class SimulatedLog(SegmentedLog):
             self._end(error)
             self._tell()
             return
-        delay = self._disk.sync_delay_s * self._disk.chance.uniform(0.7, 1.3)
+        delay = (self._disk.sync_delay_s + self._disk.slow_s) * self._disk.chance.uniform(0.7, 1.3)
         self._time.call_later(delay, self._finish)
 
     def _round(self) -> None:

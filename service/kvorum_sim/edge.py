@@ -17,6 +17,7 @@ from kvorum.thrift.protocol.scanner import Malformed
 from kvorum.thrift.server import ThriftServer
 from kvorum.thrift.settings import ThriftSettings
 from kvorum_client import KvorumClient
+from kvorum_sim.abandoned import Ledger
 from kvorum_sim.calls import DEADLINE_SLACK_S, UNKNOWN_CODES
 from kvorum_sim.probes import Probe
 from kvorum_sim.sockets import SimulatedSockets
@@ -60,6 +61,7 @@ class Clients:
         self.sockets = SimulatedSockets(loop, network, seed=seed, probes=probes)
         self.attempts: dict[tuple[bytes, int], list[Attempt]] = {}
         """Every attempt of every write that has an identity."""
+        self.ledger = Ledger()
         self.violated = violated
 
     def new_client(self, place: str, endpoints: list[str], seed: str, **options: Any) -> KvorumClient:

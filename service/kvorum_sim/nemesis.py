@@ -12,7 +12,8 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from kvorum.core.errors import StorageFailedError
 from kvorum.core.machine import TransferAsked
-from kvorum_sim import members
+from kvorum_sim import members, sicknesses
+from kvorum_sim.impatient import Impatient
 from kvorum_sim.probes import Probe
 from kvorum_sim.restarts import restart, victim
 
@@ -193,6 +194,21 @@ async def _slow_disk(world: World) -> bool:
     return True
 
 
+async def _slow_nodes(world: World) -> bool:
+    """Make one node slow, a minority or all: for some seconds, or again and again."""
+    chance, process = world.chance, victim(world)
+    if process is None:
+        return False
+    others = [node_id for node_id in world.node_ids if node_id != process.node_id]
+    more = chance.choice((0, 0, len(others) // 2 - 1, len(others)))
+    nodes = [process.node_id, *chance.sample(others, max(0, more))]
+    sickness = chance.choice(list(sicknesses.SLOW.values()))
+    for seconds in chance.choice(((1.0,), (2.5,), (0.4, 0.4, 0.4))):
+        await asyncio.gather(*(sickness(world, node_id, seconds) for node_id in nodes))
+        await asyncio.sleep(0.3)
+    return True
+
+
 async def _disk_full(world: World) -> bool:
     """Fill one disk for a while."""
     process = victim(world)
@@ -346,6 +362,7 @@ KINDS: Final[dict[str, Strike]] = {
     "reordering": _reordering,
     "slow network": _slow_network,
     "slow disk": _slow_disk,
+    "slow nodes": _slow_nodes,
     "disk full": _disk_full,
     "store full": _store_full,
     "disk failure": _disk_failure,
@@ -430,6 +447,11 @@ async def _torn_request(world: World) -> bool:
     return await _torn(world, to_client=False)
 
 
+async def _abandoned_writes(world: World) -> bool:
+    """Let a new client give up writes that arrive late."""
+    return await Impatient(world).run()
+
+
 def _sockets(world: World) -> SimulatedSockets:
     assert world.clients is not None, "these faults need a world with an edge"
     return world.clients.sockets
@@ -441,6 +463,7 @@ CLIENT_KINDS: Final[dict[str, Strike]] = {
     "client reset": _client_reset,
     "torn reply": _torn_reply,
     "torn request": _torn_request,
+    "abandoned writes": _abandoned_writes,
 }
 """Faults of clients; only for worlds with an edge."""
 

@@ -228,6 +228,8 @@ class _Channel:
     def _launch(self, kind: int, payload: bytes) -> None:
         network = self._network
         due = network.loop.now + network.delay() + len(payload) / network.bytes_per_s
+        if network.slow_s:
+            due += max(network.slow_s.get(end.node_id, 0.0) for end in (self.sender, self.receiver))
         if due > self._last_due:  # noqa: PLR1730 - `max` costs more
             self._last_due = due
         self._flight.append((self._last_due, kind, payload))

@@ -45,6 +45,8 @@ class _Frequent:
     LEASE_OUTLIVED_LEADER: Final = "lease renewed by leaders of different terms"
     KEY_ENDED: Final = "key ended by its time"
     REPLY_TORN: Final = "connection of a client cut in the middle of a reply"
+    GIVEN_UP_APPLIED: Final = "write that was given up took effect"
+    GIVEN_UP_LOST: Final = "write that was given up never took effect"
 
 
 class _OfPrograms:
@@ -77,6 +79,7 @@ class Probe(_Frequent, _OfPrograms):
     DAMAGE_REFUSED: Final = "damaged log refused at the start"
     START_REFUSED: Final = "start refused because the disk is full"
     SYNC_HANGS: Final = "node silent while a sync hangs"
+    STEPPED_ASIDE: Final = "sick node stepped aside"
     MEMBER_CHANGED: Final = "committed change of the members"
     TRANSFERRED: Final = "leadership handed over on request"
     WATCH_TOO_OLD: Final = "watch was told that history is gone"

@@ -124,6 +124,8 @@ class _WatchedExecutor(KvStoreExecutor):
 
     def apply(self, entries: Sequence[Entry]) -> Iterator[list[Applied | Refusal | None] | None]:
         self._witness.applying(self._process, entries)
+        if seconds := self._process.disk.slow_store_s:
+            self._process.loop.block(seconds)
         return super().apply(entries)
 
 
@@ -191,7 +193,7 @@ class _WatchedHandler:
         for delay in self._witness.fate(self._process, peer):
             if delay:
                 loop.call_later(delay, handler, peer, incarnation, kind, payload)
-            elif loop.alive and not loop.paused:
+            elif loop.alive and not loop.paused and not loop.blocked:
                 handler(peer, incarnation, kind, payload)
             else:
                 loop.now_or_held(handler, peer, incarnation, kind, payload)
@@ -237,6 +239,8 @@ class Disk:
     """The snapshot that its store was installed from, as long as the log may not have been reset to it."""
     wall_jump_ms: int = 0
     """How far the wall clock of its machine is ahead; a restart doesn't correct that."""
+    slow_store_s: float = 0.0
+    """How long the store blocks the loop for each group that is applied."""
 
     def copy(self) -> Copy:
         """Copy the directory of a node that is down."""
@@ -374,8 +378,8 @@ class Process:
         return self.loop.paused
 
     def clock(self) -> float:
-        """Monotonic seconds of this machine."""
-        return self._time.now + self._clock_offset
+        """Monotonic seconds of this machine. A call that blocks the loop has taken its time when it returns."""
+        return (self.loop.blocked_until if self.loop.blocked else self._time.now) + self._clock_offset
 
     def wall_ms(self) -> int:
         """The wall clock of this machine."""

@@ -1,4 +1,4 @@
-"""The event loop of one simulated process: its callbacks end with the process and wait while it is paused."""
+"""The event loop of one simulated process: its callbacks end with it, and wait while it is paused or blocked."""
 
 from __future__ import annotations
 
@@ -32,6 +32,8 @@ class ProcessLoop(BareLoop):
         self.alive = True
         self.paused = False
         self.resumed_at = 0.0
+        self.blocked = False
+        self.blocked_until = 0.0
         self._tasks: dict[asyncio.Task[Any], None] = {}
         self._held: list[tuple[Callable[..., object], tuple[object, ...]]] = []
 
@@ -75,12 +77,15 @@ class ProcessLoop(BareLoop):
         for task in list(self._tasks):
             task.cancel()
 
+    def _waits(self) -> bool:
+        return (self.paused or self.blocked) and self.alive
+
     @types.coroutine
     def _steps(self, coro: Coroutine[Any, Any, T]) -> Generator[Any, None, T]:
         error: BaseException | None = None
         while True:
             try:
-                while self.paused and self.alive:
+                while self._waits():
                     waiting = self._loop.create_future()
                     self._held.append((_wake, (waiting,)))
                     yield from waiting
@@ -107,6 +112,20 @@ class ProcessLoop(BareLoop):
     def resume(self) -> None:
         """End a pause and run what is due."""
         self.paused = False
+        self._release()
+
+    def block(self, seconds: float) -> None:
+        """Run no further callback for this long, as after a slow system call. Unlike a pause, this cuts no link."""
+        self.blocked_until = max(self.blocked_until, self._loop.now) + seconds
+        self.blocked = True
+        self._loop.call_at(self.blocked_until, self._unblock, self.blocked_until)
+
+    def _unblock(self, due: float) -> None:
+        if due == self.blocked_until:
+            self.blocked = False
+            self._release()
+
+    def _release(self) -> None:
         self.resumed_at = self._loop.time()
         held, self._held = self._held, []
         for callback, args in held:
@@ -117,7 +136,7 @@ class ProcessLoop(BareLoop):
         self._run(callback, args)
 
     def _run(self, callback: Callable[..., object], args: tuple[object, ...]) -> None:
-        if self.paused:
+        if self.paused or self.blocked:
             self._held.append((callback, args))
         elif self.alive:
             callback(*args)

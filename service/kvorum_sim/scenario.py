@@ -17,11 +17,11 @@ from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.core.algorithms import DEFAULT
-from kvorum_sim import births, nemesis
+from kvorum_sim import births, nemesis, sick_nodes
 from kvorum_sim.applications import Applications
 from kvorum_sim.calls import Violation
 from kvorum_sim.leases import HOLDERS, Holders
-from kvorum_sim.linearizability import Kind, Outcome, check
+from kvorum_sim.linearizability import Outcome, check
 from kvorum_sim.members import settle_members
 from kvorum_sim.model import Reference, judge
 from kvorum_sim.probes import Probe
@@ -48,6 +48,8 @@ BIRTH_EVERY: Final = 4
 """One seed in this many begins with faults while the cluster forms."""
 PROGRAMS_EVERY: Final = 6
 """One seed in this many runs programs with locks, leases and watches."""
+SICK_EVERY: Final = 12
+"""One seed in this many has sick nodes, and checks how long they hold clients up."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,20 +83,18 @@ class Scenario:
     ) -> Scenario:
         """Draw one to three kinds of fault, three or five nodes, and a speed; ``short``: a third of the faults."""
         chance = random.Random(f"scenario {seed}")
-        drawn = _met_by_the_store(seed, chance.sample(_DRAWN, chance.choice((1, 2, 2, 3))))
+        drawn = _with_slow_nodes(seed, _met_by_the_store(seed, chance.sample(_DRAWN, chance.choice((1, 2, 2, 3)))))
         programs = edge is not False and _has_programs(seed, kinds)
         edge = _has_edge(seed, kinds) if edge is None else edge
-        if programs:
-            drawn = _faults_of_programs(seed)
-        elif edge and not kinds:
-            drawn = _with_client_faults(seed, drawn)
+        if edge:
+            drawn = _faults_with_edge(seed, drawn, short=short)
         birth = _birth(seed, kinds)
         kinds = tuple(kind for kind in kinds or drawn if kind not in births.KINDS)
         bounds = Bounds(
             retain_entries=chance.choice((5, 20, 100, 10_000)),
             flush_entries=chance.choice((10, 30, 100, 50_000)),
             algorithm=algorithm,
-            earlier=frozenset() if birth or programs else _earlier(seed),
+            earlier=frozenset() if any((birth, programs, _has_sick_nodes(seed, kinds))) else _earlier(seed),
         )
         nodes, faults = chance.choice((3, 3, 3, 5)), chance.randrange(10, 16) / max(1, len(kinds))
         return cls(
@@ -117,7 +117,7 @@ class Scenario:
         return clients + " + ".join((self.birth, *self.kinds) if self.birth else self.kinds)
 
 
-_DRAWN: Final = sorted(nemesis.KINDS.keys() - {"store full"})
+_DRAWN: Final = sorted(nemesis.KINDS.keys() - {"store full", "slow nodes"})
 
 
 def _met_by_the_store(seed: int, kinds: list[str]) -> tuple[str, ...]:
@@ -125,6 +125,11 @@ def _met_by_the_store(seed: int, kinds: list[str]) -> tuple[str, ...]:
     if random.Random(f"full {seed}").random() < 0.5:
         kinds = ["store full" if kind == "disk full" else kind for kind in kinds]
     return tuple(sorted(kinds))
+
+
+def _with_slow_nodes(seed: int, kinds: tuple[str, ...]) -> tuple[str, ...]:
+    """Add slow nodes to one history in six."""
+    return tuple(sorted((*kinds, "slow nodes"))) if random.Random(f"slow {seed}").random() < 1 / 6 else kinds
 
 
 def _earlier(seed: int) -> frozenset[int]:
@@ -135,7 +140,7 @@ def _earlier(seed: int) -> frozenset[int]:
 
 def _has_edge(seed: int, kinds: tuple[str, ...] | None) -> bool:
     """The default for ``edge``: by the seed's number, or for chosen kinds only if they need it."""
-    if _has_programs(seed, kinds):
+    if _has_programs(seed, kinds) or _has_sick_nodes(seed, kinds):
         return True
     return not seed % EDGE_EVERY if kinds is None else any(kind in nemesis.CLIENT_KINDS for kind in kinds)
 
@@ -152,6 +157,19 @@ def _faults_of_programs(seed: int) -> tuple[str, ...]:
     return tuple(sorted(kinds | {kind for kind in story.MEANWHILE if chance.random() < 0.5}))
 
 
+def _has_sick_nodes(seed: int, kinds: tuple[str, ...] | None) -> bool:
+    """By the seed's number, or for chosen kinds if one of them is an episode of sick nodes."""
+    del seed
+    return any(kind in sick_nodes.KINDS for kind in kinds or ())
+
+
+def _episodes(seed: int, *, short: bool) -> tuple[str, ...]:
+    """One episode in which a minority is sick, and one of any other kind."""
+    chance = random.Random(f"episodes {seed}")
+    kinds = chance.choice(sick_nodes.KINDS[:3]), chance.choice(sick_nodes.KINDS[3:])
+    return (chance.choice(kinds),) if short else kinds
+
+
 def _birth(seed: int, kinds: tuple[str, ...] | None) -> str:
     """The kind of birth: by the seed's number, or for chosen kinds only if one of them is a birth."""
     if kinds is None:
@@ -159,10 +177,17 @@ def _birth(seed: int, kinds: tuple[str, ...] | None) -> str:
     return next((kind for kind in kinds if kind in births.KINDS), "")
 
 
+def _faults_with_edge(seed: int, kinds: tuple[str, ...], *, short: bool) -> tuple[str, ...]:
+    """What becomes of a seed's own kinds if its clients use kvorum_client."""
+    if _has_programs(seed, None):
+        return _faults_of_programs(seed)
+    return _episodes(seed, short=short) if _has_sick_nodes(seed, None) else _with_client_faults(seed, kinds)
+
+
 def _with_client_faults(seed: int, kinds: tuple[str, ...]) -> tuple[str, ...]:
     """Usually add faults of the clients' connections, and sometimes use only these."""
     chance = random.Random(f"clients {seed}")
-    theirs = chance.sample(sorted(nemesis.CLIENT_KINDS), chance.choice((0, 1, 1, 2)))
+    theirs = chance.sample(sorted(nemesis.CLIENT_KINDS.keys() - {"abandoned writes"}), chance.choice((0, 1, 1, 2)))
     ours = () if theirs and chance.random() < 0.1 else kinds
     return tuple(sorted((*ours, *theirs)))
 
@@ -238,8 +263,11 @@ def play_out(
     world = make_world(seed, nodes=scenario.nodes, bounds=scenario.bounds, pods=pods, edge=scenario.edge)
     replay = replay_command(seed, kinds, edge=edge, algorithm=algorithm, short=short)
     try:
-        told = story.Story(world, scenario.kinds, scenario.faults).play() if scenario.programs else None
-        return world, world.run(told or _story(world, scenario, begun))
+        if scenario.programs:
+            return world, world.run(story.Story(world, scenario.kinds, scenario.faults).play())
+        if _has_sick_nodes(seed, scenario.kinds):
+            return world, world.run(sick_nodes.Story(world, scenario.kinds).play())
+        return world, world.run(_story(world, scenario, begun))
     except Exception as error:
         error.add_note(f"at {world.now() - world.loop.start:.6f} s; replay with: {replay}")
         raise
@@ -366,7 +394,7 @@ def _judge(world: World, workload: Workload, holders: Holders | None) -> None:
     world.check_equal_states()
     world.inspector.recheck(world.alive)
     reference = Reference(world.records)
-    workload.judge_watchers(reference)
+    workload.judge_clients(reference)
     wrong = judge(reference, workload.commits, workload.reads)
     if wrong is not None:
         world.violated(wrong)
@@ -381,18 +409,23 @@ def _judge(world: World, workload: Workload, holders: Holders | None) -> None:
     workload.judge_retries(reference.retries)
     if holders is not None:
         holders.judge(reference)
-    lost = [o for o in world.history if o.kind == Kind.SET and o.outcome == Outcome.OK and o.key[:4] == b"own-"]  # type: ignore[index]
-    for operation in lost:
-        for process in world.alive:
-            if process.executor.get(b"", operation.key) != operation.argument:  # type: ignore[arg-type]
-                world.violated(f"{process!r} lost an acknowledged write: {operation}")
-    for operation in world.history:
-        if operation.outcome == Outcome.UNKNOWN and operation.key[:4] == b"own-":  # type: ignore[index]
-            there = world.alive[0].executor.get(b"", operation.key) is not None  # type: ignore[arg-type]
-            world.probes[Probe.UNKNOWN_APPLIED if there else Probe.UNKNOWN_LOST] += 1
+    _judge_own_keys(world)
     verdict = check(world.history)
     if not verdict:
         raise Violation(verdict.explanation)
+
+
+def _judge_own_keys(world: World) -> None:
+    """Check the keys that only one write sets, and count what became of unknown outcomes."""
+    own = [o for o in world.history if o.key[:4] == b"own-"]  # type: ignore[index]
+    for operation in own:
+        if operation.outcome == Outcome.OK:
+            for process in world.alive:
+                if process.executor.get(b"", operation.key) != operation.argument:  # type: ignore[arg-type]
+                    world.violated(f"{process!r} lost an acknowledged write: {operation}")
+        elif operation.outcome == Outcome.UNKNOWN:
+            there = world.alive[0].executor.get(b"", operation.key) is not None  # type: ignore[arg-type]
+            world.probes[Probe.UNKNOWN_APPLIED if there else Probe.UNKNOWN_LOST] += 1
 
 
 def totals(verdicts: list[Verdict]) -> dict[str, Any]:

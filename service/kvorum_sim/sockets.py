@@ -28,7 +28,11 @@ if TYPE_CHECKING:
     """A client by its name, a node by its id."""
 
 SERVICE: Final = "kvorum"
-"""A name that resolves to some node that listens, as the name of a Kubernetes service does."""
+"""
+One address that a balancer spreads over the nodes, as a Kubernetes Service does.
+
+The balancer leaves out a node whose process has ended. It does not notice that a machine is frozen or without power.
+"""
 
 WINDOWS: Final = (2_048, 65_536, 65_536, 262_144)
 """Sizes of the TCP window; each connection draws one."""
@@ -88,6 +92,8 @@ class SimulatedSockets:
         self.probes = probes
         self.held = 0
         """How often a cut held bytes back."""
+        self.tunnels: dict[str, NodeId] = {}
+        """Clients that reach only one node, through `SERVICE`, as with a port-forward."""
         self._trap: Trap | None = None
         self._network = network
         self._cuts: Counter[tuple[Place, Place]] = Counter()
@@ -118,7 +124,7 @@ class SimulatedSockets:
             OSError: Nobody listens there, or it can't be reached.
         """
         del port  # every node has its own name
-        node_id = self._resolve(host)
+        node_id = self._resolve(place, host)
         for _ in range(SYN_TRIES):
             await asyncio.sleep(self.delay())
             if not self._passes(place, node_id):
@@ -142,9 +148,13 @@ class SimulatedSockets:
             raise _reset_error()
         return client, client.serve(factory)
 
-    def _resolve(self, host: str) -> NodeId:
+    def _resolve(self, place: str, host: str) -> NodeId:
+        if place in self.tunnels:
+            if host != SERVICE:
+                raise OSError(errno.EHOSTUNREACH, "no route to host")
+            return self.tunnels[place]
         if host == SERVICE:
-            there = sorted(self._listeners)
+            there = sorted(self._listeners.keys() | self._without_power)
             if not there:
                 raise OSError(errno.EHOSTUNREACH, "no node is ready")
             return self.chance.choice(there)
@@ -175,6 +185,11 @@ class SimulatedSockets:
             del self._cuts[sender, receiver]
             for end in self._all(sender, receiver):
                 end.outgoing.go_on()
+
+    def hold(self, place: str, seconds: float) -> None:
+        """Delay what a client sends on its present connections, as lost packets do. New connections are quick."""
+        for end in self._at(place):
+            end.outgoing.hold(self.loop.time() + seconds)
 
     def _give_up(self, sender: Place, receiver: Place) -> None:
         if (sender, receiver) in self._cuts:
@@ -298,6 +313,9 @@ class _Flow:
             msg = f"{self.waiting_bytes} bytes wait at {self.sender.place!r}: it does not heed pause_writing"
             raise SimulationError(msg)
         self.pump()
+
+    def hold(self, until: float) -> None:
+        self._last_due = max(self._last_due, until)
 
     def forget_waiting(self) -> None:
         self._waiting.clear()

@@ -25,6 +25,8 @@ class Wire:
         self.delay_s_min = 0.0001
         self.delay_s_max = 0.0010
         self.bytes_per_s = 500e6
+        self.slow_s: dict[NodeId, float] = {}
+        """What a sickness adds to each frame from or to a node."""
         self.frames_delivered = 0
         self._cuts: dict[tuple[NodeId, NodeId], float] = {}
         """Directions that are cut, with the time of each cut."""

@@ -103,8 +103,8 @@ class Workload:
     async def watch(self) -> None:
         """Watch for changes until the end, if these clients do so."""
 
-    def judge_watchers(self, reference: Reference) -> None:
-        """Check that watchers saw exactly the changes in the log."""
+    def judge_clients(self, reference: Reference) -> None:
+        """Check what only kvorum_client promises, if these clients use it."""
 
     def judge_end(self, process: Process) -> None:
         """Check that the counter contains all acknowledged increments and no others."""

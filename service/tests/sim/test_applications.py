@@ -16,10 +16,10 @@ from kvorum_client._base.retry import CallKind, Retry
 from kvorum_client._calls import calls
 from kvorum_client._connections import connection
 from kvorum_client._connections.connection import ConnectionLostError
-from kvorum_sim import applications, edge, nemesis
+from kvorum_sim import applications, edge, nemesis, sick_nodes
 from kvorum_sim.linearizability import Outcome
 from kvorum_sim.probes import Probe
-from kvorum_sim.scenario import EDGE_EVERY, Scenario, Verdict, examine, play_out
+from kvorum_sim.scenario import EDGE_EVERY, SICK_EVERY, Scenario, Verdict, examine, play_out
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from kvorum_client._connections.pool import NodePool
     from kvorum_client.errors import KvorumError
 
-SEEDS = [seed for seed in range(30_000, 30_030) if not Scenario.drawn(seed).programs]
+SEEDS = [seed for seed in range(30_000, 30_030) if not Scenario.drawn(seed).programs and seed % SICK_EVERY != 10]
 
 
 def findings(seeds: range, kinds: tuple[str, ...]) -> Iterator[str]:
@@ -63,7 +63,7 @@ def test_applications_of_a_seed_lose_nothing(seed: int) -> None:
     assert verdict.verdict in {"counted", "inconclusive"}, f"{verdict.reason}\nreplay with: {verdict.replay}"
 
 
-@pytest.mark.parametrize("kind", sorted(nemesis.CLIENT_KINDS))
+@pytest.mark.parametrize("kind", sorted(nemesis.CLIENT_KINDS.keys() - {"abandoned writes"}))
 def test_every_fault_of_clients_takes_effect_and_breaks_nothing(kind: str) -> None:
     """Each kind alone, as often as planned; such a kind brings the edge with it."""
     verdict = counted(examine(77, (kind,), short=True))
@@ -92,9 +92,10 @@ def test_applications_same_seed_twice_gives_the_identical_run() -> None:
 
 
 def test_share_of_seeds_with_the_edge() -> None:
-    """Every third seed has it, whatever else it draws, and so have those with programs."""
+    """Every third seed has it, whatever else it draws, and so have those with programs or sick nodes."""
     drawn = [Scenario.drawn(seed) for seed in range(30)]
-    assert [not each.seed % EDGE_EVERY or each.programs for each in drawn] == [scenario.edge for scenario in drawn]
+    wanted = [not each.seed % EDGE_EVERY or each.programs or each.kinds[0] in sick_nodes.KINDS for each in drawn]
+    assert wanted == [scenario.edge for scenario in drawn]
     assert not any(set(scenario.kinds) & set(nemesis.CLIENT_KINDS) for scenario in drawn if not scenario.edge)
     without = Scenario.drawn(3, edge=False)
     assert Scenario.drawn(3).nodes == without.nodes
