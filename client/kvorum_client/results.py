@@ -62,6 +62,10 @@ class Member:
     voter: bool
     last_contact_ms: int | None
     """Age of the last contact as seen there; None if never."""
+    sickness: str | None = None
+    """See `NodeStatus.sickness`."""
+    aside: bool = False
+    """See `NodeStatus.aside`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,6 +90,10 @@ class NodeStatus:
     """Empty while the node belongs to no cluster; None from releases before 0.3.0."""
     cluster_version: int = 0
     """What all members can do, as far as this node has applied it; 0 from releases before 0.3.0."""
+    sickness: str | None = None
+    """What makes the node slower than its peers: ``disk``, ``full``, ``store``, ``cpu`` or ``network``."""
+    aside: bool = False
+    """Whether the node has stepped aside: it is sick, and leaves its work to a healthy majority."""
 
 
 def node_status(endpoint: str, reply: Any) -> NodeStatus:
@@ -100,14 +108,19 @@ def node_status(endpoint: str, reply: Any) -> NodeStatus:
         commit_index=reply.commit_index or 0,
         applied_index=reply.applied_index or 0,
         low_watermark=reply.low_watermark or 0,
-        members=tuple(
-            Member(member.node_id, member.kv_endpoint, member.peer_endpoint, member.voter, member.last_contact_ms)
-            for member in reply.members or ()
-        ),
+        members=tuple(map(_member, reply.members or ())),
         server_version=reply.server_version or "",
         uptime_seconds=reply.uptime_seconds or 0,
         cluster_id=reply.cluster_id,
         cluster_version=reply.cluster_version or 0,
+        sickness=reply.sickness,
+        aside=bool(reply.aside),
+    )
+
+
+def _member(row: Any) -> Member:
+    return Member(
+        row.node_id, row.kv_endpoint, row.peer_endpoint, row.voter, row.last_contact_ms, row.sickness, bool(row.aside)
     )
 
 

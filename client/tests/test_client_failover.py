@@ -559,6 +559,18 @@ async def test_status_all_shows_who_is_missing(nodes, client):
     assert isinstance(answers[nodes[1].endpoint], UnavailableError)
 
 
+async def test_status_names_the_sickness_of_a_node_and_of_its_members(nodes, client):
+    """A healthy node, and a node of an earlier release, send neither field."""
+    sick = {"sickness": "disk", "aside": True}
+    members = [kvorum_idl.MemberInfo(node_id=0, kv_endpoint=nodes[0].endpoint, voter=True, **sick)]
+    nodes[0].on("getStatus", nodes[0].scripts["getStatus"] | sick | {"members": members})
+
+    first, second = [await client.status(node.endpoint) for node in nodes[:2]]
+
+    assert (first.sickness, first.aside) == (first.members[0].sickness, first.members[0].aside) == ("disk", True)
+    assert (second.sickness, second.aside) == (None, False)
+
+
 async def test_cluster_health_is_taken_from_the_first_node_that_answers(nodes, client):
     """A node that is down does not hide the cluster's health."""
     import kvorum_idl  # noqa: PLC0415 - structs of this test only
