@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo quick test conditions frameworks django oldest limits coverage e2e e2e-kind check fix bench programs failover queue queue-soak tasks tasks-soak moments archive strategies calls steady endurance restart sim crash teeth abuse lock docs metrics-docs aiorocksdb raftos clean
+.PHONY: help install demo quick test conditions frameworks django oldest limits coverage e2e e2e-kind check fix bench programs failover sick false-alarms queue queue-soak tasks tasks-soak moments archive strategies calls steady endurance restart sim crash teeth abuse lock docs metrics-docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -129,6 +129,12 @@ programs: $(READY) ## measure the calls of Python programs beside etcd, Redis an
 
 failover: $(READY) ## measure a writer's pause when the leader is killed or frozen, beside etcd; FAILOVER=--help
 	@$(MEASURE) failover $(FAILOVER)
+
+sick: $(READY) ## measure what programs feel while one node is slow, full or cut off, beside etcd; SICK=--help
+	@$(MEASURE) sick $(SICK)
+
+false-alarms: $(READY) ## check that a cluster which is slow everywhere keeps its leader; ALARMS=--help
+	@$(MEASURE) false-alarms $(ALARMS)
 
 queue: $(READY) ## measure the job queue beside RQ on Redis; QUEUE=--help
 	@$(MEASURE) job-queue $(QUEUE)

@@ -219,53 +219,56 @@ class Kvorum(Cluster):
 
 
 class Etcd(Cluster):
-    """Three etcd processes with their default settings, but for the flags."""
+    """Some etcd processes with their default settings, but for the flags."""
 
     name = "etcd"
     protocol = "grpc"
     log_folder = "member/wal"
+    advertised_host = "127.0.0.1"
 
     def __init__(
-        self, folder: Path, binary: str, certificates: Certificates | None = None, flags: Sequence[str] = ()
-    ) -> None:
+        self, folder: Path, binary: str, certificates: Certificates | None = None, flags: Sequence[str] = (),
+        *, nodes: int = NODES,
+    ) -> None:  # fmt: skip
         super().__init__(folder, certificates)
         self.binary = binary
         self.flags = flags
+        ports = self._ports(2 * nodes)
+        self._pairs = list(zip(ports[:nodes], ports[nodes:], strict=True))
+        """The client port and the peer port of each node."""
+        self.endpoints = [f"127.0.0.1:{client}" for client, _ in self._pairs]
+        self.nodes = [self._node(number) for number in range(nodes)]
 
     def version(self) -> str:
         """First line of `etcd --version`."""
         output = subprocess.run([self.binary, "--version"], capture_output=True, text=True, check=True)
         return output.stdout.splitlines()[0]
 
-    def start(self) -> None:
-        """Start a static cluster and wait for its leader."""
-        ports = self._ports(2 * NODES)
-        pairs = list(zip(ports[:NODES], ports[NODES:], strict=True))
-        self.endpoints = [f"127.0.0.1:{client}" for client, _ in pairs]
+    def _node(self, number: int) -> Process:
+        """One member of a static cluster."""
+        client, peer = self._pairs[number]
         scheme = "http" if self.certificates is None else "https"
-        members = ",".join(f"n{number}={scheme}://127.0.0.1:{peer}" for number, (_, peer) in enumerate(pairs))
-        for number, (client, peer) in enumerate(pairs):
-            options = {
-                "name": f"n{number}",
-                "data-dir": str(self.data_directory(number)),
-                "log-level": "error",
-                "listen-client-urls": f"{scheme}://127.0.0.1:{client}",
-                "advertise-client-urls": f"{scheme}://127.0.0.1:{client}",
-                "listen-peer-urls": f"{scheme}://127.0.0.1:{peer}",
-                "initial-advertise-peer-urls": f"{scheme}://127.0.0.1:{peer}",
-                "initial-cluster": members,
-                "initial-cluster-state": "new",
-            }
-            if (tls := self.certificates) is not None:
-                files = {"cert-file": tls.certificate, "key-file": tls.key, "trusted-ca-file": tls.ca}
-                # Nodes prove to each other who they are, clients do not: as with kvorum.
-                options |= {f"peer-{name}": path for name, path in files.items()} | {"peer-client-cert-auth": "true"}
-                options |= {name: path for name, path in files.items() if name != "trusted-ca-file"}
-            flags = [f"--{key}={value}" for key, value in options.items()]
-            node = Process([self.binary, *self.flags], flags, self.folder / f"node{number}.out")
-            node.not_inherited = ("ETCD_",)
-            self.nodes = [*self.nodes, node]
-        super().start()
+        advertised = f"{scheme}://{self.advertised_host}"
+        options = {
+            "name": f"n{number}",
+            "data-dir": str(self.data_directory(number)),
+            "log-level": "error",
+            "listen-client-urls": f"{scheme}://127.0.0.1:{client}",
+            "advertise-client-urls": f"{advertised}:{client}",
+            "listen-peer-urls": f"{scheme}://127.0.0.1:{peer}",
+            "initial-advertise-peer-urls": f"{advertised}:{peer}",
+            "initial-cluster": ",".join(f"n{each}={advertised}:{port}" for each, (_, port) in enumerate(self._pairs)),
+            "initial-cluster-state": "new",
+        }
+        if (tls := self.certificates) is not None:
+            files = {"cert-file": tls.certificate, "key-file": tls.key, "trusted-ca-file": tls.ca}
+            # Nodes prove to each other who they are, clients do not: as with kvorum.
+            options |= {f"peer-{name}": path for name, path in files.items()} | {"peer-client-cert-auth": "true"}
+            options |= {name: path for name, path in files.items() if name != "trusted-ca-file"}
+        flags = [f"--{key}={value}" for key, value in options.items()]
+        node = Process([self.binary, *self.flags], flags, self.folder / f"node{number}.out")
+        node.not_inherited = ("ETCD_",)
+        return node
 
     def find_leader(self) -> str | None:
         """Ask each node's status through the JSON gateway of its client port; it needs no etcdctl."""

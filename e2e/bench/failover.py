@@ -1,9 +1,9 @@
 """
 The longest pause of one blocking writer when the leader is killed or frozen, beside etcd.
 
-Both stores have their default settings. kvorum's writer is `kvorum.connect` with all three endpoints. It increments a
-counter, so a lost or doubled write ends the run. etcd's writer puts a key at a follower, and sends the put again
-whenever 50 ms pass without an answer.
+Both stores have their default settings. kvorum's writer is `kvorum.connect` with all three endpoints, or with the
+one address of a balancer. It increments a counter, so a lost or doubled write ends the run. etcd's writer puts a key at
+a follower, and sends the put again whenever 50 ms pass without an answer.
 """
 
 import contextlib
@@ -18,6 +18,7 @@ from typing import Final
 
 import kvorum
 from bench.clusters import BenchError, Cluster, Etcd, Kvorum
+from bench.network import Network
 from bench.runner import Harness, Parser, alternate
 from bench.verdicts import at_most
 
@@ -32,19 +33,26 @@ TRY_S_MAX: Final = 60.0
 def add_options(parser: Parser) -> None:
     """The number of tries and the limits."""
     parser.etcd()
+    parser.add_argument("--addresses", default="all", choices=("all", "one"), help="of kvorum's writer (default: all)")
     parser.number("--tries", 20, "of each signal on each store")
     parser.number("--kill-ms", 100.0, "limit for kvorum's median after SIGKILL")
     parser.number("--freeze-ms", 1000.0, "limit for kvorum's median after SIGSTOP")
 
 
 @contextlib.contextmanager
-def writer(cluster: Cluster) -> Iterator[Callable[[], bool]]:
+def writer(cluster: Cluster, addresses: str) -> Iterator[Callable[[], bool]]:
     """A function that tries one write, and says whether the store acknowledged it."""
     if isinstance(cluster, Etcd):
         yield partial(cluster.put, cluster.followers[0], b"counter", b"1", RETRY_S)
         return
-    with kvorum.connect(f"{cluster.url}?timeout={TRY_S_MAX:g}") as db:
+    with Network() as network, contextlib.ExitStack() as stack:
+        url = cluster.url
+        if addresses == "one":
+            url = f"kvorum://{network.balancer([node.port for node in cluster.nodes])}/bench"
+            network.favourite = cluster.endpoints.index(cluster.leader)  # the worst start for a new client
+        db = stack.enter_context(kvorum.connect(f"{url}?timeout={TRY_S_MAX:g}"))
         count = db.increment("counter")
+        network.favourite = None
 
         def increment() -> bool:
             nonlocal count
@@ -56,14 +64,14 @@ def writer(cluster: Cluster) -> Iterator[Callable[[], bool]]:
         yield increment
 
 
-def longest_pause_ms(cluster: Cluster, how: signal.Signals) -> float:
+def longest_pause_ms(cluster: Cluster, how: signal.Signals, addresses: str) -> float:
     """Signal the leader at a random moment of the writing, then bring that node back."""
     time.sleep(REST_S)
     leader = cluster.nodes[cluster.endpoints.index(cluster.leader)]
     strike = threading.Timer(random.uniform(0.2, 0.7), leader.signal, [how])
     pauses: list[float] = []
     try:
-        with writer(cluster) as write:
+        with writer(cluster, addresses) as write:
             strike.start()
             last = time.monotonic()
             while len(pauses) < WRITES_AFTER:
@@ -90,7 +98,8 @@ def run(harness: Harness) -> None:
     if options.etcd:
         clusters.append(harness.enter(Etcd(harness.folder, options.etcd)))
     for how, limit in ((signal.SIGKILL, options.kill_ms), (signal.SIGSTOP, options.freeze_ms)):
-        runs = alternate({each.name: partial(longest_pause_ms, each, how) for each in clusters}, options.tries)
+        sides = {each.name: partial(longest_pause_ms, each, how, options.addresses) for each in clusters}
+        runs = alternate(sides, options.tries)
         harness.figures[how.name] = runs
         for name, pauses in runs.items():
             print(f"{how.name} {name}: median {statistics.median(pauses):.0f} ms, worst {max(pauses):.0f}", flush=True)

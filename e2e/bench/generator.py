@@ -16,29 +16,30 @@ PATIENCE_S = 600
 """Beyond the time of a run; the generator itself gives up after 30 s without an answer."""
 
 
+def compiled(source: Path, output: Path, *flags: str) -> Path:
+    """Compile one C file; returns the output."""
+    compiler = os.environ.get("CC") or shutil.which("cc") or shutil.which("gcc") or shutil.which("clang")
+    if compiler is None:
+        raise BenchError(f"no C compiler: {source.name} is compiled on the spot; install gcc or set CC")
+    command = [compiler, "-O2", "-o", str(output), str(source), *flags]
+    built = subprocess.run(command, capture_output=True, text=True, check=False)
+    if built.returncode:
+        hint = "\nTLS needs OpenSSL's headers (Debian: apt install libssl-dev)" if "-DTLS" in flags else ""
+        raise BenchError(f"{' '.join(command)} failed:\n{built.stderr}{hint}")
+    return output
+
+
 class Generator:
     """The compiled closed-loop generator."""
 
     def __init__(self, folder: Path) -> None:
         """Compile it; for clusters with TLS, the first run of one compiles it once more."""
         self._folder = folder
-        self._plain = self._compiled("closedloop")
+        self._plain = compiled(SOURCE, folder / "closedloop")
 
     @cached_property
     def _encrypted(self) -> Path:
-        return self._compiled("closedloop-tls", "-DTLS", "-lssl", "-lcrypto")
-
-    def _compiled(self, name: str, *flags: str) -> Path:
-        compiler = os.environ.get("CC") or shutil.which("cc") or shutil.which("gcc") or shutil.which("clang")
-        if compiler is None:
-            raise BenchError("no C compiler: the load generator is compiled on the spot; install gcc or set CC")
-        program = self._folder / name
-        command = [compiler, "-O2", "-o", str(program), str(SOURCE), *flags]
-        built = subprocess.run(command, capture_output=True, text=True, check=False)
-        if built.returncode:
-            hint = "\nTLS needs OpenSSL's headers (Debian: apt install libssl-dev)" if flags else ""
-            raise BenchError(f"{' '.join(command)} failed:\n{built.stderr}{hint}")
-        return program
+        return compiled(SOURCE, self._folder / "closedloop-tls", "-DTLS", "-lssl", "-lcrypto")
 
     def run(self, cluster: Cluster, endpoints: Sequence[str], *options: str, seconds: float) -> dict[str, float]:
         """One run; raises on the first bad reply or lost connection."""

@@ -1,0 +1,54 @@
+"""The benchmark of sick nodes: its judge, and one short row on real nodes."""
+
+import json
+import math
+import subprocess
+import sys
+
+import pytest
+
+from bench.machine import ROOT
+from bench.sick_programs import Record
+from bench.sick_rows import Row, complaints, waits_of
+
+
+@pytest.mark.needs("cc")
+def test_a_disk_fault_and_a_cut_reach_real_nodes(tmp_path):
+    """Whether the rows are good depends on the machine's speed, so only the benchmark judges that."""
+    rows = ["leader:sync-hangs:one", "follower:cut-from-peers:all"]
+    flags = f"--no-etcd --seconds 2 --dir {tmp_path} --json {tmp_path}/result --only"
+
+    # In this process the nodes would be forked, and a forked node preloads no library.
+    subprocess.run([sys.executable, "-m", "bench", "sick", *flags.split(), *rows], cwd=ROOT / "e2e", check=False)
+
+    result = json.loads((tmp_path / "result").read_text())
+    assert result["error"] is None
+    for row in rows:
+        figures = result["figures"][row]
+        assert figures["met"], figures
+        assert set(figures["waits"]) >= {"write", "read"}
+
+
+@pytest.mark.parametrize(
+    ("row", "kind", "spans", "expected"),
+    [
+        ("leader:sync-hangs", "write", [[10, 11.5], [19, 19.01]], ["write above 1 s"]),
+        ("leader:deaf", "write", [[10, 11.5], [19, 19.01]], []),
+        ("leader:deaf", "new", [[17, math.inf]], ["new above 2 s"]),
+        ("leader:frozen", "hand-over", [[10, 10.5]], []),
+        ("follower:deaf", "hand-over", [[10, 10.5]], ["hand-over above 0.3 s"]),
+        ("follower:deaf", "event", [[10, 11.5]], ["event above 1 s"]),
+        ("leader:sync-200ms", "read", [[11, 11.01], [12, 12.01], [19, 19.2]], ["read stays slow"]),
+        ("leader:frozen", "write", [[5, 9], [21, 25]], []),
+    ],
+)
+def test_a_row_is_judged_by_the_limits_of_its_role_and_fault(row, kind, spans, expected):
+    """The sickness lasts from 10 to 20."""
+    waits = waits_of(Record({kind: spans}), 10, 20)
+
+    assert complaints(Row(*row.split(":"), "all"), waits, []) == expected
+
+
+def test_a_lost_lock_makes_a_row_bad():
+    """However quick the calls were."""
+    assert complaints(Row("leader", "deaf", "one"), {}, ["holder: lost"]) == ["holder: lost (1 of 1)"]
