@@ -23,13 +23,15 @@ from kvorum.cli.status_pages import (
 from kvorum.cli.target import Target, cluster
 from kvorum.config.compat import like_first_release
 from kvorum.core.exit_codes import ExitCode
+from kvorum.core.status import Sickness
+from kvorum.observe.sickness import describe_sickness
 from kvorum_client import NodeStatus
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Iterator, Mapping, Sequence
 
     from kvorum.cli.nodes import Node
-    from kvorum_client import KvorumError
+    from kvorum_client import KvorumError, Member
 
     Answers = Mapping[str, NodeStatus | KvorumError]
     Pages = Mapping[str, Mapping[str, Any]]
@@ -82,8 +84,10 @@ async def status(target: Target) -> int:
     """
     Show the role, term and progress of all members. One endpoint is enough to find them.
 
-    The exit code is 4 if there is no leader or the leader's disk is full. It is 1 if the nodes belong to different
-    clusters.
+    A sentence names each sick node, and says why it is sick.
+
+    The exit code is 4 if there is no leader, or the leader's disk is full or hangs. It is 1 if the nodes belong to
+    different clusters.
     """
     nodes = await Asked(target).find_nodes()
     answers = {node.endpoint: node.answer for node in nodes}
@@ -93,17 +97,56 @@ async def status(target: Target) -> int:
     if target.json:
         _print_json(nodes, leader, pages, problem)
     else:
-        _print_table(nodes, pages)
-        versions = cluster_version(pages, None if leader is None else leader.endpoint)
-        for line in () if like_first_release() else [*versions, *access_lines(*access(pages)), *backup_lines(pages)]:
-            console().print(line, markup=False, soft_wrap=True)
-        _print_reasons(nodes, leader, pages)
-        if problem is not None:
-            console().print(problem, style="red", markup=False)
+        _print_text(nodes, leader, pages, problem)
     if problem is not None:
         return ExitCode.FAILED
-    serves = leader is not None and not is_full(pages.get(leader.endpoint, {}))
+    serves = leader is not None and _can_write(leader, pages.get(leader.endpoint, {}))
     return ExitCode.DONE if serves else ExitCode.NO_CLUSTER
+
+
+def _can_write(leader: NodeStatus, page: Mapping[str, Any]) -> bool:
+    """A slow leader still can, but not one whose disk is full or hangs."""
+    return not is_full(page) and leader.sickness != Sickness.FULL and page.get("checks", {}).get("log_writable", True)
+
+
+def _print_text(nodes: Sequence[Node], leader: NodeStatus | None, pages: Pages, problem: str | None) -> None:
+    _print_table(nodes, pages)
+    versions = cluster_version(pages, None if leader is None else leader.endpoint)
+    for line in () if like_first_release() else [*versions, *access_lines(*access(pages)), *backup_lines(pages)]:
+        console().print(line, markup=False, soft_wrap=True)
+    _print_reasons(nodes, leader, pages)
+    for line in _sick_lines(nodes):
+        console().print(line, style="yellow", markup=False, soft_wrap=True)
+    if problem is not None:
+        console().print(problem, style="red", markup=False)
+    elif leader is not None:
+        for line in _replaced_lines(nodes, leader):
+            console().print(line, markup=False, soft_wrap=True)
+
+
+def _as_member(node: Node, nodes: Sequence[Node]) -> Member | None:
+    """The node in its own list of members; if it does not answer, in the list of the peer that knows most."""
+    view = node.answer if isinstance(node.answer, NodeStatus) else newest_view(each.answer for each in nodes)
+    return next((member for member in (view.members if view else ()) if member.node_id == node.node_id), None)
+
+
+def _sick_lines(nodes: Sequence[Node]) -> Iterator[str]:
+    """Nodes go by their own addresses here, because the address that was asked may stand for all of them."""
+    for node in {node.node_id: node for node in nodes}.values():
+        member = _as_member(node, nodes)
+        if member is not None and member.sickness:
+            name = f"node {member.node_id} at {member.kv_endpoint}"
+            text = describe_sickness(name, member.sickness, aside=member.aside)
+            yield text if isinstance(node.answer, NodeStatus) else f"{text} Its peers say so."
+
+
+def _replaced_lines(nodes: Sequence[Node], leader: NodeStatus) -> Iterator[str]:
+    for answer in (node.answer for node in nodes):
+        if isinstance(answer, NodeStatus) and answer.role == "leader" and answer.node_id != leader.node_id:
+            yield (
+                f"node {answer.node_id} no longer leads, but has not noticed yet: "
+                f"node {leader.node_id} has replaced it in term {leader.term}"
+            )
 
 
 def _print_json(nodes: Sequence[Node], leader: NodeStatus | None, pages: Pages, problem: str | None) -> None:
@@ -115,6 +158,8 @@ def _print_json(nodes: Sequence[Node], leader: NodeStatus | None, pages: Pages, 
             why = str(node.answer)
             rows.append({"endpoint": node.endpoint, "node_id": node.node_id, "reachable": False, "error": why})
             rows[-1] |= {"in_contact": True} if node.endpoint in _beyond_tunnel(nodes) else {}
+            member = _as_member(node, nodes)
+            rows[-1] |= {} if member is None else {"sickness": member.sickness, "aside": member.aside}
         page = pages.get(node.endpoint, {})
         rows[-1] |= {name: page[name] for name in _FROM_PAGES if name in page}
     print_json({"leader": None if leader is None else leader.endpoint, "problem": problem, "nodes": rows})

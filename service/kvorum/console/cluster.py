@@ -190,21 +190,17 @@ class ClusterView:
     def _member(self, member: Member, best: Answer, fresh: set[int]) -> dict[str, Any]:
         """One row. A member that only the console cannot reach, as through a port-forward, is still in contact."""
         answer, is_fresh = self._answers.get(member.node_id), member.node_id in fresh
-        is_heard = bool(fresh) and member.last_contact_ms is not None and member.last_contact_ms < SILENT_MS
-        failed = [name for name, holds in answer.overview.get("checks", {}).items() if not holds] if answer else []
-        applied = (
-            answer.status.applied_index
-            if answer and is_fresh
-            else best.overview.get("applied", {}).get(str(member.node_id))
-        )
+        if answer is not None and is_fresh:
+            health, applied = _own_health(answer), answer.status.applied_index
+        else:
+            health = _heard_health(member, is_current=bool(fresh))
+            applied = best.overview.get("applied", {}).get(str(member.node_id))
         row = {
             "id": member.node_id,
             "endpoint": member.kv_endpoint,
             "voter": member.voter,
-            "health": ("not ready" if failed else "healthy") if is_fresh else "in contact" if is_heard else "down",
-            "failed": failed if is_fresh else [],
+            **health,
             "lag": None if applied is None else max(0, best.status.commit_index - applied),
-            "silent_s": None if is_fresh or member.last_contact_ms is None else member.last_contact_ms / 1000,
             "stale": not is_fresh,
         }
         if answer is not None:
@@ -230,6 +226,25 @@ class ClusterView:
         """Close the clients."""
         for client in list(self._clients.values()):
             await client.close()
+
+
+def _own_health(answer: Answer) -> dict[str, Any]:
+    """The health of a member, as it says itself."""
+    failed = [name for name, holds in answer.overview.get("checks", {}).items() if not holds]
+    health = "not ready" if failed else "healthy"
+    return {"health": health, "failed": failed, "silent_s": None} | _sickness(answer.status)
+
+
+def _heard_health(member: Member, *, is_current: bool) -> dict[str, Any]:
+    """The health of a member that does not answer, as a peer says."""
+    silent_ms = member.last_contact_ms
+    row = {"health": "down", "failed": [], "silent_s": None if silent_ms is None else silent_ms / 1000}
+    is_heard = is_current and silent_ms is not None and silent_ms < SILENT_MS
+    return row | {"health": "in contact"} | _sickness(member) if is_heard else row
+
+
+def _sickness(node: NodeStatus | Member) -> dict[str, Any]:
+    return {"health": "sick", "sickness": node.sickness, "aside": node.aside} if node.sickness else {}
 
 
 def _knowledge(answer: Answer) -> tuple[bool, int, bool, bool, int]:

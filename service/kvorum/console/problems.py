@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvorum.core.limits import LAG_MAX
+from kvorum.observe.sickness import describe_sickness
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -51,23 +52,31 @@ def _of_quorum(view: dict[str, Any]) -> Iterator[Problem]:
         yield WARNING, "KvorumNoFaultTolerance", "One more failure would cost the quorum."
 
 
+def _of_member(member: dict[str, Any], *, has_leader: bool) -> Iterator[Problem]:
+    node, failed = f"Node {member['id']}", set(member["failed"])
+    if member["health"] == "down":
+        yield WARNING, "KvorumMembersDown", f"{node} does not answer at {member['endpoint']}."
+    elif "disk_space" in failed:
+        yield CRITICAL, "KvorumAlarm", f"{node} has a full disk, and takes no part until there is space."
+    elif member["health"] == "sick":
+        yield WARNING, "KvorumNodeSick", describe_sickness(node, member["sickness"], aside=member["aside"])
+    elif not member["voter"]:
+        yield WARNING, "KvorumLearnerStuck", f"{node} is a learner, and does not vote yet."
+    elif member["lag"] is not None and member["lag"] > LAG_MAX:
+        yield WARNING, "KvorumApplyLag", f"{node} is {member['lag']:,} entries behind."
+    elif failed:
+        yield from _of_readiness(node, member, has_leader=has_leader)
+
+
+def _of_readiness(node: str, member: dict[str, Any], *, has_leader: bool) -> Iterator[Problem]:
+    if has_leader or member["advice"]:
+        why = member["advice"] or ", ".join(sorted(member["failed"]))
+        yield WARNING, "KvorumNodeNotReady", f"{node} is not ready: {why}."
+
+
 def _of_members(view: dict[str, Any]) -> Iterator[Problem]:
     for member in view["members"]:
-        node, failed = f"Node {member['id']}", set(member["failed"])
-        if member["health"] == "down":
-            yield WARNING, "KvorumMembersDown", f"{node} does not answer at {member['endpoint']}."
-        elif "disk_space" in failed:
-            yield CRITICAL, "KvorumAlarm", f"{node} has a full disk, and takes no part until there is space."
-        elif not member["voter"]:
-            yield WARNING, "KvorumLearnerStuck", f"{node} is a learner, and does not vote yet."
-        elif (member["lag"] or 0) > LAG_MAX:
-            yield WARNING, "KvorumApplyLag", f"{node} is {member['lag']:,} entries behind."
-        elif failed and (view["leader"] is not None or member["advice"]):
-            yield (
-                WARNING,
-                "KvorumNodeNotReady",
-                f"{node} is not ready: {member['advice'] or ', '.join(sorted(failed))}.",
-            )
+        yield from _of_member(member, has_leader=view["leader"] is not None)
     for outsider in view["outsiders"]:
         yield (
             WARNING,

@@ -4,7 +4,7 @@ import { h } from "./dom.js";
 import { badge, banner, bytes, card, count, counted, duration, heading, link, loaded, rounded, table } from "./parts.js";
 import { state } from "./state.js";
 
-const TONES = { healthy: "good", "in contact": "good", "not ready": "warning", down: "critical" };
+const TONES = { healthy: "good", "in contact": "good", "not ready": "warning", sick: "warning", down: "critical" };
 const [WIDTH, HEIGHT] = [300, 80];
 const [COMMITS, REQUESTS, FAILURES, MEDIAN, TAIL] = [0, 1, 2, 3, 4];
 
@@ -122,7 +122,8 @@ function members(view) {
         badge(TONES[member.health] + " dot", member.health),
         member.health === "down" &&
           h("div.muted", member.silent_s === null ? "figures are stale" : `stale: heard ${duration(member.silent_s)} ago`),
-        member.health === "in contact" && h("div.muted", "as its peers say"),
+        member.health === "sick" && h("div.muted", member.sickness + (member.aside ? ", stepped aside" : "")),
+        member.stale && member.health !== "down" && h("div.muted", "as its peers say"),
         member.failed.length > 0 && h("div.muted", "fails: " + member.failed.join(", ")),
       ],
       count(member.lag), bytes(member.bytes), member.release ?? "–", member.stale ? "–" : duration(member.uptime_s),

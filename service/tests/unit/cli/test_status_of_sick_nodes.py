@@ -1,0 +1,91 @@
+"""What `kvorum status` says of sick nodes, for answers that real nodes give only for a moment."""
+
+import json
+from dataclasses import replace
+
+import pytest
+
+from kvorum.cli import nodes, status
+from kvorum.cli.commands import app
+from kvorum.core.status import Sickness
+from kvorum.observe.sickness import describe_sickness
+from kvorum_client import Member, NodeStatus, UnavailableError
+
+
+def answer(node_id, role="follower", term=3, sick=None):
+    """Of one of three nodes; `sick` has the sickness and `aside` of members, by their ids."""
+    known = [dict(zip(("sickness", "aside"), (sick or {}).get(number, ()), strict=False)) for number in range(3)]
+    members = tuple(Member(number, f"kv-{number}:9090", None, True, 50, **known[number]) for number in range(3))
+    return NodeStatus("", node_id, role, term, 0, "kv-0:9090", 9, 9, 0, members, "1", 5, **known[node_id])
+
+
+@pytest.fixture
+def run(monkeypatch, capsys):
+    """Runs the command against answers by host, of which it is given the first; the exit code and the output."""
+
+    def run(answers, output="text", pages=None):
+        async def ask(_target, endpoints):
+            found = {f"{host}:9090": replace(each, endpoint=f"{host}:9090") for host, each in answers.items()}
+            return {endpoint: found.get(endpoint, UnavailableError("no answer")) for endpoint in endpoints}
+
+        async def read_pages(_nodes):
+            return pages or {}
+
+        monkeypatch.setattr(nodes, "ask", ask)
+        monkeypatch.setattr(status, "read_pages", read_pages)
+        with pytest.raises(SystemExit) as ended:
+            app(["status", "-e", f"{next(iter(answers))}:9090", "-o", output])
+        return ended.value.code, capsys.readouterr().out
+
+    return run
+
+
+def test_sick_node_behind_the_address_of_a_service_goes_by_its_own(run):
+    """The cluster serves, so the exit code is 0."""
+    sick = {1: ("cpu", True)}
+    code, text = run({"service": answer(1, sick=sick), "kv-0": answer(0, "leader", sick=sick), "kv-2": answer(2)})
+
+    assert (code, text.count("is sick")) == (0, 1)
+    assert "node 1 at kv-1:9090 is sick (cpu): it gets too little CPU time. It has stepped aside" in text
+
+
+def test_peers_speak_for_a_node_that_is_out_of_reach(run):
+    """As through a port-forward."""
+    answers = {"localhost": answer(0, "leader", sick={2: ("network", False)})}
+    rows = json.loads(run(answers, "json")[1])["nodes"]
+
+    assert [(row["sickness"], row["aside"]) for row in rows] == [(None, False), (None, False), ("network", False)]
+    assert (
+        "(network): its network links are slow or cut. It has not stepped aside. Its peers say so." in run(answers)[1]
+    )
+
+
+def test_node_knows_its_health_better_than_a_peer(run):
+    """The peer's knowledge is older."""
+    assert "sick" not in run({"kv-0": answer(0, "leader", sick={1: ("disk", True)}), "kv-1": answer(1)})[1]
+
+
+def test_second_leader_is_explained(run):
+    """Also for nodes that report no sickness, as those of 0.5.0."""
+    code, text = run({"kv-1": answer(1, "leader", term=2), "kv-0": answer(0, "leader"), "kv-2": answer(2)})
+
+    assert code == 0
+    assert "node 1 no longer leads, but has not noticed yet: node 0 has replaced it in term 3" in text
+
+
+@pytest.mark.parametrize(
+    ("sickness", "checks", "code"), [("disk", {}, 0), ("disk", {"log_writable": False}, 4), ("full", {}, 4)]
+)
+def test_exit_code_says_whether_a_sick_leader_can_write(run, sickness, checks, code):
+    """Slow is not down."""
+    leader = answer(0, "leader", sick={0: (sickness, False)})
+
+    assert run({"kv-0": leader}, pages={"kv-0:9090": {"checks": checks}})[0] == code
+
+
+def test_every_sickness_has_words_and_an_unknown_one_is_named():
+    """A node of a later release may report another."""
+    later = [word for word in (*Sickness.ALL, "memory") if "later release" in describe_sickness("it", word, aside=True)]
+
+    assert later == ["memory"]
+    assert "(memory)" in describe_sickness("it", "memory", aside=False)
