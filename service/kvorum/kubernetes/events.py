@@ -1,5 +1,5 @@
 """
-Sends Events for ``kubectl describe``: one sentence for each change of the members.
+Sends Events for ``kubectl describe``: one for each change of the members or of their health.
 
 Best effort: their number is limited, repetitions are left out, and nothing waits for them.
 """
@@ -36,7 +36,7 @@ class Events:
         """
         self._pod = pod
         self._clock = clock
-        self._waiting: deque[tuple[str, str, bool]] = deque(maxlen=EVENTS_MAX)
+        self._waiting: deque[tuple[str, str, bool, datetime]] = deque(maxlen=EVENTS_MAX)
         self._told: dict[tuple[str, str], float] = {}
 
     def add(self, reason: str, text: str, *, warning: bool = False) -> None:
@@ -45,19 +45,19 @@ class Events:
         self._told = {known: at for known, at in self._told.items() if now - at < PERIOD_S}
         if (reason, text) not in self._told and len(self._told) < EVENTS_MAX:
             self._told[reason, text] = now
-            self._waiting.append((reason, text, warning))
+            self._waiting.append((reason, text, warning, datetime.now(UTC)))
 
     async def send(self, api: KubernetesApi, uid: str) -> None:
         """Send the next Event; one that cannot be sent is dropped."""
         if not self._waiting or not uid:
             return
-        reason, text, warning = self._waiting.popleft()
-        if isinstance(await api.emit_event(self._event(uid, reason, text, warning=warning)), Failure):
+        reason, text, warning, at = self._waiting.popleft()
+        if isinstance(await api.emit_event(self._event(uid, reason, text, at, warning=warning)), Failure):
             # It may be queued again, for when the API server works again.
             self._told.pop((reason, text), None)
 
-    def _event(self, uid: str, reason: str, text: str, *, warning: bool) -> dict[str, Any]:
-        pod, now = self._pod, datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
+    def _event(self, uid: str, reason: str, text: str, at: datetime, *, warning: bool) -> dict[str, Any]:
+        pod, timestamp = self._pod, at.strftime("%Y-%m-%dT%H:%M:%SZ")
         involved = {"apiVersion": "apps/v1", "kind": "StatefulSet", "name": pod.statefulset, "uid": uid}
         return {
             "metadata": {"generateName": f"{pod.name}.", "namespace": pod.namespace},
@@ -65,8 +65,8 @@ class Events:
             "reason": reason,
             "message": text[:1024],
             "type": "Warning" if warning else "Normal",
-            "firstTimestamp": now,
-            "lastTimestamp": now,
+            "firstTimestamp": timestamp,
+            "lastTimestamp": timestamp,
             "count": 1,
             "source": {"component": "kvorum", "host": pod.name},
             "reportingComponent": "kvorum",

@@ -36,6 +36,7 @@ from kvorum.kubernetes.decision import (
     watch_absences,
 )
 from kvorum.kubernetes.events import Events
+from kvorum.kubernetes.sick_events import SickEvents
 from kvorum.observe.metrics import Metric, gauge
 
 if TYPE_CHECKING:
@@ -117,6 +118,7 @@ class Scaler:
         self._clock = clock
         self._randomness = randomness
         self.events = Events(pod, clock)
+        self._sick_events = SickEvents(pod, self.events)
         self._task: asyncio.Task[None] | None = None
         self._wake = asyncio.Event()
         self._left: asyncio.Future[bool] = loop.create_future()
@@ -211,7 +213,9 @@ class Scaler:
         if self._api is not None:
             if self._stopping_at is None:
                 await self._keep_records(self._api)
-            await self.events.send(self._api, self._intent.uid if self._intent is not None else "")
+            self._sick_events.look(self._consensus.status.report(), self._clock())
+            if self._intent is not None and not self._failures:  # Events wait while the API server is out of reach
+                await self.events.send(self._api, self._intent.uid)
         await self._remove_aside()
 
     def _pause_s(self) -> float:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import random
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
@@ -17,6 +18,7 @@ from kvorum.consensus.frames import Report
 from kvorum.core.cluster import Configuration
 from kvorum.core.machine import Role
 from kvorum.core.ports import Greeting
+from kvorum.core.status import Health, MemberStatus, NodeReport
 from kvorum.kubernetes import client
 from kvorum.kubernetes import scaler as scaler_module
 from kvorum.kubernetes.api import KubernetesApi
@@ -63,6 +65,13 @@ async def credentials(server, tmp_path):
     return CredentialsApi(NAMESPACE, kubeconfig=server.write_kubeconfig(tmp_path / "kubeconfig"))
 
 
+def report_of(own, leader, changes):
+    """What a node knows of three members, which are healthy but for the changes, by their ids."""
+    healthy = (MemberStatus(number, "", "", True, Health.HEALTHY, number == leader, 3, 0.1, 60) for number in range(3))
+    members = tuple(replace(member, **changes.get(member.node_id, {})) for member in healthy)
+    return NodeReport(own, Role.LEADER if own == leader else Role.FOLLOWER, 3, leader, "", 7, 7, 0, 60, members)
+
+
 class FakeConsensus:
     """A follower among three voters that hears everybody, its leader first."""
 
@@ -82,9 +91,13 @@ class FakeConsensus:
         self.has_space = True
         self.cluster_id = bytes(16)
         self.term = 3
+        self.sick = {}
 
     def contact_age_s(self):
         return 0.1
+
+    def report(self):
+        return report_of(self.node_id, self.leader, self.sick)
 
     def meet(self, peer, *, has_data, position=(1, 0)):
         """A link stands to a peer, and it has told about itself."""

@@ -1,0 +1,71 @@
+"""
+Events that say when a node falls sick, and when it has recovered.
+
+A node reports itself. The leader reports the other members too, because a sick node may not reach the API server.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final
+
+from kvorum.core.status import Health
+from kvorum.kubernetes.events import PERIOD_S
+from kvorum.observe.sickness import describe_sickness
+
+if TYPE_CHECKING:
+    from kvorum.config.pod import Pod
+    from kvorum.core.ids import NodeId
+    from kvorum.core.status import MemberStatus, NodeReport
+    from kvorum.kubernetes.events import Events
+
+HEARD_S: Final = 2.0
+"""A member that has been silent for longer is not known to be healthy."""
+
+
+@dataclass(slots=True)
+class _Episode:
+    """A sickness that was reported, until its end is reported."""
+
+    is_relapse: bool
+    unwell_at: float
+
+
+class SickEvents:
+    """A node that falls sick again soon counts as recovered only after a whole period of health."""
+
+    def __init__(self, pod: Pod, events: Events) -> None:
+        self._pod = pod
+        self._events = events
+        self._episodes: dict[NodeId, _Episode] = {}
+        self._recovered_at: dict[NodeId, float] = {}
+
+    def look(self, report: NodeReport, now: float) -> None:
+        """Queue the Events that this report calls for."""
+        for member in report.members:
+            node_id = member.node_id
+            if member.sickness and report.node_id in {node_id, report.leader_id}:
+                self._report_sickness(member, member.sickness, now)
+            if node_id in self._episodes:
+                self._report_recovery(member, now)
+
+    def _report_sickness(self, member: MemberStatus, sickness: str, now: float) -> None:
+        is_relapse = now - self._recovered_at.get(member.node_id, -math.inf) < PERIOD_S
+        episode = self._episodes.setdefault(member.node_id, _Episode(is_relapse, now))
+        text = describe_sickness(self._name(member), sickness, aside=member.aside)
+        # Without words of its own, a relapse would be left out as a repetition.
+        again = " It had recovered only minutes before." if episode.is_relapse else ""
+        self._events.add("NodeSick", text + again, warning=True)
+
+    def _report_recovery(self, member: MemberStatus, now: float) -> None:
+        episode = self._episodes[member.node_id]
+        if member.sickness or member.health != Health.HEALTHY or (member.last_contact_age_s or 0) > HEARD_S:
+            episode.unwell_at = now
+        elif not episode.is_relapse or now - episode.unwell_at >= PERIOD_S:
+            del self._episodes[member.node_id]
+            self._recovered_at[member.node_id] = now
+            self._events.add("NodeRecovered", f"{self._name(member)} is healthy again.")
+
+    def _name(self, member: MemberStatus) -> str:
+        return f"node {member.node_id} (pod {self._pod.name_of(member.node_id)})"

@@ -1,0 +1,101 @@
+"""The Events on sick nodes: who sends them, and how many."""
+
+from datetime import UTC, datetime, timedelta
+from types import SimpleNamespace
+
+from kvorum.core.status import Health
+from kvorum.kubernetes import events
+from kvorum.kubernetes.events import PERIOD_S
+from kvorum.kubernetes.sick_events import SickEvents
+from tests.support.waiting import eventually
+from tests.unit.kubernetes.conftest import POD, report_of
+from tests.unit.kubernetes.fake_api import EVENTS_PATH, STATEFULSET_PATH
+from tests.unit.kubernetes.test_events import World
+
+SICK = {"sickness": "disk", "aside": True}
+
+
+class Reporter(World):
+    """Node 2, which looks every two seconds."""
+
+    def __init__(self):
+        super().__init__()
+        self.sick_events = SickEvents(POD, self.events)
+
+    async def sees(self, changes, seconds=2, leader=2):
+        """The reasons of the Events that it sends meanwhile."""
+        before = len(self.api.sent)
+        for _ in range(int(seconds) // 2):
+            self.now += 2
+            self.sick_events.look(report_of(2, leader, changes), self.now)
+            await self.events.send(self.api, "uid-1")
+        return [event["reason"] for event in self.api.sent[before:]]
+
+
+async def test_follower_reports_itself_and_no_other_node():
+    """Once for the sickness, and once for its end."""
+    node = Reporter()
+    assert await node.sees({1: SICK}, 60, leader=0) == []
+    assert await node.sees({2: SICK}, 60, leader=0) == ["NodeSick"]
+    assert await node.sees({}, 60, leader=0) == ["NodeRecovered"]
+
+    sick, recovered = ((event["type"], event["message"]) for event in node.api.sent)
+    assert sick[0] == "Warning"
+    assert sick[1].startswith("node 2 (pod kv-2) is sick (disk): its disk is slow or hangs. It has stepped aside")
+    assert recovered == ("Normal", "node 2 (pod kv-2) is healthy again.")
+
+
+async def test_leader_reports_a_peer_and_its_recovery_even_as_a_follower():
+    """The peer may not reach the API server, and the next leader may never have seen it sick."""
+    node = Reporter()
+    assert await node.sees({1: SICK}) == ["NodeSick"]
+    assert await node.sees({1: SICK}, 60, leader=0) == []
+    assert await node.sees({}, leader=0) == ["NodeRecovered"]
+    assert all("pod kv-1" in event["message"] for event in node.api.sent)
+
+
+async def test_sick_node_that_falls_silent_has_not_recovered():
+    """Nor has one that knows no leader."""
+    node = Reporter()
+    await node.sees({1: SICK})
+    for state in ({"last_contact_age_s": 5}, {"health": Health.UNREACHABLE}, {"health": Health.DEGRADED}):
+        assert await node.sees({1: state}) == []
+
+
+async def test_lasting_sickness_is_repeated_before_kubernetes_forgets_it():
+    """Kubernetes keeps an Event for an hour."""
+    assert await Reporter().sees({1: SICK}, 3 * PERIOD_S) == ["NodeSick"] * 3
+
+
+async def test_flapping_node_costs_few_events_and_the_last_one_is_true():
+    """A hundred episodes in a quarter of an hour."""
+    node, sent = Reporter(), []
+    for _ in range(100):
+        sent += await node.sees({1: SICK}, 4) + await node.sees({}, 4)
+
+    assert sent == ["NodeSick", "NodeRecovered", "NodeSick", "NodeSick"]
+    assert await node.sees({}, PERIOD_S) == ["NodeRecovered"]
+
+
+async def test_node_that_was_cut_off_reports_afterwards_when_it_was_sick(make, server, monkeypatch):
+    """Its Events wait for the API server, and keep their time."""
+    pod, then = make(), datetime.now(UTC) - timedelta(hours=1)
+
+    async def two_more_rounds():
+        failed = pod.api.errors["server"]
+        await eventually(lambda: pod.api.errors["server"] > failed + 2)
+
+    await eventually(lambda: pod.scaler.status()["desired_replicas"] == 3)
+    server.trouble = dict.fromkeys([STATEFULSET_PATH, EVENTS_PATH], 503)
+    await two_more_rounds()
+    with monkeypatch.context() as patch:
+        patch.setattr(events, "datetime", SimpleNamespace(now=lambda _: then))
+        pod.consensus.sick = {2: {"sickness": "network"}}
+        await two_more_rounds()
+    pod.consensus.sick = {}
+    await two_more_rounds()
+    server.trouble = {}
+
+    await eventually(lambda: len(server.events) == 2)
+    assert [event["reason"] for event in server.events] == ["NodeSick", "NodeRecovered"]
+    assert server.events[0]["lastTimestamp"] == f"{then:%Y-%m-%dT%H:%M:%SZ}"
