@@ -139,8 +139,8 @@ class OutcomeUnknownError(KvorumError):
     """
     A write may or may not have taken effect, or may still do so.
 
-    A read can't rule the write out, and a late write can replace a newer value. To repeat a write safely, make it in a
-    transaction that checks and stores an id of its own.
+    The next write or linearizable read of the same client settles that: the write has taken effect before it, or never
+    will. To repeat a write safely from anywhere, make it in a transaction that checks and stores an id of its own.
     """
 
     outcome_known = False

@@ -511,6 +511,23 @@ struct RevokeLeaseResponse {
   22: optional string leader_endpoint,
 }
 
+/**
+ * Excludes writes that their client has given up: each of them has taken effect before the reply, or never will.
+ * `identities` has 24 bytes for each write: its client_id, then its request_id in big-endian order.
+ */
+struct FenceRequest {
+  1: required binary identities,
+  20: optional i64 deadline_ms,
+}
+
+struct FenceResponse {
+  1: required bool success,
+  2: optional string error,
+  3: optional string error_code,
+  21: optional i32 leader_id,
+  22: optional string leader_endpoint,
+}
+
 /** Leases with ids above `after`, in ascending order. */
 struct ListLeasesRequest {
   1: optional i64 after = 0,
@@ -664,6 +681,7 @@ service TransactionalKV {
   RenewLeaseResponse renewLease(1: RenewLeaseRequest request),
   RevokeLeaseResponse revokeLease(1: RevokeLeaseRequest request),
   ListLeasesResponse listLeases(1: ListLeasesRequest request),
+  FenceResponse fence(1: FenceRequest request),
   AuthenticateResponse authenticate(1: AuthenticateRequest request),
   FaultInjectionResponse setFaultInjection(1: FaultInjectionRequest request),
   PingResponse ping(1: PingRequest request),

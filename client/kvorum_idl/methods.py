@@ -39,6 +39,7 @@ METHODS: Final = {
     "setVersionstampedValue": CallKind.WRITE,
     "grantLease": CallKind.WRITE,
     "revokeLease": CallKind.WRITE,
+    "fence": CallKind.WRITE,
     "renewLease": CallKind.RENEWAL,
     "listLeases": CallKind.READ,
     "addReadConflict": CallKind.LOCAL,

@@ -20,6 +20,9 @@ STAMP_BYTES: Final = 10
 
 CLIENT_ID_BYTES: Final = 16
 
+FENCED_MAX: Final = 2048
+"""Writes that one fence can exclude: as many as an async client can have open."""
+
 HOLDER_BYTES_MAX: Final = 512
 """Longest value of a place in the queue of a lock that the grant of a lease can write."""
 

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvorum_client._base.retry import Backoff, Deadline, Retry, error_of, rule_of
+from kvorum_client._calls.fence import Fence, must_wait
 from kvorum_client._calls.sessions import Sessions, random_client_id
 from kvorum_client._calls.starts import Starts
 from kvorum_client._connections.connection import REQUEST_BYTES_MAX, ConnectionLostError
@@ -30,7 +31,7 @@ from kvorum_client.results import node_status
 from kvorum_idl.methods import METHODS, CallKind
 
 if TYPE_CHECKING:
-    from collections.abc import Callable, Sequence
+    from collections.abc import Awaitable, Callable, Sequence
     from random import Random
 
     from kvorum_client._connections.connection import Connection
@@ -155,6 +156,7 @@ class Caller:
         self.join_in_doubt = False
         """Whether the fate of a lock request that was given up is still unknown. A long outage must not add more."""
         self._starts = Starts()
+        self._fence = Fence(self._write_unseen, lambda: self.nodes.cluster_version, self._fault)
         self._waiting = None if on_wait is None else Waiting(self.nodes.look, on_wait)
         self.diagnose: Callable[[], str | None] = lambda: None
         """Says why calls may run out of time, where whoever made the connector knows more than the nodes tell."""
@@ -180,8 +182,8 @@ class Caller:
 
     @property
     def takes_calls(self) -> bool:
-        """False once it is closed, and while calls wait for the start of a watch."""
-        return not (self._closed or self._starts.pending)
+        """False once it is closed, and while calls wait for the start of a watch or for a fence."""
+        return not (self._closed or self._starts.pending or self._fence.abandoned)
 
     def waiting(self) -> contextlib.AbstractContextManager[object]:
         """Inside of it something waits for the cluster; the application is told why."""
@@ -207,7 +209,8 @@ class Caller:
         """End all tasks and connections; gives what is done when they are gone."""
         self._closed = True
         starts = [start for start in self._starts.pending if start.cancel()]
-        return [*starts, *(() if self._waiting is None else self._waiting.abort()), *self.nodes.abort()]
+        waiting = () if self._waiting is None else self._waiting.abort()
+        return [*starts, *waiting, *self._fence.abort(), *self.nodes.abort()]
 
     def check_process(self) -> None:
         """Refuse to work in a child process: it would write with the numbers and on the sockets of its parent."""
@@ -239,7 +242,7 @@ class Caller:
         if version is not None:
             self._starts.add(version)
             return None
-        start = asyncio.create_task(self.call("getReadVersion", {"consistency": "read_index"}))
+        start = asyncio.create_task(self.call("getReadVersion", {"consistency": "read_index"}, fenced=False))
         self._starts.expect(start)
         return start
 
@@ -252,12 +255,14 @@ class Caller:
         attempt_s: float = math.inf,
         prefer_leader: bool = True,
         retry_unknown: bool = False,
+        fenced: bool = True,
     ) -> Any:
         """
         Make a call at whichever node can do it, and return the successful reply struct.
 
         A write carries the same identity in all its attempts and so takes effect once at most, unless the client was
         told to go without. A node that sends nothing for ``attempt_s`` is given up for another one.
+        A write or linearizable read first waits for the `Fence`, unless it is not ``fenced``.
 
         Raises:
             KvorumError: As the error table says; `OutcomeUnknownError` for a write that may have been done when its
@@ -273,28 +278,24 @@ class Caller:
             await asyncio.wait(starts, timeout=deadline.remaining)
         if self._observer is None and self._waiting is None:
             reply = await self._identified(
-                name, fields, deadline, UNSEEN, prefer_leader=prefer_leader, retry_unknown=retry_unknown
+                name, fields, deadline, UNSEEN, prefer_leader=prefer_leader, retry_unknown=retry_unknown, fenced=fenced
             )
         else:
             reply = await self._observed(
-                name, fields, deadline, prefer_leader=prefer_leader, retry_unknown=retry_unknown
+                name, fields, deadline, prefer_leader=prefer_leader, retry_unknown=retry_unknown, fenced=fenced
             )
         if name not in NOTHING_NEW:
             self.news += 1
         return reply
 
-    async def _observed(
-        self, name: str, fields: dict[str, object], deadline: Deadline, *, prefer_leader: bool, retry_unknown: bool
-    ) -> Any:
+    async def _observed(self, name: str, fields: dict[str, object], deadline: Deadline, **options: bool) -> Any:
         """Make a call of which the application is told."""
         observer, seen = self._observer, None
         if observer is not None:
             seen = observer.call_begun(name, cast("str | None", fields.get("column_family")))
         try:
             with self.waiting():
-                reply = await self._identified(
-                    name, fields, deadline, seen, prefer_leader=prefer_leader, retry_unknown=retry_unknown
-                )
+                reply = await self._identified(name, fields, deadline, seen, **options)
         except BaseException as problem:
             if observer is not None:
                 observer.call_ended(seen, problem)
@@ -312,6 +313,7 @@ class Caller:
         *,
         prefer_leader: bool,
         retry_unknown: bool,
+        fenced: bool,
     ) -> Any:
         """
         Make a call with an identity if it is a write, and this client gives them one.
@@ -320,15 +322,34 @@ class Caller:
         """
         method, kind = self._methods[name]
         if kind is not CallKind.WRITE or self.sessions is None or "client_id" in fields:
+            if self._fence.abandoned and fenced and must_wait(kind, fields):
+                await self._fence.wait(deadline)
             return await self._call(
                 method, kind, fields, deadline, seen, prefer_leader=prefer_leader, repeatable=retry_unknown
             )
         lane, request_id = await self.sessions.acquire(deadline)
+        fields = fields | {"client_id": lane.client_id, "request_id": request_id}
         try:
-            fields = fields | {"client_id": lane.client_id, "request_id": request_id}
-            return await self._call(method, kind, fields, deadline, seen, prefer_leader=prefer_leader, repeatable=True)
+            if self._fence.abandoned:  # only now, for the write that has made room may be one of them
+                await self._fence.wait(deadline)
+            try:
+                return await self._call(
+                    method, kind, fields, deadline, seen, prefer_leader=prefer_leader, repeatable=True
+                )
+            except BaseException as problem:
+                self._fence.note(lane.client_id, request_id, problem)
+                raise
         finally:
             self.sessions.release(lane, request_id)
+
+    async def _write_unseen(self, name: str, fields: dict[str, object], deadline: Deadline) -> Any:
+        """Make a write of the fence."""
+        return await self._call(*self._methods[name], fields, deadline, UNSEEN, prefer_leader=True, repeatable=True)
+
+    def _fault(self, deadline: Deadline) -> str | None:
+        """What was wrong with the cluster during a call, if that is known."""
+        survey = self.nodes.survey
+        return self.diagnose() or (survey.fault if survey is not None and survey.at >= deadline.begun else None)
 
     async def _call(
         self,
@@ -443,10 +464,7 @@ class Caller:
         movable: bool = False,
         seen: Any = UNSEEN,
     ) -> Any:
-        if kind is CallKind.RENEWAL:
-            connection = await pool.acquire_reserved(deadline)
-        else:
-            connection = await pool.acquire(deadline, idle=kind is CallKind.LOCAL)
+        connection = await self._acquire(pool, kind, deadline)
         starts = self._starts.count
         if catch_up := connection.starts != starts and self._starts.may_lag(connection, fields):
             fields = fields | {"consistency": "read_index"}
@@ -473,6 +491,13 @@ class Caller:
         if self._observer is not None and seen is not UNSEEN:
             self._observer.attempted(seen, pool.endpoint, None)
         return reply
+
+    def _acquire(self, pool: NodePool, kind: CallKind, deadline: Deadline) -> Awaitable[Connection]:
+        """Replies come in order, so a read that need not wait for the fence must not share its connection."""
+        if kind is CallKind.RENEWAL:
+            return pool.acquire_reserved(deadline)
+        passes_fence = bool(self._fence.abandoned) and kind is not CallKind.WRITE
+        return pool.acquire(deadline, idle=passes_fence or kind is CallKind.LOCAL)
 
     async def _finish(self, sent: Sent, method: Method, kind: CallKind, deadline: Deadline) -> Any:
         """The rest of an attempt that was begun on a line."""

@@ -23,7 +23,9 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
 
     from kvorum_client._base.inline import Host
+    from kvorum_client._calls.sessions import Lane
     from kvorum_client._connections.line import Line
+    from kvorum_client._connections.pool import NodePool
 
 _ON_LOOP: Final = (CallKind.RENEWAL, CallKind.LOCAL)
 
@@ -38,6 +40,9 @@ class DirectCaller(Caller):
         """Makes the requests of finalizers that have interrupted the loop, on another one."""
         self.holds_up_node: Callable[[], bool] | None = None
         """Tells whether the node runs in this process and cannot answer while the calling thread waits."""
+        if self.sessions is not None:  # without them no line is lent
+            self._borrow = self.sessions.borrow
+            self._give_back = self.sessions.give_back
 
     def call(self, name: str, fields: dict[str, object], **options: Any) -> Coroutine[Any, Any, Any]:
         """See `Caller.call`."""
@@ -47,48 +52,91 @@ class DirectCaller(Caller):
 
     async def _call_here(self, host: Host, name: str, fields: dict[str, object], options: dict[str, Any]) -> Any:
         self.check_process()
-        method, kind = self._methods[name]
         if self.holds_up_node is not None and self.holds_up_node():
             raise self._refusal(host, name, fields, options)
         if host.spare is not None:
             return host.spare.call(self._call_on_spare(name, fields, options))
-        now, timeout_s = time.monotonic(), options.get("timeout_s")
-        if timeout_s is None:
-            timeout_s = self.settings.timeout_s
-        if type(timeout_s) not in {int, float} or timeout_s < PATIENCE_S or self._starts.pending or kind in _ON_LOOP:
-            return host.call(self._call_and_lend(host, name, fields, options))
-        at_leader = kind is CallKind.WRITE or (self._reads_at_leader and options.get("prefer_leader", True))
-        pool = self.nodes.ready(now, prefer_leader=at_leader)
+        now = time.monotonic()
+        pool = self._pool_here(name, options, now)
         if pool is None or (line := pool.lines.take()) is None:
             return host.call(self._call_and_lend(host, name, fields, options))
-        lane = None
+        return self._call_on_line(host, name, fields, options, pool=pool, line=line, now=now)
+
+    def _pool_here(self, name: str, options: dict[str, Any], now: float) -> NodePool | None:
+        """The node that this thread can ask by itself; None if the call needs the loop."""
+        kind, timeout_s = self._methods[name][1], options.get("timeout_s")
+        if timeout_s is None:
+            timeout_s = self.settings.timeout_s
+        if type(timeout_s) not in {int, float} or timeout_s < PATIENCE_S or kind in _ON_LOOP:
+            return None
+        if self._starts.pending or self._fence.abandoned:
+            return None
+        at_leader = kind is CallKind.WRITE or (self._reads_at_leader and options.get("prefer_leader", True))
+        return self.nodes.ready(now, prefer_leader=at_leader)
+
+    def _call_on_line(
+        self,
+        host: Host,
+        name: str,
+        fields: dict[str, object],
+        options: dict[str, Any],
+        *,
+        pool: NodePool,
+        line: Line,
+        now: float,
+    ) -> Any:
+        """Begin a call on a line that this thread has taken. The line is given back, handed to the loop, or dropped."""
+        held, identity = [line], None
         try:
             connection = line.connection
             may_lag = connection.starts != self._starts.count and self._starts.may_lag(connection, fields)
             if may_lag or not connection.is_known() or not line.is_quiet():
                 return host.call(self._call_and_lend(host, name, fields, options, line))
-            if kind is CallKind.WRITE and self.sessions and "client_id" not in fields:
-                lane, request_id = self.sessions.borrow()
-                fields = fields | {"client_id": lane.client_id, "request_id": request_id}
-            sequence, budget = connection.next_sequence(), min(timeout_s, self.settings.attempt_timeout_s)
-            request = method.encode(method.request(fields | {"deadline_ms": server_ms(budget)}), sequence)
-            is_large = len(request) > LARGE_BYTES  # the loop knows how long to wait for an upload
-            reply = None if is_large else line.exchange(method, sequence, request)
-            if reply is None or not is_plain_success(reply):
-                sent = Sent(pool, line, sequence, now, budget, request if is_large else None)
-                reply = host.call(self._go_on(host, name, fields, sent, now + timeout_s, at_leader=at_leader))
-            else:
-                connection.heard_at = answered = time.monotonic()
-                pool.note_success(now, answered, read=kind is not CallKind.WRITE)
-                done, line = line, None  # another thread may have it before this one is interrupted
-                pool.lines.give_back(done)
-        except BaseException:
-            if line is not None:
-                line.drop()
+            if self._methods[name][1] is CallKind.WRITE and "client_id" not in fields:
+                identity = self._borrow()
+                fields = fields | {"client_id": identity[0].client_id, "request_id": identity[1]}
+            return self._exchange(host, name, fields, options, pool=pool, held=held, now=now)
+        except BaseException as problem:
+            self._give_up(held, identity, problem)
             raise
         finally:
-            if lane is not None and self.sessions:
-                self.sessions.give_back(lane)
+            if identity is not None:
+                self._give_back(identity[0])
+
+    def _give_up(self, held: list[Line], identity: tuple[Lane, int] | None, problem: BaseException) -> None:
+        if identity is not None:
+            self._fence.note(identity[0].client_id, identity[1], problem)
+        for line in held:
+            line.drop()
+
+    def _exchange(
+        self,
+        host: Host,
+        name: str,
+        fields: dict[str, object],
+        options: dict[str, Any],
+        *,
+        pool: NodePool,
+        held: list[Line],
+        now: float,
+    ) -> Any:
+        """Send a request on the line in ``held``. The line is taken out once it is free for other threads."""
+        (line,) = held
+        method, kind = self._methods[name]
+        timeout_s = options.get("timeout_s") or self.settings.timeout_s
+        sequence, budget = line.connection.next_sequence(), min(timeout_s, self.settings.attempt_timeout_s)
+        request = method.encode(method.request(fields | {"deadline_ms": server_ms(budget)}), sequence)
+        is_large = len(request) > LARGE_BYTES  # the loop knows how long to wait for an upload
+        reply = None if is_large else line.exchange(method, sequence, request)
+        if reply is None or not is_plain_success(reply):
+            sent = Sent(pool, line, sequence, now, budget, request if is_large else None)
+            at_leader = kind is CallKind.WRITE or options.get("prefer_leader", True)
+            reply = host.call(self._go_on(host, name, fields, sent, now + timeout_s, at_leader=at_leader))
+        else:
+            line.connection.heard_at = answered = time.monotonic()
+            pool.note_success(now, answered, read=kind is not CallKind.WRITE)
+            held.clear()  # another thread may have the line before this one is interrupted
+            pool.lines.give_back(line)
         if name not in NOTHING_NEW:
             self.news += 1
         return reply
@@ -103,6 +151,7 @@ class DirectCaller(Caller):
 
     async def _call_on_spare(self, name: str, fields: dict[str, object], options: dict[str, Any]) -> Any:
         spare = self._spare = self._spare or self._make_spare()
+        spare._fence.abandoned = self._fence.abandoned  # noqa: SLF001 - both make the calls of one client
         if self._closed:
             await spare.close()
         try:

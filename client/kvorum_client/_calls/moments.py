@@ -66,7 +66,9 @@ class Moments:
                         return
                     asked_at, news = deadline.loop.time(), self._caller.news
                     fields: dict[str, object] = {"consistency": "read_index"}
-                    reply = await self._caller.call("getReadVersion", fields, timeout_s=deadline.remaining)
+                    reply = await self._caller.call(
+                        "getReadVersion", fields, timeout_s=deadline.remaining, fenced=False
+                    )
                     # In this order: other threads ask `_shows`, and then take the version.
                     self._version, self._asked_at, self._news = int(reply.read_version), asked_at, news
         except TimeoutError:

@@ -4,7 +4,7 @@ Numbers for writes that must take effect once: which client id and request id ea
 The cluster keeps the latest 128 outcomes of a client id and lets 64 of its writes be undecided at once. So a client
 has several ids (lanes); a lane takes a new write only while fewer than 64 of its writes are open and the oldest of
 them is fewer than 96 numbers back: then no outcome is forgotten before its last retry has asked for it, and there is
-room for late arrivals of writes that were given up.
+room for writes that were given up, which the `fence.Fence` decides before a later write is sent.
 """
 
 from __future__ import annotations

@@ -49,7 +49,10 @@ Also, the time to live of a key may be shorter than a second, and longer than a 
 ONE_REQUEST: Final = 8
 """A new lease can join the queue of a lock, and an addition can check that it finds a counter."""
 
-NEWEST: Final = ONE_REQUEST
+FENCES: Final = 9
+"""One entry can exclude all writes that a client has given up."""
+
+NEWEST: Final = FENCES
 """The highest one that this release can apply."""
 
 _PAYLOAD: Final = struct.Struct(">I")

@@ -26,6 +26,8 @@ Body of opcode 30, a new lease: time to live in ms u64. Of 31, the end of a leas
 28 and 29 are the same, with the name of a user after it: the owner, and who wants the end.
 26 is a new lease that joins a queue: time to live u64, then queue, holder and owner, each after its length u32.
 
+Body of opcode 25, a fence: identities to the end, 24 bytes each. A fence has no identity of its own.
+
 Body of opcode 27, a change of rights: expected version u64, closed u8, count u32 of records, each name length u8, name,
 record length u32, record.
 
@@ -46,6 +48,7 @@ from kvorum.core.operations import (
     TIMED_KINDS,
     AccessChange,
     AtomicCommit,
+    Fence,
     GrantLease,
     KeyRange,
     Mutation,
@@ -54,7 +57,7 @@ from kvorum.core.operations import (
 )
 from kvorum.core.queues import LOCKS
 from kvorum.core.steps import finished
-from kvorum_idl.values import HOLDER_BYTES_MAX
+from kvorum_idl.values import FENCED_MAX, HOLDER_BYTES_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Generator
@@ -67,6 +70,7 @@ STEP_ITEMS: Final = 250
 TAG: Final = struct.Struct(">QQQ")
 TAG_BYTES: Final = TAG.size
 OPCODE_COMMIT: Final = 5
+OPCODE_FENCE: Final = 25
 OPCODE_GRANT_QUEUED: Final = 26
 OPCODE_ACCESS: Final = 27
 OPCODE_GRANT_OWNED: Final = 28
@@ -107,7 +111,7 @@ _SETTING_NOTHING: Final = (
     MutationKind.IF_ABSENT,
     MutationKind.IF_EQUAL,
 )
-_FREEING: Final = (MutationKind.DELETE, OPCODE_REVOKE, OPCODE_REVOKE_BY, OPCODE_ACCESS)
+_FREEING: Final = (MutationKind.DELETE, OPCODE_REVOKE, OPCODE_REVOKE_BY, OPCODE_ACCESS, OPCODE_FENCE)
 _FAMILY_AT: Final = dict.fromkeys(_MUTATION_KINDS, 1) | {
     kind | IDENTIFIED: 1 + IDENTITY_BYTES for kind in _MUTATION_KINDS
 }
@@ -143,17 +147,23 @@ def encode_operation(operation: WriteOperation) -> bytes:
         head = bytes((operation.kind, len(operation.family))) + operation.family
         return head + _pack_u32(len(operation.key)) + operation.key + operation.value
     if isinstance(operation, GrantLease):
-        if operation.queue:
-            parts = [_pack_u32(len(part)) + part for part in (operation.queue, operation.holder, operation.owner)]
-            return b"".join((bytes((OPCODE_GRANT_QUEUED,)), _U64.pack(operation.ttl_ms), *parts))
-        opcode = OPCODE_GRANT_OWNED if operation.owner else OPCODE_GRANT
-        return bytes((opcode,)) + _U64.pack(operation.ttl_ms) + operation.owner
+        return _encode_grant(operation)
     if isinstance(operation, RevokeLease):
         opcode = OPCODE_REVOKE_BY if operation.by else OPCODE_REVOKE
         return bytes((opcode,)) + _U64.pack(operation.lease_id) + operation.by
     if isinstance(operation, AccessChange):
         return _encode_access(operation)
+    if isinstance(operation, Fence):
+        return bytes((OPCODE_FENCE,)) + b"".join(_pack_identity(*each) for each in operation.identities)
     return finished(encode_commit(operation))
+
+
+def _encode_grant(grant: GrantLease) -> bytes:
+    if grant.queue:
+        parts = [_pack_u32(len(part)) + part for part in (grant.queue, grant.holder, grant.owner)]
+        return b"".join((bytes((OPCODE_GRANT_QUEUED,)), _U64.pack(grant.ttl_ms), *parts))
+    opcode = OPCODE_GRANT_OWNED if grant.owner else OPCODE_GRANT
+    return bytes((opcode,)) + _U64.pack(grant.ttl_ms) + grant.owner
 
 
 def _encode_access(change: AccessChange) -> bytes:
@@ -276,7 +286,31 @@ def decode_in_steps(data: bytes, offset: int = 0) -> Generator[None, None, Write
         if key_end > len(data):
             raise _wrong_end(key_end, data)
         return _new(Mutation, (opcode, data[at + 1 : family_end], data[family_end + 4 : key_end], data[key_end:]))
-    cursor = _Cursor(data, at)
+    if data[offset] == OPCODE_FENCE:
+        return decode_fence(data[at:])
+    return _decode_lease_or_access(opcode, _Cursor(data, at))
+
+
+def decode_fence(identities: bytes) -> Fence:
+    """
+    Read the body of a fence, which is also what a client sends.
+
+    Raises:
+        LocalError: It is not made of whole identities, has too many, or has a negative request id.
+    """
+    count, rest = divmod(len(identities), IDENTITY_BYTES)
+    if rest or not 0 < count <= FENCED_MAX:
+        msg = f"a fence has 1 to {FENCED_MAX} identities of {IDENTITY_BYTES} bytes each, not {len(identities)} bytes"
+        raise LocalError(msg)
+    fence = Fence(tuple(IDENTITY.iter_unpack(identities)))
+    if any(request_id < 0 for _, request_id in fence.identities):
+        msg = "a fence names a negative request id"
+        raise LocalError(msg)
+    return fence
+
+
+def _decode_lease_or_access(opcode: int, cursor: _Cursor) -> WriteOperation:
+    data = cursor.data
     if opcode in (OPCODE_GRANT, OPCODE_REVOKE):
         number = int.from_bytes(cursor.take(_U64.size), "big")
         cursor.finish()
@@ -354,6 +388,7 @@ def only_deletes(data: bytes, offset: int) -> bool:
     Whether the operation that begins with its opcode at ``data[offset]`` sets no value: it then frees space.
 
     Changes of rights count as well, which are small: whoever fills the disk must be stopped first.
+    So do fences, for which a client's reads and deletes wait.
     """
     if data[offset] & ~IDENTIFIED != OPCODE_COMMIT:
         return data[offset] & ~IDENTIFIED in _FREEING

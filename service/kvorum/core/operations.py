@@ -131,6 +131,13 @@ class RevokeLease(NamedTuple):
     """The user who wants it; refused if the lease belongs to another one. Empty: an administrator, or no matter."""
 
 
+class Fence(NamedTuple):
+    """Excludes writes that their client has given up: those that are not decided yet will be refused."""
+
+    identities: tuple[tuple[bytes, int], ...]
+    """The client id and the request id of each write."""
+
+
 class AccessChange(NamedTuple):
     """
     New records of who may do what; opaque here, `security.accounts` reads them.
@@ -201,7 +208,7 @@ class AtomicCommit(NamedTuple):
         return any(mutation.kind == MutationKind.CLEAR_RANGE for mutation in self.mutations)
 
 
-WriteOperation: TypeAlias = Mutation | AtomicCommit | GrantLease | RevokeLease | AccessChange
+WriteOperation: TypeAlias = Mutation | AtomicCommit | GrantLease | RevokeLease | AccessChange | Fence
 
 
 class Applied(NamedTuple):

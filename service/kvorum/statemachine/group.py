@@ -18,6 +18,7 @@ from kvorum.core.cluster_version import (
     BOUNDED_WORK,
     DOWNTIME,
     EXTENDED_OPERATIONS,
+    FENCES,
     ONE_REQUEST,
     RESULTS,
     decode_version,
@@ -37,6 +38,7 @@ from kvorum.core.operations import (
     AccessChange,
     Applied,
     AtomicCommit,
+    Fence,
     GrantLease,
     Mutation,
     MutationKind,
@@ -73,7 +75,7 @@ from kvorum.statemachine.layout import (
     stamped,
 )
 from kvorum.statemachine.lookups import Lookups
-from kvorum.statemachine.retries import digest_of, known_outcome, new_digest, results_of
+from kvorum.statemachine.retries import FENCED, digest_of, known_outcome, new_digest, results_of
 from kvorum_idl.values import STAMP_BYTES
 
 if TYPE_CHECKING:
@@ -140,6 +142,7 @@ def _too_early(needed: int) -> Refusal:
 _TOO_EARLY: Final = _too_early(EXTENDED_OPERATIONS)
 _TOO_EARLY_FOR_RESULTS: Final = _too_early(RESULTS)
 _TOO_EARLY_FOR_ONE_REQUEST: Final = _too_early(ONE_REQUEST)
+_TOO_EARLY_FOR_FENCES: Final = _too_early(FENCES)
 _TOO_EARLY_FOR_ACCESS: Final = _too_early(ACCESS_CONTROL)
 """No edge lets such an operation pass; whoever forwards one all the same gets the same answer from every replica."""
 
@@ -371,24 +374,47 @@ class ApplyGroup:
 
     def _stage_operation(self, entry: Entry, operation: WriteOperation) -> Generator[None, None, Applied | Refusal]:
         """Decide and stage one operation that is no known retry."""
-        if isinstance(operation, GrantLease):
-            if operation.queue:
-                return self._join_queue(entry, operation) or APPLIED
-            if operation.owner and self.cluster_version < ACCESS_CONTROL:
-                return _TOO_EARLY_FOR_ACCESS
-            return self._staged_lifetimes().grant(entry, operation.ttl_ms, operation.owner) or APPLIED
-        if isinstance(operation, RevokeLease):
-            return (yield from self._revoke(entry, operation)) or APPLIED
-        if isinstance(operation, AccessChange):
-            return self._change_access(entry, operation) or APPLIED
-        if not isinstance(operation, AtomicCommit):
+        if isinstance(operation, Mutation):
             return (yield from self._stage_mutations(entry, (operation,)))
+        if not isinstance(operation, AtomicCommit):
+            return (yield from self._stage_keyless(entry, operation)) or APPLIED
         if operation.conflict_keys or operation.conflict_ranges:
             self.work += len(operation.conflict_keys) + RANGE_WORK * len(operation.conflict_ranges)
             refusal = yield from self._conflict_check().refusal(operation, entry.index, self.cluster_version)
             if refusal is not None:
                 return refusal
         return (yield from self._stage_mutations(entry, operation.mutations))
+
+    def _stage_keyless(
+        self, entry: Entry, operation: GrantLease | RevokeLease | AccessChange | Fence
+    ) -> Generator[None, None, Refusal | None]:
+        """Stage an operation that names no key."""
+        if isinstance(operation, RevokeLease):
+            return (yield from self._revoke(entry, operation))
+        if isinstance(operation, AccessChange):
+            return self._change_access(entry, operation)
+        if isinstance(operation, Fence):
+            return (yield from self._fence(entry, operation))
+        if operation.queue:
+            return self._join_queue(entry, operation)
+        if operation.owner and self.cluster_version < ACCESS_CONTROL:
+            return _TOO_EARLY_FOR_ACCESS
+        return self._staged_lifetimes().grant(entry, operation.ttl_ms, operation.owner)
+
+    def _fence(self, entry: Entry, fence: Fence) -> Generator[None, None, Refusal | None]:
+        """Use up the request ids that have no outcome yet."""
+        if self.cluster_version < FENCES:
+            return _TOO_EARLY_FOR_FENCES
+        for position, (client_id, request_id) in enumerate(fence.identities, 1):
+            session = self._sessions.use(client_id, entry.index, entry.time_ms)
+            if known_outcome(session, request_id, FENCED, fence) is None:
+                self._sessions.record(session, request_id, FENCED, "")
+            else:
+                self._sessions.repeat(session)
+            if position % LOOKUPS_AT_ONCE == 0:
+                yield
+        self.work += len(fence.identities)
+        return None
 
     def _join_queue(self, entry: Entry, grant: GrantLease) -> Refusal | None:
         """Make a lease, and its place in the queue of a lock."""

@@ -6,7 +6,7 @@ import struct
 from hashlib import blake2b
 from typing import TYPE_CHECKING, Final
 
-from kvorum.core.codec import IDENTIFIED, IDENTITY_BYTES
+from kvorum.core.codec import IDENTIFIED, IDENTITY_BYTES, OPCODE_FENCE
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.operations import Applied, AtomicCommit, Mutation, MutationKind
 from kvorum.statemachine.expiry import unbound
@@ -18,6 +18,9 @@ if TYPE_CHECKING:
 
 new_digest: Final = blake2b(digest_size=15).copy
 """The hash of a body at its beginning: a copy costs a fifth less than a new one."""
+
+FENCED: Final = bytes((OPCODE_FENCE,)) + bytes(15)
+"""The digest that a fence leaves for a request. No write has it, so the write is refused when it comes."""
 
 _UNMET: Final = b"\x00"
 _FOUND: Final = b"\x01"

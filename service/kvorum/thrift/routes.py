@@ -5,7 +5,18 @@ from __future__ import annotations
 from copy import copy
 from typing import TYPE_CHECKING
 
-from kvorum.thrift.adapter import batches, commits, identity, leases, local, points, ranges, watch, writes  # noqa: F401
+from kvorum.thrift.adapter import (  # noqa: F401
+    batches,
+    commits,
+    fence,
+    identity,
+    leases,
+    local,
+    points,
+    ranges,
+    watch,
+    writes,
+)
 from kvorum.thrift.adapter.call import CALL_TYPES, PlainCall
 from kvorum.thrift.protocol import codec
 from kvorum.thrift.protocol.fast import FAST_DECODERS, request_reader

@@ -85,6 +85,7 @@ REQUESTS: list[tuple[str, dict[str, Any], set[str]]] = [
     ("grantLease", {"ttl_ms": 1000}, {"writer", "other", "admin"}),
     ("renewLease", {"lease_id": 1}, {"writer", "other", "admin"}),
     ("revokeLease", {"lease_id": 1}, {"writer", "other", "admin"}),
+    ("fence", {"identities": bytes(24)}, {"writer", "other", "admin"}),
     ("listLeases", {}, ADMINISTRATORS),
     ("addReadConflict", {"key": KEY}, EVERYBODY),
     ("addReadConflictRange", {"start_key": BEGIN, "end_key": END}, EVERYBODY),

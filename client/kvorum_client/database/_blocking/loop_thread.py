@@ -17,7 +17,7 @@ from kvorum_client._base.interrupts import Outcome, pass_on, sheltered
 from kvorum_client.database._aio import owned
 
 if TYPE_CHECKING:
-    from collections.abc import Coroutine
+    from collections.abc import Callable, Coroutine
 
 T = TypeVar("T")
 
@@ -25,6 +25,9 @@ WAITS_FOR_ITSELF: Final = (
     "this would wait for itself: inside a coroutine, use connect_async; in a finalizer, make only simple calls"
 )
 HAS_ENDED: Final = "the program has ended, and the client's thread with it: make this call earlier, as with atexit"
+
+CANCEL_S: Final = 1.0
+"""How long an interrupted thread waits for the loop, which the program's own code may have blocked."""
 
 
 class _Loop(beside_gevent.RealLoop):
@@ -43,6 +46,7 @@ class _Errand(Outcome[T]):
         super().__init__()
         self._work = work
         self._task: asyncio.Task[T] | None = None
+        self._has_ended = False
 
     def begin(self) -> None:
         self._task = asyncio.create_task(self._work)
@@ -50,13 +54,23 @@ class _Errand(Outcome[T]):
 
     def _ended(self, task: asyncio.Task[T]) -> None:
         self._task = None
+        self._has_ended = True
         self.settle(_cancelled if task.cancelled() else task.result)
 
-    def cancel(self) -> None:
+    def give_up(self, loop: asyncio.AbstractEventLoop) -> None:
+        """Cancel the work, and wait until it has heard of that, so that the next call finds its write abandoned."""
+        if not self._has_ended:
+            heard = threading.Lock()
+            heard.acquire()
+            loop.call_soon_threadsafe(self._cancel, loop, heard.release)
+            heard.acquire(timeout=CANCEL_S)
+
+    def _cancel(self, loop: asyncio.AbstractEventLoop, heard: Callable[[], None]) -> None:
         if self._task is None:
             self._work.close()
         else:
             self._task.cancel()
+        loop.call_soon(heard)
 
 
 def _cancelled() -> NoReturn:
@@ -130,7 +144,7 @@ class LoopThread:
             self.loop.call_soon_threadsafe(errand.begin)
             return errand.wait()
         except BaseException:
-            self.loop.call_soon_threadsafe(errand.cancel)
+            errand.give_up(self.loop)
             raise
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:

@@ -24,6 +24,7 @@ MAY_CREATE_TASKS: frozenset[str] = frozenset(
     (
         # The client has no supervisor: each of these keeps its task, and ends it in `close`.
         "client/kvorum_client/_calls/calls.py",
+        "client/kvorum_client/_calls/fence.py",
         "client/kvorum_client/_connections/connection.py",
         "client/kvorum_client/_topology/leader.py",
         "client/kvorum_client/_connections/pool.py",
