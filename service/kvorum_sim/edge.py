@@ -91,6 +91,7 @@ class Clients:
             logger=process.logger,
         )
         server.attach(process.loop)
+        process.consensus.health.on_aside = server.step_aside
         self.sockets.listen(process.node_id, process.loop, server.connection)
         return server
 

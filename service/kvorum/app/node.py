@@ -209,6 +209,7 @@ class Node:
             on_defect=self._defect,
             logger=self._logger,
         )
+        self.consensus.health.on_aside = self.server.step_aside
 
     def _open_files(self, undo: ExitStack) -> None:
         """Open data directory, store and log; ``undo`` closes them again if a later one fails."""
@@ -286,6 +287,7 @@ class Node:
             logger=self._logger,
             scheduler=self.scheduler,
             staging=self.stores,
+            cpu_s=time.process_time,
         )
 
     async def start(self, *, listen: bool = True, pages: Pages | None = None) -> None:
@@ -588,6 +590,7 @@ def _consensus_settings(settings: Settings, retain_bytes: int, *, embedded: bool
         outstanding_max=consensus.max_outstanding_proposals,
         node_timeout_s=cluster.node_timeout_ms / 1000,
         health_check_interval_s=cluster.health_check_interval_ms / 1000,
+        steps_aside=cluster.step_aside,
         retention=RetentionSettings(
             retention_s=settings.mvcc.retention_seconds,
             session_idle_s=settings.sessions.idle_timeout_seconds,

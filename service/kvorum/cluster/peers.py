@@ -38,6 +38,7 @@ PEERS_MAX: Final = 256
 """Most peers about which this node remembers something."""
 
 _NO_CLUSTER: Final = bytes(16)
+_VITALS: Final = (frames.VITALS, frames.VITALS_REPLY)
 
 REFUSAL_S: Final = 10.0
 """A peer that refuses this node is asked again every second: what it has not repeated for so long counts no more."""
@@ -184,6 +185,7 @@ class Peers:
         consensus = self._consensus
         self._refusals.pop(peer, None)
         consensus.contacts.greetings[peer] = greeting
+        consensus.contacts.gone.discard(peer)
         self._tell(peer)
         self._birth.consider()
         consensus.manager.link_changed(peer, up=True)
@@ -196,30 +198,18 @@ class Peers:
 
     def peer_gone(self, peer: NodeId, round_trip_s: float) -> None:
         """The process of a peer seems to have ended."""
+        self._consensus.contacts.gone.add(peer)
         self._consensus.manager.peer_gone(peer, round_trip_s)
 
     def frame_received(self, peer: NodeId, incarnation: Incarnation, kind: int, payload: bytes) -> None:
         """One frame from an admitted peer."""
-        consensus, standing = self._consensus, self._standing
-        if not standing.is_participating:
+        standing = self._standing
+        if not standing.is_participating and kind not in _VITALS:
             return
         try:
-            own, cluster, link = self._OWN.get(kind), self._clusters.get(peer), consensus.contacts.greetings.get(peer)
+            own, cluster = self._OWN.get(kind), self._clusters.get(peer)
             if cluster is None or cluster == standing.cluster_id:
-                seat = standing.members.member(peer)
-                seated = seat is not None and (seat.incarnation == incarnation or not seat.incarnation)
-                # Safety: a copy of a data directory may connect as well. Only the process counts that our own link
-                # finds at the member's endpoint.
-                found = seated and link is not None and link.process == self._processes.get(peer)
-                if found:
-                    consensus.contacts.heard(peer, consensus.clock())
-                if own is None and standing.machine is not None:
-                    # A doubted learner may still report how far it has caught up: nothing it says counts for a quorum.
-                    counts = found and (peer not in self.promises.doubted or (seat is not None and not seat.voter))
-                    if kind not in self.handlers:
-                        consensus.frame_received(peer, kind, payload, seated=counts)
-                    elif counts:
-                        self.handlers[kind](peer, payload)
+                self._take(peer, incarnation, kind, payload)
             if own is not None:
                 own(self, peer, incarnation, payload)
         except RemoteError as error:
@@ -227,6 +217,34 @@ class Peers:
             if self.dropped_total & (self.dropped_total - 1) == 0:  # the 1st, 2nd, 4th ...: a flood must not fill disks
                 text = "dropped a frame that no correct peer sends"
                 self._logger.warning(text, peer=peer, kind=kind, error=str(error), total=self.dropped_total)
+
+    def _take(self, peer: NodeId, incarnation: Incarnation, kind: int, payload: bytes) -> None:
+        """One frame from a node of the same cluster."""
+        consensus, standing = self._consensus, self._standing
+        seat, link = standing.members.member(peer), consensus.contacts.greetings.get(peer)
+        # Safety: a copy of a data directory may connect as well. Only the process counts that our own link finds at
+        # the member's endpoint.
+        if seat is None or link is None or link.process != self._processes.get(peer):
+            found = False
+        else:
+            found = seat.incarnation in (incarnation, 0)
+        if kind in _VITALS:  # no sign of a node that takes part: a silent one sends them too
+            if found:
+                consensus.health.frame_received(peer, kind, payload)
+            return
+        if found:
+            consensus.contacts.heard(peer, consensus.clock())
+        if kind in self._OWN or standing.machine is None:
+            return
+        self._pass_on(peer, kind, payload, found=found)
+
+    def _pass_on(self, peer: NodeId, kind: int, payload: bytes, *, found: bool) -> None:
+        # A doubted learner may still report how far it has caught up: nothing it says counts for a quorum.
+        counts = found and (peer not in self.promises.doubted or peer not in self._standing.members.voters)
+        if kind not in self.handlers:
+            self._consensus.frame_received(peer, kind, payload, seated=counts)
+        elif counts:
+            self.handlers[kind](peer, payload)
 
     def _report_received(self, peer: NodeId, incarnation: Incarnation, payload: bytes) -> None:
         standing = self._standing

@@ -149,6 +149,8 @@ class Cluster(Section):
     node_timeout_ms: Milliseconds = 10_000
     health_check_interval_ms: Milliseconds = 1000
     leader_discovery_timeout_ms: Milliseconds = 4000
+    step_aside: bool = True
+    """Whether a node that is slower than a healthy majority hands leadership over and sends its clients away."""
     version_max: Annotated[int, Field(ge=1, le=2**32 - 1)] | None = None
     """Highest cluster version to rise to. Holding it back keeps a downgrade to the previous release possible."""
     form_closed: bool = False

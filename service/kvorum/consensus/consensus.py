@@ -17,6 +17,7 @@ from kvorum.consensus.applier import Applier, head_start
 from kvorum.consensus.compaction import LogCutter
 from kvorum.consensus.contacts import Contacts
 from kvorum.consensus.entrance import Entrance
+from kvorum.consensus.health import Health
 from kvorum.consensus.manager import ConsensusManager
 from kvorum.consensus.proposals import Proposals
 from kvorum.consensus.reads import Reads
@@ -99,7 +100,9 @@ class Consensus:
         manager.connect(self.applier, self.proposals, self.reads, self.snapshots.offer)
         self.entrance = Entrance(standing, manager, self.applier, dependencies)
         self.ticker = Ticker(dependencies.loop, self.clock, self._tick)
-        manager.on_leader = self._leader_known
+        self.health = Health(self, dependencies)
+        self.wall_clocks.on_round_trip = self.health.round_trip
+        manager.on_leader, manager.before_silence = self._leader_known, self.health.before_silence
         self._taken_over_at = 0.0
         self._expire_at = 0.0
         self._seen = (0, 0)
@@ -257,14 +260,17 @@ class Consensus:
             self._taken_over_at = self.clock() + TAKE_OVER_S
             self._expire_at = 0.0  # asks again for the renewals that went to the last leader
             self.ticker.hurry(TAKE_OVER_TICK_S)
+            self.health.leader_known()
 
     def _tick(self, now: float) -> float:
         """Returns the time until the next one."""
         manager, standing = self.manager, self.standing
         manager.watch_log(now)
+        if standing.has_peers:
+            self.health.tick(now)
         if standing.machine is not None and standing.is_participating:
             if not standing.listens:
-                manager.feed(Ticked(now, self._draw()))
+                manager.feed(Ticked(now, self._draw(), standing.verdict.defers))
             self.wall_clocks.tick()
             self.timekeeper.tick()
             self._serve_waiting()
@@ -279,7 +285,7 @@ class Consensus:
         if now < self._taken_over_at:
             return TAKE_OVER_TICK_S
         timings = self.settings.timings
-        if not self._is_at_rest(now, timings.heartbeat_s):
+        if not self._is_at_rest(now, timings.heartbeat_s) or self.health.has_doubt(now):
             return TICK_S
         # A timer may run out a millisecond early, and the heartbeat would then have to wait for another tick.
         return max(TICK_S, min(REST_S, timings.heartbeat_s, timings.election_timeout_s / 10) + 0.001)

@@ -12,12 +12,16 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from kvorum.consensus.frames import Report
+    from kvorum.consensus.judge import Vitals
     from kvorum.core.cluster import Configuration
     from kvorum.core.ids import Incarnation, NodeId
     from kvorum.core.ports import Greeting
 
 CALLS_REMEMBERED_S: Final = 5.0
 """A member that is refused calls again within 4 s (`peers.limits`)."""
+
+VITALS_S: Final = 2.0
+"""How long the vitals of a peer count. A sick one repeats them ten times a second."""
 
 
 class Contacts:
@@ -37,6 +41,10 @@ class Contacts:
         """Of each peer that a link stands to: what it said in the handshake."""
         self._reporters: dict[NodeId, Incarnation] = {}
         """The data directory that sent each report."""
+        self.vitals: dict[NodeId, tuple[float, Vitals]] = {}
+        """What each peer told last, and when."""
+        self.gone: set[NodeId] = set()
+        """Peers whose process seems to have ended."""
         self._other_cluster = b""
         self._other_cluster_called = float("-inf")
 
@@ -50,6 +58,11 @@ class Contacts:
         """Keep the newest report of a peer."""
         self.reports[peer] = report
         self._reporters[peer] = incarnation
+
+    def told(self, peer: NodeId, now: float) -> Vitals | None:
+        """The vitals of a peer, if they are recent."""
+        heard, vitals = self.vitals.get(peer, (now, None))
+        return vitals if now - heard < VITALS_S else None
 
     def linked(self) -> dict[NodeId, tuple[Greeting, Report]]:
         """Peers that a link stands to, with what the data directory found there has said."""
@@ -84,7 +97,7 @@ class Contacts:
     def keep(self, peers: Iterable[NodeId]) -> None:
         """Forget everybody else, who has left."""
         kept = frozenset(peers)
-        for known in (self._heard, self.reports, self._reporters):
+        for known in (self._heard, self.reports, self._reporters, self.vitals):
             for peer in [peer for peer in known if peer not in kept]:
                 del known[peer]
 

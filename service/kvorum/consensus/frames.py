@@ -11,10 +11,12 @@ import struct
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from kvorum.consensus.judge import Vitals
 from kvorum.core.cluster import Configuration
 from kvorum.core.errors import Refusal, RemoteError
 from kvorum.core.machine import Role
 from kvorum.core.space import Fullness
+from kvorum.core.status import Sickness
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -48,6 +50,9 @@ RENEW_REPLY: Final = 29
 CLOCK: Final = 30
 """Asks for the time of the receiver's wall clock."""
 CLOCK_REPLY: Final = 31
+VITALS: Final = 32
+"""How long the sender waits for what, and whether it is sick; asks the receiver for the same."""
+VITALS_REPLY: Final = 33
 MEMBERS_REQUEST: Final = b'{"stream": "members"}'
 """Request for a stream of one item: the MEMBERS frame of this moment, confirmed by a quorum."""
 
@@ -61,6 +66,7 @@ _MEMBERS: Final = struct.Struct(">B16sQ")
 _FULLNESS_SHIFT: Final = 5
 _REPORT: Final = struct.Struct(">BBBQqQQQQ")
 _CLOCK: Final = struct.Struct(">BQQ")
+_VITALS: Final = struct.Struct(">BdBBq5I")
 _POSITION: Final = struct.Struct(">BQQQQ")
 
 VERSION: Final = 1
@@ -75,6 +81,8 @@ _MAY_SERVE: Final = 2
 _LEAVING: Final = 4
 _DOUBTED: Final = 8
 _BACKLOG: Final = 16
+_TELLS_VITALS: Final = 128
+_SICKNESSES: Final = (None, *Sickness.ALL)
 
 GAP: Final = 1
 """Forward reply: an earlier position is missing; send everything undecided again from ``position``."""
@@ -156,6 +164,8 @@ class Report:
     has_backlog: bool = False
     """As far as it knows, requests may have to wait until keys are ended that ran out during downtime."""
     fullness: Fullness = Fullness.ROOMY
+    tells_vitals: bool = True
+    """False from releases up to 0.5.0."""
 
 
 def encode_forward(term: int, first: int, items: Sequence[ForwardItem], *, resync: bool) -> list[bytes]:
@@ -280,12 +290,34 @@ def decode_clock(payload: bytes) -> tuple[int, int]:
     return number, wall_ms
 
 
+def encode_vitals(stamp: float, vitals: Vitals) -> list[bytes]:
+    """Parts of a VITALS or VITALS_REPLY frame; ``stamp`` is the asker's clock."""
+    flags = vitals.ails | vitals.aside << 1 | vitals.can_lead << 2
+    leader = -1 if vitals.leader is None else vitals.leader
+    waits_us = [min(int(vitals.waits.get(reason, 0) * 1e6), 2**32 - 1) for reason in Sickness.ALL]
+    return [_VITALS.pack(VERSION, stamp, _SICKNESSES.index(vitals.sickness), flags, leader, *waits_us)]
+
+
+def decode_vitals(payload: bytes) -> tuple[float, Vitals]:
+    """Stamp and vitals; further bytes belong to later releases. Raises RemoteError if they do not fit."""
+    _check_version(payload)
+    try:
+        _, stamp, number, flags, leader, *waits_us = _VITALS.unpack_from(payload)
+        sickness = _SICKNESSES[number]
+    except (struct.error, IndexError) as error:
+        msg = f"vitals frame does not parse: {error}"
+        raise RemoteError(msg) from error
+    waits = {reason: wait_us / 1e6 for reason, wait_us in zip(Sickness.ALL, waits_us, strict=True)}
+    ails, aside, can_lead = (bool(flags & bit) for bit in (1, 2, 4))
+    return stamp, Vitals(waits, sickness, ails, aside, can_lead, None if leader < 0 else leader)
+
+
 def encode_report(report: Report) -> list[bytes]:
     """Parts of a REPORT frame."""
     flags = (_HAS_DATA if report.has_data else 0) | (_MAY_SERVE if report.may_serve else 0)
     flags |= (_LEAVING if report.leaving else 0) | (_DOUBTED if report.doubted else 0)
     flags |= _BACKLOG if report.has_backlog else 0
-    flags |= report.fullness << _FULLNESS_SHIFT
+    flags |= report.fullness << _FULLNESS_SHIFT | _TELLS_VITALS * report.tells_vitals
     leader = -1 if report.leader is None else report.leader
     return [
         _REPORT.pack(
@@ -325,6 +357,7 @@ def decode_report(payload: bytes) -> Report:
         doubted=bool(flags & _DOUBTED),
         has_backlog=bool(flags & _BACKLOG),
         fullness=Fullness(min(flags >> _FULLNESS_SHIFT & 3, Fullness.FULL)),
+        tells_vitals=bool(flags & _TELLS_VITALS),
     )
 
 

@@ -35,21 +35,24 @@ class Handover:
         """
         Move leadership to another voter; returns at once if there is none.
 
-        ``heir`` becomes leader if it can, else the voter that has most of the log. Takes at most two election timeouts.
-        Writes that arrive meanwhile wait for the next leader.
+        ``heir`` becomes leader if it can, else the healthy voter that has most of the log. Takes at most two election
+        timeouts. Writes that arrive meanwhile wait for the next leader.
         """
         consensus, standing = self._consensus, self._standing
         machine = standing.machine
         if machine is None or not standing.may_serve or self._flaw(machine, None) is not None:
             return
         end = consensus.clock() + 2 * consensus.settings.timings.election_timeout_s
-        consensus.manager.feed(TransferAsked(None if heir is None or self._flaw(machine, heir) else heir))
+        consensus.manager.feed(TransferAsked(self._choose(machine, heir)))
         # If the transfer fails, this node goes on leading; if it succeeds, there is no known leader for a moment.
         while consensus.clock() < end and (machine.leader is None or machine.transferring_to is not None):  # noqa: ASYNC110 - a poll per tick, and rare
             await asyncio.sleep(LOOK_S)
         taken = machine.leader not in {None, standing.node_id}
         self._total[why, DONE if taken else FAILED] += 1
         self._logger.info("leadership handed over", leader=machine.leader)
+
+    def _choose(self, machine: Machine, heir: NodeId | None) -> NodeId | None:
+        return self._consensus.health.heir() if heir is None or self._flaw(machine, heir) else heir
 
     async def request(self, target: NodeId | None) -> tuple[bool, str] | None:
         """Move leadership on an operator's request: whether that is so now, and a sentence; None if another leads."""
@@ -81,8 +84,9 @@ class Handover:
     def metric(self) -> Metric:
         """How often, by reason and result (docs/operations/metrics.md)."""
         rows = [({"reason": why, "result": result}, float(n)) for (why, result), n in self._total.items()]
+        rows += [({"reason": "sick", "result": result}, n) for result, n in self._consensus.health.transfers.items()]
         text = (
             "Transfers of leadership away from this node. `reason` is `manual`, `removal` (the leader removes"
-            " itself) or `shutdown`. `result` is `done` or `failed`."
+            " itself), `shutdown` or `sick`. `result` is `done` or `failed`."
         )
         return Metric("kvorum_raft_leader_transfers_total", "counter", text, list(rows))

@@ -99,6 +99,8 @@ class ConsensusManager:
         self._last_leader: NodeId | None = None
         self.on_leader: Callable[[], None] = lambda: None
         """Called when a leader has become known."""
+        self.before_silence: Callable[[], None] = lambda: None
+        """Called on a leader whose disk is full or hangs, while it can still send."""
         self.leader_changes_total = 0
         self.commit_times = CommitTimes()
         self.heartbeat_failures: dict[NodeId, int] = {}
@@ -337,19 +339,29 @@ class ConsensusManager:
         if has_space:
             standing.end_silence(what)
         else:
-            standing.fall_silent(what)
+            self._fall_silent(what)
         if standing.has_space and not had_space:
             self._logger.info("disk has space again: taking part once more")
             self.catch_up()
         elif had_space and not standing.has_space:
             self._logger.error("disk full: this node votes and appends nothing until there is space", met_by=what)
 
+    def _fall_silent(self, reason: str) -> None:
+        if self._standing.is_leader:
+            self.before_silence()
+        self._standing.fall_silent(reason)
+
+    @property
+    def syncs(self) -> tuple[Ticket, bool]:
+        """How far the log is durable, and whether more is under way."""
+        return self._durable, self._undurable_since is not None
+
     def watch_log(self, now: float) -> None:
-        """A sync that hangs makes a leader that neither works nor leaves: fall silent, as with a full disk."""
+        """While a sync hangs, entries and messages pile up behind it: fall silent, as with a full disk."""
         since = self._undurable_since
         bound = HUNG_SYNC_TIMEOUTS * self._settings.timings.election_timeout_s
         if since is not None and now - since > bound and not self._standing.log_hangs:
-            self._standing.fall_silent(Silence.SYNC_HANGS)
+            self._fall_silent(Silence.SYNC_HANGS)
             self._logger.error("a sync of the log hangs: this node takes no part until it ends", seconds=now - since)
 
     def catch_up(self) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from kvorum.core.machine import Role
+from kvorum.core.status import Sickness
 from kvorum.observe.metrics import Metric, counter, gauge, histogram
 
 if TYPE_CHECKING:
@@ -30,6 +31,7 @@ def consensus_metrics(consensus: Consensus) -> Iterable[Metric]:
     report = consensus.status.report()
     figures = consensus.standing.machine.statistics() if consensus.standing.machine is not None else {}
     yield from _leadership(consensus, report, figures)
+    yield from _sickness(report)
     yield from _indexes(consensus, report)
     yield from _members(consensus, report)
     yield from _peers(consensus, report)
@@ -73,6 +75,13 @@ def _leadership(consensus: Consensus, report: NodeReport, figures: Mapping[str, 
         ),
         list(elections),
     )
+
+
+def _sickness(report: NodeReport) -> Iterable[Metric]:
+    text = "1 for what makes this node slower than its peers. `reason` is `disk`, `full`, `store`, `cpu` or `network`."
+    reasons = [({"reason": reason}, float(reason == report.sickness)) for reason in Sickness.ALL]
+    yield Metric("kvorum_node_sick", "gauge", text, list(reasons))
+    yield gauge("kvorum_node_aside", "1 while this node is sick and leaves its work to the others.", report.aside)
 
 
 def _whole(value: object) -> int:

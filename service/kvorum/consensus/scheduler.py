@@ -58,6 +58,8 @@ class Scheduler:
         self._booked = False
         self._spent_s = 0.0
         self._steps = 0
+        self.reading_s = 0.0
+        """Time in jobs; the edge adds that of its other reads."""
 
     def begin(self, job: Job) -> None:
         """Do the first step at once if this turn has time left and nobody waits, else as `add`."""
@@ -106,6 +108,7 @@ class Scheduler:
         used_s = self._clock() - began
         job.used_s += used_s
         self._spent_s += used_s
+        self.reading_s += used_s
         self._steps += 1
 
 

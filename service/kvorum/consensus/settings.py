@@ -61,6 +61,8 @@ class ConsensusSettings:
     outstanding_max: int = 1000
     node_timeout_s: float = 10.0
     health_check_interval_s: float = 1.0
+    steps_aside: bool = True
+    """Whether a sick node leaves its work to a healthy majority."""
     retention: RetentionSettings = RetentionSettings()
     time: TimeSettings = TimeSettings()
     retain_entries: int = 10_000
@@ -107,3 +109,5 @@ class Dependencies:
     """The data directory holds less than it has promised."""
     on_doubted: Callable[[bool], None] = _unmarked
     """Writes that into the data directory, or that it is over."""
+    cpu_s: Callable[[], float] = float
+    """Processor time that this process has used; by default none, as in virtual time."""

@@ -11,6 +11,7 @@ from math import inf
 from typing import TYPE_CHECKING, Final
 
 from kvorum.config.endpoints import same_endpoint
+from kvorum.consensus.judge import HEALTHY
 from kvorum.core.cluster_version import BASE
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.life import BIRTH_TERM
@@ -79,6 +80,8 @@ class Standing:
         self.doubted = dependencies.doubted
         """This directory holds less than it has promised: it does not vote (docs/design.md#copied-volumes)."""
         self.fullness = Fullness.ROOMY
+        self.verdict = HEALTHY
+        """Whether this node is sick, and has stepped aside."""
         self.advice = ""
         """What an operator has to do so that this node, which knows no leader, can take part; empty if unknown."""
         self.listens = False

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from kvorum.consensus.judge import HEALTHY
 from kvorum.core.machine import Role
 from kvorum.core.status import Health, MemberStatus, NodeReport
 
@@ -77,6 +78,8 @@ class Status:
             uptime_s=self.uptime_s,
             cluster_id=standing.cluster_id,
             members=tuple(self.member_status(member, leader) for member in standing.members.members),
+            sickness=standing.verdict.sickness,
+            aside=standing.verdict.aside,
         )
 
     def member_status(self, member: Member, leader: NodeId | None) -> MemberStatus:
@@ -87,6 +90,7 @@ class Status:
         is_open = standing.machine is not None and not member.incarnation
         said = None if is_open else self._contacts.reports.get(member.node_id)
         age_s = 0.0 if me else None if is_open else self._contacts.age_s(member.node_id, self._clock())
+        told = standing.verdict if me else self._contacts.told(member.node_id, self._clock()) or HEALTHY
         return MemberStatus(
             node_id=member.node_id,
             client_endpoint=standing.address_of(member),
@@ -97,6 +101,8 @@ class Status:
             term=standing.term,
             last_contact_age_s=age_s,
             uptime_s=self.uptime_s if me else None if said is None else said.uptime_ms / 1000,
+            sickness=told.sickness,
+            aside=told.aside,
         )
 
     def _health(self, node_id: NodeId, age_s: float | None, said: Report | None) -> str:

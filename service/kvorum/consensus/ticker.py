@@ -35,6 +35,8 @@ class Ticker:
         """None before the start, and during a tick."""
         self.lag = LatencyHistogram(0.001, 14)
         """How late the loop ran a tick."""
+        self.late_s = 0.0
+        """How late this one is."""
 
     def start(self) -> None:
         """Begin to tick."""
@@ -61,6 +63,7 @@ class Ticker:
         lag = now - self._last - self._pause_s
         self._last = now
         self.lag.observe(max(0.0, lag))
+        self.late_s = self.late_s + lag + self._pause_s if self._postponed else lag
         if lag > STALL_S and not self._postponed:
             # Safety: after a stall, messages are taken before any timer, or a pause elects (catalogue bug 78).
             # Once only: a loop whose every turn is that slow would otherwise never send a heartbeat.

@@ -68,6 +68,7 @@ class WallClocks:
         self._offset_ms: int | None = None
         self.send: Callable[[NodeId, int, Sequence[bytes]], bool] = lambda *_: False
         """Gives one frame to a peer."""
+        self.on_round_trip: Callable[[NodeId, float], None] = lambda *_: None
 
     def _now_ms(self) -> int:
         return int(self._clock() * 1000)
@@ -123,6 +124,7 @@ class WallClocks:
         if self._started_ms <= asked_ms <= now:
             self._answers[peer] = _Answer(wall_ms, asked_ms, now)
             self._judge_own()
+            self.on_round_trip(peer, (now - asked_ms) / 1000)
 
     def _judge_own(self) -> None:
         """Tell the operator if a majority contradicts this machine's clock."""

@@ -45,6 +45,8 @@ class Ticked:
 
     now: float
     drawn: float
+    defers: bool = False
+    """This node is sick: it stands for election only after the others have had their chance."""
 
 
 @dataclass(slots=True)
@@ -132,6 +134,8 @@ class TransferAsked:
     """
 
     target: NodeId | None = None
+    at_once: bool = False
+    """Tell the target to stand without waiting for its acknowledgements, which this node will not hear."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -70,7 +70,7 @@ class Elections:
         state = self._state
         if not self._timer_armed:
             self._arm_first_timer()
-        if state.clock >= state.election_deadline:
+        if state.clock >= state.election_deadline + state.defers * state.settings.election_timeout_s / 2:
             state.restart_election_timer()
             if state.may_stand:
                 self._stand()
@@ -93,7 +93,7 @@ class Elections:
         if peer != state.leader:
             return
         state.become_follower(state.term, None, f"node {peer} is gone")
-        if state.may_stand:
+        if state.may_stand and not state.defers:
             # An election takes two exchanges. The first voter waits a little, until the others have the news too.
             turn_s = min(max(TURN_S_MIN, 2 * exchange_s), state.settings.heartbeat_s)
             others = state.voters - {peer, state.node_id}

@@ -219,7 +219,7 @@ class RaftMachine(RaftState):
         elapsed_s = event.now - self.real_time
         self.real_time = event.now
         self.clock += min(max(elapsed_s, 0.0), self.settings.heartbeat_s)
-        self.drawn = event.drawn
+        self.drawn, self.defers = event.drawn, event.defers
         if self.role == Role.LEADER:
             self._replicator.tick()
         else:
@@ -247,7 +247,7 @@ class RaftMachine(RaftState):
 
     def _transfer_asked(self, event: TransferAsked) -> None:
         if self.role == Role.LEADER:
-            self._replicator.transfer_asked(event.target)
+            self._replicator.transfer_asked(event.target, at_once=event.at_once)
 
     def _log_cut(self, event: LogCut) -> None:
         self.cut_log(event.index)

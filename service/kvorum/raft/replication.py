@@ -268,7 +268,7 @@ class Replicator(Followers):
         state.send(successor.node_id, TimeoutNow(state.term), urgent=True)
         state.become_follower(state.term, None, "is no voter any more")
 
-    def transfer_asked(self, target: NodeId | None) -> None:
+    def transfer_asked(self, target: NodeId | None, *, at_once: bool = False) -> None:
         """Begin to hand over; a target that is no other voter is ignored, and so is a second wish."""
         if self.transfer.target is not None:
             return
@@ -278,7 +278,7 @@ class Replicator(Followers):
             self._pace.rest()
             self._release()
             self.transfer.begin(progress.node_id)
-            self.transfer.push(progress)
+            self.transfer.push(progress, at_once=at_once)
 
     def tell_commit(self) -> None:
         """At the end of an event: a commit advance that no append carries leaves at once, unless it is held back."""

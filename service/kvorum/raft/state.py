@@ -77,6 +77,7 @@ class RaftState:
         self.clock = 0.0
         self.real_time = now
         self.drawn = 0.5
+        self.defers = False
         self.election_deadline = _NEVER
         self.leader_heard_at = -_NEVER
         self.has_seen_leader = False

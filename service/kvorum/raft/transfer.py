@@ -53,11 +53,11 @@ class Transfer:
         if self.target is not None and self._state.clock >= self._deadline:
             self.target = None
 
-    def push(self, progress: Progress) -> None:
+    def push(self, progress: Progress, *, at_once: bool = False) -> None:
         """Tell the target to stand once it holds all of the log; again after each heartbeat interval."""
         state = self._state
-        if progress.match != state.log.last_index:
+        if progress.match != state.log.last_index and not at_once:
             return
         if self._told_at is None or state.clock - self._told_at >= state.settings.heartbeat_s:
             self._told_at = state.clock
-            state.send(progress.node_id, TimeoutNow(state.term), urgent=True)
+            state.send(progress.node_id, TimeoutNow(state.term), urgent=not at_once)  # behind the entries

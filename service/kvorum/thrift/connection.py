@@ -18,6 +18,7 @@ from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.security.access import proofs_of_certificate
 from kvorum.security.handshakes import write as write_secured
 from kvorum.thrift.adapter.call import AbsentRequestCall, Call, UnknownMethodCall
+from kvorum.thrift.aside import is_retried
 from kvorum.thrift.intake import LARGE_BYTES
 from kvorum.thrift.protocol import codec
 from kvorum.thrift.protocol.scanner import Malformed, MalformedError, Progress, Scanner
@@ -157,6 +158,7 @@ class Connection(asyncio.Protocol):
         "_paused",
         "_paused_since",
         "_rest",
+        "_retried",
         "_routes",
         "_scanner",
         "_source",
@@ -179,6 +181,7 @@ class Connection(asyncio.Protocol):
         "rights",
         "running",
         "secured",
+        "unscreened",
         "used_s",
     )
 
@@ -238,6 +241,8 @@ class Connection(asyncio.Protocol):
         self._backlog = self.edge.backlog
         self.held = 0
         self.held_since = self.used_s = 0.0
+        self.unscreened = {Order.READ, Order.WRITE}
+        self._retried: tuple[int, ...] = ()  # the orders whose calls the client repeats elsewhere
 
     # --- asyncio.Protocol -------------------------------------------------------------------------------------------
 
@@ -397,6 +402,7 @@ class Connection(asyncio.Protocol):
         """Write replies of calls that never had to wait; gives fresh lists and their size."""
         self._write(replies)
         elapsed = self.edge.clock() - self.received
+        self.edge.scheduler.reading_s += elapsed
         for method in answered:
             method.latency.observe(elapsed)
         return [], [], 0
@@ -676,6 +682,33 @@ class Connection(asyncio.Protocol):
         """Have a call count for so many bytes at the next `_note_held`."""
         self._calls_bytes += size - call.held
         call.held = size
+
+    # --- a node that has stepped aside ------------------------------------------------------------------------------
+
+    def screen(self, call: Call) -> Refusal | None:
+        """The first read and the first write tell whether the client retries; if so, it may be sent away."""
+        order, aside = call.method.order, self.edge.aside
+        self.unscreened.discard(order)
+        self._retried = tuple(other for other in self._retried if other != order)
+        if is_retried(call):
+            self._retried += (order,)
+            if aside is not None and aside.sends_away(call):
+                self.unscreened.clear()
+                return aside.refusal()
+        return None
+
+    def send_away(self, refusal: Refusal) -> None:
+        """Refuse the calls under way that the client retries, or else its next one."""
+        started = islice(self._calls, len(self._calls) - len(self._waiting))
+        calls = [call for call in started if call.reply is None] if self._order in self._retried else []
+        self.unscreened = {Order.READ, Order.WRITE}
+        if self._order == Order.WRITE:
+            # Safety: they may be in the log already. Clients up to 0.5.0 follow only the hint of the next refusal.
+            refusal = refusal._replace(code=ErrorCode.TIMEOUT)
+        elif calls:
+            self.unscreened.clear()
+        for call in calls:
+            call.fail(refusal)
 
     # --- who it is ----------------------------------------------------------------------------------------------------
 

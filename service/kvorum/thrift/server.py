@@ -21,6 +21,7 @@ from kvorum.core.errors import StartupError
 from kvorum.core.ports import EngineStatistics
 from kvorum.security import handshakes
 from kvorum.thrift.adapter.edge import Edge
+from kvorum.thrift.aside import Aside
 from kvorum.thrift.budget import LOG_INTERVAL_S
 from kvorum.thrift.connection import Connection
 from kvorum.thrift.dialects import STARTS, TranslatedConnection
@@ -32,6 +33,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from kvorum.consensus.scheduler import Scheduler
+    from kvorum.core.errors import Refusal
     from kvorum.security.handshakes import Handshakes, Secured
     from kvorum.thrift.adapter.ports import AppliedState, Routing
     from kvorum.thrift.connection import Unsent
@@ -214,6 +216,14 @@ class ThriftServer:
         for connection in list(self._connections):
             connection.abort()
 
+    def step_aside(self, refusal: Callable[[], Refusal] | None) -> None:
+        """Send the clients away that retry, with this answer; with None, serve all again."""
+        self.edge.aside = None if refusal is None else Aside(refusal)
+        if refusal is not None:
+            answer = refusal()
+            for connection in list(self._connections):
+                connection.send_away(answer)
+
     # --- for connections ----------------------------------------------------------------------------------------------
 
     def opened(self, connection: Connection) -> bool:
@@ -340,6 +350,7 @@ class ThriftServer:
                 connection.flush(now, unsent)
             for transport, data in unsent:
                 transport.write(data)
+        self.edge.scheduler.reading_s += self.edge.clock() - now
 
     def _defect(self, method: str, defect: BaseException) -> None:
         now = self.edge.clock()

@@ -101,7 +101,7 @@ BUGS: Final = (
             edit(
                 "consensus.manager:ConsensusManager.message_received", ("if self._standing.doubted and", "if False and")
             ),
-            edit("cluster.peers:Peers.frame_received", ("(peer not in self.promises.doubted or", "(True or")),
+            edit("cluster.peers:Peers._pass_on", ("(peer not in self.promises.doubted or", "(True or")),
         ),
         tests=("sim/test_restored_disks.py",),
     ),

@@ -145,11 +145,8 @@ BUGS: Final = (
         "Frames count whichever data directory of a seat has sent them.",
         (
             edit(
-                "cluster.peers:Peers.frame_received",
-                (
-                    "seated = seat is not None and (seat.incarnation == incarnation or not seat.incarnation)",
-                    "seated = seat is not None",
-                ),
+                "cluster.peers:Peers._take",
+                ("found = seat.incarnation in (incarnation, 0)", "found = True"),
             ),
             edit("cluster.peers:Peers._seat_conflict", ("if seat is None or", "if True or")),
         ),

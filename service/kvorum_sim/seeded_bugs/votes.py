@@ -195,7 +195,7 @@ BUGS: Final = (
         (
             edit(
                 "raft.transfer:Transfer.push",
-                ("if progress.match != state.log.last_index:", "if False:"),
+                ("if progress.match != state.log.last_index and not at_once:", "if False:"),
             ),
         ),
     ),

@@ -52,6 +52,12 @@ if TYPE_CHECKING:
         """The client sends nothing more."""
         marked: bool
         """It will be flushed in this turn of the loop anyway."""
+        unscreened: set[int]
+        """The orders whose next call has to pass `screen`."""
+
+        def screen(self, call: Call) -> Refusal | None:
+            """Note whether the client retries; a refusal sends it away."""
+            ...
 
         def is_next(self, call: Call) -> bool:
             """Whether this call is the oldest unanswered one."""
@@ -166,11 +172,14 @@ class Call(ABC):
     def begin(self) -> None:
         """Start, whatever happens."""
         try:
-            rights = self.connection.rights
+            connection = self.connection
+            rights = connection.rights
             if rights is not None and (refusal := self.forbidden(rights)) is not None:
                 self.forbid(rights, refusal)
-                return
-            self.start()
+            elif self.method.order in connection.unscreened and (refusal := connection.screen(self)) is not None:
+                self.fail(refusal)
+            else:
+                self.start()
         except Exception as problem:  # noqa: BLE001 - nothing a request causes may reach the wire or other connections
             self.fail_with(problem)
 

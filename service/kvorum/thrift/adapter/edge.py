@@ -24,6 +24,7 @@ if TYPE_CHECKING:
     from kvorum.core.ports import EngineStatistics
     from kvorum.security.service_accounts import ServiceAccounts
     from kvorum.thrift.adapter.ports import AppliedState, Routing
+    from kvorum.thrift.aside import Aside
     from kvorum.thrift.settings import ThriftSettings
 
 
@@ -76,6 +77,8 @@ class Edge:
         """Checks tokens of Kubernetes; None: they prove nothing."""
         self.overview: Callable[[bool], str] | None = None
         """What getStatus adds for a console, given whether the client may see sizes and traffic."""
+        self.aside: Aside | None = None
+        """There while this node has stepped aside."""
         self.audit = Audit()
         self.denials: dict[str, int] = {}
         """Answers to wrong tokens that are on their way, by address."""

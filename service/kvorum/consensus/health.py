@@ -1,0 +1,296 @@
+"""
+Gathers the facts for the judge, and carries out its verdict (docs/design.md#sick-nodes).
+
+A node asks its peers for their vitals only while it has a doubt, so a healthy cluster sends nothing. Each question
+carries the own vitals. These frames pass the silence of a full or hung disk, because they promise nothing.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+from kvorum.consensus import frames
+from kvorum.consensus.handover import DONE, FAILED
+from kvorum.consensus.judge import HEALTHY, Facts, Judge, Verdict, Vitals, heirs
+from kvorum.consensus.waits import WINDOW_S, Meter, Sample
+from kvorum.core.errors import ErrorCode, Refusal
+from kvorum.core.machine import TransferAsked
+from kvorum.core.space import Fullness
+from kvorum.core.status import Sickness
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from kvorum.consensus.consensus import Consensus
+    from kvorum.consensus.settings import Dependencies
+    from kvorum.core.ids import NodeId
+
+ASK_S: Final = 0.1
+"""Between two questions of a node that has a doubt."""
+
+DOUBT_S: Final = 0.3
+"""How long a doubt outlasts its cause."""
+
+MISSED_HEARTBEATS: Final = 2.5
+"""Leader and follower begin to ask when they have not heard each other for this long."""
+
+CUT_S: Final = 0.4
+HANG_S: Final = 0.5
+"""A peer that answers no question for this long is out of reach; a wait this long is a hang."""
+
+HEIR_S: Final = 0.3
+"""How long a former leader waits for the name of the next one before it sends its clients away."""
+
+DEAF_TIMEOUTS: Final = 0.85
+"""A leader that hears nobody names an heir after this part of the election timeout, just before it steps down."""
+
+_WHY: Final = {
+    Sickness.DISK: "the disk of this node does not answer in time",
+    Sickness.FULL: "the disk of this node is full",
+    Sickness.STORE: "its store is slow",
+    Sickness.CPU: "it gets too little processor time",
+    Sickness.NETWORK: "its links to the other nodes are slow or cut",
+}
+
+
+class Health:
+    """See the module text. Only a node with peers has it look."""
+
+    def __init__(self, consensus: Consensus, dependencies: Dependencies) -> None:
+        self._consensus = consensus
+        self._standing, self._contacts = consensus.standing, consensus.contacts
+        self._dependencies = dependencies
+        self._clock = dependencies.clock
+        timings = consensus.settings.timings
+        self._timeout_s, self._missed_s = timings.election_timeout_s, MISSED_HEARTBEATS * timings.heartbeat_s
+        self._scale = max(1.0, self._timeout_s)
+        """A longer election timeout asks for more patience here too."""
+        self._meter = Meter(self._clock(), HANG_S * self._scale)
+        self._judge = Judge()
+        self._unanswered_s: dict[NodeId, float] = {}
+        self._doubt_until = self._ask_at = self._led_at = -inf
+        self._transfer_until: float | None = None
+        self._has_abdicated_in = 0
+        self.transfers = {DONE: 0, FAILED: 0}
+        self.on_aside: Callable[[Callable[[], Refusal] | None], None] = lambda _: None
+        """Called with what to answer clients when this node steps aside, and with None when it is back."""
+
+    def has_doubt(self, now: float) -> bool:
+        """Whether this node is sick, or may be."""
+        return now < self._doubt_until
+
+    def tick(self, now: float) -> None:
+        """Measure; with a doubt, also ask and judge."""
+        consensus, standing, meter = self._consensus, self._standing, self._meter
+        if (machine := standing.machine) is None or standing.removed:
+            return
+        applier, dependencies = consensus.applier, self._dependencies
+        sample = Sample(
+            dependencies.cpu_s(),
+            applier.histogram.sum_s + dependencies.scheduler.reading_s,
+            *consensus.manager.syncs,
+            machine.commit_index,
+            machine.last_index,
+            standing.applied_index,
+            applier.stalled,
+        )
+        if standing.is_leader:
+            self._led_at = now
+        step_s = meter.look(now, consensus.ticker.late_s, sample)
+        if standing.verdict is not HEALTHY or meter.waited_at == now or self._misses_somebody(now):
+            self._doubt_until = now + DOUBT_S
+        if now >= self._doubt_until:
+            self._unanswered_s.clear()
+            return
+        self._unanswered_s = {peer: self._unanswered_s.get(peer, 0.0) + step_s for peer in self._others()}
+        self._carry_out(now, self._judge.judge(now, self._facts(now)))
+        if now >= self._ask_at:
+            self._ask(now)
+
+    def leader_known(self) -> None:
+        """Have the judge see the beginning of a term."""
+        self._doubt_until = self._clock() + DOUBT_S
+
+    def _others(self) -> list[NodeId]:
+        return [voter for voter in self._standing.members.voters if voter != self._standing.node_id]
+
+    def _age_s(self, peer: NodeId, now: float) -> float:
+        age_s = self._contacts.age_s(peer, now)
+        return inf if age_s is None else age_s
+
+    def _misses_somebody(self, now: float) -> bool:
+        if self._standing.is_leader:
+            return any(self._age_s(peer, now) > self._missed_s for peer in self._contacts.greetings)
+        return now - self._contacts.leader_heard > self._missed_s or not self._standing.is_participating
+
+    # --- what nodes tell each other ---
+
+    def _ask(self, now: float) -> None:
+        self._ask_at = now + ASK_S
+        self._tell([peer for peer in self._contacts.greetings if self._tells(peer)], frames.VITALS, now)
+
+    def _tells(self, peer: NodeId) -> bool:
+        """Whether a peer knows these frames; 0.5.0 does not."""
+        report = self._contacts.reports.get(peer)
+        return report is not None and report.tells_vitals
+
+    def _tell(self, peers: list[NodeId], kind: int, stamp: float) -> None:
+        standing, links, now = self._standing, self._dependencies.links, self._clock()
+        assert links is not None
+        is_behind = self._consensus.status.apply_lag() > self._consensus.settings.outstanding_max
+        can_lead = standing.is_participating and not (is_behind or standing.doubted or standing.stops_soon)
+        hears_leader = standing.is_leader or now - self._contacts.leader_heard < self._missed_s
+        leader = standing.leader if hears_leader else None
+        parts = frames.encode_vitals(stamp, Vitals(self._meter.figures(now), *standing.verdict[:3], can_lead, leader))
+        for peer in peers:
+            links.send(peer, kind, parts, urgent=True)
+
+    def frame_received(self, peer: NodeId, kind: int, payload: bytes) -> None:
+        """A member asks for this node's vitals, or answers."""
+        now, (stamp, vitals) = self._clock(), frames.decode_vitals(payload)
+        self._contacts.vitals[peer] = now, vitals
+        if kind == frames.VITALS:
+            self._tell([peer], frames.VITALS_REPLY, stamp)
+            if peer == self._standing.leader:  # it may miss this node, which cannot know that otherwise
+                self._doubt_until = now + DOUBT_S
+        elif stamp <= now:
+            self._unanswered_s.pop(peer, None)
+            self.round_trip(peer, now - stamp)
+
+    def round_trip(self, peer: NodeId, trip_s: float) -> None:
+        """A peer has answered a question after this time."""
+        if (greeting := self._contacts.greetings.get(peer)) is not None:
+            self._meter.round_trip(self._clock(), peer, greeting.process, trip_s)
+            self._meter.look_at_links(filter(self._answers, self._others()), self._standing.members.quorum)
+
+    # --- the facts ---
+
+    def _answers(self, peer: NodeId) -> bool:
+        """Whether a peer is in reach, or has not been asked for long yet."""
+        if peer not in self._contacts.greetings:
+            return False
+        if self._unanswered_s.get(peer, 0.0) < CUT_S * self._scale + 2 * self._meter.distance_s(peer):
+            return True
+        return not self._tells(peer) and self._hears_earlier_release(peer)
+
+    def _hears_earlier_release(self, peer: NodeId) -> bool:
+        """Leader and follower hear each other at each heartbeat, followers once a second, a silent node nobody."""
+        standing = self._standing
+        within_s = self._missed_s if standing.is_leader or peer == standing.leader else WINDOW_S
+        return self._age_s(peer, self._clock()) < within_s or not standing.is_participating
+
+    def _peers(self, now: float) -> dict[NodeId, Vitals]:
+        """The voters that answer. An earlier release tells nothing: it is as swift as the commits are."""
+        voters = list(filter(self._answers, self._others()))
+        told = {peer: vitals for peer in voters if (vitals := self._contacts.told(peer, now)) is not None}
+        waits = dict.fromkeys(Sickness.ALL, self._meter.commit.figure(now))
+        waits[Sickness.NETWORK] = max((vitals.waits[Sickness.NETWORK] for vitals in told.values()), default=1.0)
+        return told | {peer: Vitals(waits) for peer in voters if not self._tells(peer)}
+
+    def _is_cut_off(self, peers: dict[NodeId, Vitals]) -> bool:
+        """Whether this node misses a quorum or a leader that others hear, while the others may be a majority."""
+        standing, contacts, others = self._standing, self._contacts, self._others()
+        reached = {*filter(self._answers, others), standing.node_id}
+        quorum, leaders = standing.members.quorum, {vitals.leader for vitals in peers.values()}
+        if len(reached.intersection(standing.members.voters)) >= quorum and leaders.intersection(others) <= reached:
+            return False
+        # A cut that lasts ends the connections, as the end of the other processes would.
+        gone = () if standing.verdict.sickness == Sickness.NETWORK else contacts.gone
+        waited = min(self._unanswered_s.get(peer, 0.0) for peer in others if peer not in reached) >= CUT_S * self._scale
+        return waited and sum(peer not in gone and peer in contacts.reports for peer in others) >= quorum
+
+    def _facts(self, now: float) -> Facts:
+        standing, peers = self._standing, self._peers(now)
+        is_cut_off = self._is_cut_off(peers)
+        failures = (
+            (Sickness.FULL, not standing.has_space),
+            (Sickness.DISK, standing.log_hangs),
+            (Sickness.NETWORK, is_cut_off and not standing.is_leader),  # a leader steps down by itself
+        )
+        failure = next((reason for reason, applies in failures if applies), None)
+        slow, quorum = self._meter.slow(now), standing.members.quorum
+        awaits_heir = now - self._led_at < HEIR_S and self._other_leader(now) is None
+        return Facts(quorum, peers, slow, failure, is_cut_off, standing.is_leader, awaits_heir, self._caught_up())
+
+    def _other_leader(self, now: float) -> NodeId | None:
+        """Who leads instead of this node. A silent node knows it only from its peers."""
+        leaders = (self._standing.leader, *(vitals.leader for vitals in self._peers(now).values()))
+        return next((leader for leader in leaders if leader not in (None, self._standing.node_id)), None)
+
+    def _caught_up(self) -> list[NodeId]:
+        machine = self._standing.machine
+        assert machine is not None
+        matches, least = machine.matches(), machine.commit_index - self._consensus.settings.outstanding_max
+        return sorted((peer for peer in self._others() if matches.get(peer, -inf) >= least), key=lambda p: -matches[p])
+
+    def heir(self) -> NodeId | None:
+        """For a leader that leaves while a peer is sick: the voter that should take over."""
+        facts = self._facts(now := self._clock())
+        sick = [peer for peer in facts.caught_up if (told := self._contacts.told(peer, now)) and told.sickness]
+        return next(iter(heirs(facts, list(facts.peers))), None) if sick else None
+
+    # --- the verdict ---
+
+    def _carry_out(self, now: float, verdict: Verdict) -> None:
+        standing, before = self._standing, self._standing.verdict
+        if verdict is not HEALTHY and not self._consensus.settings.steps_aside:
+            verdict = Verdict(verdict.sickness, verdict.ails)
+        standing.verdict = verdict
+        if verdict[:3] != before[:3]:
+            self._ask_at = now
+        if (verdict.sickness, verdict.aside) != (before.sickness, before.aside):
+            self._log(now, verdict)
+        if verdict.aside != before.aside:
+            self.on_aside(self._refusal if verdict.aside else None)
+        if verdict.heir is not None:
+            self._ask(now)  # the heir must know why it leads
+            self._transfer(TransferAsked(verdict.heir))
+        self._watch_office(now)
+
+    def _log(self, now: float, verdict: Verdict) -> None:
+        logger = self._dependencies.logger
+        if verdict.sickness is None:
+            logger.info("this node is healthy again")
+            return
+        waits = {"own": self._meter.figures(now)} | {str(peer): told.waits for peer, told in self._peers(now).items()}
+        waits_ms = {who: round(1000 * each.get(verdict.sickness, 0)) for who, each in waits.items()}
+        text = f"this node is sick: {_WHY[verdict.sickness]}"
+        logger.warning(text, sickness=verdict.sickness, aside=verdict.aside, waits_ms=waits_ms)
+
+    def _refusal(self) -> Refusal:
+        text = f"this node has stepped aside: {_WHY[self._standing.verdict.sickness or '']}; use another node"
+        leader = self._other_leader(self._clock())
+        member = None if leader is None else self._standing.members.member(leader)
+        return Refusal(ErrorCode.UNAVAILABLE, text, *((member.node_id, member.client_endpoint) if member else ()))
+
+    def _transfer(self, wish: TransferAsked) -> None:
+        self._dependencies.logger.warning("this node is sick and hands leadership over", heir=wish.target)
+        self._transfer_until = self._clock() + 2 * self._timeout_s
+        self._consensus.manager.feed(wish)
+
+    def _watch_office(self, now: float) -> None:
+        """Count how a transfer ends, and have a leader leave that hears nobody: its heartbeats may still arrive."""
+        if self._transfer_until is not None:
+            is_done = self._other_leader(now) is not None
+            if is_done or now >= self._transfer_until:
+                self.transfers[DONE if is_done else FAILED] += 1
+                self._transfer_until = None
+        silent_s = min((self._age_s(peer, now) for peer in self._others()), default=0.0)
+        if silent_s > DEAF_TIMEOUTS * self._timeout_s and self._is_cut_off({}):
+            self._abdicate(self._caught_up())
+
+    def before_silence(self) -> None:
+        """This leader's disk is full or hangs, so it will hear no answer: name an heir if the others can serve."""
+        facts, reports = self._facts(self._clock()), self._contacts.reports
+        roomy = [peer for peer in facts.caught_up if peer in reports and reports[peer].fullness != Fullness.FULL]
+        able = [peer for peer in roomy if self._answers(peer) and not facts.peers.get(peer, HEALTHY).ails]
+        if len(able) >= facts.quorum:
+            self._abdicate(able)
+
+    def _abdicate(self, able: list[NodeId]) -> None:
+        """Leadership is about to end anyway: spare the others their election timeout."""
+        standing = self._standing
+        if able and self._consensus.settings.steps_aside and self._has_abdicated_in != standing.term:
+            self._has_abdicated_in = standing.term
+            self._transfer(TransferAsked(able[0], at_once=True))

@@ -1,0 +1,174 @@
+"""
+Decides whether this node is sick, steps aside and hands over (docs/design.md#sick-nodes).
+
+Facts go in and a verdict comes out: there is no clock and no I/O here.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from math import inf
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+if TYPE_CHECKING:
+    from collections.abc import Mapping, Sequence
+
+    from kvorum.core.ids import NodeId
+
+RATIO: Final = 4
+"""A node is slower than a peer if it waits this many times as long."""
+
+HOLD_S: Final = 6.0
+HOLD_S_MAX: Final = 48.0
+"""A node stays sick for this long after its last symptom. Each relapse doubles the time."""
+
+RELAPSE_S: Final = 60.0
+"""A sickness that comes back within this time is a relapse."""
+
+RETRY_S: Final = 4.0
+"""Pause after a transfer. It doubles with each attempt, because a failed one holds writes up."""
+
+AT_ONCE_S: Final = 5.0
+"""An heir that gets its predecessor's sickness this soon has it from the leader's load."""
+
+PATIENCE_S: Final = 60.0
+"""How long such an heir leads on. The time doubles with each round."""
+
+ROUNDS_S: Final = 3600.0
+"""A node forgets its transfers after this time without one."""
+
+
+class Vitals(NamedTuple):
+    """What a node tells its peers."""
+
+    waits: Mapping[str, float]
+    """By reason: how long its work has had to wait lately, in seconds."""
+    sickness: str | None = None
+    ails: bool = False
+    """It has symptoms now; a node stays sick for a while without them."""
+    aside: bool = False
+    can_lead: bool = True
+    leader: NodeId | None = None
+    """The leader, if it hears one."""
+
+
+@dataclass(frozen=True, slots=True)
+class Facts:
+    """What a node knows at one moment."""
+
+    quorum: int
+    peers: Mapping[NodeId, Vitals]
+    """The other voters that answer."""
+    slow: Mapping[str, float] = field(default_factory=dict)
+    """The own waits that are long and have lasted, by reason."""
+    failure: str | None = None
+    """Why this node cannot serve at all; that needs no comparison."""
+    is_cut_off: bool = False
+    """It does not reach voters that may be a healthy majority."""
+    leads: bool = False
+    awaits_heir: bool = False
+    """It led a moment ago, and cannot tell clients yet where to go."""
+    caught_up: Sequence[NodeId] = ()
+    """On a leader: the voters that hold what is committed, the longest log first."""
+
+
+class Verdict(NamedTuple):
+    """The first three fields are those of `Vitals`."""
+
+    sickness: str | None = None
+    ails: bool = False
+    aside: bool = False
+    heir: NodeId | None = None
+    """Hand leadership to this node now."""
+    defers: bool = False
+    """In an election, let a healthy peer stand first."""
+
+
+HEALTHY: Final = Verdict()
+
+
+def _swifter(facts: Facts, reason: str) -> list[NodeId]:
+    """The peers without symptoms that wait much less than this node for one reason."""
+    own = facts.slow.get(reason, inf)
+    return [peer for peer, told in facts.peers.items() if not told.ails and RATIO * told.waits[reason] < own]
+
+
+def _symptom(facts: Facts) -> str | None:
+    """The first reason for which this node is slower than half of its peers."""
+    needed = max(1, len(facts.peers) / 2)
+    return facts.failure or next((reason for reason in facts.slow if len(_swifter(facts, reason)) >= needed), None)
+
+
+def _steps_aside(facts: Facts, healthy: Sequence[NodeId]) -> bool:
+    return facts.is_cut_off or (len(healthy) >= facts.quorum and not facts.awaits_heir)
+
+
+def heirs(facts: Facts, among: Sequence[NodeId]) -> list[NodeId]:
+    """Those of some peers that can take over, the best first."""
+    able = [peer for peer in facts.caught_up if peer in among and facts.peers[peer].can_lead]
+    return sorted(able, key=lambda peer: facts.peers[peer].sickness is not None)
+
+
+class Judge:
+    """Remembers earlier verdicts, so that neither a sickness nor leadership goes back and forth."""
+
+    def __init__(self) -> None:
+        self._sickness: str | None = None
+        self._hold_s = HOLD_S
+        self._sick_until = -inf
+        self._attempts = 0
+        """Transfers during this sickness."""
+        self._rounds = 0
+        """Sicknesses with a transfer."""
+        self._transferred_at = self._transfer_from = -inf
+        self._office: tuple[float, set[str | None]] | None = None
+        """Since when this node leads, and the sicknesses that its peers had then."""
+
+    def judge(self, now: float, facts: Facts) -> Verdict:
+        """Call it a few times a second, and at once when this node has begun to lead."""
+        self._note_office(now, facts)
+        symptom = _symptom(facts)
+        if symptom is not None:
+            self._note_symptom(now, symptom)
+        elif now >= self._sick_until:
+            self._sickness = None
+        if self._sickness is None:
+            return HEALTHY
+        healthy = _swifter(facts, self._sickness)
+        ails = symptom is not None
+        if not facts.leads:
+            defers = any(facts.peers[peer].sickness is None for peer in healthy)
+            return Verdict(self._sickness, ails, _steps_aside(facts, healthy), defers=defers)
+        is_due = ails and len(healthy) >= facts.quorum and now >= self._transfer_from
+        return Verdict(self._sickness, ails, heir=self._transfer(now, heirs(facts, healthy)) if is_due else None)
+
+    def _note_office(self, now: float, facts: Facts) -> None:
+        if not facts.leads:
+            self._office = None
+        elif self._office is None:
+            self._office = now, {told.sickness for told in facts.peers.values()}
+
+    def _note_symptom(self, now: float, symptom: str) -> None:
+        if self._sickness is None:
+            is_relapse = now - self._sick_until < RELAPSE_S
+            self._hold_s = min(2 * self._hold_s, HOLD_S_MAX) if is_relapse else HOLD_S
+            self._attempts = 0
+            self._rounds *= now - self._transferred_at < ROUNDS_S
+            self._transfer_from = max(self._transfer_from, now + self._patience_s(now, symptom))
+        self._sickness, self._sick_until = symptom, now + self._hold_s
+
+    def _patience_s(self, now: float, symptom: str) -> float:
+        """How long to lead on with a sickness that may have come with leadership: the next heir would get it too."""
+        since, inherited = self._office or (-inf, set())
+        rounds = self._rounds + (now - since < AT_ONCE_S)
+        return PATIENCE_S * 2.0 ** (rounds - 1) if rounds and symptom in inherited and now - since < PATIENCE_S else 0
+
+    def _transfer(self, now: float, able: Sequence[NodeId]) -> NodeId | None:
+        """Choose the heir; each attempt tries the next one."""
+        if not able:
+            return None
+        heir = able[self._attempts % len(able)]
+        self._transferred_at, self._transfer_from = now, now + RETRY_S * 2**self._attempts
+        self._rounds += not self._attempts
+        self._attempts += 1
+        return heir
