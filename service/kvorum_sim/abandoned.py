@@ -35,6 +35,9 @@ class Step:
     found: bool = False
     """Whether a read found the key."""
 
+    def __str__(self) -> str:
+        return f"the {'write' if self.is_write else 'read'} of {self.key!r} ({self.outcome})"
+
 
 class Ledger:
     """The calls of all clients that give writes up."""
@@ -45,6 +48,7 @@ class Ledger:
 
     def judge(self, reference: Reference, probes: Counter[str]) -> str | None:
         """Say which promise was broken; None if all were kept."""
+        probes[Probe.GIVEN_UP_EXCLUDED] += reference.excluded
         for steps in self.clients:
             versions = {step.key: _version(reference, step.key) for step in steps}
             for write in (step for step in steps if step.is_write):
@@ -54,7 +58,7 @@ class Ledger:
                     if later := _overtaker(write, steps, versions):
                         return f"{write} was given up, and took effect at version {version}, after {later}"
                 elif bool(version) != (write.outcome == Outcome.OK):
-                    return f"{write} was awaited, and the log says otherwise: it took effect at version {version}"
+                    return f"{write} was awaited, but in the log it has {'an' if version else 'no'} effect"
         return None
 
 

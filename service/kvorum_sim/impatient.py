@@ -23,12 +23,12 @@ if TYPE_CHECKING:
 
     from kvorum_sim.world import World
 
-ROUNDS: Final = 2
-"""The later round finds the client as the earlier one has left it."""
+ROUNDS: Final = (1, 1, 2)
+"""A second round finds the client as the first one has left it."""
 WRITES: Final = (1, 2, 4, 12)
 """How many writes are under way at once."""
 PATIENCES_S: Final = (0.001, 0.05, 0.3)
-HELD_S: Final = (0.4, 1.2, 2.0)
+HELD_S: Final = (0.4, 1.0, 1.6)
 
 
 class Impatient:
@@ -50,7 +50,7 @@ class Impatient:
         """Play all rounds; returns whether a write was given up."""
         async with self._client:
             await self._write()
-            for _ in range(ROUNDS):
+            for _ in range(self._chance.choice(ROUNDS)):
                 await asyncio.gather(self._hold_back(), self._flood())
         return any(step.is_write and step.outcome == Outcome.UNKNOWN for step in self._steps)
 

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, NamedTuple
 
 from kvorum.core.cluster_version import DOWNTIME, decode_version
-from kvorum.core.codec import TAG_BYTES, decode_operation, identity_of
+from kvorum.core.codec import OPCODE_FENCE, TAG_BYTES, decode_fence, decode_operation, identity_of
 from kvorum.core.entries import HEADER_BYTES, EntryKind
 from kvorum.core.expiry import CLOCK_STEP_MS, Expiry
 from kvorum.core.operations import (
@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from kvorum.statemachine.expiry import Binding
 
 _OPERATION_AT = HEADER_BYTES + TAG_BYTES
+_FENCED = (0, False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,6 +97,8 @@ class Reference:
         self._first = min(records, default=0)
         """First index of the cluster. Earlier versions belong to another cluster."""
         self.retries = 0
+        self.excluded = 0
+        """How many writes came after their fence."""
         self.stamped = 0
         """How many versionstamped keys there must be."""
         self.ended = Ended({}, {})
@@ -116,10 +119,15 @@ class Reference:
                 self._expire(index, Expiry.decode(entry.record, HEADER_BYTES))
 
     def _apply(self, index: Index, record: bytes) -> None:
+        if record[_OPERATION_AT] == OPCODE_FENCE:
+            for fenced in decode_fence(record[_OPERATION_AT + 1 :]).identities:
+                self._outcomes.setdefault(fenced, _FENCED)
+            return
         identity = identity_of(record, _OPERATION_AT)
         if identity is not None and identity in self._outcomes:
-            self.retries += 1
-            version, done = self._outcomes[identity]
+            version, done = known = self._outcomes[identity]
+            self.excluded += known == _FENCED
+            self.retries += known != _FENCED
         else:
             version, done = index, self._do(index, record)
             if identity is not None:

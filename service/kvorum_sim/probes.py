@@ -80,6 +80,7 @@ class Probe(_Frequent, _OfPrograms):
     START_REFUSED: Final = "start refused because the disk is full"
     SYNC_HANGS: Final = "node silent while a sync hangs"
     STEPPED_ASIDE: Final = "sick node stepped aside"
+    GIVEN_UP_EXCLUDED: Final = "write reached the log after its fence"
     MEMBER_CHANGED: Final = "committed change of the members"
     TRANSFERRED: Final = "leadership handed over on request"
     WATCH_TOO_OLD: Final = "watch was told that history is gone"

@@ -189,6 +189,8 @@ def _with_client_faults(seed: int, kinds: tuple[str, ...]) -> tuple[str, ...]:
     chance = random.Random(f"clients {seed}")
     theirs = chance.sample(sorted(nemesis.CLIENT_KINDS.keys() - {"abandoned writes"}), chance.choice((0, 1, 1, 2)))
     ours = () if theirs and chance.random() < 0.1 else kinds
+    if chance.random() < 0.5:
+        theirs.append("abandoned writes")
     return tuple(sorted((*ours, *theirs)))
 
 

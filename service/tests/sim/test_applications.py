@@ -63,7 +63,7 @@ def test_applications_of_a_seed_lose_nothing(seed: int) -> None:
     assert verdict.verdict in {"counted", "inconclusive"}, f"{verdict.reason}\nreplay with: {verdict.replay}"
 
 
-@pytest.mark.parametrize("kind", sorted(nemesis.CLIENT_KINDS.keys() - {"abandoned writes"}))
+@pytest.mark.parametrize("kind", sorted(nemesis.CLIENT_KINDS))
 def test_every_fault_of_clients_takes_effect_and_breaks_nothing(kind: str) -> None:
     """Each kind alone, as often as planned; such a kind brings the edge with it."""
     verdict = counted(examine(77, (kind,), short=True))
