@@ -106,7 +106,7 @@ def test_upgrade_from_an_earlier_release_costs_no_call(
     no_call_failed(running)
     assert {pod["spec"]["containers"][0]["image"] for pod in release.pods().values()} == {release.image}
     assert tls_step(release.kubectl.get("statefulset", NAME)) == step
-    assert ("there is no way back" in notes) is (version != "0.5.0")
+    assert "there is no way back" in notes
     assert ("running without TLS" in notes) is (step is None)
     before = pod_ids(release)
     assert "there is no way back" not in upgrade(release, "--reuse-values")

@@ -121,7 +121,7 @@ class Running:
         return hook.main(json.loads(container["args"][0]))
 
 
-@pytest.mark.parametrize(("version", "warned"), [("0.1.0", True), ("0.3.0", False), ("0.5.0", False)])
+@pytest.mark.parametrize(("version", "warned"), [("0.1.0", True), ("0.5.0", True), ("0.6.0", False)])
 def test_notes_warn_only_if_the_cluster_version_will_rise(version, warned, tmp_path):
     """The chart of 0.2.0 labels its objects as 0.1.0."""
     running = Running()

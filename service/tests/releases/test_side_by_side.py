@@ -109,10 +109,10 @@ async def test_client_and_node_of_different_releases_work_together(release, old,
 
 @pytest.mark.parametrize("release", [FOURTH, EARLIER[-1]], ids=str)
 async def test_previous_release_opens_what_today_wrote(release, make_cluster) -> None:
-    """The way back stays open while the cluster version is the same: for a node's files, and for the recipes' keys."""
+    """The way back stays open while the cluster version is pinned: for a node's files, and for the recipes' keys."""
     cluster = make_cluster(1)
     (node,) = cluster.nodes
-    node.environment = {"KVORUM_HTTP__ENABLED": "true"}
+    node.environment = {"KVORUM_HTTP__ENABLED": "true", "KVORUM_CLUSTER__VERSION_MAX": str(release.cluster_version)}
     url = alone(cluster, TODAY)
     async with program.opened(url, release.name) as (client, db), shop.opened(url) as root:
         await program.begin(client, db)
@@ -128,6 +128,14 @@ async def test_previous_release_opens_what_today_wrote(release, make_cluster) ->
 
     assert json.loads(output(release.script("shop.py", "show", url))) == in_shop
     assert json.loads(output(release.script("program.py", "show", url, release))) == contents
+
+
+def test_previous_release_opens_a_directory_of_today(tmp_path) -> None:
+    """`file:` has no setting for a pin, so it rises no further than it must."""
+    url = f"file:{tmp_path}"
+    output([*TODAY.python, "-c", "import kvorum, sys; kvorum.connect(sys.argv[1]).set('k', 'today')", url])
+    read = "import kvorum, sys; print(kvorum.connect(sys.argv[1]).get('k'))"
+    assert output([*EARLIER[-1].python, "-c", read, url]).strip() == "today"
 
 
 @pytest.mark.parametrize(
