@@ -156,7 +156,7 @@ class Caller:
         self.join_in_doubt = False
         """Whether the fate of a lock request that was given up is still unknown. A long outage must not add more."""
         self._starts = Starts()
-        self._fence = Fence(self._write_unseen, lambda: self.nodes.cluster_version, self._fault)
+        self._fence = Fence(self._write_unseen, self.nodes, self._fault)
         self._waiting = None if on_wait is None else Waiting(self.nodes.look, on_wait)
         self.diagnose: Callable[[], str | None] = lambda: None
         """Says why calls may run out of time, where whoever made the connector knows more than the nodes tell."""
@@ -323,7 +323,7 @@ class Caller:
         method, kind = self._methods[name]
         if kind is not CallKind.WRITE or self.sessions is None or "client_id" in fields:
             if self._fence.abandoned and fenced and must_wait(kind, fields):
-                await self._fence.wait(deadline)
+                await self._fence.wait(kind, deadline)
             return await self._call(
                 method, kind, fields, deadline, seen, prefer_leader=prefer_leader, repeatable=retry_unknown
             )
@@ -331,7 +331,7 @@ class Caller:
         fields = fields | {"client_id": lane.client_id, "request_id": request_id}
         try:
             if self._fence.abandoned:  # only now, for the write that has made room may be one of them
-                await self._fence.wait(deadline)
+                await self._fence.wait(kind, deadline)
             try:
                 return await self._call(
                     method, kind, fields, deadline, seen, prefer_leader=prefer_leader, repeatable=True

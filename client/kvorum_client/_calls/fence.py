@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvorum_client._base.retry import Deadline
 from kvorum_client._calls.starts import LOCAL_LEVELS
+from kvorum_client._connections.connection import LOOK_S
 from kvorum_client.errors import (
     InvalidRequestError,
     KvorumError,
@@ -25,6 +26,8 @@ from kvorum_idl.values import FENCED_MAX
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable
+
+    from kvorum_client._topology.leader import LeaderTracker
 
 Identity: TypeAlias = tuple[bytes, int]
 """The client id and the request id of a write."""
@@ -52,12 +55,12 @@ class Fence:
     def __init__(
         self,
         write: Callable[[str, dict[str, object], Deadline], Awaitable[Any]],
-        cluster_version: Callable[[], int | None],
+        nodes: LeaderTracker,
         fault: Callable[[Deadline], str | None],
     ) -> None:
         """``write`` makes a call that may be repeated; ``fault`` says what was wrong with the cluster during a call."""
         self._write = write
-        self._cluster_version = cluster_version
+        self._nodes = nodes
         self._fault = fault
         self.abandoned: dict[Identity, None] = {}
         """Writes that may still take effect, oldest first. Any thread may add to them."""
@@ -69,7 +72,7 @@ class Fence:
         if not (isinstance(problem, KvorumError) and problem.outcome_known):
             self.abandoned[client_id, request_id] = None
 
-    async def wait(self, deadline: Deadline) -> None:
+    async def wait(self, kind: CallKind, deadline: Deadline) -> None:
         """
         Return once every write that is abandoned now has taken effect, or never will.
 
@@ -78,25 +81,37 @@ class Fence:
         """
         newest = [*self.abandoned][-1:]
         while newest and newest[0] in self.abandoned:
-            if self._under_way is None or self._under_way.done():
-                own = Deadline(max(FENCE_S, deadline.remaining))
-                self._ends_at = own.at
-                self._under_way = asyncio.create_task(self._exclude(own), name="kvorum client fence")
-            under_way, outlasts_it = self._under_way, deadline.at > self._ends_at
-            await asyncio.wait((under_way,), timeout=max(0.0, deadline.remaining))
-            if not under_way.done():
+            under_way = self._begin(max(FENCE_S, deadline.remaining))
+            if kind is CallKind.READ and self._only_reads():
+                return
+            if deadline.remaining <= 0:
                 raise UnavailableError("; ".join(filter(None, (self._fault(deadline), _UNDECIDED))))
+            outlasts_it = deadline.at > self._ends_at
+            await asyncio.wait((under_way,), timeout=min(LOOK_S, deadline.remaining))
             if under_way.cancelled():
                 text = "the client is closed"
                 raise UnavailableError(text)
-            if (problem := under_way.result()) is not None and not outlasts_it:
-                raise _for_waiter(problem) from problem
+            if under_way.done() and not outlasts_it:
+                _raise_for_waiter(under_way.result())
+
+    def _begin(self, seconds: float) -> asyncio.Task[KvorumError | None]:
+        """The request under way; a new one has this much time."""
+        if self._under_way is None or self._under_way.done():
+            deadline = Deadline(seconds)
+            self._ends_at = deadline.at
+            self._under_way = asyncio.create_task(self._exclude(deadline), name="kvorum client fence")
+        return self._under_way
+
+    def _only_reads(self) -> bool:
+        """A single node with a full disk can take no fence, and promises to go on reading."""
+        survey = self._nodes.survey
+        return survey is not None and any(len(each.members) == 1 and each.sickness == "full" for each in survey.answers)
 
     async def _exclude(self, deadline: Deadline) -> KvorumError | None:
         """Exclude the oldest writes. The error is returned, since nobody may wait for it any more."""
         identities = [*self.abandoned][:FENCED_MAX]
         try:
-            if (self._cluster_version() or 0) >= FENCES:
+            if (self._nodes.cluster_version or 0) >= FENCES:
                 packed = b"".join(client_id + request_id.to_bytes(8, "big") for client_id, request_id in identities)
                 await self._write("fence", {"identities": packed}, deadline)
             else:
@@ -126,7 +141,9 @@ class Fence:
         return [self._under_way] if self._under_way is not None and self._under_way.cancel() else []
 
 
-def _for_waiter(problem: KvorumError) -> KvorumError:
-    """The error of a fence, as that of a call which has waited for it."""
-    kind = UnavailableError if isinstance(problem, OutcomeUnknownError) else type(problem)
-    return kind(f"{problem}; {_UNDECIDED}", code=problem.code, endpoint=problem.endpoint)
+def _raise_for_waiter(problem: KvorumError | None) -> None:
+    """Raise the error of a fence, if any, as that of a call which has waited for it."""
+    if problem is not None:
+        kind = UnavailableError if isinstance(problem, OutcomeUnknownError) else type(problem)
+        text = f"{problem}; {_UNDECIDED}"
+        raise kind(text, code=problem.code, endpoint=problem.endpoint) from problem

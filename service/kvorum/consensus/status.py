@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum.consensus.judge import HEALTHY
 from kvorum.core.machine import Role
-from kvorum.core.status import Health, MemberStatus, NodeReport
+from kvorum.core.status import Health, MemberStatus, NodeReport, Sickness
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -78,7 +78,7 @@ class Status:
             uptime_s=self.uptime_s,
             cluster_id=standing.cluster_id,
             members=tuple(self.member_status(member, leader) for member in standing.members.members),
-            sickness=standing.verdict.sickness,
+            sickness=Sickness.FULL if standing.only_reads else standing.verdict.sickness,
             aside=standing.verdict.aside,
         )
 

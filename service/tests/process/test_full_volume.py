@@ -164,6 +164,21 @@ def test_directory_goes_on_after_another_program_has_filled_and_freed_the_volume
         assert (db.count("page"), db.get("last")) == (count, b"1")
 
 
+async def test_reads_go_on_after_a_write_that_cannot_be_fenced(volume):
+    """Another program has taken the headroom too. Once there is space, the next write settles the cancelled one."""
+    async with kvorum.connect_async(f"file:{volume}/cache?values=bytes&timeout=60") as db:
+        await db.set("k", b"1")
+        filler = fill(volume)
+        with suppress(TimeoutError):
+            while True:
+                await asyncio.wait_for(db.delete_many([(number, "x" * 1000) for number in range(100)]), 2)
+        assert await db.get("k") == b"1"
+        assert db.client._caller._fence.abandoned
+        filler.unlink()
+        await db.set("k", b"2")
+        assert not db.client._caller._fence.abandoned
+
+
 def test_open_directory_heals_again_and_again(volume, retain):
     """A cache at its limit: writes are refused and taken in turn, and no other error shows."""
     retain(1)
