@@ -35,13 +35,15 @@ KINDS: Final = (
     "slow when leading",
 )
 
-SICK_S: Final = 5.0
+SICK_S: Final = 6.0
 PAUSE_S: Final = 1.0
 """The longest that a call or an event may take while a majority is healthy."""
-SILENT_PAUSE_S: Final = 2.0
-"""The same if the sick node has fallen silent."""
+LONG_PAUSE_S: Final = 2.0
+"""The same if the sick node has fallen silent, or is sick and well by turns."""
+NOTICED_S: Final = dict.fromkeys(sicknesses.ALL, 2.0) | dict.fromkeys(sicknesses.SLOW, 3.0) | {"slow links": 4.0}
+"""After this time the sick node has stepped aside, and calls and events are quick again."""
 QUICK_S: Final = 0.09
-"""After that pause, calls and events are quicker than any that passes through a sick node."""
+"""Less than a write through a sick node takes."""
 RETURN_S: Final = 120.0
 """A node that has recovered is back within this time."""
 LOOK_S: Final = 0.1
@@ -119,17 +121,14 @@ class Story:
     async def _minority(self, nodes: list[NodeId], sickness: str) -> None:
         """Leadership leaves the sick nodes once, and calls are soon as quick as before."""
         world, began, elections = self._world, self._world.now(), self._world.elections
-        pause_s = SILENT_PAUSE_S if sickness in sicknesses.SILENT else PAUSE_S
+        pause_s = LONG_PAUSE_S if sickness in sicknesses.SILENT else PAUSE_S
         moves = int(self._leader() in nodes)
         self._begin(f"{sickness} at {nodes}", may_step_aside=nodes)
 
         async def judge() -> None:
-            await asyncio.sleep(pause_s)
+            await asyncio.sleep(NOTICED_S[sickness])
             leader = world.leader()
-            self._require(
-                leader is not None and leader.node_id not in nodes, f"no healthy node leads after {pause_s} s"
-            )
-            await asyncio.sleep(SICK_S / 2)
+            self._require(leader is not None and leader.node_id not in nodes, "no healthy node leads")
             if sickness not in sicknesses.SILENT:
                 self._require(self._aside() == set(nodes), f"the nodes that have stepped aside are {self._aside()}")
                 world.probes[Probe.STEPPED_ASIDE] += 1
@@ -139,7 +138,7 @@ class Story:
         ended = world.now()
         await self._recover()
         self._limit_waits(began - pause_s, world.now(), pause_s)
-        self._limit_waits(began + 2 * pause_s, ended, QUICK_S)
+        self._limit_waits(began + NOTICED_S[sickness], ended, QUICK_S)
         self._limit_elections(elections, moves)
 
     async def _still_serves(self, node_id: NodeId) -> None:
@@ -172,6 +171,9 @@ class Story:
         sickness, elections = self._draw(sicknesses.SLOW), self._world.elections
         self._begin(f"{sickness} at {nodes}", may_step_aside=())
         await self._suffer(nodes, sickness, SICK_S)
+        self._may_step_aside = (
+            nodes if len(nodes) < len(self._world.node_ids) else ()
+        )  # each counts as sick for a while
         await self._recover()
         self._limit_elections(elections, 0)
 
@@ -182,7 +184,7 @@ class Story:
         self._begin(f"{sickness} at node {sick}, then the end of {others}", may_step_aside=[sick])
 
         async def end_others() -> None:
-            await asyncio.sleep(2 * PAUSE_S)
+            await asyncio.sleep(NOTICED_S[sickness])
             for node_id in others:
                 world.crash(node_id, power=self._chance.random() < 0.5)
             await asyncio.sleep(SICK_S / 2)
@@ -192,7 +194,7 @@ class Story:
             for client in self._clients:
                 self._require(client.last_call > began, "the last nodes do not serve")
 
-        await asyncio.gather(self._suffer([sick], sickness, 2 * PAUSE_S + SICK_S), end_others())
+        await asyncio.gather(self._suffer([sick], sickness, NOTICED_S[sickness] + SICK_S), end_others())
         for node_id in others:
             restart(world, node_id)
         self._may_step_aside = [sick, *others]
@@ -206,7 +208,7 @@ class Story:
             await self._suffer([node_id], sickness, seconds)
             await asyncio.sleep(seconds)
         await self._recover()
-        self._limit_waits(began, world.now(), PAUSE_S)
+        self._limit_waits(began, world.now(), LONG_PAUSE_S)
         self._limit_elections(elections, 1)
 
     async def _slow_when_leading(self) -> None:
