@@ -108,7 +108,7 @@ def node_status(endpoint: str, reply: Any) -> NodeStatus:
         commit_index=reply.commit_index or 0,
         applied_index=reply.applied_index or 0,
         low_watermark=reply.low_watermark or 0,
-        members=tuple(map(_member, reply.members or ())),
+        members=_members(reply),
         server_version=reply.server_version or "",
         uptime_seconds=reply.uptime_seconds or 0,
         cluster_id=reply.cluster_id,
@@ -118,9 +118,10 @@ def node_status(endpoint: str, reply: Any) -> NodeStatus:
     )
 
 
-def _member(row: Any) -> Member:
-    return Member(
-        row.node_id, row.kv_endpoint, row.peer_endpoint, row.voter, row.last_contact_ms, row.sickness, bool(row.aside)
+def _members(reply: Any) -> tuple[Member, ...]:
+    return tuple(
+        Member(m.node_id, m.kv_endpoint, m.peer_endpoint, m.voter, m.last_contact_ms, m.sickness, bool(m.aside))
+        for m in reply.members or ()
     )
 
 

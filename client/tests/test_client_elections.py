@@ -131,7 +131,7 @@ async def test_long_outage_slows_the_questions_down(cluster):
     assert cluster.nodes[1].count("getStatus") - first < 25
 
 
-@pytest.mark.parametrize(("reply_s", "questions"), [(0.4, 0), (0.9, 15), (2.0, 30)])
+@pytest.mark.parametrize(("reply_s", "questions"), [(0.4, 0), (0.9, 15), (1.1, 30)])
 async def test_slow_leader_gets_each_write_once(cluster, reply_s, questions):
     """Its status is as slow as its writes, and the followers say that they hear it."""
 

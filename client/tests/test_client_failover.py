@@ -110,7 +110,7 @@ async def test_set_only_configured_node_lost_goes_to_the_members_it_had_named(no
     async with KvorumClient([nodes[0].endpoint], timeout_s=30.0, random=Random(1)) as client:
         await client.set(b"k", b"v")
         async with asyncio.timeout(60):
-            while client._caller.nodes._spares == ():
+            while not client._caller.nodes.topology.members:
                 await asyncio.sleep(0)
         assert [1, 0, 0] == [node.count("setKey") for node in nodes], "the others are asked only in need"
         if gone:
@@ -141,14 +141,15 @@ async def test_client_follows_members_that_are_replaced_one_after_the_other(node
     try:
         async with KvorumClient([node.endpoint for node in nodes], timeout_s=30.0, random=Random(1)) as client:
             tracker = client._caller.nodes
-            tracker._refresh_s = tracker._discovery_interval_s = 0.0  # asks with every call
+            tracker.topology.refresh_s = tracker.topology.interval_s = 0.0  # asks with every call
             for _ in range(25):
                 members.append(make_node())
                 await members[-1].start()
                 tell()
                 async with asyncio.timeout(60):
-                    while members[-1].endpoint not in (*tracker._spares, *tracker.pools):
+                    while members[-1].endpoint not in tracker.topology.members.values():
                         await client.set(b"k", b"v")
+                        await asyncio.sleep(0.01)
                 await members.pop(0).stop()
                 tell()
             await client.set(b"k", b"last")
@@ -351,7 +352,7 @@ async def test_set_silent_node_is_unknown_when_time_is_up(nodes):
     async with KvorumClient([node.endpoint for node in nodes], timeout_s=1.0) as client:
         with pytest.raises(OutcomeUnknownError, match="did not answer"):
             await client.set(b"k", b"v")
-        assert all(each.retired for each in client._caller.nodes.pools[nodes[0].endpoint]._asked() if each.in_flight)
+        assert all(each.retired for each in client._caller.nodes.pools[nodes[0].endpoint].asked if each.in_flight)
 
 
 @pytest.mark.parametrize(

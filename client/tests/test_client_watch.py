@@ -320,9 +320,9 @@ async def test_watch_finds_the_cluster_after_all_nodes_it_was_given_are_replaced
             members = [kvorum_idl.MemberInfo(node_id=9, kv_endpoint=later.endpoint, voter=True)]
             for number, node in enumerate(nodes):
                 node.on("getStatus", status_of(number, nodes[0].endpoint) | {"members": members})
-            tracker._refresh_s = tracker._discovery_interval_s = tracker._believed_until = tracker._discover_after = 0.0
+            tracker.topology.refresh_s = tracker.topology.interval_s = tracker._believed_until = 0.0
             async with asyncio.timeout(60):
-                while later.endpoint not in tracker._spares:
+                while later.endpoint not in tracker.topology.members.values():
                     changes.write(b"before")
                     await anext(events)
                     await asyncio.sleep(0.1)  # the clock of these tests hardly moves while the loop is busy

@@ -14,7 +14,8 @@ from kvorum_client._calls.fence import Fence, must_wait
 from kvorum_client._calls.sessions import Sessions, random_client_id
 from kvorum_client._calls.starts import Starts
 from kvorum_client._connections.connection import REQUEST_BYTES_MAX, ConnectionLostError
-from kvorum_client._connections.pool import NodePool, connect_tcp
+from kvorum_client._connections.dialling import connect_tcp
+from kvorum_client._connections.pool import NodePool
 from kvorum_client._connections.wire import Method
 from kvorum_client._topology.leader import LeaderTracker, Strategy
 from kvorum_client._topology.waiting import Waiting
@@ -51,6 +52,9 @@ _DECIDED_BY_APPLY: Final = frozenset(
     {"CONFLICT", "TRANSACTION_TOO_OLD", "FUTURE_VERSION", "LEASE_NOT_FOUND", "NOT_A_COUNTER", "OVERFLOW"}
 )
 """Refusals of a write that only the log can give: they stand for the whole request, whatever its attempts said."""
+
+_DOUBTED: Final = frozenset({"NOT_LEADER", "UNAVAILABLE", "TIMEOUT"})
+"""Refusals after which a node has to show again that it can serve. A node that has stepped aside sends the last two."""
 
 NOTHING_NEW: Final = frozenset({"getReadVersion", "snapshotGet", "snapshotGetRange", "renewLease"})
 """Methods whose replies show no data, or only those of a version that the client named."""
@@ -171,7 +175,8 @@ class Caller:
             random=self.random,
             discovered=learned,
             greeted=lambda status: self.nodes.greeted(status),  # noqa: PLW0108 - it is made after the first pools
-            on_silence=lambda: None if self._closed else self.nodes.look_around(),
+            on_silence=lambda: self.nodes.look_around(),  # noqa: PLW0108
+            on_failure=lambda: self.nodes.reconsider(),  # noqa: PLW0108
             token=self._token,
         )
 
@@ -433,17 +438,10 @@ class Caller:
             self._observer.attempted(seen, pool.endpoint, problem)
         write = kind is CallKind.WRITE
         if problem.code is None:
-            if isinstance(problem, InvalidRequestError):
-                return Retry.FAIL
-            self.nodes.doubt(pool.endpoint)
-            if write and not problem.outcome_known:
-                return Retry.UNKNOWN
-            if self._closed or not (problem.retryable or isinstance(problem, ConnectionLostError)):
-                return Retry.FAIL
-            return Retry.ELSEWHERE
+            return self._judge_unanswered(problem, pool, write=write)
         rule = rule_of(problem.code)
         retry = rule.write if write else rule.read
-        if problem.code in {"NOT_LEADER", "UNAVAILABLE"}:
+        if problem.code in _DOUBTED:
             hint = problem.leader_endpoint
             self.nodes.doubt(pool.endpoint)
             if hint is not None and hint != pool.endpoint:
@@ -451,6 +449,16 @@ class Caller:
             elif retry is Retry.AT_LEADER:
                 return Retry.PAUSE
         return retry
+
+    def _judge_unanswered(self, problem: KvorumError, pool: NodePool, *, write: bool) -> Retry:
+        if isinstance(problem, InvalidRequestError):
+            return Retry.FAIL
+        self.nodes.doubt(pool.endpoint)
+        if write and not problem.outcome_known:
+            return Retry.UNKNOWN
+        if self._closed or not (problem.retryable or isinstance(problem, ConnectionLostError)):
+            return Retry.FAIL
+        return Retry.ELSEWHERE
 
     async def _attempt(
         self,

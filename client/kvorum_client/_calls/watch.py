@@ -122,8 +122,8 @@ class Watch:
         self._closed = False
         self._wait_s = WAIT_S
         self._is_polled = False
-        self._tried_leader: str | None = None
-        """`poll` moves to each new leader once; one that refuses the connection is not asked at every call."""
+        self._at_leader = False
+        """Whether it waits at the leader, which hears of a commit first, and cannot lag unnoticed."""
 
     @property
     def version(self) -> int | None:
@@ -191,21 +191,20 @@ class Watch:
         if self._closed:
             text = "the watch is closed"
             raise ClientClosedError(text)
-        leader, end = self._caller.nodes.leader, self._loop.time() + wait_s
-        covers = ranges == self._ranges and (self._position or 0) <= from_version and self._wait_s <= wait_s
-        if self._reply is not None and not covers:
+        end = self._loop.time() + wait_s
+        if self._reply is not None and not self._covers(ranges, from_version, wait_s):
             self.hang_up()
-        if self._reply is None and leader not in {None, self._tried_leader}:
-            self._tried_leader = leader
-            if leader != self.endpoint:
-                self.hang_up()
-        self._ranges, self._position, self._is_polled = [*ranges], from_version, True
+        self._ranges, self._position, self._is_polled, self._at_leader = [*ranges], from_version, True, True
         while True:  # a long wait takes several calls, so that a dead connection is noticed
             self._wait_s = min(wait_s, WAIT_S)
             events, _ = await self._read()
             if events or wait_s <= WAIT_S or self._closed:
                 return events, self._position
             wait_s = max(end - self._loop.time(), 0)
+
+    def _covers(self, ranges: Sequence[WatchRange], from_version: int, wait_s: float) -> bool:
+        """Whether the call under way can stand for this one."""
+        return ranges == self._ranges and (self._position or 0) <= from_version and self._wait_s <= wait_s
 
     # --- calls --------------------------------------------------------------------------------------------------------
 
@@ -236,7 +235,7 @@ class Watch:
         self._reply.add_done_callback(look_at)
         # A client that only watches has to find the cluster, too, when all nodes it was given have been replaced.
         self._caller.nodes.keep_up()
-        self._caller.nodes.keep_probing()
+        self._caller.nodes.keep_probing(connection)
 
     def hang_up(self) -> None:
         """Close the present connection. The watch stays usable, and its next call opens another."""
@@ -293,11 +292,7 @@ class Watch:
         """Wait for the answer to the call under way, or make one, perhaps on a new connection; None if closed."""
         if self._reply is None:
             if self._connection is None or self._connection.retired:
-                deadline = Deadline(self._caller.settings.connect_timeout_s)
-                # A follower hears of a commit one message later than the leader.
-                pool = await self._caller.nodes.choose(avoid, deadline, prefer_leader=self._is_polled)
-                self.endpoint = pool.endpoint
-                self._connection = await pool.connect(deadline)
+                await self._connect(avoid)
                 if self._closed:
                     self.hang_up()
                     return None
@@ -315,10 +310,26 @@ class Watch:
         answer = reply.result()
         if answer.success:
             return answer
-        code = answer.error_code or "INTERNAL"
+        raise self._refusal(answer.error_code or "INTERNAL", answer.error)
+
+    async def _connect(self, avoid: set[str]) -> None:
+        nodes, deadline = self._caller.nodes, Deadline(self._caller.settings.connect_timeout_s)
+        if self._at_leader and not nodes.topology.wants_leader:
+            nodes.topology.wants_leader = True
+            nodes.reconsider()
+        pool = await nodes.choose(avoid, deadline, prefer_leader=self._at_leader)
+        self.endpoint, target = pool.endpoint, nodes.leader if nodes.topology.leads else ""
+        self._connection = await pool.connect(deadline)
+        self._connection.placed_for = target if self._at_leader else None
+        nodes.reconsider()
+
+    def _refusal(self, code: str, text: str | None) -> KvorumError:
         assert self._connection is not None
-        text = self._connection.explained(code, answer.error or "no text")
-        raise error_of(code, text, self.endpoint, kind=CallKind.SNAPSHOT)
+        if code in {"UNAVAILABLE", "STALE"}:
+            self._caller.nodes.doubt(self.endpoint)
+        return error_of(
+            code, self._connection.explained(code, text or "no text"), self.endpoint, kind=CallKind.SNAPSHOT
+        )
 
 
 def _end(connection: Connection | None, reply: asyncio.Future[Any] | None) -> None:

@@ -85,6 +85,13 @@ class _Call:
 class Connection(asyncio.Protocol):
     """Pipelined calls over one transport. A connector creates it; the callbacks run on the loop."""
 
+    greeted = False
+    """Whether the node has said its status, and was accepted."""
+    node_id: int | None = None
+    """The node at the other end, if that is known."""
+    placed_for: str | None = None
+    """For a watch that wants the leader: the leader's address when the watch was placed; empty if none was known."""
+
     def __init__(
         self,
         endpoint: str,
@@ -164,6 +171,17 @@ class Connection(asyncio.Protocol):
     def is_idle(self) -> bool:
         """Whether the loop has it, and nothing is on its way in either direction."""
         return not (self._calls or self._buffer or self.retired or self.paused or self.lent) and self.is_known()
+
+    @property
+    def is_uploading(self) -> bool:
+        """Whether the first request in line is so large that it may still be on its way."""
+        return bool(self._calls) and self._calls[0].size > LARGE_BYTES
+
+    @property
+    def hides_token(self) -> bool:
+        """Whether there is a token that must not be sent here."""
+        assert self._transport is not None
+        return self._token is not None and bool(self._token.current()) and not is_private(self._transport)
 
     def is_known(self) -> bool:
         """Whether the node has taken the present token, if there is one."""
@@ -270,7 +288,7 @@ class Connection(asyncio.Protocol):
             self._on_silence()
 
     def give_up(self) -> None:
-        """The node hangs, and another one leads: end what can be done there, as if it were overdue."""
+        """Another node serves better: end what can be done there, as if it were overdue."""
         for call in self._calls:
             if call.movable:
                 call.latest = -math.inf

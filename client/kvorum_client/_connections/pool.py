@@ -8,22 +8,23 @@ Every connection begins with the node's status. A node that the client has disco
 shown it to be of the client's cluster. Neither does a node with TLS: it judges the client's certificate only after the
 client's handshake has ended, and a write that was sent meanwhile would be in doubt.
 
+An address may lead to several nodes: through a load balancer, or as a name with several addresses. So a dial that gets
+no answer is joined by further dials, and the first that succeeds is kept.
+
 A node that cannot be reached rests for a growing, jittered time; `rest_s` says how long, so that callers go elsewhere.
 """
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import math
 import re
-import socket
-import ssl
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
-from kvorum_client._base.lookup import in_own_thread
 from kvorum_client._base.retry import Backoff, Deadline
-from kvorum_client._connections.connection import LOOK_S, Connection
+from kvorum_client._connections.connection import Connection
+from kvorum_client._connections.dialling import FIRST_ADDRESS
+from kvorum_client._connections.dialling import connect_tcp as connect_tcp  # noqa: PLC0414 - 0.5.0 had it here
 from kvorum_client._connections.line import Lines
 from kvorum_client.errors import CertificateRefusedError, ClientClosedError, KvorumError, UnavailableError
 from kvorum_client.results import node_status
@@ -42,6 +43,10 @@ _DISCOVERED_REST: Final = Backoff(first_s=2.0, longest_s=60.0)
 _GROWTH_REST: Final = Backoff(first_s=0.5, longest_s=30.0)
 """After a further connection was refused; meanwhile the open ones do."""
 
+_REDIAL_S: Final = 0.25
+_DIALS_MAX: Final = 4
+"""A dial without an answer is joined by another one after that time, until there are so many."""
+
 LATENCY_CALLS: Final = 16
 """Reads over which the latency of a node is averaged."""
 
@@ -56,27 +61,6 @@ class Connector(Protocol):
     ) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
         """Connect and return what `asyncio.loop.create_connection` returns."""
         ...
-
-
-async def connect_tcp(
-    protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int, tls: ssl.SSLContext | None = None
-) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
-    """Open a TCP connection on the running loop, trying every address of a name in turn; with ``tls`` encrypted."""
-    loop = asyncio.get_running_loop()
-    # The loop's pool of threads takes no lookup once the main thread has ended, though other threads go on.
-    with contextlib.suppress(RuntimeError):
-        return await loop.create_connection(protocol_factory, host, port, ssl=tls)
-    found = await in_own_thread(lambda: socket.getaddrinfo(host, port, type=socket.SOCK_STREAM))
-    *others, last = (str(each[4][0]) for each in found)
-    name = host if tls else None
-    for address in others:
-        try:
-            return await loop.create_connection(protocol_factory, address, port, ssl=tls, server_hostname=name)
-        except ssl.SSLError:
-            raise  # says more than the refusal of another address
-        except OSError:
-            continue
-    return await loop.create_connection(protocol_factory, last, port, ssl=tls, server_hostname=name)
 
 
 def split_endpoint(endpoint: str) -> tuple[str, int]:
@@ -110,7 +94,13 @@ class NodePool:
     All connections of one client to one endpoint.
 
     ``greeted`` is given the status that each new connection begins with, and says why it must not be used, if so.
+    ``on_silence`` is told while calls or dials get no answer, and ``on_failure`` when the node begins to rest.
     """
+
+    node_id: int | None = None
+    """The one node to which this address can lead; None if it may lead to several."""
+    hides_token: bool | None = None
+    """Whether the token could not be sent on the latest connection; None before the first."""
 
     def __init__(
         self,
@@ -124,6 +114,7 @@ class NodePool:
         discovered: bool,
         greeted: Callable[[NodeStatus], str],
         on_silence: Callable[[], None],
+        on_failure: Callable[[], None] = lambda: None,
         token: Token | None = None,
     ) -> None:
         self._token = token
@@ -160,6 +151,10 @@ class NodePool:
         """When it answered last, on the loop's clock."""
         self.latency_s = 0.0
         """How long it takes to answer, averaged over the latest calls; 0 before the first, so that it is tried."""
+        self._first_address = 0
+        """Which of the name's addresses has answered last."""
+        self._given_up_at = -math.inf
+        self._on_failure = on_failure
         self._closed = False
         self._forgotten = False
         self._greeted = greeted
@@ -190,6 +185,7 @@ class NodePool:
         self._failures += 1
         pause = self._backoff.pause(self._failures, self._random)
         self.rest_until = asyncio.get_running_loop().time() + pause
+        self._on_failure()
 
     def note_success(self, asked_at: float, now: float, *, read: bool) -> None:
         """A reply came to a call of that time: the node is well. A write tells of the others' latency, not of its."""
@@ -282,15 +278,21 @@ class NodePool:
             UnavailableError: The node cannot be reached.
             ClientClosedError: The pool was closed.
         """
-        connection = await self._dial(deadline)
+        connection = await self._dial(deadline, wary=True)
         connection.look_s = math.inf
         return connection
 
-    async def _dial(self, deadline: Deadline) -> Connection:
-        """Open a connection where there is none; a failure is the node's."""
+    async def _dial(self, deadline: Deadline, *, wary: bool = False) -> Connection:
+        """
+        Open a connection where there is none; a failure is the node's.
+
+        A request may follow the greeting at once. But where a silent node may be one of several, only the first dial
+        takes that risk, and only if it is not ``wary``.
+        """
+        wary = self.node_id is None and (wary or self.has_failed or self._dialling > 0)
         self._dialling += 1
         try:
-            connection = await self._connect(deadline, answered=self.discovered)
+            connection = await self._connect(deadline, answered=self.discovered or wary)
         except (OSError, UnicodeError) as problem:  # TimeoutError is one of them; no name can be like this one
             self.unreachable = True
             self.note_failure()
@@ -308,13 +310,54 @@ class NodePool:
         return connection
 
     async def _connect(self, deadline: Deadline, *, answered: bool) -> Connection:
-        """Open a private connection and greet the node; if ``answered``, wait until its status is accepted."""
+        """Open a private connection with the first dial that succeeds. Only the first dial's error counts."""
+        begun, first, kept = deadline.loop.time(), self._first_address, None
+        dials_max = 1 if self.node_id is not None and self.heard_at > -math.inf else _DIALS_MAX
+        dials: list[asyncio.Task[Connection]] = []
+        try:
+            while kept is None:
+                if len(dials) < dials_max and deadline.loop.time() >= begun + len(dials) * _REDIAL_S:
+                    dial = self._open(deadline, first + len(dials), answered=answered)
+                    dials.append(asyncio.create_task(dial, name=f"kvorum client dials {self.endpoint}"))
+                kept = await self._await_dials(dials, begun)
+            self._check(kept.result())
+            self._first_address = first + dials.index(kept)
+            return kept.result()
+        finally:
+            for other in dials:
+                if other is not kept:
+                    other.cancel()
+                    other.add_done_callback(_discard)
+
+    async def _await_dials(
+        self, dials: list[asyncio.Task[Connection]], begun: float
+    ) -> asyncio.Task[Connection] | None:
+        """Wait a while, and give a dial that has succeeded, or the first dial if that has ended."""
+        under_way = [dial for dial in dials if not dial.done()]
+        await asyncio.wait(under_way, timeout=_REDIAL_S, return_when=asyncio.FIRST_COMPLETED)
+        ended = next((dial for dial in dials if dial.done() and dial.exception() is None), dials[0])
+        if ended.done():
+            return ended
+        if self._given_up_at > begun:
+            raise TimeoutError
+        if self._is_trusted():
+            self._on_silence()
+        return None
+
+    def _is_trusted(self) -> bool:
+        """Whether an answer is expected here, so that silence is news."""
+        return not self.has_failed and (self.heard_at > -math.inf or not self.discovered)
+
+    async def _open(self, deadline: Deadline, first_address: int, *, answered: bool) -> Connection:
+        """Dial once and greet the node; if ``answered``, wait until its status is accepted."""
+        FIRST_ADDRESS.set(first_address)
         async with asyncio.timeout(min(self._connect_timeout_s, max(0.0, deadline.remaining))):
             _, protocol = await self._connector(self._new_connection, self._host, self._port)
         connection = cast("Connection", protocol)
         try:
             self._check(connection)
             self._private.append(connection)
+            connection.node_id, self.hides_token = self.node_id, connection.hides_token
             greeting = connection.greet()
             if answered or connection.refusal is not None:
                 await asyncio.wait((greeting,), timeout=min(self._connect_timeout_s, max(0.0, deadline.remaining)))
@@ -349,10 +392,11 @@ class NodePool:
         if greeting.exception() is not None or not greeting.result().success:
             return "it does not say which cluster it belongs to" if self.discovered else ""
         status = node_status(self.endpoint, greeting.result())
-        connection.applied_index = status.applied_index
+        connection.applied_index, connection.node_id = status.applied_index, status.node_id
         objection = self._greeted(status)
         if not objection:
-            self.heard_at = connection.heard_at
+            self.heard_at, connection.greeted = connection.heard_at, True
+            self._failures, self.rest_until = 0, 0.0
         return objection
 
     def _share(self, connection: Connection) -> Connection:
@@ -363,8 +407,8 @@ class NodePool:
 
     def _grow(self) -> None:
         """Open one more connection beside the calls, if there may be one and that has not failed lately."""
-        now = asyncio.get_running_loop().time()
-        if self._growth is None and now >= self._grow_after and self.connections < self._connections_max:
+        now, has_room = asyncio.get_running_loop().time(), self.connections + self._dialling < self._connections_max
+        if self._growth is None and now >= self._grow_after and has_room:
             self._growth = asyncio.create_task(self._open_another(), name=f"kvorum client connects to {self.endpoint}")
 
     async def _open_another(self) -> None:
@@ -415,39 +459,40 @@ class NodePool:
 
         A NAT or a load balancer forgets idle connections together, and each would cost a call its time.
         """
-        self.note_failure()
         stalled.retire()
-        for connection in self._asked():
+        for connection in self.asked:
             if connection.heard_at <= sent:
                 connection.retire()
+        if not self.connections:  # else the node is only slow
+            self.note_failure()
         self._wake()
 
-    def _asked(self) -> list[Connection]:
+    @property
+    def asked(self) -> list[Connection]:
         """The connections whose calls should be answered at once."""
         return [*self._connections] if self._reserved is None else [*self._connections, self._reserved]
 
     @property
-    def is_silent(self) -> bool:
-        """Whether calls or watches wait on a connection on which nothing has come for a while."""
-        return any(connection.is_silent for connection in self._asked()) or bool(self._silent_watches())
+    def all_connections(self) -> list[Connection]:
+        """Every open connection."""
+        return [*self._connections, *self._private]
 
     @property
     def watches(self) -> list[Connection]:
         """The connections on which a watch waits."""
         return [each for each in self._private if each.look_s == math.inf and each.in_flight]
 
-    def _silent_watches(self) -> list[Connection]:
-        """A watch waits in silence by design, so it counts only if the node's other connections are quiet too."""
-        since = asyncio.get_running_loop().time() - LOOK_S
-        return [each for each in self.watches if max(each.heard_at, self.heard_at) <= since]
+    def give_up(self, connection: Connection, *, astray: bool) -> None:
+        """Have a connection's calls go elsewhere. It is ``astray`` if other connections lead to another node."""
+        if astray:
+            connection.retire()
+        if connection.in_flight:
+            connection.give_up()
 
-    def give_up_silent(self) -> None:
-        """The node hangs: have the calls and watches go elsewhere that wait on silent connections."""
-        for connection in self._silent_watches():
-            connection.abort()
-        for connection in self._asked():
-            if connection.is_silent:
-                connection.give_up()
+    def give_up_dials(self) -> None:
+        """End the dials under way, once until the node is heard again: a slow node must be able to come back."""
+        if self._given_up_at <= self.heard_at:
+            self._given_up_at = asyncio.get_running_loop().time()
 
     def forget(self) -> bool:
         """Take no more calls; False if there are connections, or may be in a moment."""
@@ -458,7 +503,7 @@ class NodePool:
         """End every connection; gives what is done when the sockets are gone."""
         while self.lines.recall():
             pass
-        connections = [*self._connections, *self._private]
+        connections = self.all_connections
         for connection in connections:
             connection.abort()
         return [connection.closed for connection in connections]
@@ -468,3 +513,9 @@ class NodePool:
         self._closed = True
         self._wake()
         return [*self.hang_up(), *(task for task in (self._growth, self._reserving) if task and task.cancel())]
+
+
+def _discard(dial: asyncio.Task[Connection]) -> None:
+    """Close the connection of a dial that is not needed any more."""
+    if not dial.cancelled() and dial.exception() is None:
+        dial.result().abort()

@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._connections.connection import Connection
-from kvorum_client._connections.pool import connect_tcp
+from kvorum_client._connections.dialling import connect_tcp
 
 if TYPE_CHECKING:
     import asyncio

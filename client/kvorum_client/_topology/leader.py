@@ -1,11 +1,8 @@
 """
-Where to send a call: the nodes a client knows, and which of them it believes to lead.
+Where to send a call: the monitor that gives facts to `core.Topology`, and carries its choices out.
 
-Belief comes from getStatus, refreshed when a call finds it wrong or after a while. It is only a hint: every node takes
-every call and forwards what it must.
-
-The members are followed as well, so that a client finds the cluster when all nodes it was given have been replaced, one
-after the other. `identity` says which of them are really of its cluster.
+The monitor asks nodes for their status, keeps one timer, and ends the connections that the core gives up. Every choice
+is only a hint: each node takes every call, and forwards what it must. `identity` says which nodes are of the cluster.
 """
 
 from __future__ import annotations
@@ -16,32 +13,26 @@ import math
 from enum import StrEnum
 from typing import TYPE_CHECKING, Final
 
-from kvorum_client._connections.connection import LOOK_S
+from kvorum_client._topology import core
+from kvorum_client._topology.core import LIVELY_S, Address, Topology, Use
 from kvorum_client._topology.identity import Identity
-from kvorum_client._topology.survey import Survey, knowledge
+from kvorum_client._topology.survey import Survey
 from kvorum_client.errors import CertificateRefusedError, KvorumError, UnavailableError
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+    from collections.abc import Awaitable, Callable, Collection, Sequence
     from random import Random
 
     from kvorum_client._base.retry import Deadline
+    from kvorum_client._connections.connection import Connection
     from kvorum_client._connections.pool import NodePool
     from kvorum_client.results import NodeStatus
 
+# Release 0.5.0 had these names here.
+PROBE_S, DEPOSED_S, ASK_AGAIN_S, ASK_AGAIN_SHARE = core.PROBE_S, core.DEPOSED_S, core.ASK_AGAIN_S, core.ASK_AGAIN_SHARE
+
 LEARNED_ENDPOINTS_MAX: Final = 16
 """Endpoints taken over from hints and member lists; members come and go, so the list must not grow for ever."""
-
-
-PROBE_S: Final = 1.0
-"""So often a node is asked for its status, if watches wait there and nothing else is heard of it."""
-
-DEPOSED_S: Final = 0.2
-"""Time that a silent leader has for its status once another one leads. Any other node has a status call's time."""
-
-ASK_AGAIN_S: Final = 0.025
-ASK_AGAIN_SHARE: Final = 0.125
-"""Waiting for an election, a round asks again after `ASK_AGAIN_S`, or after this share of the time without a leader."""
 
 
 class Strategy(StrEnum):
@@ -80,97 +71,87 @@ class LeaderTracker:
         self._make_pool = make_pool
         self._ask_status = ask_status
         self._random = random
-        self._refresh_s = refresh_s
-        self._discovery_interval_s = discovery_interval_s
         self.strategy = strategy
         self._turn = 0
         self._last: NodePool | None = None
         self._on_leader = on_leader
-        self._latest: str | None = None
-        """The leader that was believed last, also if it is in doubt now."""
+        self._announced: str | None = None
         self._silence_s = silence_s
         """As long may a node take to answer a call; one that was heard later than that is there, if slow."""
         self.configured: tuple[str, ...] = tuple(dict.fromkeys(endpoint.strip() for endpoint in endpoints))
         self.pools: dict[str, NodePool] = {endpoint: make_pool(endpoint, False) for endpoint in self.configured}
-        self.leader: str | None = None
-        """Endpoint believed to lead; None if nothing is known."""
-        self.survey: Survey | None = None
-        """What all nodes said when they were asked last."""
+        self.topology = Topology(
+            self.configured, refresh_s=refresh_s, interval_s=discovery_interval_s, spread=strategy != Strategy.LEADER
+        )
         self.cluster_version: int | None = None
         """As a node of the cluster told it last; 0 from releases before 0.3.0, None before any has answered."""
         self._identity = Identity()
-        self._spares: tuple[str, ...] = ()
-        """Members that a node named last. Asked only when nobody else is left: their names may not resolve here."""
+        self.leader: str | None = None
+        """The core's target. This and the next two are its latest choices, kept for the calls of any thread."""
+        self._readers: list[NodePool] = []
         self._believed_until = 0.0
-        self._discovery: asyncio.Task[None] | None = None
-        self._discover_after = 0.0
-        self._look_after = 0.0
-        self._found = asyncio.Event()
-        """Set when the round under way has found a leader, or has ended."""
-        self._sought_since: float | None = None
-        """When the first of the rounds began that have found no leader."""
-        self._probe_timer: asyncio.TimerHandle | None = None
-        self._probes: dict[str, asyncio.Task[None]] = {}
+        self._questions: dict[str, asyncio.Task[None]] = {}
+        self._timer: asyncio.TimerHandle | None = None
+        self._stepped = asyncio.Event()
+        self._closed = False
 
-    # --- what calls teach -----------------------------------------------------------------------------------------
+    # --- facts ----------------------------------------------------------------------------------------------------
 
     def greeted(self, status: NodeStatus) -> str:
         """Take in what a node says of itself; gives why it must not be used, if so."""
         now = asyncio.get_running_loop().time()
         if status.endpoint not in self.configured:
-            if not (objection := self._identity.objection(status, now)):
-                self.cluster_version = status.cluster_version
-            return objection
-        self.cluster_version = status.cluster_version
-        if self._identity.learn(status, now):
+            if objection := self._identity.objection(status, now) or self._token_objection(status.endpoint):
+                return objection
+            self._identity.follow(status, now)
+        elif self._identity.learn(status, now):
             # Another cluster answers at the given addresses: every discovered node has to show again where it belongs.
-            self._discover_after = 0.0
+            self.topology.replaced()
             for pool in self.pools.values():
                 if pool.discovered:
                     pool.hang_up()
-                    self.doubt(pool.endpoint)
+        self.cluster_version = status.cluster_version
+        self.topology.told(status, now)
+        self.reconsider()
+        return ""
+
+    def _token_objection(self, endpoint: str) -> str:
+        """A tunnel may be private where the members' own addresses are not. There the client would have no rights."""
+        if self.pools[endpoint].hides_token and any(self.pools[each].hides_token is False for each in self.configured):
+            return "the token cannot be sent there, because others could read it: use kvorums://"
         return ""
 
     def lead_by(self, endpoint: str) -> None:
-        """Believe that an endpoint leads, perhaps one that was not configured."""
-        if not self._learn(endpoint):
-            return
-        self.leader = endpoint
-        if endpoint != self._latest:
-            self._latest = endpoint
-            if self._on_leader is not None:
-                self._on_leader(endpoint)
-        self._believed_until = asyncio.get_running_loop().time() + self._refresh_s
-
-    def _learn(self, endpoint: str) -> bool:
-        """Have a pool for an endpoint, perhaps a new one; False if there cannot be one."""
-        if endpoint in self.pools:
-            return True
-        learned = [known for known in self.pools if known not in self.configured]
-        if len(learned) >= LEARNED_ENDPOINTS_MAX:
-            return False
-        try:
-            self.pools[endpoint] = self._make_pool(endpoint, True)
-        except ValueError:
-            return False
-        return True
-
-    def _follow(self, status: NodeStatus) -> None:
-        """Take over the members that a node names, and forget learned endpoints that are none any more."""
-        self._identity.follow(status, asyncio.get_running_loop().time())
-        self._spares = tuple(member.kv_endpoint for member in status.members)[:LEARNED_ENDPOINTS_MAX]
-        if self.strategy is not Strategy.LEADER:
-            for endpoint in self._spares:
-                self._learn(endpoint)
-        for endpoint, pool in [*self.pools.items()]:
-            if endpoint not in (*self.configured, *self._spares, self.leader) and pool.forget():
-                del self.pools[endpoint]
+        """A refusal names the leader, perhaps at an endpoint that was not configured."""
+        if self._learn(endpoint):
+            self.topology.hinted(endpoint, asyncio.get_running_loop().time())
+            self._step()
 
     def doubt(self, endpoint: str) -> None:
-        """Stop believing that this endpoint leads; another one may already be believed."""
-        if self.leader == endpoint:
-            self.leader = None
-            self._believed_until = 0.0
+        """A call or a watch was refused or lost at this endpoint."""
+        self.topology.refused(endpoint)
+        self._step()
+
+    def look_around(self) -> None:
+        """Ask the nodes what is wrong, because one of them is silent; nobody waits for it."""
+        if self.topology.look(asyncio.get_running_loop().time(), troubled=True):
+            self.reconsider()
+
+    def keep_up(self) -> None:
+        """Ask who leads and who the members are, if the last answer is old; nobody waits for it."""
+        now = asyncio.get_running_loop().time()
+        if now >= self._believed_until and self.topology.look(now, troubled=False):
+            self._step()
+
+    def keep_probing(self, connection: Connection) -> None:
+        """A watch waits on a connection, and cannot tell a node that hangs from one without news."""
+        now = asyncio.get_running_loop().time()
+        self.topology.watch_asked(connection.node_id, now)
+        self._wake_by(now + LIVELY_S)
+
+    def reconsider(self) -> None:
+        """Have the core choose again in a moment, because a fact has changed."""
+        self._wake_by(asyncio.get_running_loop().time())
 
     # --- choosing -------------------------------------------------------------------------------------------------
 
@@ -189,7 +170,7 @@ class LeaderTracker:
         if prefer_leader:
             pool = self.pools.get(self.leader or "")
             return pool if pool is not None and pool.rest_until <= now else None
-        turn, rested = self._turn, [pool for pool in [*self.pools.values()] if pool.rest_until <= now]
+        turn, rested = self._turn, [pool for pool in self._readers if pool.rest_until <= now]
         if rested and (pool := self._pick(rested)).lines.idle:
             return pool
         self._turn = turn
@@ -197,32 +178,148 @@ class LeaderTracker:
 
     async def choose(self, avoid: Collection[str], deadline: Deadline, *, prefer_leader: bool) -> NodePool:
         """
-        Pick the node for the next attempt: the leader if wanted and known, else one that is not resting.
+        Pick the node for the next attempt: the leader if wanted and known, else one of the best others.
 
         It may take time to find out who leads, but not more than the deadline leaves.
         """
+        self.keep_up()  # to know all nodes, also when those that it was given are gone
         if prefer_leader:
-            await self._freshen(deadline)
-            if self.leader is not None and self.leader not in avoid and self.pools[self.leader].rest_s <= 0:
+            await self._await_target(deadline)
+            if self.leader is not None and self.leader not in avoid:
                 return self.pools[self.leader]
-        else:
-            self.keep_up()  # to know all nodes, also when those that it was given are gone
-        candidates = self._untried(avoid) or list(self.pools.values())
-        rested = [pool for pool in candidates if pool.rest_s <= 0] or self.take_spares()
-        if prefer_leader:  # a dial to a machine that is gone would outlast the election
-            rested = [pool for pool in rested if not pool.has_failed] or rested
-        if rested:
-            return self._pick(rested)
-        return min(candidates, key=lambda pool: pool.rest_s)
+        elif self._readers and not avoid:
+            return self._pick(self._readers)
+        now = self._gather()
+        return self._pick([self.pools[each] for each in self.topology.candidates(now, avoid)] or self._readers)
 
-    def _untried(self, avoid: Collection[str]) -> list[NodePool]:
-        """A discovered node that rests is not worth waiting for: it may be out of reach, or of another cluster."""
-        pools = self.pools.values()
-        return [pool for pool in pools if pool.endpoint not in avoid and not (pool.discovered and pool.rest_s > 0)]
+    async def _await_target(self, deadline: Deadline) -> None:
+        if self.leader is None or self.pools[self.leader].has_failed:
+            self._step()
+        with contextlib.suppress(TimeoutError):
+            while self.leader is None and not self._closed and self.topology.awaits_answers(deadline.loop.time()):
+                self._stepped.clear()
+                async with asyncio.timeout(max(0.0, deadline.remaining)):
+                    await self._stepped.wait()
+
+    def _pick(self, pools: list[NodePool]) -> NodePool:
+        strategy = self.strategy
+        if strategy is Strategy.ROUND_ROBIN:
+            self._turn += 1
+            return pools[self._turn % len(pools)]
+        if strategy is Strategy.NEAREST and self._random.random() >= PROBES:
+            return min(pools, key=lambda pool: pool.latency_s)
+        if strategy is Strategy.STICKY and self._last in pools:
+            return self._last
+        self._last = chosen = self._random.choice(pools)
+        return chosen
 
     def all_tried(self, avoid: Collection[str]) -> bool:
-        """Whether no node is left but these; the spares are taken in first."""
-        return not self._untried(avoid) and not self.take_spares()
+        """Whether no node is left but these. If so, the other members are asked, for the attempts after the pause."""
+        if self.topology.candidates(self._gather(), avoid):
+            return False
+        self.take_spares(self.topology.members.values())
+        self._step()
+        return True
+
+    def take_spares(self, endpoints: Collection[str]) -> None:
+        """Take in addresses of members. A call goes to such an address only after a node has answered there."""
+        for endpoint in endpoints:
+            self._learn(endpoint)
+
+    def _learn(self, endpoint: str) -> bool:
+        """Have a pool for an endpoint, perhaps a new one; False if there cannot be one."""
+        if endpoint not in self.pools and len(self.pools) < len(self.configured) + LEARNED_ENDPOINTS_MAX:
+            with contextlib.suppress(ValueError):
+                self.pools[endpoint] = self._make_pool(endpoint, True)
+                self.topology.addresses[endpoint] = Address(given=False)
+        return endpoint in self.pools
+
+    # --- carrying choices out ---------------------------------------------------------------------------------------
+
+    def _gather(self) -> float:
+        """Tell the core what the pools have seen; calls only note that there. Gives the time."""
+        for endpoint, pool in self.pools.items():
+            address = self.topology.addresses[endpoint]
+            address.failed, address.rest_until = pool.has_failed, pool.rest_until
+            pool.node_id = self.topology.only_node(endpoint)
+            self.topology.heard(endpoint, None, pool.heard_at)
+            for connection in pool.all_connections:
+                if connection.greeted:
+                    self.topology.heard(endpoint, connection.node_id, connection.heard_at)
+        return asyncio.get_running_loop().time()
+
+    def _step(self) -> None:
+        """Give the core the latest facts, and do what it chooses."""
+        if self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+        if self._closed:
+            return
+        topology, now = self.topology, self._gather()
+        watches = [watch for pool in self.pools.values() for watch in pool.watches]
+        watched = {watch.node_id for watch in watches if watch.node_id is not None}
+        self.take_spares(topology.wanted(now, watched))
+        for endpoint in topology.questions(now, watched):
+            self._questions[endpoint] = asyncio.create_task(self._ask(endpoint), name=f"kvorum client asks {endpoint}")
+        self._publish(now)
+        for pool in self.pools.values():
+            self._leave(pool, now)
+        self._wake_by(topology.wake_at(now, watched))
+
+    def _publish(self, now: float) -> None:
+        topology = self.topology
+        topology.decide(now)
+        self.leader, self._believed_until = topology.target, topology.trusted_until
+        for endpoint in topology.needless(now):
+            if endpoint not in self._questions and self.pools[endpoint].forget():
+                del self.pools[endpoint], topology.addresses[endpoint]
+        self._readers = [self.pools[endpoint] for endpoint in topology.candidates(now)]
+        self._stepped.set()
+        if topology.leads and self.leader not in {None, self._announced} and len(self.pools) > 1:
+            self._announced = self.leader
+            if self._on_leader is not None:
+                self._on_leader(self.leader or "")
+
+    def _leave(self, pool: NodePool, now: float) -> None:
+        """Have the calls, watches and dials go elsewhere that the core gives up."""
+        topology = self.topology
+        if topology.leaves(pool.endpoint, pool.node_id, Use.DIAL, now):
+            pool.give_up_dials()
+        for watch in pool.watches:
+            misplaced = watch.placed_for is not None and topology.misses_leader(watch.placed_for, watch.node_id)
+            if misplaced or topology.leaves(pool.endpoint, watch.node_id, Use.WATCH, now):
+                watch.abort()
+        for connection in pool.asked:
+            if topology.leaves(pool.endpoint, connection.node_id, _use_of(connection), now):
+                pool.give_up(connection, astray=connection.node_id != topology.addresses[pool.endpoint].node_id)
+
+    def _wake_by(self, due: float) -> None:
+        if not self._closed and due < (math.inf if self._timer is None else self._timer.when()):
+            if self._timer is not None:
+                self._timer.cancel()
+            self._timer = asyncio.get_running_loop().call_at(due, self._step)
+
+    async def _ask(self, endpoint: str) -> None:
+        answered = False
+        try:
+            with contextlib.suppress(KvorumError):
+                self.greeted(await self._ask_status(endpoint))
+                answered = True
+        finally:
+            del self._questions[endpoint]
+            self.topology.ended(endpoint, asyncio.get_running_loop().time(), answered=answered)
+            self.reconsider()
+
+    def abort(self) -> list[asyncio.Future[None]]:
+        """End the questions and every connection; gives what is done when they are gone."""
+        self._closed = True
+        self._stepped.set()
+        if self._timer is not None:
+            self._timer.cancel()
+        ending = [each for pool in self.pools.values() for each in pool.abort()]
+        return [*ending, *(task for task in self._questions.values() if task.cancel())]
+
+    # --- why calls fail ---------------------------------------------------------------------------------------------
 
     @property
     def heard_at(self) -> float:
@@ -241,218 +338,37 @@ class LeaderTracker:
     def _refusing(self) -> NodePool | None:
         return next((pool for pool in self.pools.values() if pool.refusal), None)
 
-    def keep_up(self) -> None:
-        """Ask who the members are if the last answer is old; nobody waits for it."""
-        now = asyncio.get_running_loop().time()
-        if now >= self._believed_until:
-            self._begin_discovery(now)
-
-    def look_around(self) -> None:
-        """Ask the nodes who leads now, because one of them is silent; nobody waits for it."""
-        now = asyncio.get_running_loop().time()
-        if len(self.pools) > 1 and now >= self._look_after and self._discovery is None:
-            self._look_after = now + LOOK_S
-            self._begin_discovery(now)
-
-    def keep_probing(self) -> None:
-        """A watch waits, and cannot tell a node that hangs from one without news. One timer serves all watches."""
-        if self._probe_timer is None and len(self.pools) > 1:
-            self._probe_timer = asyncio.get_running_loop().call_later(PROBE_S, self._begin_probes)
-
-    def _begin_probes(self) -> None:
-        self._probe_timer = None
-        for endpoint, pool in self.pools.items():
-            if pool.watches:
-                self.keep_probing()
-                if pool.is_silent and endpoint not in self._probes:
-                    self._probes[endpoint] = asyncio.create_task(self._probe(endpoint), name=f"probe {endpoint}")
-
-    async def _probe(self, endpoint: str) -> None:
-        try:
-            if await self._status_or_none(endpoint) is None:
-                self.look_around()
-        finally:
-            del self._probes[endpoint]
-
-    def _pick(self, pools: list[NodePool]) -> NodePool:
-        strategy = self.strategy
-        if strategy is Strategy.ROUND_ROBIN:
-            self._turn += 1
-            return pools[self._turn % len(pools)]
-        if strategy is Strategy.NEAREST and self._random.random() >= PROBES:
-            return min(pools, key=lambda pool: pool.latency_s)
-        if strategy is Strategy.STICKY and self._last in pools:
-            return self._last
-        self._last = chosen = self._random.choice(pools)
-        return chosen
-
-    def take_spares(self) -> list[NodePool]:
-        """Take in the members that were named while somebody still answered; the new ones."""
-        spares, self._spares = self._spares, ()
-        return [self.pools[spare] for spare in spares if spare not in self.pools and self._learn(spare)]
-
-    async def _freshen(self, deadline: Deadline) -> None:
-        now = asyncio.get_running_loop().time()
-        if len(self.pools) == 1:
-            # It may be a Service's name, so it is neither left for the leader nor asked who leads; but who else is
-            # there must be known before it falls silent.
-            self.leader = next(iter(self.pools))
-            if now >= self._believed_until:
-                self._begin_discovery(now)
-            return
-        if self.leader is not None and self.pools[self.leader].rest_s > 0:
-            self.leader = None
-        if self.leader is not None and now < self._believed_until:
-            return
-        self._begin_discovery(now)
-        if self._discovery is not None and self.leader is None:
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(max(0.0, deadline.remaining)):
-                    await self._found.wait()
-
     async def look(self) -> Survey | None:
-        """Ask all nodes now, or wait for the round that is under way."""
-        self._begin_discovery(asyncio.get_running_loop().time())
-        if self._discovery is not None:
-            await asyncio.wait((self._discovery,))
+        """Ask all nodes now, and wait for them."""
+        self.topology.look(asyncio.get_running_loop().time(), troubled=False)
+        self._step()
+        if self._questions:
+            await asyncio.wait(self._questions.values())
         return self.survey
 
-    def _begin_discovery(self, now: float) -> None:
-        if self._discovery is None and now >= self._discover_after:
-            self._discover_after = now + self._discovery_interval_s
-            # An old belief is renewed while other calls still follow it.
-            self._believed_until = now + self._refresh_s
-            self._found.clear()
-            self._discovery = asyncio.create_task(self._discover(), name="kvorum client leader discovery")
-            self._discovery.add_done_callback(self._discovered)
-
-    def _discovered(self, task: asyncio.Task[None]) -> None:
-        self._discovery = None
-        self._found.set()
-        if not task.cancelled() and (problem := task.exception()) is not None:
-            raise problem
-
-    async def _discover(self) -> None:
-        """Ask every node that is not resting; believe the leader of the highest term that was named."""
-        resting = [endpoint for endpoint, pool in self.pools.items() if pool.rest_s > 0]
-        tasks = {
-            endpoint: asyncio.create_task(self._status_or_none(endpoint), name=f"ask {endpoint}")
-            for endpoint in self.pools
-            if endpoint not in resting or self.pools[endpoint].is_silent
-        }
-        begun, believed = asyncio.get_running_loop().time(), self._latest
-        if self._sought_since is None:
-            self._sought_since = begun
-        try:
-            answers = await self._answers(tasks, self._sought_since)
-            leader, leads = self._named(answers)
-            if leads:
-                self._sought_since = None
-            if leader is not None and len(self.pools) > 1:
-                self.lead_by(leader)
-                self._found.set()
-                if leads:
-                    await self._leave_hung(tasks, None if believed == leader else believed, begun)
-            content_s = min(map(self._content_s, answers), default=0.0)
-            self._look_after = max(self._look_after, asyncio.get_running_loop().time() + content_s)
-            silent = {endpoint for endpoint in resting if self.pools[endpoint].unreachable}
-            silent |= {
-                endpoint
-                for endpoint, task in tasks.items()
-                if task.done() and task.result() is None and self._is_silent(self.pools[endpoint])
-            }
-            self.survey = Survey(
-                at=asyncio.get_running_loop().time(),
-                answers=tuple(answers),
-                silent=tuple(endpoint for endpoint in self.configured if endpoint in silent),
-                complete=len(answers) + len(silent) == len(self.pools),
-                refusal=refusing.refusal if (refusing := self._refusing()) else None,
-            )
-        finally:
-            for task in tasks.values():
-                task.cancel()
-            await asyncio.gather(*tasks.values(), return_exceptions=True)
-        if told := [status for status in answers if status.members]:
-            self._follow(max(told, key=knowledge))
-
-    async def _answers(self, tasks: dict[str, asyncio.Task[NodeStatus | None]], since: float) -> list[NodeStatus]:
-        """
-        Wait until a majority has answered and one of them leads, or until every node has answered or failed.
-
-        While a node keeps the round waiting, the others may elect a leader. So those that answered are asked again.
-        """
-        loop = asyncio.get_running_loop()
-        answers: dict[str, NodeStatus] = {}
-        unheard, again_at = {*tasks}, math.inf
-        while unheard and not (len(answers) * 2 > len(self.pools) and self._named(answers.values())[1]):
-            under_way = [task for task in tasks.values() if not task.done()]
-            await asyncio.wait(under_way, timeout=min(again_at - loop.time(), 60), return_when=asyncio.FIRST_COMPLETED)
-            now = loop.time()
-            for endpoint, task in tasks.items():
-                if not task.done():
-                    continue
-                unheard.discard(endpoint)
-                if (status := task.result()) is not None and status is not answers.get(endpoint):
-                    if endpoint in self.configured:
-                        self.greeted(status)  # it may have joined its cluster only after the connection was opened
-                    answers[endpoint] = status
-                    pause_s = max(ASK_AGAIN_S, (now - since) * ASK_AGAIN_SHARE, self._content_s(status))
-                    again_at = min(again_at, now + pause_s)
-            if now >= again_at:
-                again_at = math.inf
-                for endpoint in answers:
-                    if tasks[endpoint].done() and not self._named(answers.values())[1]:
-                        tasks[endpoint] = asyncio.create_task(self._status_or_none(endpoint), name=f"ask {endpoint}")
-        return [*answers.values()]
-
-    def _content_s(self, status: NodeStatus) -> float:
-        """How long a node that still hears our leader will not want another one. A busy leader causes few questions."""
-        heard = [member.last_contact_ms for member in status.members if member.kv_endpoint == self.leader]
-        return LOOK_S - heard[0] / 1000 if heard and heard[0] is not None else 0.0
-
-    def _named(self, answers: Iterable[NodeStatus]) -> tuple[str | None, bool]:
-        """The leader of the highest term, and whether it says so itself."""
-        best, leader = (-1, False), None
-        for status in answers:
-            leads = status.role == "leader"
-            named = status.endpoint if leads else status.leader_endpoint
-            if named and (status.term, leads) > best and not self._rests(named):
-                best, leader = (status.term, leads), named
-        return leader, best[1]
-
-    async def _leave_hung(
-        self, asked: Mapping[str, asyncio.Task[NodeStatus | None]], deposed: str | None, begun: float
-    ) -> None:
-        """
-        Another node leads: have calls and watches go there that wait for nodes which hang.
-
-        A node that is only busy says its status in time; it keeps its calls.
-        """
-        loop = asyncio.get_running_loop()
-        silent = [endpoint for endpoint in asked if endpoint != self.leader and self.pools[endpoint].is_silent]
-        for endpoint in sorted(silent, key=lambda endpoint: endpoint != deposed):
-            task = asked[endpoint]
-            await asyncio.wait((task,), timeout=begun + DEPOSED_S - loop.time() if endpoint == deposed else None)
-            if not task.done() or task.result() is None:
-                self.pools[endpoint].give_up_silent()
-
-    def _is_silent(self, pool: NodePool) -> bool:
-        """Whether a node that did not answer just now is not there; else it was only too slow."""
-        return pool.unreachable or asyncio.get_running_loop().time() - pool.heard_at > self._silence_s
-
-    def _rests(self, endpoint: str) -> bool:
-        pool = self.pools.get(endpoint)
-        return pool is not None and pool.rest_s > 0
-
-    async def _status_or_none(self, endpoint: str) -> NodeStatus | None:
-        try:
-            return await self._ask_status(endpoint)
-        except KvorumError:
+    @property
+    def survey(self) -> Survey | None:
+        """What all nodes said when they were asked last; None before that."""
+        now, addresses = self._gather(), self.topology.addresses
+        answers, at = self.topology.answers(), max(address.ended_at for address in addresses.values())
+        if at == -math.inf:
             return None
+        silent = [endpoint for endpoint in self.pools if endpoint not in answers and self._is_away(endpoint, now)]
+        return Survey(
+            at=at,
+            answers=tuple(answers.values()),
+            silent=tuple(endpoint for endpoint in silent if endpoint in self.configured),
+            complete=len(answers) + len(silent) == len(self.pools),
+            refusal=refusing.refusal if (refusing := self._refusing()) else None,
+        )
 
-    def abort(self) -> list[asyncio.Future[None]]:
-        """End the discovery and every connection; gives what is done when they are gone."""
-        if self._probe_timer is not None:
-            self._probe_timer.cancel()
-        ending = [each for pool in self.pools.values() for each in pool.abort()]
-        return [*ending, *(task for task in (self._discovery, *self._probes.values()) if task and task.cancel())]
+    def _is_away(self, endpoint: str, now: float) -> bool:
+        """Whether a node that has not answered is not there; else it was only too slow, or is still being asked."""
+        pool, was_asked = self.pools[endpoint], self.topology.addresses[endpoint].ended_at > -math.inf
+        return pool.unreachable or (was_asked and now - pool.heard_at > self._silence_s)
+
+
+def _use_of(connection: Connection) -> Use:
+    if not connection.is_silent:
+        return Use.CALLS
+    return Use.UPLOAD if connection.is_uploading else Use.SILENT_CALLS

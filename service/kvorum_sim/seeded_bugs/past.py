@@ -157,7 +157,7 @@ BUGS: Final = (
         "A call of kvorum_client that knows no leader waits for status calls after its own time is over.",
         (
             Edit(
-                "kvorum_client._topology.leader:LeaderTracker._freshen",
+                "kvorum_client._topology.leader:LeaderTracker._await_target",
                 (("timeout(max(0.0, deadline.remaining))", "timeout(None)"),),
             ),
         ),

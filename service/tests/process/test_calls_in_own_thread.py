@@ -91,7 +91,7 @@ def node(authority, tmp_path_factory):
 @pytest.fixture(params=["kvorum", "kvorums"])
 def served(request, node, authority, tmp_path, monkeypatch):
     """A link that is the only way to the node, and the URL of an empty subspace behind that link."""
-    monkeypatch.setattr(LeaderTracker, "take_spares", lambda _: [])
+    monkeypatch.setattr(LeaderTracker, "take_spares", lambda *_: None)
     with contextlib.closing(Link(node.port)) as link:
         options = f"?ca_file={authority.file}" if request.param == "kvorums" else ""
         yield link, f"{request.param}://{link.endpoint}/{tmp_path.name}{options}"

@@ -63,7 +63,7 @@ class Program:
         nodes = self._db.db.client._caller.nodes
 
         async def known() -> bool:
-            return endpoint in nodes._spares or endpoint in nodes.pools
+            return endpoint in nodes.topology.members.values() or endpoint in nodes.pools
 
         await eventually(known, f"the program hears of {endpoint}")
 

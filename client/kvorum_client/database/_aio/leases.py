@@ -415,6 +415,7 @@ class AsyncLock:
         """Wait until a place from this key to its own has changed, or this program has lost its place."""
         own, permits = self._queue.pack(self._number), self._kind.permits
         async with self._client.watch(ranges=[WatchRange(key, own, LOCKS)], from_version=version) as watch:
+            watch._at_leader = True  # noqa: SLF001 - not for programs
             while not lease.ended:
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(LOOK_S):

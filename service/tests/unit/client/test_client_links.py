@@ -211,7 +211,7 @@ async def test_dead_connections_are_found_although_the_program_cancels_its_calls
         with contextlib.suppress(TimeoutError):
             answered.append(await asyncio.wait_for(client.get(b"k"), 2))
 
-    assert len(answered) == 7
+    assert len(answered) == 9
 
 
 # --- renewals ---

@@ -45,7 +45,7 @@ class Route:
         """The path of each request; those that the client makes in the background are `LOOP`."""
         client = self.db.db.client
         caller, read = client._caller, client._node.read
-        caller.nodes._refresh_s = caller.nodes._discovery_interval_s = NEVER_S
+        caller.nodes.topology.refresh_s = caller.nodes.topology.interval_s = NEVER_S
         caller.nodes.pools[ENDPOINT]._connections_max = 1  # after a watch, each has its first read made on the loop
         self._note(caller, "call", lambda: self.taken.append(LOOP if here.host is None else THREAD))
         self._note(caller, "_go_on", lambda: self._left_thread(FINISHED))

@@ -1,0 +1,489 @@
+"""
+Which node gets a call, which nodes are asked for their status, and which are left. Pure: facts go in, choices come out.
+
+An *address* is what the client dials. A *node* is what answers there, and is known by its id. The address of a Service
+or a load balancer leads to any node. So a status is kept for its node, and a failed dial for its address.
+
+A *question* asks one address for a status. A *round* asks all addresses. A *probe* asks one node at which watches wait.
+Times are seconds on the loop's clock.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import TYPE_CHECKING, Final
+
+from kvorum_client._connections.connection import LOOK_S
+from kvorum_client._topology.survey import knowledge
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable
+
+    from kvorum_client.results import NodeStatus
+
+PROBE_S: Final = 1.0
+"""So often a node is asked for its status, if watches wait there and nothing else is heard of it."""
+
+LIVELY_S: Final = 0.3
+"""If watch replies came more often than this and then stop, the next two probes are only this far apart."""
+
+DEPOSED_S: Final = 0.2
+"""A status is overdue after this time. Until then, a node that others have given up may still speak for itself."""
+
+SILENT_S: Final = 0.7
+"""A node that has sent nothing for this long after a question is out of reach."""
+
+LAG_S: Final = 0.25
+"""A node is behind if it has not applied what was committed this long ago."""
+
+ASK_AGAIN_S: Final = 0.025
+ASK_AGAIN_SHARE: Final = 0.125
+"""Waiting for an election, a round asks again after `ASK_AGAIN_S`, or after this share of the time without a leader."""
+
+
+class Fault(Enum):
+    """Why a node should not be used."""
+
+    SILENT = auto()
+    ASIDE = auto()
+    LEADERLESS = auto()
+    REPLACED = auto()
+    """Another node has a leader of a later term."""
+    CUT_OFF = auto()
+    """A follower and its leader don't hear each other, or a leader hears no majority."""
+    LAGGING = auto()
+
+
+class Use(Enum):
+    """What a connection does."""
+
+    CALLS = auto()
+    """Nothing, or calls that are being answered."""
+    SILENT_CALLS = auto()
+    UPLOAD = auto()
+    """A large request that may still be on its way, so that its silence says nothing."""
+    WATCH = auto()
+    DIAL = auto()
+
+
+_PATIENCE_S: Final = dict.fromkeys(Use, SILENT_S) | {Use.WATCH: 0.4, Use.DIAL: 0.4, Use.UPLOAD: math.inf}
+"""After how much silence of its node a connection is given up. Watches and dials lose no work when they move."""
+
+
+@dataclass(slots=True)
+class Address:
+    """What the client knows of one address."""
+
+    given: bool
+    """Whether the client was given it; else a node has named it."""
+    node_id: int | None = None
+    """The node that answered here last."""
+    failed: bool = False
+    """Whether a dial or a call has failed since the last answer."""
+    rest_until: float = 0.0
+    doubted: bool = False
+    """Whether a call was refused or lost since the last status."""
+    asking: bool = False
+    answers: bool = False
+    """Whether the latest question that has ended was answered."""
+    asked_at: float = -math.inf
+    ended_at: float = -math.inf
+    took_s: float = math.inf
+    """How long the latest answer took."""
+    unheard_since: float = math.inf
+    """When the first question was asked after which nothing has come."""
+
+
+@dataclass(slots=True)
+class Node:
+    """What the client knows of one node, through whichever address."""
+
+    status: NodeStatus
+    status_at: float
+    heard_at: float = -math.inf
+    unheard_since: float = math.inf
+    owed: int = 0
+    """An index that was committed at `owed_at`, and that the node is expected to apply."""
+    owed_at: float = -math.inf
+    behind: bool = False
+    recheck_at: float = math.inf
+    """When to ask whether it has applied what a round found it to owe."""
+    probed_at: float = -math.inf
+    watch_asked_at: float = -math.inf
+    lively_until: float = -math.inf
+
+
+class Topology:
+    """
+    One client's view of its cluster.
+
+    Args:
+        given: The addresses that the client was given.
+        refresh_s: Time between rounds while all is well.
+        interval_s: Least time between rounds.
+        spread: Whether reads go to all members, so that their addresses are needed from the start.
+    """
+
+    def __init__(self, given: Iterable[str], *, refresh_s: float, interval_s: float, spread: bool = False) -> None:
+        self.refresh_s, self.interval_s, self._spread = refresh_s, interval_s, spread
+        self.addresses = {endpoint: Address(given=True) for endpoint in given}
+        self.nodes: dict[int | None, Node] = {}
+        """By their ids. None stands for a node that has not greeted, and has no entry."""
+        self.members: dict[int, str] = {}
+        """The own address of each member. It may not be reachable from here."""
+        self.target: str | None = None
+        """The address for calls that want the leader: the leader's, or else that of a node which forwards to it."""
+        self.leads = False
+        """Whether the target is believed to be the leader itself."""
+        self.wants_leader = False
+        """Whether a watch has asked for the leader itself. No other node can forward a watch."""
+        self._term = 0
+        """The latest in which a leader has said that it leads."""
+        self._hint: str | None = None
+        self._hinted_at = self._round_at = -math.inf
+        self._troubled = False
+        """Whether the latest round began because something had gone wrong."""
+        self._settled = False
+        """Whether the target is as good as it can be."""
+        self._sought_since = math.inf
+
+    # --- facts ------------------------------------------------------------------------------------------------------
+
+    def told(self, status: NodeStatus, now: float) -> None:
+        """A node of the cluster has said its status, as a greeting or as an answer."""
+        address = self.addresses[status.endpoint]
+        address.node_id, address.doubted, address.failed = status.node_id, False, False
+        node = self.nodes.setdefault(status.node_id, Node(status, now))
+        node.status, node.status_at, node.recheck_at = status, now, math.inf
+        node.behind = status.applied_index < node.owed and now >= node.owed_at + LAG_S
+        self.heard(status.endpoint, status.node_id, now)
+        if status.members and knowledge(status) >= max(knowledge(each) for each in self._statuses(now)):
+            self.members = {member.node_id: member.kv_endpoint for member in status.members}
+        if status.role == "leader" and status.term > self._term:
+            if self._term:  # what the others said during the election must not count against them
+                self._begin_round(now, troubled=True)
+            self._term, node.unheard_since = status.term, math.inf
+        self._note_debts(now)
+
+    def _note_debts(self, now: float) -> None:
+        """Have the nodes that have just spoken owe the highest index that is known to be committed."""
+        committed = max(status.commit_index for status in self._statuses(now))
+        for node in self.nodes.values():
+            if now < node.status_at + DEPOSED_S and node.owed <= node.status.applied_index < committed:
+                node.owed, node.owed_at = committed, now
+                if now < self._round_at + DEPOSED_S:
+                    node.recheck_at = now + LIVELY_S
+
+    def heard(self, endpoint: str, node_id: int | None, at: float) -> None:
+        """Bytes came through an address at this time, from this node if that is known."""
+        if at >= self.addresses[endpoint].unheard_since:
+            self.addresses[endpoint].unheard_since = math.inf
+        if node := self.nodes.get(node_id):
+            node.heard_at = max(node.heard_at, at)
+            if at >= node.unheard_since:
+                node.unheard_since = math.inf
+
+    def ended(self, endpoint: str, now: float, *, answered: bool) -> None:
+        """A question has ended."""
+        address = self.addresses[endpoint]
+        address.asking, address.answers, address.ended_at = False, answered, now
+        if answered:
+            address.took_s = now - address.asked_at
+        if self._hint == endpoint and address.asked_at >= self._hinted_at:
+            self._hint = None
+
+    def refused(self, endpoint: str) -> None:
+        """A call or a watch was refused or lost at an address."""
+        if endpoint in self.addresses:
+            self.addresses[endpoint].doubted = True
+        if self._hint == endpoint:
+            self._hint = None
+
+    def hinted(self, endpoint: str, now: float) -> None:
+        """A refusal has named the leader. That counts until the address is asked."""
+        self._hint, self._hinted_at = endpoint, now
+
+    def watch_asked(self, node_id: int | None, now: float) -> None:
+        """A watch has sent its next request to a node."""
+        if node := self.nodes.get(node_id):
+            if now < node.watch_asked_at + LIVELY_S:
+                node.lively_until = now + 2 * LIVELY_S
+            node.watch_asked_at = now
+
+    def replaced(self) -> None:
+        """Another cluster answers at the given addresses."""
+        self.nodes, self.members, self._hint, self._term, self._round_at = {}, {}, None, 0, -math.inf
+        for address in self.addresses.values():
+            address.node_id = None
+
+    def look(self, now: float, *, troubled: bool) -> bool:
+        """Begin a round, unless the last one is too recent; whether one has begun."""
+        gap_s = LOOK_S if troubled and self._settled and self._troubled else max(self.interval_s, self._pause_s(now))
+        if now < self._round_at + gap_s:
+            return False
+        self._begin_round(now, troubled=troubled)
+        return True
+
+    def _begin_round(self, now: float, *, troubled: bool) -> None:
+        self._round_at, self._troubled = now, troubled
+        for node in self.nodes.values() if troubled else ():
+            node.unheard_since = min(node.unheard_since, now)
+
+    # --- judging nodes ----------------------------------------------------------------------------------------------
+
+    def _waited_s(self, asked: Address | Node, now: float) -> float:
+        """How much longer than the fastest address it has been silent; minus infinity if no answer is awaited."""
+        usual_s = min((each.took_s for each in self.addresses.values() if each.answers), default=0.0)
+        return now - asked.unheard_since - min(usual_s, SILENT_S)
+
+    def _statuses(self, now: float) -> list[NodeStatus]:
+        """The latest status of each node that has not fallen silent since."""
+        return [node.status for node in self.nodes.values() if self._waited_s(node, now) < SILENT_S]
+
+    def faults(self, node_id: int, now: float) -> list[Fault]:
+        """Why a known node should not be used. A node without a fault is *fit*."""
+        node, statuses = self.nodes[node_id], self._statuses(now)
+        status = node.status
+        faults = {
+            Fault.SILENT: self._waited_s(node, now) >= SILENT_S,
+            Fault.ASIDE: status.aside,
+            Fault.LEADERLESS: not _leader_of(status),
+            Fault.REPLACED: any(_leader_of(other) and other.term > status.term for other in statuses),
+            Fault.CUT_OFF: _is_cut_off(status, statuses),
+            Fault.LAGGING: node.behind and any(other.applied_index >= node.owed for other in statuses),
+        }
+        return [fault for fault, holds in faults.items() if holds]
+
+    def _usable(self, now: float) -> list[str]:
+        """The addresses for which a call may wait. A discovered one must have answered: its name may lead nowhere."""
+        return [
+            endpoint
+            for endpoint, address in self.addresses.items()
+            if address.given or address.node_id is not None
+            if not address.failed and self._waited_s(address, now) < SILENT_S
+        ]
+
+    def _fit(self, now: float) -> dict[str, NodeStatus]:
+        """The usable addresses that lead to fit nodes, the members' own first."""
+        fit = {}
+        for endpoint in sorted(self._usable(now), key=lambda each: self.only_node(each) is None):
+            address = self.addresses[endpoint]
+            if address.node_id is not None and not address.doubted and not self.faults(address.node_id, now):
+                fit[endpoint] = self.nodes[address.node_id].status
+        return fit
+
+    def only_node(self, endpoint: str) -> int | None:
+        """The one node to which an address can lead; None if it may lead to several."""
+        only = (node_id for node_id, own in self.members.items() if own == endpoint or len(self.members) == 1)
+        return next(only, None)
+
+    def answers(self) -> dict[str, NodeStatus]:
+        """The status at each address that answered its latest question."""
+        return {
+            endpoint: self.nodes[address.node_id].status
+            for endpoint, address in self.addresses.items()
+            if address.answers and not address.failed and address.node_id is not None
+        }
+
+    def _named(self, now: float) -> list[str]:
+        """The leader's address, once for each usable address whose node names it in the latest term."""
+        said = [self.nodes.get(self.addresses[endpoint].node_id) for endpoint in self._usable(now)]
+        named = [(node.status.term, node.status.leader_endpoint) for node in said if node]
+        latest = max((term for term, leader in named if leader), default=0)
+        return [leader for term, leader in named if leader and term == latest]
+
+    # --- where calls go ---------------------------------------------------------------------------------------------
+
+    def decide(self, now: float) -> None:
+        """Choose the target anew."""
+        fit, usable, named = self._fit(now), self._usable(now), self._named(now)
+        leaders = [self._hint] if self._hint in usable else _leaders(fit)
+        self.leads = bool(leaders)
+        if leaders or len(usable) == 1:
+            self.target = (leaders or usable)[0]
+        elif self.target not in fit:
+            self.target = None if self.awaits_answers(now) else max(fit, key=named.count, default=None)
+        self._settle(now, settled=self.leads or (self.target in fit and not self.addresses.keys() & named))
+
+    def _settle(self, now: float, *, settled: bool) -> None:
+        self._settled = settled
+        self._sought_since = math.inf if settled and not self._is_asking() else min(self._sought_since, now)
+
+    def _is_asking(self) -> bool:
+        return any(address.asking for address in self.addresses.values())
+
+    def awaits_answers(self, now: float) -> bool:
+        """Whether a call without a target had better wait for the round than try any node."""
+        awaited = [address for address in self.addresses.values() if address.asking]
+        if len(self.addresses) == 1 or not awaited:
+            return False
+        return now < self._round_at + DEPOSED_S or (not self.answers() and any(address.given for address in awaited))
+
+    @property
+    def trusted_until(self) -> float:
+        """When the next round is due. Without the leader that is soon at first, and then ever later."""
+        if self._settled:
+            return self._round_at + self.refresh_s
+        return self._round_at + min(self.refresh_s, max(self.interval_s, (self._round_at - self._sought_since) / 2))
+
+    def candidates(self, now: float, avoid: Collection[str] = ()) -> list[str]:
+        """The best addresses for what any node can do, but for those to avoid."""
+        usable = self._usable(now) or [endpoint for endpoint, address in self.addresses.items() if address.given]
+        ranks = {endpoint: self._rank(endpoint, usable, now) for endpoint in usable if endpoint not in avoid}
+        return [endpoint for endpoint, rank in ranks.items() if rank == min(ranks.values())]
+
+    def _rank(self, endpoint: str, usable: list[str], now: float) -> tuple[float | bool, ...]:
+        """Lower is better. An address that may lead anywhere comes after its node's own address."""
+        address = self.addresses[endpoint]
+        node_id = address.node_id
+        return (
+            max(address.rest_until, now),
+            address.doubted or (node_id is not None and bool(self.faults(node_id, now))),
+            self._waited_s(address, now) >= DEPOSED_S,
+            node_id is not None and self.members.get(node_id) in {*usable} - {endpoint},
+        )
+
+    def leaves(self, endpoint: str, node_id: int | None, use: Use, now: float) -> bool:
+        """Whether a connection is given up. That needs a fit node elsewhere, which has answered when it was asked."""
+        if not self._is_lost(self.addresses[endpoint], self.nodes.get(node_id), use, now):
+            return False
+        others = [self.addresses[other] for other, status in self._fit(now).items() if status.node_id != node_id]
+        return any(other.unheard_since == math.inf for other in others)
+
+    def misses_leader(self, placed_for: str, node_id: int | None) -> bool:
+        """Whether a watch that wants the leader should move: it was placed for another target, and is at a follower."""
+        leader = self.only_node(self.target or "") if self.leads and placed_for != self.target else None
+        return None not in {leader, node_id} and leader != node_id
+
+    def _is_lost(self, address: Address, node: Node | None, use: Use, now: float) -> bool:
+        waited_s = max(self._waited_s(address, now), self._waited_s(node or address, now))
+        if waited_s >= _PATIENCE_S[use]:
+            return True
+        if node is None:
+            return use is Use.SILENT_CALLS  # not even its greeting was answered
+        if -math.inf < waited_s < DEPOSED_S:
+            return False
+        return any(fault is not Fault.SILENT for fault in self.faults(node.status.node_id, now))
+
+    # --- what is asked ----------------------------------------------------------------------------------------------
+
+    def wanted(self, now: float, watched: Collection[int]) -> list[str]:
+        """
+        The addresses that the client needs beside those that it was given, if watches wait at these nodes.
+
+        An address that serves is not left: it may be a proxy that the program is meant to use.
+        """
+        named, fit = self._named(now), self._fit(now)
+        if self._spread or self._is_in_need(fit, now):
+            return [*named, *self.members.values()]
+        unreached = {*watched} - {status.node_id for status in fit.values()}
+        wanted = [own for node_id, own in self.members.items() if node_id in unreached]
+        agreed = len(named) > 1 and not _leaders(fit)
+        return [*wanted, *named] if agreed or (self.wants_leader and len(self.members) > 1) else wanted
+
+    def _is_in_need(self, fit: dict[str, NodeStatus], now: float) -> bool:
+        """Whether no fit node answers in time; or, after something has gone wrong, no leader."""
+        swift = {each: status for each, status in fit.items() if self._waited_s(self.addresses[each], now) < DEPOSED_S}
+        return not (_leaders(swift) if self._troubled else swift)
+
+    def needless(self, now: float) -> list[str]:
+        """The discovered addresses that belong to no member any more."""
+        needed = {*self.members.values(), *self._named(now), self._hint, self.target}
+        return [
+            each
+            for each, address in self.addresses.items()
+            if self.members and not address.given and each not in needed
+        ]
+
+    def questions(self, now: float, watched: Collection[int]) -> list[str]:
+        """The addresses to ask now, if watches wait at these nodes. From now on they count as asked."""
+        probed = {self._probe(node_id, now) for node_id in watched if now >= self._probe_at(node_id)}
+        if any(self._is_suspect(node_id, now) for node_id in watched):
+            self.look(now, troubled=True)
+        asked = []
+        for endpoint, address in self.addresses.items():
+            is_free = not address.asking and address.rest_until <= now
+            if is_free and (endpoint in probed or self._is_due(address, now)):
+                asked.append(endpoint)
+                address.asking, address.asked_at = True, now
+                address.unheard_since = min(address.unheard_since, now)
+        return asked
+
+    def _is_due(self, address: Address, now: float) -> bool:
+        """Whether an address is asked: when it is new, once in a round, and again while a leader may be elected."""
+        if address.asked_at == -math.inf and not address.given:
+            return True
+        if now >= self._round_at + PROBE_S:
+            return False
+        return address.asked_at < self._round_at or now >= self._again_at(address, now)
+
+    def _again_at(self, address: Address, now: float) -> float:
+        """When a round asks again, while a silent node keeps it waiting and no leader has answered."""
+        node = self.nodes.get(address.node_id)
+        confirmed = self.leads and self.addresses[self.target or ""].unheard_since == math.inf
+        if confirmed or node is None or not (address.answers and self._is_asking()):
+            return math.inf
+        # A node that still hears its leader wants no other one yet. So a busy leader causes few questions.
+        content_s = LOOK_S - _unheard_s(node.status, node.status.leader_id, default=LOOK_S)
+        return address.ended_at + max(self._pause_s(now), content_s)
+
+    def _pause_s(self, now: float) -> float:
+        return min(PROBE_S, max(ASK_AGAIN_S, (now - self._sought_since) * ASK_AGAIN_SHARE))
+
+    def _probe_at(self, node_id: int) -> float:
+        """When a node with watches is asked next. That is of no use if there is no other node."""
+        node = self.nodes.get(node_id)
+        if node is None or max(len(self.members), len(self.nodes)) < 2:
+            return math.inf
+        last = max(node.heard_at, node.probed_at)
+        return min(node.recheck_at, last + (LIVELY_S if last < node.lively_until else PROBE_S))
+
+    def _probe(self, node_id: int, now: float) -> str | None:
+        """Note that a node is probed, and give the address that is most likely to lead to it."""
+        node, own = self.nodes[node_id], self.members.get(node_id)
+        node.probed_at, node.recheck_at, node.unheard_since = now, math.inf, min(node.unheard_since, now)
+        ways = [each for each, address in self.addresses.items() if address.node_id == node_id]
+        return own if own in ways or not ways else ways[0]
+
+    def _is_suspect(self, node_id: int, now: float) -> bool:
+        """Whether a probe since the last round is overdue, or has shown something wrong."""
+        node = self.nodes.get(node_id)
+        if node is None or node.probed_at <= self._round_at:
+            return False
+        if node.unheard_since < math.inf:
+            return self._waited_s(node, now) >= DEPOSED_S
+        return node.behind or bool(self.faults(node_id, now))
+
+    def wake_at(self, now: float, watched: Collection[int]) -> float:
+        """When a choice may change without a new fact."""
+        awaited = any(-math.inf < self._waited_s(node, now) < SILENT_S for node in self.nodes.values())
+        if awaited or self._is_asking():
+            return now + ASK_AGAIN_S
+        return min(map(self._probe_at, watched), default=math.inf)
+
+
+def _leaders(statuses: dict[str, NodeStatus]) -> list[str]:
+    return [endpoint for endpoint, status in statuses.items() if status.role == "leader"]
+
+
+def _leader_of(status: NodeStatus) -> str | None:
+    return status.endpoint if status.role == "leader" else status.leader_endpoint
+
+
+def _unheard_s(status: NodeStatus, node_id: int | None, default: float = 0.0) -> float:
+    """How long a node has not heard another member."""
+    ages = (member.last_contact_ms for member in status.members if member.node_id == node_id != status.node_id)
+    age_ms = next(ages, None)
+    return default if age_ms is None else age_ms / 1000
+
+
+def _is_cut_off(status: NodeStatus, others: Iterable[NodeStatus]) -> bool:
+    """See `Fault.CUT_OFF`."""
+    if status.role == "leader":
+        unheard = [_unheard_s(status, member.node_id) >= LOOK_S for member in status.members if member.voter]
+        return 2 * sum(unheard) >= len(unheard) > 0
+    leaders = [other for other in others if other.role == "leader" and other.term >= status.term]
+    by_leader_s = max((_unheard_s(leader, status.node_id) for leader in leaders), default=0.0)
+    return max(_unheard_s(status, status.leader_id), by_leader_s) >= LOOK_S
