@@ -39,6 +39,9 @@ HEALTHY = {
     "kvorum_raft_quorum_size": 2,
     'kvorum_alarm_active type="nospace"': 0,
     'kvorum_alarm_active type="log_hangs"': 0,
+    'kvorum_node_sick reason="disk"': 0,
+    'kvorum_node_sick reason="cpu"': 0,
+    "kvorum_node_aside": 0,
     "kvorum_health_check": 1,
     "kvorum_volume_free_bytes": 50,
     "kvorum_volume_size_bytes": 100,
@@ -60,6 +63,7 @@ SITUATIONS = {
             "Backups": "green: in time",
             AGE: "blue: 2 hours, 0 minutes",
             "Nodes up": "blue: 3",
+            "Sick nodes": "green: cluster no sick node",
         }
         | {"Smallest free space": "green: 50%", "Version": "blue: 0.3.0 3"},
     ),
@@ -73,6 +77,11 @@ SITUATIONS = {
         {name: (1, 0, 0) for name in HEALTHY if "alarm" in name}
         | {"kvorum_health_check": (0, 1, 1), "kvorum_volume_free_bytes": (1, 50, 50)},
         {"Alarms": "red: 1", "Failed checks": "orange: 1", "Smallest free space": "red: 1%"},
+    ),
+    "two sick nodes": (
+        {'kvorum_node_sick reason="disk"': (1, 0, 0), 'kvorum_node_sick reason="cpu"': (0, 0, 1)}
+        | {"kvorum_node_aside": (1, 0, 0)},
+        {"Sick nodes": "orange: k-0: disk stepped aside; red: k-2: cpu not aside"},
     ),
     "left open": ({"kvorum_access_closed": 0}, {"Access": "red: open, should be closed"}),
     "meant to be open": ({"kvorum_access_closed": 0, "kvorum_access_closed_wanted": 0}, {"Access": "orange: open"}),

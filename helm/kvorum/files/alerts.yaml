@@ -195,6 +195,17 @@ groups:
 
   - name: kvorum-node
     rules:
+      # The window joins the episodes of a node that flaps. One episode of less than three minutes raises no alert.
+      - alert: KvorumNodeSick
+        expr: max by (namespace, job, pod, reason) (max_over_time(kvorum_node_sick[2m])) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: a kvorum node is sick
+          description: Node {{ $labels.pod }} of {{ $labels.namespace }}/{{ $labels.job }} is sick ({{ $labels.reason }}), and cannot keep up with its peers.
+          runbook_url: docs/operations/runbooks.md#kvorumnodesick
+
       - alert: KvorumApplyLag
         expr: max by (namespace, job, pod) (kvorum_raft_apply_lag_entries) > 5000
         for: 5m

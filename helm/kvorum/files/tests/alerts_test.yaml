@@ -781,6 +781,34 @@ tests:
               description: "db/bad uses 81% of its leases; at 100% it refuses more of them from every client."
               runbook_url: docs/operations/runbooks.md#kvorumlimitnear
 
+  # KvorumNodeSick: One node stays sick for a while, another flaps; one was sick for two minutes.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_node_sick{namespace="db", job="bad", pod="k-0", reason="disk"}', values: 0x4 1x10 0x30}
+      - {series: 'kvorum_node_sick{namespace="db", job="bad", pod="k-0", reason="cpu"}', values: 0x45}
+      - {series: 'kvorum_node_sick{namespace="db", job="bad", pod="k-1", reason="network"}', values: 0x4 1 0 1 0 1 0 1 0 1 0 1 0 0x30}
+      - {series: 'kvorum_node_sick{namespace="db", job="good", pod="k-0", reason="disk"}', values: 0x4 1 1 0x40}
+    alert_rule_test:
+      - eval_time: 9m
+        alertname: KvorumNodeSick
+        exp_alerts: []
+      - eval_time: 10m
+        alertname: KvorumNodeSick
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: bad, pod: k-0, reason: disk}
+            exp_annotations:
+              summary: a kvorum node is sick
+              description: Node k-0 of db/bad is sick (disk), and cannot keep up with its peers.
+              runbook_url: docs/operations/runbooks.md#kvorumnodesick
+          - exp_labels: {severity: warning, namespace: db, job: bad, pod: k-1, reason: network}
+            exp_annotations:
+              summary: a kvorum node is sick
+              description: Node k-1 of db/bad is sick (network), and cannot keep up with its peers.
+              runbook_url: docs/operations/runbooks.md#kvorumnodesick
+      - eval_time: 19m
+        alertname: KvorumNodeSick
+        exp_alerts: []
+
   # KvorumAlarm: A disk is full, another hangs; one hung for a moment.
   - interval: 1m
     input_series:

@@ -7,6 +7,8 @@ import re
 from pathlib import Path
 from typing import Any
 
+from kvorum.core.status import Sickness
+
 ROOT = Path(__file__).resolve().parents[4]
 FILES = ROOT / "helm/kvorum/files"
 RUNBOOKS = (ROOT / "docs/operations/runbooks.md").read_text(encoding="utf-8")
@@ -53,6 +55,11 @@ def test_every_alert_has_a_runbook_and_every_runbook_an_alert() -> None:
         severity = re.findall(r"severity: (\w+)", rule)[0]
         assert f"**{severity}" in SECTIONS[name].lower(), name
         assert "\n1. " in SECTIONS[name], name
+
+
+def test_every_sickness_has_its_step_in_the_runbook() -> None:
+    """The alert's label is all that the operator has to find it."""
+    assert tuple(re.findall(r"^\d\. `(\w+)`: ", SECTIONS["KvorumNodeSick"], re.MULTILINE)) == Sickness.ALL
 
 
 def test_every_alert_is_tested_firing_and_silent() -> None:
