@@ -1,5 +1,5 @@
 """
-Events that say when a node falls sick, and when it has recovered.
+Events that say when a node falls sick or silent, and when it has recovered.
 
 A node reports itself. The leader reports the other members too, because a sick node may not reach the API server.
 """
@@ -23,10 +23,13 @@ if TYPE_CHECKING:
 HEARD_S: Final = 2.0
 """A member that has been silent for longer is not known to be healthy."""
 
+SILENT_S: Final = 30.0
+"""A member that is cut off can tell nobody, so its silence is reported. A usual restart is shorter."""
+
 
 @dataclass(slots=True)
 class _Episode:
-    """A sickness that was reported, until its end is reported."""
+    """Trouble that was reported, until its end is reported."""
 
     is_relapse: bool
     unwell_at: float
@@ -45,18 +48,23 @@ class SickEvents:
         """Queue the Events that this report calls for."""
         for member in report.members:
             node_id = member.node_id
-            if member.sickness and report.node_id in {node_id, report.leader_id}:
-                self._report_sickness(member, member.sickness, now)
+            if report.node_id in {node_id, report.leader_id}:
+                self._report_trouble(member, now)
             if node_id in self._episodes:
                 self._report_recovery(member, now)
 
-    def _report_sickness(self, member: MemberStatus, sickness: str, now: float) -> None:
+    def _report_trouble(self, member: MemberStatus, now: float) -> None:
+        if member.sickness:
+            reason, text = "NodeSick", describe_sickness(self._name(member), member.sickness, aside=member.aside)
+        elif (member.last_contact_age_s or 0) > SILENT_S:
+            reason, text = "NodeUnreachable", f"{self._name(member)} does not answer: it is down, frozen or cut off."
+        else:
+            return
         is_relapse = now - self._recovered_at.get(member.node_id, -math.inf) < PERIOD_S
         episode = self._episodes.setdefault(member.node_id, _Episode(is_relapse, now))
-        text = describe_sickness(self._name(member), sickness, aside=member.aside)
         # Without words of its own, a relapse would be left out as a repetition.
         again = " It had recovered only minutes before." if episode.is_relapse else ""
-        self._events.add("NodeSick", text + again, warning=True)
+        self._events.add(reason, text + again, warning=True)
 
     def _report_recovery(self, member: MemberStatus, now: float) -> None:
         episode = self._episodes[member.node_id]

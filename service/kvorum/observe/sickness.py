@@ -6,7 +6,7 @@ from typing import Final
 
 from kvorum.core.status import Sickness
 
-_CAUSES: Final = {
+CAUSES: Final = {
     Sickness.DISK: "its disk is slow or hangs",
     Sickness.FULL: "its disk is full",
     Sickness.STORE: "its store reads or writes slowly",
@@ -17,6 +17,6 @@ _CAUSES: Final = {
 
 def describe_sickness(node: str, sickness: str, *, aside: bool) -> str:
     """Two sentences: what ``node`` suffers from, and whether it has stepped aside."""
-    cause = _CAUSES.get(sickness, "the cause is one that only a later release knows")
+    cause = CAUSES.get(sickness, "the cause is one that only a later release knows")
     effect = "It has stepped aside, and the other nodes do its work" if aside else "It has not stepped aside"
     return f"{node} is sick ({sickness}): {cause}. {effect}."

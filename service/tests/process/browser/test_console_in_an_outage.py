@@ -2,6 +2,25 @@
 
 from playwright.sync_api import expect
 
+from tests.support.starving import starved
+
+
+def test_console_names_a_sick_node_and_links_its_runbook(open_tab, nodes):
+    """The banner goes when the node has recovered."""
+    leader = nodes.leader()
+    sick = next(node for node in nodes.nodes if node is not leader)
+    tab = open_tab(f"http://{leader.http_endpoint}/console/")
+    with starved(sick):
+        expect(tab.cell(sick.endpoint, "Health")).to_contain_text("cpu, stepped aside")
+        banner = tab.main.locator(".banner", has_text=f"Node {nodes.nodes.index(sick)} is sick (cpu)")
+        tab.inspect("sick")
+        banner.get_by_role("link", name="Runbook").click()
+    expect(tab.main.get_by_role("heading", name="KvorumNodeSick")).to_be_visible()
+    tab.inspect("sick-runbook")
+    tab.follow("Cluster")
+    expect(tab.row("healthy")).to_have_count(3)
+    expect(banner).to_have_count(0)
+
 
 def test_console_tells_of_a_lost_leader_and_a_lost_quorum(open_tab, nodes, root, logs):
     """Open tabs say what is wrong, mark what is stale and recover; runbook and login need no quorum."""

@@ -62,6 +62,14 @@ async def test_sick_node_that_falls_silent_has_not_recovered():
         assert await node.sees({1: state}) == []
 
 
+async def test_leader_reports_a_peer_that_can_tell_nobody():
+    """A restart is no such case, nor is a new member that was never heard."""
+    node = Reporter()
+    assert await node.sees({0: {"last_contact_age_s": None}, 1: {"last_contact_age_s": 20}}) == []
+    assert await node.sees({1: {"last_contact_age_s": 40}}, 60) == ["NodeUnreachable"]
+    assert await node.sees({}) == ["NodeRecovered"]
+
+
 async def test_lasting_sickness_is_repeated_before_kubernetes_forgets_it():
     """Kubernetes keeps an Event for an hour."""
     assert await Reporter().sees({1: SICK}, 3 * PERIOD_S) == ["NodeSick"] * 3
