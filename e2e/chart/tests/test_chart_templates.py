@@ -162,7 +162,7 @@ def test_chart_configuration_is_one_that_kvorum_takes(tmp_path):
     values = (
         "config.rocksdb.block_cache_size_mb=512",
         "config.discovery.drain_seconds=1",
-        "config.consensus.step_aside=false",
+        "config.cluster.step_aside=false",
         "reads.maxStalenessMs=900",
         *TLS,
     )
@@ -187,7 +187,7 @@ def test_chart_configuration_is_one_that_kvorum_takes(tmp_path):
         read["reads"]["max_staleness_ms"],
         read["discovery"]["drain_seconds"],
     )
-    assert read["consensus"]["step_aside"] is False
+    assert read["cluster"]["step_aside"] is False
     assert read["discovery"]["genesis_config_map"] == "kvorum-genesis"
     assert read["discovery"]["leader_endpoint_slice"] == "kvorum-leader"
 
