@@ -5,31 +5,35 @@ from types import SimpleNamespace
 
 from kvorum.core.status import Health
 from kvorum.kubernetes import events
-from kvorum.kubernetes.events import PERIOD_S
+from kvorum.kubernetes.events import PERIOD_S, Events
 from kvorum.kubernetes.sick_events import SickEvents
+from tests.support.seeds import clock_start
 from tests.support.waiting import eventually
 from tests.unit.kubernetes.conftest import POD, report_of
 from tests.unit.kubernetes.fake_api import EVENTS_PATH, STATEFULSET_PATH
-from tests.unit.kubernetes.test_events import World
 
 SICK = {"sickness": "disk", "aside": True}
 
 
-class Reporter(World):
-    """Node 2, which looks every two seconds."""
+class Reporter:
+    """Node 2, which looks every two seconds, and the API server that takes its Events."""
 
     def __init__(self):
-        super().__init__()
+        self.now, self.sent = clock_start(), []
+        self.events = Events(POD, lambda: self.now)
         self.sick_events = SickEvents(POD, self.events)
+
+    async def emit_event(self, event):
+        self.sent.append(event)
 
     async def sees(self, changes, seconds=2, leader=2):
         """The reasons of the Events that it sends meanwhile."""
-        before = len(self.api.sent)
+        before = len(self.sent)
         for _ in range(int(seconds) // 2):
             self.now += 2
             self.sick_events.look(report_of(2, leader, changes), self.now)
-            await self.events.send(self.api, "uid-1")
-        return [event["reason"] for event in self.api.sent[before:]]
+            await self.events.send(self, "uid-1")
+        return [event["reason"] for event in self.sent[before:]]
 
 
 async def test_follower_reports_itself_and_no_other_node():
@@ -39,7 +43,7 @@ async def test_follower_reports_itself_and_no_other_node():
     assert await node.sees({2: SICK}, 60, leader=0) == ["NodeSick"]
     assert await node.sees({}, 60, leader=0) == ["NodeRecovered"]
 
-    sick, recovered = ((event["type"], event["message"]) for event in node.api.sent)
+    sick, recovered = ((event["type"], event["message"]) for event in node.sent)
     assert sick[0] == "Warning"
     assert sick[1].startswith("node 2 (pod kv-2) is sick (disk): its disk is slow or hangs. It has stepped aside")
     assert recovered == ("Normal", "node 2 (pod kv-2) is healthy again.")
@@ -51,7 +55,7 @@ async def test_leader_reports_a_peer_and_its_recovery_even_as_a_follower():
     assert await node.sees({1: SICK}) == ["NodeSick"]
     assert await node.sees({1: SICK}, 60, leader=0) == []
     assert await node.sees({}, leader=0) == ["NodeRecovered"]
-    assert all("pod kv-1" in event["message"] for event in node.api.sent)
+    assert all("pod kv-1" in event["message"] for event in node.sent)
 
 
 async def test_sick_node_that_falls_silent_has_not_recovered():
