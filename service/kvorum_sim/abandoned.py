@@ -52,19 +52,26 @@ class Ledger:
         for steps in self.clients:
             versions = {step.key: _version(reference, step.key) for step in steps}
             for write in (step for step in steps if step.is_write):
-                version = versions[write.key]
                 if write.outcome == Outcome.UNKNOWN:
-                    probes[Probe.GIVEN_UP_APPLIED if version else Probe.GIVEN_UP_LOST] += 1
-                    if later := _overtaker(write, steps, versions):
-                        return f"{write} was given up, and took effect at version {version}, after {later}"
-                elif bool(version) != (write.outcome == Outcome.OK):
-                    return f"{write} was awaited, but in the log it has {'an' if version else 'no'} effect"
+                    probes[Probe.GIVEN_UP_APPLIED if versions[write.key] else Probe.GIVEN_UP_LOST] += 1
+                if wrong := _fault(write, steps, versions):
+                    return wrong
         return None
 
 
 def _version(reference: Reference, key: bytes) -> Index:
     """The version at which a key was written; 0 if it never was."""
     return next((version for version, _, _ in reference.changes(key, key + b"\x00", 0, 2**64)), 0)
+
+
+def _fault(write: Step, steps: list[Step], versions: dict[bytes, Index]) -> str | None:
+    version = versions[write.key]
+    if write.outcome == Outcome.UNKNOWN:
+        later = _overtaker(write, steps, versions)
+        return None if later is None else f"{write} was given up, and took effect at version {version}, after {later}"
+    if bool(version) != (write.outcome == Outcome.OK):
+        return f"{write} was awaited, but in the log it has {'an' if version else 'no'} effect"
+    return None
 
 
 def _overtaker(write: Step, steps: list[Step], versions: dict[bytes, Index]) -> Step | None:
