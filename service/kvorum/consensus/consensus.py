@@ -285,7 +285,7 @@ class Consensus:
         if now < self._taken_over_at:
             return TAKE_OVER_TICK_S
         timings = self.settings.timings
-        if not self._is_at_rest(now, timings.heartbeat_s) or self.health.has_doubt(now):
+        if not self._is_at_rest(now, timings.heartbeat_s) or self.health.needs_ticks(now):
             return TICK_S
         # A timer may run out a millisecond early, and the heartbeat would then have to wait for another tick.
         return max(TICK_S, min(REST_S, timings.heartbeat_s, timings.election_timeout_s / 10) + 0.001)

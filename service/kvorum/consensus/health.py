@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 from kvorum.consensus import frames
 from kvorum.consensus.handover import DONE, FAILED
 from kvorum.consensus.judge import HEALTHY, Facts, Judge, Verdict, Vitals, heirs
-from kvorum.consensus.waits import WINDOW_S, Meter, Sample
+from kvorum.consensus.waits import FLOOR_S, WINDOW_S, Meter, Sample
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.machine import TransferAsked
 from kvorum.core.space import Fullness
@@ -76,9 +76,9 @@ class Health:
         self.on_aside: Callable[[Callable[[], Refusal] | None], None] = lambda _: None
         """Called with what to answer clients when this node steps aside, and with None when it is back."""
 
-    def has_doubt(self, now: float) -> bool:
-        """Whether this node is sick, or may be."""
-        return now < self._doubt_until
+    def needs_ticks(self, now: float) -> bool:
+        """Whether the loop has just stood still: the long ticks of a node at rest would miss most of that."""
+        return now - self._meter.stood_at < DOUBT_S
 
     def tick(self, now: float) -> None:
         """Measure; with a doubt, also ask and judge."""
@@ -98,7 +98,7 @@ class Health:
         if standing.is_leader:
             self._led_at = now
         step_s = meter.look(now, consensus.ticker.late_s, sample)
-        if standing.verdict is not HEALTHY or meter.waited_at == now or self._misses_somebody(now):
+        if standing.verdict is not HEALTHY or meter.waits or self._misses_somebody(now):
             self._doubt_until = now + DOUBT_S
         if now >= self._doubt_until:
             self._unanswered_s.clear()
@@ -152,7 +152,8 @@ class Health:
         self._contacts.vitals[peer] = now, vitals
         if kind == frames.VITALS:
             self._tell([peer], frames.VITALS_REPLY, stamp)
-            if peer == self._standing.leader:  # it may miss this node, which cannot know that otherwise
+            # A leader may miss this node, which cannot know that otherwise. Slow links may be slow here too.
+            if peer == self._standing.leader or vitals.waits[Sickness.NETWORK] > FLOOR_S:
                 self._doubt_until = now + DOUBT_S
         elif stamp <= now:
             self._unanswered_s.pop(peer, None)
@@ -202,7 +203,8 @@ class Health:
 
     def _facts(self, now: float) -> Facts:
         standing, peers = self._standing, self._peers(now)
-        is_cut_off = self._is_cut_off(peers)
+        # A node that has just started waits for its peers, and that is no sickness.
+        is_cut_off = self._consensus.manager.leader_changes_total > 0 and self._is_cut_off(peers)
         failures = (
             (Sickness.FULL, not standing.has_space),
             (Sickness.DISK, standing.log_hangs),

@@ -10,6 +10,8 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import TYPE_CHECKING, Final, NamedTuple
 
+from kvorum.core.status import Sickness
+
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
@@ -17,6 +19,9 @@ if TYPE_CHECKING:
 
 RATIO: Final = 4
 """A node is slower than a peer if it waits this many times as long."""
+
+_RATIOS: Final = dict.fromkeys((Sickness.CPU, Sickness.STORE), RATIO**2)
+"""On a crowded machine the leader's loop waits longest, because it has most to do."""
 
 HOLD_S: Final = 6.0
 HOLD_S_MAX: Final = 48.0
@@ -89,18 +94,14 @@ HEALTHY: Final = Verdict()
 
 def _swifter(facts: Facts, reason: str) -> list[NodeId]:
     """The peers without symptoms that wait much less than this node for one reason."""
-    own = facts.slow.get(reason, inf)
-    return [peer for peer, told in facts.peers.items() if not told.ails and RATIO * told.waits[reason] < own]
+    bound_s = facts.slow.get(reason, inf) / _RATIOS.get(reason, RATIO)
+    return [peer for peer, told in facts.peers.items() if not told.ails and told.waits[reason] < bound_s]
 
 
 def _symptom(facts: Facts) -> str | None:
     """The first reason for which this node is slower than half of its peers."""
     needed = max(1, len(facts.peers) / 2)
     return facts.failure or next((reason for reason in facts.slow if len(_swifter(facts, reason)) >= needed), None)
-
-
-def _steps_aside(facts: Facts, healthy: Sequence[NodeId]) -> bool:
-    return facts.is_cut_off or (len(healthy) >= facts.quorum and not facts.awaits_heir)
 
 
 def heirs(facts: Facts, among: Sequence[NodeId]) -> list[NodeId]:
@@ -114,6 +115,7 @@ class Judge:
 
     def __init__(self) -> None:
         self._sickness: str | None = None
+        self._is_aside = False
         self._hold_s = HOLD_S
         self._sick_until = -inf
         self._attempts = 0
@@ -132,15 +134,29 @@ class Judge:
             self._note_symptom(now, symptom)
         elif now >= self._sick_until:
             self._sickness = None
+        self._is_aside = self._steps_aside(facts, symptom)
         if self._sickness is None:
             return HEALTHY
-        healthy = _swifter(facts, self._sickness)
-        ails = symptom is not None
+        healthy, ails = _swifter(facts, self._sickness), symptom is not None
         if not facts.leads:
             defers = any(facts.peers[peer].sickness is None for peer in healthy)
-            return Verdict(self._sickness, ails, _steps_aside(facts, healthy), defers=defers)
+            return Verdict(self._sickness, ails, self._is_aside, defers=defers)
         is_due = ails and len(healthy) >= facts.quorum and now >= self._transfer_from
         return Verdict(self._sickness, ails, heir=self._transfer(now, heirs(facts, healthy)) if is_due else None)
+
+    def _steps_aside(self, facts: Facts, symptom: str | None) -> bool:
+        """Whether a majority is better off than this node. Once it is aside, a peer's slow moment changes nothing."""
+        if self._sickness is None or facts.leads:
+            return False
+        if facts.is_cut_off:
+            return True
+        if symptom is None:
+            better = sum(told.sickness is None for told in facts.peers.values())
+        elif self._is_aside:
+            better = sum(not told.ails for told in facts.peers.values())
+        else:
+            better = len(_swifter(facts, symptom))
+        return better >= facts.quorum and not facts.awaits_heir
 
     def _note_office(self, now: float, facts: Facts) -> None:
         if not facts.leads:

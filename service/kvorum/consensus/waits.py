@@ -23,8 +23,11 @@ FLOOR_S: Final = 0.03
 """Shorter waits are noise."""
 
 WINDOW_S: Final = 2.0
-LOST_S: Final = 0.8
+LOST_S: Final = 0.5
 """Waits have lasted if they took this much of the window. One wait counts for a third of that at most."""
+
+BUSY_LOST_S: Final = 1.5
+"""The same for the log of a busy node, which shares the disk with its flushes and compactions."""
 
 TOLD_S: Final = 3.0
 """Peers are told of a longer window: of nodes that recover together, the last one is not slower than the others."""
@@ -72,10 +75,10 @@ class Waits:
         """The mean length of the wait that work meets at a random moment."""
         return sum(wait_s**2 for wait_s in self._within(now, window_s)) / WINDOW_S
 
-    def have_lasted(self, now: float) -> bool:
+    def have_lasted(self, now: float, enough_s: float = LOST_S) -> bool:
         """Whether long waits take much of the time, or little work has met nothing else for a while."""
-        lost_s = sum(min(wait_s, LOST_S / 2.9) for wait_s in self._within(now, WINDOW_S) if wait_s > FLOOR_S)
-        return lost_s >= LOST_S or (lost_s > 0 and self._in_a_row > 3 and now - self._row_from > WINDOW_S)
+        lost_s = sum(min(wait_s, enough_s / 2.9) for wait_s in self._within(now, WINDOW_S) if wait_s > FLOOR_S)
+        return lost_s >= enough_s or (lost_s > 0 and self._in_a_row > 3 and now - self._row_from > WINDOW_S)
 
 
 class Progress(Waits):
@@ -121,8 +124,11 @@ class Meter:
         self._trips: dict[NodeId, tuple[int, float, float, float]] = {}
         """By peer: its process, the usual round trip, the last one, and when that was."""
         self._links_s = self._links_slow_s = 0.0
-        self.waited_at = -inf
-        """When something last waited for longer than the floor."""
+        self._is_busy = False
+        self.stood_at = -inf
+        """When the loop last stood still."""
+        self.waits = False
+        """Whether something waits for longer than the floor."""
 
     def look(self, now: float, late_s: float, sample: Sample) -> float:
         """Take the sample of a tick that came so late; returns the time for which it counts."""
@@ -130,18 +136,22 @@ class Meter:
         passed_s, cpu_s = now - then, sample.cpu_s - cpu_s
         step_s = passed_s - max(0.0, late_s - TICK_S)
         self._cpu_share += (cpu_s - self._cpu_share * passed_s) / max(1.0, passed_s)
-        is_busy = self._cpu_share > BUSY_SHARE
+        is_busy = self._is_busy = self._cpu_share > BUSY_SHARE
         stood_s = late_s - cpu_s if cpu_s < STARVED_SHARE * passed_s else 0.0
         self._loop.end(now, stood_s)
         self._loop_in_store.end(now, min(stood_s, sample.store_s - store_s))
         self.log.look(now, step_s, sample.syncs, is_behind=sample.is_syncing)
         self.commit.look(now, step_s, sample.commit_index, is_behind=sample.commit_index < sample.last_index)
         self._apply.look(now, step_s, sample.applied_index, is_behind=sample.is_stalled and not is_busy)
-        self._links_slow_s = self._links_slow_s + step_s if self._links_s > FLOOR_S and not is_busy else 0.0
-        # Round trips are measured once a second, and one slow one says nothing.
-        if max(stood_s, self.log.current_s, self._apply.current_s, self._links_slow_s - 1.1) > FLOOR_S:
-            self.waited_at = now
+        self._links_slow_s = self._links_slow_s + step_s if self._has_slow_links(now) and not is_busy else 0.0
+        if stood_s > FLOOR_S:
+            self.stood_at = now
+        self.waits = max(stood_s, self.log.current_s, self._apply.current_s, self.commit.current_s, self._links_s) > FLOOR_S
         return step_s
+
+    def _has_slow_links(self, now: float) -> bool:
+        """A round trip also waits for the own loop, more than once."""
+        return self._links_s > FLOOR_S and self._links_s > 4 * self._loop.figure(now)
 
     def round_trip(self, now: float, peer: NodeId, process: int, trip_s: float) -> None:
         """A peer has answered. Its usual round trip is the shortest one to this process: the distance."""
@@ -179,7 +189,7 @@ class Meter:
             or self._apply.current_s >= self._hang_s
             or self._apply.have_lasted(now),
             Sickness.CPU: stands,
-            Sickness.DISK: log_hangs or self.log.have_lasted(now),
-            Sickness.NETWORK: self._links_slow_s >= WINDOW_S,
+            Sickness.DISK: log_hangs or self.log.have_lasted(now, BUSY_LOST_S if self._is_busy else LOST_S),
+            Sickness.NETWORK: self._links_slow_s >= LOST_S,
         }
         return {reason: wait_s for reason, wait_s in self.figures(now, WINDOW_S).items() if lasted[reason]}
