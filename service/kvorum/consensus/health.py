@@ -18,6 +18,7 @@ from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.machine import TransferAsked
 from kvorum.core.space import Fullness
 from kvorum.core.status import Sickness
+from kvorum.observe.sickness import CAUSES
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -46,11 +47,9 @@ DEAF_TIMEOUTS: Final = 0.85
 """A leader that hears nobody names an heir after this part of the election timeout, just before it steps down."""
 
 _WHY: Final = {
+    **CAUSES,
     Sickness.DISK: "the disk of this node does not answer in time",
     Sickness.FULL: "the disk of this node is full",
-    Sickness.STORE: "its store is slow",
-    Sickness.CPU: "it gets too little processor time",
-    Sickness.NETWORK: "its links to the other nodes are slow or cut",
 }
 
 
@@ -167,13 +166,16 @@ class Health:
 
     # --- the facts ---
 
+    def _is_lost(self, peer: NodeId, beside: NodeId = -1) -> bool:
+        """Whether a peer has left questions unanswered for long, or for that much longer than another one."""
+        silent_s = self._unanswered_s.get(peer, 0.0) - self._unanswered_s.get(beside, 0.0)
+        return silent_s >= CUT_S * self._scale + 2 * self._meter.distance_s(peer)
+
     def _answers(self, peer: NodeId) -> bool:
         """Whether a peer is in reach, or has not been asked for long yet."""
         if peer not in self._contacts.greetings:
             return False
-        if self._unanswered_s.get(peer, 0.0) < CUT_S * self._scale + 2 * self._meter.distance_s(peer):
-            return True
-        return not self._tells(peer) and self._hears_earlier_release(peer)
+        return not self._is_lost(peer) or (not self._tells(peer) and self._hears_earlier_release(peer))
 
     def _hears_earlier_release(self, peer: NodeId) -> bool:
         """Leader and follower hear each other at each heartbeat, followers once a second, a silent node nobody."""
@@ -192,14 +194,14 @@ class Health:
     def _is_cut_off(self, peers: dict[NodeId, Vitals]) -> bool:
         """Whether this node misses a quorum or a leader that others hear, while the others may be a majority."""
         standing, contacts, others = self._standing, self._contacts, self._others()
-        reached = {*filter(self._answers, others), standing.node_id}
-        quorum, leaders = standing.members.quorum, {vitals.leader for vitals in peers.values()}
-        if len(reached.intersection(standing.members.voters)) >= quorum and leaders.intersection(others) <= reached:
-            return False
+        lost = [peer for peer in others if self._is_lost(peer) and not self._answers(peer)]
+        # A peer that has named the leader must have answered long after the leader did.
+        is_missed = any(told.leader in lost and self._is_lost(told.leader, peer) for peer, told in peers.items())
+        quorum = standing.members.quorum
         # A cut that lasts ends the connections, as the end of the other processes would.
-        gone = () if standing.verdict.sickness == Sickness.NETWORK else contacts.gone
-        waited = min(self._unanswered_s.get(peer, 0.0) for peer in others if peer not in reached) >= CUT_S * self._scale
-        return waited and sum(peer not in gone and peer in contacts.reports for peer in others) >= quorum
+        gone = set() if standing.verdict.sickness == Sickness.NETWORK else contacts.gone
+        may_be_majority = len((contacts.reports.keys() & others) - gone) >= quorum
+        return may_be_majority and (is_missed or len(standing.members.voters) - len(lost) < quorum)
 
     def _facts(self, now: float) -> Facts:
         standing, peers = self._standing, self._peers(now)

@@ -146,7 +146,9 @@ class Meter:
         self._links_slow_s = self._links_slow_s + step_s if self._has_slow_links(now) and not is_busy else 0.0
         if stood_s > FLOOR_S:
             self.stood_at = now
-        self.waits = max(stood_s, self.log.current_s, self._apply.current_s, self.commit.current_s, self._links_s) > FLOOR_S
+        self.waits = (
+            max(stood_s, self.log.current_s, self._apply.current_s, self.commit.current_s, self._links_s) > FLOOR_S
+        )
         return step_s
 
     def _has_slow_links(self, now: float) -> bool:
@@ -175,7 +177,7 @@ class Meter:
             Sickness.STORE: loop_s + self._apply.figure(now, window_s),
             Sickness.CPU: loop_s,
             Sickness.DISK: self.log.figure(now, window_s),
-            Sickness.NETWORK: self._links_s,
+            Sickness.NETWORK: self._links_s + loop_s,  # its loop slows the round trips of its peers
         }
 
     def slow(self, now: float) -> dict[str, float]:
