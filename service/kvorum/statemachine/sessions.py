@@ -62,8 +62,8 @@ Counted in outcomes and heads, which were once a row each: every replica must st
 """
 
 JOURNAL_BOUNDS: Final = JournalBounds()
-_last_use: Final = attrgetter("last_index", "client_id")
-"""A fence uses many sessions in one entry, and every replica must forget them in the same order."""
+_last_index: Final = attrgetter("last_index", "client_id")
+"""The client id decides among the sessions of one fence: every replica must forget them in the same order."""
 
 
 class Sessions:
@@ -91,7 +91,7 @@ class Sessions:
                 found[client_id] = session
             else:
                 found.pop(client_id, None)
-        ordered = sorted(found.values(), key=_last_use)
+        ordered = sorted(found.values(), key=_last_index)
         self._all = OrderedDict((session.client_id, session) for session in ordered)
         """Least recently used first."""
         self._loaded = OrderedDict((each.client_id, each) for each in ordered if each.outcomes is not None)
@@ -169,7 +169,7 @@ class Sessions:
         self._adopt_journal()
         row = 0 if self._new_row is None else self._new_row.last
         last_of_all, last_loaded = everyone.move_to_end, loaded.move_to_end
-        for session in sorted(self.touched.values(), key=_last_use):
+        for session in sorted(self.touched.values(), key=_last_index):
             client_id = session.client_id
             if client_id not in behind and client_id not in written:
                 behind[client_id] = row
@@ -369,7 +369,7 @@ class Sessions:
             candidate = next(self._walk, None)
             if candidate is None:
                 self._candidate = None
-                return min(touched.values(), key=_last_use, default=None)
+                return min(touched.values(), key=_last_index, default=None)
         self._candidate = candidate
         return candidate
 
