@@ -9,6 +9,7 @@ import pytest
 
 from kvorum.cluster.changes import Action, Change
 from kvorum.kubernetes.decision import ScaleState
+from kvorum_sim import sicknesses
 from tests.sim.pods import StatefulSet
 from tests.support.worlds import held, made, written
 
@@ -554,5 +555,28 @@ def test_pods_come_together_again_after_whatever_happened(seed) -> None:
             pods.world.genesis.cluster_id
         }
         await data_is_there(pods, wanted)
+
+    pods.world.run(story())
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_events_name_a_sick_pod_and_its_recovery(seed) -> None:
+    """The leader's log is slow for a while. The Events name no other pod."""
+    pods = StatefulSet(seed, nodes=3, replicas=3)
+
+    async def story():
+        await grown(pods)
+        await asyncio.sleep(30)
+        sick = pods.world.leader().node_id
+        sickness = asyncio.ensure_future(sicknesses.ALL["slow log"](pods.world, sick, 20))
+        while not sickness.done():
+            await written(pods.world, (sick + 1) % 3, 1, b"b")
+            await asyncio.sleep(0.1)
+        await asyncio.sleep(30)
+
+        told = [notice for notice in pods.notices if notice.reason.startswith("Node")]
+        assert {notice.text.split(" (pod")[0] for notice in told} == {f"node {sick}"}
+        assert "is sick (disk)" in told[0].text
+        assert told[-1].reason == "NodeRecovered"
 
     pods.world.run(story())
