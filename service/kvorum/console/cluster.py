@@ -190,6 +190,7 @@ class ClusterView:
     def _member(self, member: Member, best: Answer, fresh: set[int]) -> dict[str, Any]:
         """One row. A member that only the console cannot reach, as through a port-forward, is still in contact."""
         answer, is_fresh = self._answers.get(member.node_id), member.node_id in fresh
+        applied: int | None
         if answer is not None and is_fresh:
             health, applied = _own_health(answer), answer.status.applied_index
         else:
@@ -238,7 +239,7 @@ def _own_health(answer: Answer) -> dict[str, Any]:
 def _heard_health(member: Member, *, is_current: bool) -> dict[str, Any]:
     """The health of a member that does not answer, as a peer says."""
     silent_ms = member.last_contact_ms
-    row = {"health": "down", "failed": [], "silent_s": None if silent_ms is None else silent_ms / 1000}
+    row: dict[str, Any] = {"health": "down", "failed": [], "silent_s": None if silent_ms is None else silent_ms / 1000}
     is_heard = is_current and silent_ms is not None and silent_ms < SILENT_MS
     return row | {"health": "in contact"} | _sickness(member) if is_heard else row
 
