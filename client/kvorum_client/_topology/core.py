@@ -316,7 +316,7 @@ class Topology:
 
     def awaits_answers(self, now: float) -> bool:
         """Whether a call without a target had better wait for the round than try any node."""
-        awaited = [address for address in self.addresses.values() if address.asking]
+        awaited = [each for each in self.addresses.values() if each.asking and self._waited_s(each, now) < SILENT_S]
         if len(self.addresses) == 1 or not awaited:
             return False
         return now < self._round_at + DEPOSED_S or (not self.answers() and any(address.given for address in awaited))

@@ -31,7 +31,7 @@ if TYPE_CHECKING:
     from kvorum_client.database._aio.given import Seconds
 
 LOOK_S: Final = 2.0
-"""How often a program that waits for a lock asks the leader too: the node at which it watches may hang."""
+"""How often a program that waits for a lock reads the queue too: the connection of its watch may be dead."""
 
 ASK_S: Final = 1.0
 """Time for finding out whether a lock is free, however short its timeout is."""

@@ -1,0 +1,156 @@
+"""One address that leads to several nodes, and members whose own names lead nowhere."""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+import socket
+import ssl
+import threading
+
+import pytest
+import trustme
+
+import kvorum_idl
+from kvorum_client import KvorumClient, Tls, Token, UnavailableError
+from kvorum_client._connections import connection
+from kvorum_client._connections.dialling import connect_tcp
+from kvorum_client._connections.tls import connect_tls
+from tests.support.waiting import eventually
+
+OK = {"success": True}
+UNAVAILABLE = {"success": False, "error": "later", "error_code": "UNAVAILABLE"}
+
+
+async def hang(*_):
+    await asyncio.Future()
+
+
+def now():
+    return asyncio.get_running_loop().time()
+
+
+def port_of(node):
+    return int(node.endpoint.rpartition(":")[2])
+
+
+def name_members(nodes, names):
+    """Have all nodes list these members, the first of which leads."""
+    members = [kvorum_idl.MemberInfo(node_id=n, kv_endpoint=name, voter=True) for n, name in enumerate(names)]
+    for node in nodes:
+        node.on("getStatus", node.scripts["getStatus"] | {"members": members, "leader_endpoint": names[0]})
+        node.scripts["getStatus"]["cluster_id"] = "0a" * 16
+
+
+@pytest.fixture
+def resolve(monkeypatch):
+    """Have every name stand for these ports of this machine, in order. None is an address that drops packets."""
+
+    def resolved(*ports):
+        loop, addresses = asyncio.get_running_loop(), {f"192.0.2.{n}": port for n, port in enumerate(ports)}
+        create = loop.create_connection
+
+        def routed(factory, address, port, **options):
+            port = addresses.get(address, port)
+            return create(factory, "127.0.0.1", port, **options) if port else hang()
+
+        monkeypatch.setattr(socket, "getaddrinfo", lambda *_, **__: [(0, 0, 0, "", (each, 1)) for each in addresses])
+        monkeypatch.setattr(loop, "create_connection", routed)
+
+    return resolved
+
+
+@pytest.mark.parametrize("first", ["frozen", "drops packets"])
+async def test_new_client_passes_the_silent_first_address_of_a_name(nodes, resolve, first):
+    """Also with its connection for renewals."""
+    nodes[1].on("renewLease", OK | {"ttl_ms": 1000})
+    nodes[2].on("getStatus", hang)
+    resolve(port_of(nodes[2]) if first == "frozen" else None, port_of(nodes[1]))
+    async with KvorumClient(["cluster:1"], timeout_s=60) as client:
+        await client.set(b"k", b"v")
+        await client.renew_lease(7)
+
+    assert (nodes[1].count("setKey"), nodes[1].count("renewLease")) == (1, 1)
+
+
+async def test_certificate_is_checked_against_the_name_at_each_of_its_addresses(resolve, tmp_path):
+    """Not against the address that the name stands for."""
+    authority, context = trustme.CA(), ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    authority.cert_pem.write_to_path(tmp_path / "ca.crt")
+    authority.issue_cert("*.headless.data.svc").configure_cert(context)
+    connect = connect_tls(Tls(str(tmp_path / "ca.crt")))
+    async with await asyncio.start_server(lambda _, writer: writer.close(), "127.0.0.1", 0, ssl=context) as server:
+        resolve(server.sockets[0].getsockname()[1])
+        transport, _ = await connect(asyncio.Protocol, "pod-0.headless.data.svc", 1)
+        transport.abort()
+        with pytest.raises(OSError, match="not valid for elsewhere"):
+            await connect(asyncio.Protocol, "elsewhere", 1)
+
+
+@pytest.mark.parametrize("silent", [1, 2, 3])
+async def test_new_client_passes_a_silent_pod_behind_a_service(nodes, silent):
+    """Its first connections all land there."""
+    nodes[2].on("getStatus", hang)
+    ports = itertools.chain([port_of(nodes[2])] * silent, itertools.repeat(port_of(nodes[1])))
+    began = now()
+    async with KvorumClient(["service:1"], connector=lambda f, *_: connect_tcp(f, "127.0.0.1", next(ports))) as client:
+        await client.set(b"k", b"v")
+
+    assert now() - began < 1
+    assert nodes[1].count("setKey") == 1
+
+
+@pytest.mark.parametrize("strategy", ["leader", "round_robin"])
+async def test_calls_through_a_tunnel_never_wait_for_the_members_names(nodes, strategy):
+    """The names drop packets, and the node refuses a call now and then."""
+    name_members(nodes, ["a:1", "b:1", "c:1"])
+    refusals = itertools.cycle([UNAVAILABLE | {"leader_endpoint": "a:1"}, OK, OK, OK])
+    nodes[1].on("setKey", lambda _: next(refusals))
+    nodes[1].on("get", {"found": True, "value": b"v"})
+
+    def connect(factory, host, port):
+        return connect_tcp(factory, host, port) if host == "127.0.0.1" else hang()
+
+    async with KvorumClient([nodes[1].endpoint], connector=connect, strategy=strategy) as client:
+        for _ in range(40):
+            began = now()
+            await client.set(b"k", b"v")
+            await client.get(b"k")
+            assert now() - began < 0.1
+            await asyncio.sleep(0.2)
+
+        assert "a:1" in client._caller.nodes.pools
+
+
+def test_slow_lookup_does_not_hold_up_the_end_of_the_program(monkeypatch):
+    """`asyncio.run` waits for the threads of its loop."""
+    asked, answered, may_answer = threading.Event(), threading.Event(), threading.Event()
+
+    def look_up(*_, **__):
+        asked.set()
+        may_answer.wait(30)
+        answered.set()
+        return []
+
+    async def program():
+        dial = asyncio.create_task(connect_tcp(asyncio.Protocol, "slow", 1))
+        await eventually(asked.is_set)
+        dial.cancel()
+
+    monkeypatch.setattr(socket, "getaddrinfo", look_up)
+    asyncio.run(program())
+
+    assert not answered.is_set()
+    may_answer.set()
+
+
+async def test_client_keeps_to_its_tunnel_if_the_token_cannot_go_to_the_members(nodes, monkeypatch):
+    """There its calls would be refused for want of a login."""
+    name_members(nodes, [node.endpoint for node in nodes])
+    monkeypatch.setattr(connection, "is_private", lambda to: to.get_extra_info("peername")[1] == port_of(nodes[1]))
+    nodes[1].on("setKey", UNAVAILABLE | {"leader_endpoint": nodes[0].endpoint})
+    async with KvorumClient([nodes[1].endpoint], token=Token("secret"), timeout_s=3) as client:
+        with pytest.raises(UnavailableError):
+            await client.set(b"k", b"v")
+
+    assert {*nodes[0].names()} == {"getStatus"}

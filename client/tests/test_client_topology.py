@@ -1,0 +1,230 @@
+"""The pure core that chooses nodes: tables of facts, and the choices that follow from them."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from kvorum_client import Member, NodeStatus
+from kvorum_client._topology.core import Address, Fault, Topology, Use
+
+A, B, C = OWN = ("a:1", "b:1", "c:1")
+SERVICE = "service:1"
+
+
+def said(node_id, at=None, *, leader=0, term=1, applied=10, commit=10, unheard=(), **more):
+    """What a node says at an address, by default its own. It has not heard the members ``unheard`` for a second."""
+    members = tuple(Member(n, own, None, True, 1000 if n in unheard else 20) for n, own in enumerate(OWN))
+    role, named = "leader" if leader == node_id else "follower", None if leader is None else OWN[leader]
+    status = NodeStatus(at or OWN[node_id], node_id, role, term, leader, named, commit, applied, 0, members, "", 1)
+    return replace(status, **more)
+
+
+def step(topology, now, watched=()):
+    """Do what the monitor does, and give the questions."""
+    for endpoint in topology.wanted(now, watched):
+        topology.addresses.setdefault(endpoint, Address(given=False))
+    asked = topology.questions(now, watched)
+    topology.decide(now)
+    return asked
+
+
+def answer(topology, now, *statuses):
+    for status in statuses:
+        topology.told(status, now)
+        topology.ended(status.endpoint, now, answered=True)
+    topology.decide(now)
+
+
+def after_round(topology, now, *statuses, troubled=True):
+    """A round begins, and these answers come at once. The other addresses stay silent."""
+    assert topology.look(now, troubled=troubled)
+    step(topology, now)
+    answer(topology, now, *statuses)
+    return topology
+
+
+def calm(given=OWN, statuses=None, **options):
+    """A client that has asked its addresses at the time 0. Node 0 leads."""
+    topology = Topology(given, refresh_s=5, interval_s=0.1, **options)
+    return after_round(topology, 0, *(statuses or map(said, range(3))), troubled=False)
+
+
+ELECTED = [said(n, leader=1, term=2) for n in (1, 2)]
+
+
+@pytest.mark.parametrize(
+    ("statuses", "faults", "target"),
+    [
+        ([said(0), said(1), said(2)], {}, A),
+        ([said(0), said(1, sickness="disk"), said(2)], {}, A),
+        ([said(0), said(1, aside=True), said(2)], {1: Fault.ASIDE}, A),
+        ([said(0), said(1, leader=None), said(2)], {1: Fault.LEADERLESS}, A),
+        ([said(0), said(1, unheard=[0]), said(2)], {1: Fault.CUT_OFF}, A),
+        ([said(0, unheard=[1]), said(1), said(2)], {1: Fault.CUT_OFF}, A),
+        ([said(0), said(1, unheard=[2]), said(2, unheard=[1])], {}, A),
+        ([said(0), said(1, leader=None, term=7), said(2)], {1: Fault.LEADERLESS}, A),
+        ([said(0), said(1)], {2: Fault.SILENT}, A),
+        ([*ELECTED, said(0)], {0: Fault.REPLACED}, B),
+        ([said(1), said(2)], {0: Fault.SILENT}, B),
+        ([said(0, unheard=[1, 2]), said(1), said(2)], dict.fromkeys(range(3), Fault.CUT_OFF), None),
+    ],
+    ids=[
+        "all well",
+        "sick but serving",
+        "aside",
+        "no leader",
+        "deaf follower",
+        "mute follower",
+        "followers apart",
+        "candidate with a high ballot",
+        "frozen follower",
+        "replaced leader answers",
+        "leader out of reach",
+        "isolated leader",
+    ],
+)
+def test_round_shows_the_faults_and_the_target(statuses, faults, target):
+    """A little less than a second after it began."""
+    topology = after_round(calm(), 10, *statuses)
+    topology.decide(10.9)
+
+    assert {n: found[0] for n in range(3) if (found := topology.faults(n, 10.9))} == faults
+    assert topology.target == target
+    assert topology.candidates(10.9) == ([OWN[n] for n in range(3) if n not in faults] or [*OWN])
+
+
+@pytest.mark.parametrize(
+    ("statuses", "use", "leaves_after_s"),
+    [
+        ([said(1), said(2)], Use.WATCH, 0.41),
+        ([said(1), said(2)], Use.DIAL, 0.41),
+        ([said(1), said(2)], Use.SILENT_CALLS, 0.71),
+        ([said(1), said(2)], Use.UPLOAD, None),
+        (ELECTED, Use.SILENT_CALLS, 0.21),
+        (ELECTED, Use.UPLOAD, 0.21),
+        ([said(0), said(1), said(2)], Use.SILENT_CALLS, None),
+        ([], Use.SILENT_CALLS, None),
+        ([said(1, leader=None), said(2, leader=None)], Use.WATCH, None),
+        ([said(0, aside=True), said(1), said(2)], Use.CALLS, 0),
+        ([said(n, aside=True) for n in range(3)], Use.CALLS, None),
+    ],
+)
+def test_connection_leaves_node_0_only_for_a_better_node(statuses, use, leaves_after_s):
+    """A busy node that says its status keeps its calls, and so does every node while no other one serves."""
+    topology = after_round(calm(), 10, *statuses)
+    if statuses is ELECTED:  # a new leader begins another round
+        step(topology, 10)
+        answer(topology, 10, *statuses)
+
+    moments = (0, 0.19, 0.21, 0.39, 0.41, 0.69, 0.71, 5)
+    assert next((after for after in moments if topology.leaves(A, 0, use, 10 + after)), None) == leaves_after_s
+
+
+def test_leader_whose_replies_come_is_not_silent():
+    """Its status may wait behind other work."""
+    topology = after_round(calm(), 10, said(1), said(2))
+    topology.heard(A, 0, 10.6)
+    topology.decide(11)
+
+    assert (topology.target, topology.faults(0, 11)) == (A, [])
+
+
+def test_calls_return_to_the_leader_only_when_it_is_heard():
+    """Neither the followers' word nor a hint brings them back."""
+    topology = after_round(calm(), 10, said(1), said(2))
+    for now in (11, 20, 30):
+        topology.ended(A, now, answered=False)
+        topology.hinted(A, now)
+        assert after_round(topology, now, said(1), said(2), troubled=False).target == B
+
+    answer(topology, 31, said(0))
+    assert topology.target == A
+
+
+def test_follower_is_asked_again_before_its_word_from_the_election_counts():
+    """Otherwise every election would drive all watches to the leader."""
+    topology = after_round(calm(), 10, said(1, leader=None), said(2, leader=None))
+    answer(topology, 10.5, ELECTED[0])
+
+    assert C in step(topology, 10.5)
+    answer(topology, 10.5, ELECTED[0])
+    assert not topology.leaves(C, 2, Use.WATCH, 10.51)
+
+
+@pytest.mark.parametrize(
+    ("own", "leaders", "lags"),
+    [(10, 20, True), (19, 30, True), (20, 30, False), (10, 10, False)],
+    ids=["stuck", "slow", "keeps up", "all are slow"],
+)
+def test_node_lags_if_it_has_not_applied_what_another_one_has(own, leaders, lags):
+    """Index 20 was committed 0.3 s ago. Nodes of 0.5.0 say nothing else about their health."""
+    topology = after_round(calm(), 10, said(1), said(0, commit=20), said(2, commit=20), troubled=False)
+    assert step(topology, 10.31, [1]) == [B]
+    answer(topology, 10.31, said(1, applied=own), said(0, applied=leaders, commit=30))
+
+    assert topology.leaves(B, 1, Use.WATCH, 10.31) == lags
+
+
+@pytest.mark.parametrize(
+    ("status", "troubled", "wanted"),
+    [
+        (said(1, SERVICE), False, set()),
+        (said(0, SERVICE), True, set()),
+        (said(1, SERVICE), True, {*OWN}),
+        (said(1, SERVICE, aside=True), False, {*OWN}),
+        (said(1, SERVICE, leader=None), False, {*OWN}),
+        (None, False, {*OWN}),
+    ],
+    ids=["all well", "busy leader", "calls wait at a follower", "aside", "no leader", "silent"],
+)
+def test_members_own_addresses_are_used_only_in_need(status, troubled, wanted):
+    """Until one of them has answered, the given address keeps the calls."""
+    before = said(status.node_id if status else 1, SERVICE)
+    topology = after_round(calm([SERVICE], [before]), 10, *filter(None, [status]), troubled=troubled)
+    step(topology, 10.3)
+
+    assert topology.addresses.keys() - {SERVICE} == wanted
+    assert (topology.target, topology.candidates(10.3)) == (SERVICE, [SERVICE])
+
+
+def test_connections_through_one_address_are_judged_by_their_nodes():
+    """The address answers, because its other connections lead elsewhere."""
+    topology = calm([SERVICE], [said(2, SERVICE), said(1, SERVICE)])
+    after_round(topology, 10, said(1, SERVICE))
+
+    assert [topology.leaves(SERVICE, n, Use.SILENT_CALLS, 10.8) for n in (1, 2, None)] == [False, True, True]
+
+
+@pytest.mark.parametrize(
+    ("gap_s", "probes"), [(5, [11, 12]), (0.05, [10.3, 10.6, 11.6, 12.6])], ids=["quiet watch", "lively watch"]
+)
+def test_probes_come_sooner_only_when_a_lively_watch_falls_silent(gap_s, probes):
+    """The last reply came at the time 10. The probes ask nobody else."""
+    topology, asked_at = calm(), []
+    for now in (10 - gap_s, 10):
+        topology.heard(B, 1, now)
+        topology.watch_asked(1, now)
+    while (now := topology.wake_at(10, [1])) < 12.9:
+        assert step(topology, now, [1]) == [B]
+        answer(topology, now, said(1))
+        asked_at.append(now)
+
+    assert asked_at == pytest.approx(probes)
+
+
+def test_nothing_is_asked_without_a_call_or_a_watch():
+    """Nor is a single node probed, since its watches have nowhere else to go."""
+    alone = calm([A], [said(0, members=said(0).members[:1])])
+
+    assert step(calm(), 100) == step(alone, 100, [0]) == []
+    assert calm().wake_at(100, ()) == alone.wake_at(100, [0]) == float("inf")
+
+
+@pytest.mark.parametrize(
+    ("placed_for", "node_id", "moves"), [("", 1, True), (B, 1, True), (A, 1, False), ("", 0, False)]
+)
+def test_watch_that_wants_the_leader_moves_to_each_leader_once(placed_for, node_id, moves):
+    """A leader that has refused it is not asked again and again."""
+    assert calm().misses_leader(placed_for, node_id) == moves

@@ -1,0 +1,169 @@
+"""What programs feel while one of three real nodes is sick, on virtual time, with all addresses and with one."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+from collections import defaultdict
+from random import Random
+
+import pytest
+
+import kvorum
+from kvorum.consensus import judge
+from kvorum_client import KvorumClient
+from kvorum_client.database.codecs import codec_named
+from kvorum_sim import sicknesses
+from kvorum_sim.restarts import is_upgraded
+from kvorum_sim.world import World
+
+SICK_S = 3
+ALL, ONE, HIDDEN = "all addresses", "one address", "one address and no names"
+
+
+async def cut_from_clients(world, node_id, seconds):
+    for way in ("cut", "heal"):
+        getattr(world.clients.sockets, way)("client", node_id)
+        getattr(world.clients.sockets, way)(node_id, "client")
+        await asyncio.sleep(seconds if way == "cut" else 0)
+
+
+def cut_from_peers(*, inward, outward):
+    async def cut(world, node_id, seconds):
+        peers = [peer for peer in world.node_ids if peer != node_id]
+        pairs = [(peer, node_id) for peer in peers if inward] + [(node_id, peer) for peer in peers if outward]
+        for pair in pairs:
+            world.cut(*pair)
+        await asyncio.sleep(seconds)
+        for pair in pairs:
+            world.heal(*pair)
+
+    return cut
+
+
+CUTS = {
+    "frozen": sicknesses.SILENT["frozen"],
+    "no power": sicknesses.SILENT["no power"],
+    "cut from clients": cut_from_clients,
+    "cut from peers": cut_from_peers(inward=True, outward=True),
+    "deaf": cut_from_peers(inward=True, outward=False),
+    "mute": cut_from_peers(inward=False, outward=True),
+}
+SICKNESSES = sicknesses.SLOW | sicknesses.STUCK | CUTS
+
+
+class Programs:
+    """Each program has a client of its own. The balancer leads to the sick node at first, and later to each in turn."""
+
+    def __init__(self, world, addresses, sick):
+        self.world, self.addresses = world, addresses
+        self.balanced = itertools.repeat(sick)
+        self.sick = sick
+        self.longest = defaultdict(float)
+        self.written, self.seen = {}, []
+        self.dials = []
+        self._seeds = itertools.count()
+
+    def client(self, **options):
+        chance = Random(next(self._seeds))
+        endpoints = [f"node-{each}:9090" for each in self.world.node_ids] if self.addresses == ALL else ["one:9090"]
+        return KvorumClient(
+            endpoints, connector=self._connect, random=chance, new_client_id=lambda: chance.randbytes(16), **options
+        )
+
+    def db(self):
+        return kvorum.AsyncDatabase(self.client(), kvorum.Subspace(), codec_named("json"))
+
+    async def _connect(self, factory, host, port):
+        self.dials.append(host)
+        if host == "one":
+            host = f"node-{next(self.balanced)}"
+        elif self.addresses == HIDDEN:
+            await asyncio.Future()
+        return await self.world.clients.sockets.connect("client", factory, host, port)
+
+    def note(self, what, since):
+        self.longest[what] = max(self.longest[what], self.world.now() - since)
+
+    async def write(self):
+        async with self.client() as client:
+            for number in itertools.count():
+                began = self.world.now()
+                await client.set(b"hot", b"%d" % number)
+                self.written[number] = self.world.now()
+                self.note("call", began)
+                await asyncio.sleep(0.05)
+
+    async def watch(self):
+        """The watch begins at the sick node."""
+        async with self.client() as client:
+            while True:
+                async with client.watch(b"hot") as watch:
+                    await anext(watch)
+                    if watch._connection.node_id == self.sick:
+                        async for event in watch:
+                            self.seen.append(int(event.value))
+                            self.note("event", self.written.get(self.seen[-1], self.world.now()))
+
+    async def hold(self):
+        async with self.db() as db, db.lock("held", ttl=4):
+            await asyncio.Future()
+
+    async def take_turns(self, freed):
+        async with self.db() as db:
+            while True:
+                async with db.lock("turns"):
+                    self.note("turn", freed.pop() if freed else self.world.now())
+                    await asyncio.sleep(0.2)
+                    freed.append(self.world.now())
+
+    async def come_new(self):
+        while True:
+            began = self.world.now()
+            async with self.client() as client:
+                await client.get(b"hot")
+            self.note("new", began)
+            await asyncio.sleep(0.5)
+
+    @contextlib.asynccontextmanager
+    async def running(self, *names):
+        """A program that raises, as after a failed call or a lost lock, fails the test."""
+        freed = []
+        works = [self.take_turns(freed) if name == "take_turns" else getattr(self, name)() for name in names]
+        async with asyncio.TaskGroup() as group:
+            tasks = [group.create_task(work) for work in works]
+            await asyncio.sleep(1)
+            self.longest.clear()
+            yield
+            for task in tasks:
+                task.cancel()
+
+
+def simulate(story, role, addresses, seed=1):
+    world = World(seed, nodes=3, edge=True)
+    world.network.delay_s_max = 0.001
+
+    async def run():
+        world.start_all()
+        await world.until(lambda: world.leader() and is_upgraded(world), within_s=20, what="a leader")
+        await asyncio.sleep(1)
+        return await story(Programs(world, addresses, (world.leader().node_id + (role == "follower")) % 3))
+
+    return world.run(run())
+
+
+def longest_waits(role, sickness, addresses, seed=1):
+    """The longest of each kind, from the beginning of the sickness until after its end."""
+
+    async def story(programs):
+        async with programs.running("write", "watch", "hold", "take_turns", "take_turns", "come_new"):
+            assert programs.seen
+            programs.balanced = itertools.cycle(programs.world.node_ids)
+            await SICKNESSES[sickness](programs.world, programs.sick, SICK_S)
+            await asyncio.sleep(1)
+        assert programs.seen == [*range(programs.seen[0], programs.seen[-1] + 1)]
+        assert programs.seen[-1] >= len(programs.written) - 2
+        return programs.longest
+
+    return simulate(story, role, addresses, seed)
