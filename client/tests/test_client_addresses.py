@@ -63,6 +63,7 @@ def resolve(monkeypatch):
 @pytest.mark.parametrize("first", ["frozen", "drops packets"])
 async def test_new_client_passes_the_silent_first_address_of_a_name(nodes, resolve, first):
     """Also with its connection for renewals."""
+    name_members(nodes, ["a:1", "b:1", "c:1"])
     nodes[1].on("renewLease", OK | {"ttl_ms": 1000})
     nodes[2].on("getStatus", hang)
     resolve(port_of(nodes[2]) if first == "frozen" else None, port_of(nodes[1]))

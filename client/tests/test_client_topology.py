@@ -92,7 +92,7 @@ def test_round_shows_the_faults_and_the_target(statuses, faults, target):
 
     assert {n: found[0] for n in range(3) if (found := topology.faults(n, 10.9))} == faults
     assert topology.target == target
-    assert topology.candidates(10.9) == ([OWN[n] for n in range(3) if n not in faults] or [*OWN])
+    assert topology.tiers(10.9)[0] == ([OWN[n] for n in range(3) if n not in faults] or [*OWN])
 
 
 @pytest.mark.parametrize(
@@ -186,7 +186,7 @@ def test_members_own_addresses_are_used_only_in_need(status, troubled, wanted):
     step(topology, 10.3)
 
     assert topology.addresses.keys() - {SERVICE} == wanted
-    assert (topology.target, topology.candidates(10.3)) == (SERVICE, [SERVICE])
+    assert (topology.target, topology.tiers(10.3)) == (SERVICE, [[SERVICE]])
 
 
 def test_connections_through_one_address_are_judged_by_their_nodes():

@@ -33,7 +33,10 @@ DEPOSED_S: Final = 0.2
 """A status is overdue after this time. Until then, a node that others have given up may still speak for itself."""
 
 SILENT_S: Final = 0.7
-"""A node that has sent nothing for this long after a question is out of reach."""
+"""A node is out of reach if it sends nothing for this long after a question, and for `LOOK_S` longer in all."""
+
+IMPATIENT_S: Final = 0.4
+"""Watches and dials leave after this much silence, because they lose no work when they move."""
 
 LAG_S: Final = 0.25
 """A node is behind if it has not applied what was committed this long ago."""
@@ -68,10 +71,6 @@ class Use(Enum):
     DIAL = auto()
 
 
-_PATIENCE_S: Final = dict.fromkeys(Use, SILENT_S) | {Use.WATCH: 0.4, Use.DIAL: 0.4, Use.UPLOAD: math.inf}
-"""After how much silence of its node a connection is given up. Watches and dials lose no work when they move."""
-
-
 @dataclass(slots=True)
 class Address:
     """What the client knows of one address."""
@@ -92,6 +91,7 @@ class Address:
     ended_at: float = -math.inf
     took_s: float = math.inf
     """How long the latest answer took."""
+    heard_at: float = -math.inf
     unheard_since: float = math.inf
     """When the first question was asked after which nothing has come."""
 
@@ -139,6 +139,8 @@ class Topology:
         """Whether the target is believed to be the leader itself."""
         self.wants_leader = False
         """Whether a watch has asked for the leader itself. No other node can forward a watch."""
+        self._usual_s = 0.0
+        """How long the fastest address takes to answer. A distant client must wait that much longer for every node."""
         self._term = 0
         """The latest in which a leader has said that it leads."""
         self._hint: str | None = None
@@ -178,32 +180,33 @@ class Topology:
 
     def heard(self, endpoint: str, node_id: int | None, at: float) -> None:
         """Bytes came through an address at this time, from this node if that is known."""
-        if at >= self.addresses[endpoint].unheard_since:
-            self.addresses[endpoint].unheard_since = math.inf
-        if node := self.nodes.get(node_id):
-            node.heard_at = max(node.heard_at, at)
-            if at >= node.unheard_since:
-                node.unheard_since = math.inf
+        for each in filter(None, (self.addresses[endpoint], self.nodes.get(node_id))):
+            each.heard_at = max(each.heard_at, at)
+            if at >= each.unheard_since:
+                each.unheard_since = math.inf
 
     def ended(self, endpoint: str, now: float, *, answered: bool) -> None:
         """A question has ended."""
         address = self.addresses[endpoint]
         address.asking, address.answers, address.ended_at = False, answered, now
         if answered:
-            address.took_s = now - address.asked_at
+            address.took_s = min(now - address.asked_at, SILENT_S)
+            self._usual_s = min(each.took_s for each in self.addresses.values() if each.answers)
         if self._hint == endpoint and address.asked_at >= self._hinted_at:
             self._hint = None
 
-    def refused(self, endpoint: str) -> None:
-        """A call or a watch was refused or lost at an address."""
-        if endpoint in self.addresses:
-            self.addresses[endpoint].doubted = True
-        if self._hint == endpoint:
-            self._hint = None
+    def refused(self, endpoint: str) -> bool:
+        """A call or a watch was refused or lost at an address; whether that is news. Many calls fail together."""
+        address = self.addresses.get(endpoint)
+        if address is None or (address.doubted and self._hint != endpoint):
+            return False
+        address.doubted, self._hint = True, None if self._hint == endpoint else self._hint
+        return True
 
-    def hinted(self, endpoint: str, now: float) -> None:
-        """A refusal has named the leader. That counts until the address is asked."""
-        self._hint, self._hinted_at = endpoint, now
+    def hinted(self, endpoint: str, now: float) -> bool:
+        """A refusal has named the leader, which counts until that address is asked; whether it is news."""
+        is_news, self._hint, self._hinted_at = self._hint != endpoint, endpoint, now
+        return is_news
 
     def watch_asked(self, node_id: int | None, now: float) -> None:
         """A watch has sent its next request to a node."""
@@ -234,20 +237,22 @@ class Topology:
     # --- judging nodes ----------------------------------------------------------------------------------------------
 
     def _waited_s(self, asked: Address | Node, now: float) -> float:
-        """How much longer than the fastest address it has been silent; minus infinity if no answer is awaited."""
-        usual_s = min((each.took_s for each in self.addresses.values() if each.answers), default=0.0)
-        return now - asked.unheard_since - min(usual_s, SILENT_S)
+        """How long a node or an address has been silent beyond the usual; minus infinity if no answer is awaited."""
+        return now - asked.unheard_since - self._usual_s
+
+    def _is_silent(self, asked: Address | Node, now: float) -> bool:
+        return self._waited_s(asked, now) >= SILENT_S and now >= asked.heard_at + LOOK_S + SILENT_S
 
     def _statuses(self, now: float) -> list[NodeStatus]:
         """The latest status of each node that has not fallen silent since."""
-        return [node.status for node in self.nodes.values() if self._waited_s(node, now) < SILENT_S]
+        return [node.status for node in self.nodes.values() if not self._is_silent(node, now)]
 
     def faults(self, node_id: int, now: float) -> list[Fault]:
         """Why a known node should not be used. A node without a fault is *fit*."""
         node, statuses = self.nodes[node_id], self._statuses(now)
         status = node.status
         faults = {
-            Fault.SILENT: self._waited_s(node, now) >= SILENT_S,
+            Fault.SILENT: self._is_silent(node, now),
             Fault.ASIDE: status.aside,
             Fault.LEADERLESS: not _leader_of(status),
             Fault.REPLACED: any(_leader_of(other) and other.term > status.term for other in statuses),
@@ -262,7 +267,7 @@ class Topology:
             endpoint
             for endpoint, address in self.addresses.items()
             if address.given or address.node_id is not None
-            if not address.failed and self._waited_s(address, now) < SILENT_S
+            if not address.failed and not self._is_silent(address, now)
         ]
 
     def _fit(self, now: float) -> dict[str, NodeStatus]:
@@ -316,7 +321,7 @@ class Topology:
 
     def awaits_answers(self, now: float) -> bool:
         """Whether a call without a target had better wait for the round than try any node."""
-        awaited = [each for each in self.addresses.values() if each.asking and self._waited_s(each, now) < SILENT_S]
+        awaited = [each for each in self.addresses.values() if each.asking and not self._is_silent(each, now)]
         if len(self.addresses) == 1 or not awaited:
             return False
         return now < self._round_at + DEPOSED_S or (not self.answers() and any(address.given for address in awaited))
@@ -328,11 +333,11 @@ class Topology:
             return self._round_at + self.refresh_s
         return self._round_at + min(self.refresh_s, max(self.interval_s, (self._round_at - self._sought_since) / 2))
 
-    def candidates(self, now: float, avoid: Collection[str] = ()) -> list[str]:
-        """The best addresses for what any node can do, but for those to avoid."""
+    def tiers(self, now: float) -> list[list[str]]:
+        """The addresses for what any node can do, in groups of equal ones, the best group first."""
         usable = self._usable(now) or [endpoint for endpoint, address in self.addresses.items() if address.given]
-        ranks = {endpoint: self._rank(endpoint, usable, now) for endpoint in usable if endpoint not in avoid}
-        return [endpoint for endpoint, rank in ranks.items() if rank == min(ranks.values())]
+        ranks = {endpoint: self._rank(endpoint, usable, now) for endpoint in usable}
+        return [[each for each in usable if ranks[each] == rank] for rank in sorted({*ranks.values()})]
 
     def _rank(self, endpoint: str, usable: list[str], now: float) -> tuple[float | bool, ...]:
         """Lower is better. An address that may lead anywhere comes after its node's own address."""
@@ -358,14 +363,20 @@ class Topology:
         return None not in {leader, node_id} and leader != node_id
 
     def _is_lost(self, address: Address, node: Node | None, use: Use, now: float) -> bool:
-        waited_s = max(self._waited_s(address, now), self._waited_s(node or address, now))
-        if waited_s >= _PATIENCE_S[use]:
+        ends = (address, node or address)
+        waited_s = max(self._waited_s(end, now) for end in ends)
+        if self._has_lost_patience(ends, use, waited_s, now):
             return True
         if node is None:
             return use is Use.SILENT_CALLS  # not even its greeting was answered
         if -math.inf < waited_s < DEPOSED_S:
             return False
         return any(fault is not Fault.SILENT for fault in self.faults(node.status.node_id, now))
+
+    def _has_lost_patience(self, ends: Iterable[Address | Node], use: Use, waited_s: float, now: float) -> bool:
+        if use in {Use.WATCH, Use.DIAL}:
+            return waited_s >= IMPATIENT_S
+        return use is not Use.UPLOAD and any(self._is_silent(end, now) for end in ends)
 
     # --- what is asked ----------------------------------------------------------------------------------------------
 
@@ -458,7 +469,7 @@ class Topology:
 
     def wake_at(self, now: float, watched: Collection[int]) -> float:
         """When a choice may change without a new fact."""
-        awaited = any(-math.inf < self._waited_s(node, now) < SILENT_S for node in self.nodes.values())
+        awaited = any(node.unheard_since < math.inf and not self._is_silent(node, now) for node in self.nodes.values())
         if awaited or self._is_asking():
             return now + ASK_AGAIN_S
         return min(map(self._probe_at, watched), default=math.inf)

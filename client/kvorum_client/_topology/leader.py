@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import math
 from enum import StrEnum
+from functools import cache, partial
 from typing import TYPE_CHECKING, Final
 
 from kvorum_client._topology import core
@@ -88,11 +89,12 @@ class LeaderTracker:
         self._identity = Identity()
         self.leader: str | None = None
         """The core's target. This and the next two are its latest choices, kept for the calls of any thread."""
-        self._readers: list[NodePool] = []
+        self._tiers = [[*self.pools.values()]]
         self._believed_until = 0.0
         self._questions: dict[str, asyncio.Task[None]] = {}
         self._timer: asyncio.TimerHandle | None = None
-        self._stepped = asyncio.Event()
+        self._decided = asyncio.Event()
+        """Clear while calls that want the leader had better wait for the round."""
         self._closed = False
 
     # --- facts ----------------------------------------------------------------------------------------------------
@@ -123,14 +125,13 @@ class LeaderTracker:
 
     def lead_by(self, endpoint: str) -> None:
         """A refusal names the leader, perhaps at an endpoint that was not configured."""
-        if self._learn(endpoint):
-            self.topology.hinted(endpoint, asyncio.get_running_loop().time())
+        if self._learn(endpoint) and self.topology.hinted(endpoint, asyncio.get_running_loop().time()):
             self._step()
 
     def doubt(self, endpoint: str) -> None:
         """A call or a watch was refused or lost at this endpoint."""
-        self.topology.refused(endpoint)
-        self._step()
+        if self.topology.refused(endpoint):
+            self._step()
 
     def look_around(self) -> None:
         """Ask the nodes what is wrong, because one of them is silent; nobody waits for it."""
@@ -170,7 +171,7 @@ class LeaderTracker:
         if prefer_leader:
             pool = self.pools.get(self.leader or "")
             return pool if pool is not None and pool.rest_until <= now else None
-        turn, rested = self._turn, [pool for pool in self._readers if pool.rest_until <= now]
+        turn, rested = self._turn, [pool for pool in self._tiers[0] if pool.rest_until <= now]
         if rested and (pool := self._pick(rested)).lines.idle:
             return pool
         self._turn = turn
@@ -182,24 +183,23 @@ class LeaderTracker:
 
         It may take time to find out who leads, but not more than the deadline leaves.
         """
+        self._catch_up()
         self.keep_up()  # to know all nodes, also when those that it was given are gone
         if prefer_leader:
             await self._await_target(deadline)
             if self.leader is not None and self.leader not in avoid:
                 return self.pools[self.leader]
-        elif self._readers and not avoid:
-            return self._pick(self._readers)
-        now = self._gather()
-        return self._pick([self.pools[each] for each in self.topology.candidates(now, avoid)] or self._readers)
+        return self._pick(self._untried(avoid) or self._tiers[0])
 
     async def _await_target(self, deadline: Deadline) -> None:
-        if self.leader is None or self.pools[self.leader].has_failed:
-            self._step()
-        with contextlib.suppress(TimeoutError):
-            while self.leader is None and not self._closed and self.topology.awaits_answers(deadline.loop.time()):
-                self._stepped.clear()
+        if not self._decided.is_set():
+            with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(max(0.0, deadline.remaining)):
-                    await self._stepped.wait()
+                    await self._decided.wait()
+
+    def _untried(self, avoid: Collection[str]) -> list[NodePool]:
+        """The best pools but for these."""
+        return next(filter(None, ([pool for pool in tier if pool.endpoint not in avoid] for tier in self._tiers)), [])
 
     def _pick(self, pools: list[NodePool]) -> NodePool:
         strategy = self.strategy
@@ -215,10 +215,11 @@ class LeaderTracker:
 
     def all_tried(self, avoid: Collection[str]) -> bool:
         """Whether no node is left but these. If so, the other members are asked, for the attempts after the pause."""
-        if self.topology.candidates(self._gather(), avoid):
+        self._catch_up()
+        if self._untried(avoid):
             return False
         self.take_spares(self.topology.members.values())
-        self._step()
+        self.reconsider()
         return True
 
     def take_spares(self, endpoints: Collection[str]) -> None:
@@ -248,6 +249,11 @@ class LeaderTracker:
                     self.topology.heard(endpoint, connection.node_id, connection.heard_at)
         return asyncio.get_running_loop().time()
 
+    def _catch_up(self) -> None:
+        """Take a step that is due, before a call acts on the last one."""
+        if self._timer is not None and self._timer.when() <= asyncio.get_running_loop().time():
+            self._step()
+
     def _step(self) -> None:
         """Give the core the latest facts, and do what it chooses."""
         if self._timer is not None:
@@ -265,6 +271,7 @@ class LeaderTracker:
         for pool in self.pools.values():
             self._leave(pool, now)
         self._wake_by(topology.wake_at(now, watched))
+        self._announce()
 
     def _publish(self, now: float) -> None:
         topology = self.topology
@@ -273,24 +280,30 @@ class LeaderTracker:
         for endpoint in topology.needless(now):
             if endpoint not in self._questions and self.pools[endpoint].forget():
                 del self.pools[endpoint], topology.addresses[endpoint]
-        self._readers = [self.pools[endpoint] for endpoint in topology.candidates(now)]
-        self._stepped.set()
-        if topology.leads and self.leader not in {None, self._announced} and len(self.pools) > 1:
+        self._tiers = [[self.pools[endpoint] for endpoint in tier] for tier in topology.tiers(now)]
+        if self.leader is None and topology.awaits_answers(now):
+            self._decided.clear()
+        else:
+            self._decided.set()
+
+    def _announce(self) -> None:
+        if self.topology.leads and self.leader and self.leader != self._announced and len(self.pools) > 1:
             self._announced = self.leader
             if self._on_leader is not None:
-                self._on_leader(self.leader or "")
+                self._on_leader(self.leader)
 
     def _leave(self, pool: NodePool, now: float) -> None:
         """Have the calls, watches and dials go elsewhere that the core gives up."""
         topology = self.topology
-        if topology.leaves(pool.endpoint, pool.node_id, Use.DIAL, now):
+        leaves = cache(partial(topology.leaves, pool.endpoint, now=now))  # a program may have thousands of watches
+        if leaves(pool.node_id, Use.DIAL):
             pool.give_up_dials()
         for watch in pool.watches:
             misplaced = watch.placed_for is not None and topology.misses_leader(watch.placed_for, watch.node_id)
-            if misplaced or topology.leaves(pool.endpoint, watch.node_id, Use.WATCH, now):
+            if misplaced or leaves(watch.node_id, Use.WATCH):
                 watch.abort()
         for connection in pool.asked:
-            if topology.leaves(pool.endpoint, connection.node_id, _use_of(connection), now):
+            if leaves(connection.node_id, _use_of(connection)):
                 pool.give_up(connection, astray=connection.node_id != topology.addresses[pool.endpoint].node_id)
 
     def _wake_by(self, due: float) -> None:
@@ -313,7 +326,7 @@ class LeaderTracker:
     def abort(self) -> list[asyncio.Future[None]]:
         """End the questions and every connection; gives what is done when they are gone."""
         self._closed = True
-        self._stepped.set()
+        self._decided.set()
         if self._timer is not None:
             self._timer.cancel()
         ending = [each for pool in self.pools.values() for each in pool.abort()]

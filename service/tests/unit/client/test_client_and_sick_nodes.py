@@ -9,11 +9,11 @@ from collections import defaultdict
 from random import Random
 
 import pytest
+from kvorum_client.database.codecs import codec_named
 
 import kvorum
 from kvorum.consensus import judge
 from kvorum_client import KvorumClient
-from kvorum_client.database.codecs import codec_named
 from kvorum_sim import sicknesses
 from kvorum_sim.restarts import is_upgraded
 from kvorum_sim.world import World
@@ -167,3 +167,53 @@ def longest_waits(role, sickness, addresses, seed=1):
         return programs.longest
 
     return simulate(story, role, addresses, seed)
+
+
+@pytest.mark.parametrize(
+    ("role", "sickness", "addresses", "call_s", "turn_s"),
+    [
+        ("leader", "slow log", ONE, 1, 1),
+        ("leader", "hung log", ALL, 1, 1),
+        ("leader", "full disk", ONE, 1, 1),
+        ("leader", "frozen", ONE, 2, 2),
+        ("leader", "frozen", HIDDEN, 3, 3),
+        ("leader", "cut from peers", ALL, 2, 2),
+        ("leader", "cut from clients", ALL, 2, 2),
+        ("leader", "cut from clients", ONE, 2, 2),
+        ("follower", "frozen", ALL, 0.3, 0.3),
+        ("follower", "no power", ONE, 1, 0.3),
+        ("follower", "cut from clients", ONE, 2, 0.3),
+    ],
+)
+def test_sick_node_costs_little(role, sickness, addresses, call_s, turn_s):
+    """No call fails, no lock is lost, and no event is missed or a second late."""
+    longest = longest_waits(role, sickness, addresses)
+
+    assert max(longest["call"], longest["new"]) < call_s
+    assert longest["turn"] < turn_s
+    assert longest["event"] < 1
+
+
+@pytest.mark.parametrize("addresses", [ALL, ONE])
+@pytest.mark.parametrize("sickness", ["hung log", "cut from peers", "mute"])
+def test_client_leaves_a_follower_that_does_not_step_aside(monkeypatch, sickness, addresses):
+    """A node of release 0.5.0 never does."""
+    monkeypatch.setattr(judge, "_steps_aside", lambda *_: False)
+    longest = longest_waits("follower", sickness, addresses)
+
+    assert max(longest.values()) < 1
+    assert longest["turn"] < 0.3
+
+
+@pytest.mark.parametrize(("addresses", "dialled"), [(ONE, {"one"}), (ALL, {"node-0", "node-1", "node-2"})])
+def test_healthy_cluster_moves_nothing(addresses, dialled):
+    """A writer and a watcher open no further connection, and one address stays the only one."""
+
+    async def story(programs):
+        async with programs.running("write", "watch"):
+            before = len(programs.dials)
+            await asyncio.sleep(12)
+        return programs.dials[:before], programs.dials[before:]
+
+    before, later = simulate(story, "follower", addresses)
+    assert ({*before}, later) == (dialled, [])
