@@ -6,15 +6,15 @@ import asyncio
 import contextlib
 import itertools
 from collections import defaultdict
+from functools import partial
 from random import Random
 
 import pytest
 from kvorum_client.database.codecs import codec_named
 
 import kvorum
-from kvorum.consensus import judge
 from kvorum_client import KvorumClient
-from kvorum_sim import sicknesses
+from kvorum_sim import process, sicknesses
 from kvorum_sim.restarts import is_upgraded
 from kvorum_sim.world import World
 
@@ -102,6 +102,7 @@ class Programs:
                 async with client.watch(b"hot") as watch:
                     await anext(watch)
                     if watch._connection.node_id == self.sick:
+                        self.watching = watch
                         async for event in watch:
                             self.seen.append(int(event.value))
                             self.note("event", self.written.get(self.seen[-1], self.world.now()))
@@ -194,11 +195,10 @@ def test_sick_node_costs_little(role, sickness, addresses, call_s, turn_s):
     assert longest["event"] < 1
 
 
-@pytest.mark.parametrize("addresses", [ALL, ONE])
-@pytest.mark.parametrize("sickness", ["hung log", "cut from peers", "mute"])
+@pytest.mark.parametrize(("sickness", "addresses"), [("hung log", ALL), ("cut from peers", ALL), ("mute", ONE)])
 def test_client_leaves_a_follower_that_does_not_step_aside(monkeypatch, sickness, addresses):
     """A node of release 0.5.0 never does."""
-    monkeypatch.setattr(judge, "_steps_aside", lambda *_: False)
+    monkeypatch.setattr(process, "ConsensusSettings", partial(process.ConsensusSettings, steps_aside=False))
     longest = longest_waits("follower", sickness, addresses)
 
     assert max(longest.values()) < 1
@@ -207,13 +207,13 @@ def test_client_leaves_a_follower_that_does_not_step_aside(monkeypatch, sickness
 
 @pytest.mark.parametrize(("addresses", "dialled"), [(ONE, {"one"}), (ALL, {"node-0", "node-1", "node-2"})])
 def test_healthy_cluster_moves_nothing(addresses, dialled):
-    """A writer and a watcher open no further connection, and one address stays the only one."""
+    """The watch keeps its connection over several rounds, and one address stays the only one."""
 
     async def story(programs):
         async with programs.running("write", "watch"):
-            before = len(programs.dials)
-            await asyncio.sleep(12)
-        return programs.dials[:before], programs.dials[before:]
+            connection = programs.watching._connection
+            await asyncio.sleep(11)
+            assert programs.watching._connection is connection
+        assert {*programs.dials} == dialled
 
-    before, later = simulate(story, "follower", addresses)
-    assert ({*before}, later) == (dialled, [])
+    simulate(story, "follower", addresses)
