@@ -139,8 +139,10 @@ class Health:
         assert links is not None
         is_behind = self._consensus.status.apply_lag() > self._consensus.settings.outstanding_max
         can_lead = standing.is_participating and not (is_behind or standing.doubted or standing.stops_soon)
-        hears_leader = standing.is_leader or now - self._contacts.leader_heard < self._missed_s
-        leader = standing.leader if hears_leader else None
+        leader = standing.leader
+        if leader is not None and not standing.is_leader:
+            silent_s = max(now - self._contacts.leader_heard, self._unanswered_s.get(leader, 0.0))
+            leader = leader if silent_s < self._missed_s + self._meter.distance_s(leader) else None
         parts = frames.encode_vitals(stamp, Vitals(self._meter.figures(now), *standing.verdict[:3], can_lead, leader))
         for peer in peers:
             links.send(peer, kind, parts, urgent=True)
@@ -166,10 +168,17 @@ class Health:
 
     # --- the facts ---
 
-    def _is_lost(self, peer: NodeId, beside: NodeId = -1) -> bool:
-        """Whether a peer has left questions unanswered for long, or for that much longer than another one."""
-        silent_s = self._unanswered_s.get(peer, 0.0) - self._unanswered_s.get(beside, 0.0)
-        return silent_s >= CUT_S * self._scale + 2 * self._meter.distance_s(peer)
+    def _is_lost(self, peer: NodeId, more_s: float = 0.0) -> bool:
+        """Whether a peer has left questions unanswered for long, and for so much more."""
+        return self._unanswered_s.get(peer, 0.0) >= CUT_S * self._scale + 2 * self._meter.distance_s(peer) + more_s
+
+    def _misses_leader(self, peer: NodeId, leader: NodeId | None) -> bool:
+        """Whether a peer has named a leader long after that one last answered here."""
+        # A leader that is heard but hears nobody: the peer may not have noticed yet.
+        is_heard = self._clock() - self._contacts.leader_heard < self._missed_s
+        return leader is not None and self._is_lost(
+            leader, self._unanswered_s.get(peer, 0.0) + is_heard * self._missed_s
+        )
 
     def _answers(self, peer: NodeId) -> bool:
         """Whether a peer is in reach, or has not been asked for long yet."""
@@ -195,8 +204,7 @@ class Health:
         """Whether this node misses a quorum or a leader that others hear, while the others may be a majority."""
         standing, contacts, others = self._standing, self._contacts, self._others()
         lost = [peer for peer in others if self._is_lost(peer) and not self._answers(peer)]
-        # A peer that has named the leader must have answered long after the leader did.
-        is_missed = any(told.leader in lost and self._is_lost(told.leader, peer) for peer, told in peers.items())
+        is_missed = any(told.leader in lost and self._misses_leader(peer, told.leader) for peer, told in peers.items())
         quorum = standing.members.quorum
         # A cut that lasts ends the connections, as the end of the other processes would.
         gone = set() if standing.verdict.sickness == Sickness.NETWORK else contacts.gone

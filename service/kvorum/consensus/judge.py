@@ -54,7 +54,7 @@ class Vitals(NamedTuple):
     aside: bool = False
     can_lead: bool = True
     leader: NodeId | None = None
-    """The leader, if it hears one."""
+    """The leader, if it is in touch with one."""
 
 
 @dataclass(frozen=True, slots=True)

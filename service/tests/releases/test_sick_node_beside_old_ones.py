@@ -1,0 +1,71 @@
+"""A real node with a slow disk, beside nodes and a client of 0.5.0 and a client of the predecessor."""
+
+import asyncio
+
+import pytest
+
+from tests.process.old_client import OldClient, commit
+from tests.releases.released import FIFTH, TODAY, output
+from tests.support.harness import ask
+from tests.support.waiting import eventually
+
+pytestmark = pytest.mark.process
+
+SLOW_DISK = """
+import os, time
+
+def slow(file, sync=os.fdatasync):
+    if os.path.exists(os.environ["SLOW_FILE"]):
+        time.sleep(0.4)
+    sync(file)
+
+os.fdatasync = slow
+"""
+
+PROGRAM = """
+import os, pathlib, sys, kvorum
+
+with kvorum.connect(sys.argv[1]) as db, db.lock("held") as lock:
+    count = 0
+    pathlib.Path(sys.argv[2]).touch()
+    while not os.path.exists(sys.argv[3]):
+        db.increment("count")
+        count += 1
+    print(db.increment("count") == count + 1, lock.lost)
+"""
+
+
+@pytest.mark.parametrize("release", [FIFTH, TODAY], ids=["old peers", "new peers"])
+async def test_leader_with_a_slow_disk_steps_aside_and_returns(make_cluster, tmp_path, release):
+    """The program loses no write and no lock. The client that never retries is served, and the node stays ready."""
+    cluster, slow, done = make_cluster(), tmp_path / "slow", tmp_path / "done"
+    sick, *peers = cluster.nodes
+    (tmp_path / "sitecustomize.py").write_text(SLOW_DISK)
+    sick.environment = {"PYTHONPATH": str(tmp_path), "SLOW_FILE": str(slow)}
+    for peer in peers:
+        peer.program = release.program
+    await ask(await cluster.serve(), "leader/move", node_id=0)
+    assert await cluster.leader() is sick
+
+    async def metric(node, name):
+        return (await asyncio.to_thread(node.metrics))[name]
+
+    async def is_back():
+        return not await metric(sick, "kvorum_node_aside")
+
+    command = [*FIFTH.python, "-c", PROGRAM, cluster.url, str(slow), str(done)]
+    program = asyncio.ensure_future(asyncio.to_thread(output, command))
+    try:
+        await eventually(lambda: metric(sick, "kvorum_node_aside"), "a node that has stepped aside")
+        assert await metric(sick, 'kvorum_node_sick{reason="disk"}')
+        assert await cluster.leader() in peers
+        async with await OldClient.open(sick.port) as client:
+            assert (await client.call(commit([(b"set", b"k", b"v")])))[1] is True
+        assert (await asyncio.to_thread(sick.http, "/readyz"))[0] == 200
+    finally:
+        done.touch()
+    assert await program == "True False\n"
+    slow.unlink()
+
+    await eventually(is_back, "its return")
+    assert [await metric(peer, "kvorum_peer_frames_dropped_total") for peer in peers] == [0, 0]

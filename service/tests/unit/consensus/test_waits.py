@@ -1,0 +1,72 @@
+"""What a node measures of itself, from made-up ticks."""
+
+from itertools import cycle
+
+import pytest
+
+from kvorum.consensus.ticker import TICK_S
+from kvorum.consensus.waits import Meter, Sample
+
+
+def reasons(seconds, *, late_s=(0,), cpu=0.0, store=0.0, sync_s=(), commits=True, stalled=False, trips_s=()):
+    """
+    Every reason that has lasted at some tick.
+
+    ``late_s`` and ``sync_s`` repeat. ``cpu`` and ``store`` are shares of the time. The first of ``trips_s`` is the
+    round trip to both peers for a second, and the last one afterwards.
+    """
+    meter, found, now = Meter(0.0, 0.5), set(), 0.0
+    syncs, lengths = 0, cycle(sync_s or (0,))
+    synced_at = next(lengths)
+    for tick, late in enumerate(cycle(late_s)):
+        if (now := now + TICK_S + late) > seconds:
+            break
+        if sync_s and now >= synced_at:
+            syncs, synced_at = syncs + 1, now + next(lengths)
+        for peer in (1, 2) if trips_s else ():
+            meter.round_trip(now, peer, 7, trips_s[0] if now < 1 else trips_s[-1])
+        meter.look_at_links((1, 2), 2)
+        sample = Sample(cpu * now, store * now, syncs, bool(sync_s), tick * commits, tick + 1, 0, stalled)
+        meter.look(now, late, sample)
+        found |= set(list(meter.slow(now))[:1])
+    return found
+
+
+CASES = {
+    "swift syncs": (5, {"sync_s": (0.002,)}, None),
+    "syncs below the floor": (5, {"sync_s": (0.025,)}, None),
+    "slow syncs": (0.7, {"sync_s": (0.2,)}, "disk"),
+    "every other sync": (1, {"sync_s": (0.2, 0.002)}, "disk"),
+    "one slow sync": (5, {"sync_s": (0.45, *[0.002] * 999)}, None),
+    "a sync hangs": (0.6, {"sync_s": (9,)}, "disk"),
+    "a large write that nobody has yet": (5, {"sync_s": (3, *[0.002] * 999), "commits": False}, None),
+    "a flush of a busy node": (5, {"sync_s": (*[0.002] * 50, *[0.1] * 10, *[0.002] * 999), "cpu": 0.9}, None),
+    "slow syncs of a busy node": (3, {"sync_s": (0.2,), "cpu": 0.9}, "disk"),
+    "a busy loop": (5, {"late_s": (0.2,), "cpu": 0.9, "sync_s": (0.002,)}, None),
+    "half a processor": (5, {"late_s": (0.2,), "cpu": 0.5}, None),
+    "a starved loop": (1, {"late_s": (0.08,), "cpu": 0.1, "store": 0.3}, "cpu"),
+    "one pause": (9, {"late_s": (3, *[0] * 999), "sync_s": (0.002,)}, None),
+    "slow reads": (1, {"late_s": (0.2,), "store": 0.95}, "store"),
+    "a stalled store": (0.6, {"stalled": True}, "store"),
+    "a far node": (5, {"trips_s": (0.1,)}, None),
+    "links that became slow": (1.6, {"trips_s": (0.001, 0.1)}, "network"),
+    "far links that became slow": (1.6, {"trips_s": (0.05, 0.15)}, "network"),
+    "links of a busy node": (5, {"trips_s": (0.001, 0.1), "cpu": 0.9}, None),
+}
+
+
+@pytest.mark.parametrize(("seconds", "given", "reason"), CASES.values(), ids=CASES)
+def test_what_has_lasted(seconds, given, reason):
+    """Within so many seconds, and nothing else."""
+    assert reasons(seconds, **given) == {reason} - {None}
+
+
+def test_peer_that_starts_farther_away_has_a_new_distance():
+    """A pod may move to another region."""
+    meter = Meter(0.0, 0.5)
+    meter.round_trip(0, 1, process=7, trip_s=0.001)
+    meter.round_trip(1, 1, process=7, trip_s=0.1)
+    assert meter.distance_s(1) < 0.002
+
+    meter.round_trip(2, 1, process=8, trip_s=0.1)
+    assert meter.distance_s(1) == 0.1
