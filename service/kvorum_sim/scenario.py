@@ -159,8 +159,7 @@ def _faults_of_programs(seed: int) -> tuple[str, ...]:
 
 def _has_sick_nodes(seed: int, kinds: tuple[str, ...] | None) -> bool:
     """By the seed's number, or for chosen kinds if one of them is an episode of sick nodes."""
-    del seed
-    return any(kind in sick_nodes.KINDS for kind in kinds or ())
+    return seed % SICK_EVERY == 10 if kinds is None else any(kind in sick_nodes.KINDS for kind in kinds)
 
 
 def _episodes(seed: int, *, short: bool) -> tuple[str, ...]:

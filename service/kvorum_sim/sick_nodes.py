@@ -151,13 +151,15 @@ class Story:
         client.pause_s = CALM_PAUSE_S / 2
 
         async def once() -> None:
-            await asyncio.sleep(SICK_S / 2)
+            await asyncio.sleep(SICK_S / 3)
             written = await world.set(1, node_id, b"plain", place.encode())
             self._require(written.outcome == Outcome.OK, f"node {node_id} refuses a client that never retries")
-            await asyncio.sleep(SICK_S / 5)
             client.stopping = True
 
+        await asyncio.sleep(self._chance.choice((0, SICK_S / 2)))
         await asyncio.gather(client.run(), once())
+        longest = max(client.waits, key=lambda wait: wait.seconds)
+        self._require(longest.seconds <= LONG_PAUSE_S, f"{longest.what} took {longest.seconds:.3f} s")
 
     async def _slow_majority(self) -> None:
         nodes = self._world.node_ids

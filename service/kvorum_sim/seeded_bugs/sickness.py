@@ -1,0 +1,54 @@
+"""Bugs in how a sick node steps aside, which `kvorum_sim.sick_nodes` notices."""
+
+from __future__ import annotations
+
+from typing import Final
+
+from kvorum_sim.seeded_bugs.mutation import Bug, edit
+
+_JUDGE: Final = "consensus.judge:Judge"
+
+BUGS: Final = (
+    Bug(
+        "sick leader stays",
+        0,
+        "A leader knows that it is slow, and never hands over.",
+        (edit(f"{_JUDGE}.judge", ("is_due = ails", "is_due = False")),),
+        kinds=("sick leader",),
+    ),
+    Bug(
+        "sick node aside without a healthy majority",
+        0,
+        "A slow node sends its clients away although the cluster needs it.",
+        (edit(f"{_JUDGE}._steps_aside", ("better >= facts.quorum", "True")),),
+        kinds=("last nodes",),
+    ),
+    Bug(
+        "sick by fixed times",
+        0,
+        "A node does not compare its waits with those of its peers.",
+        (edit("consensus.judge:_swifter", ("told.waits[reason] < bound_s", "True")),),
+        kinds=("slow everywhere",),
+    ),
+    Bug(
+        "sick for good",
+        0,
+        "A node that has recovered never returns.",
+        (edit(f"{_JUDGE}.judge", ("now >= self._sick_until", "False")),),
+        kinds=("sick follower",),
+    ),
+    Bug(
+        "sick heir hands over at once",
+        0,
+        "When the load makes every leader slow, leadership goes round and round.",
+        (edit(f"{_JUDGE}._note_symptom", ("self._patience_s(now, symptom)", "0")),),
+        kinds=("slow when leading",),
+    ),
+    Bug(
+        "sick node sends away a client with no other node",
+        0,
+        "A node that has stepped aside refuses a watch again and again, also through a port-forward.",
+        (edit("thrift.aside:Aside.sends_away", ("self._watches.add(watch)", "pass")),),
+        kinds=("sick follower",),
+    ),
+)

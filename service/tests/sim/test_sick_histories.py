@@ -1,0 +1,54 @@
+"""Histories of sick nodes: every episode keeps its limits, and the checks can fail."""
+
+import pytest
+
+from kvorum_sim import sick_nodes, sicknesses
+from kvorum_sim.scenario import SICK_EVERY, Scenario, examine
+from kvorum_sim.seeded_bugs.sickness import BUGS
+
+THREE_NODES, FIVE_NODES = 2, 1
+"""Seeds."""
+FINDINGS = {
+    "sick leader stays": "no healthy node leads",
+    "sick node aside without a healthy majority": "stays aside although it is needed",
+    "sick heir hands over at once": "leadership moved",
+}
+"""`make teeth` tries all."""
+
+
+def assert_clean(seed, kind, algorithm):
+    """Play one episode."""
+    verdict = examine(seed, (kind,), algorithm=algorithm)
+    assert verdict.verdict == "counted", f"{verdict.reason}\nreplay with: {verdict.replay}"
+    assert verdict.faults == {kind: 1}
+
+
+@pytest.mark.parametrize(("algorithm", "seed"), [("raft", FIVE_NODES), ("paxos", THREE_NODES)])
+@pytest.mark.parametrize("kind", sick_nodes.KINDS)
+def test_every_episode_keeps_its_limits(kind, algorithm, seed):
+    """With the sickness that the seed draws."""
+    assert_clean(seed, kind, algorithm)
+
+
+@pytest.mark.parametrize("sickness", sicknesses.ALL)
+def test_leadership_and_calls_leave_a_leader_with_any_sickness(sickness, monkeypatch):
+    """Calls pause briefly, are then as quick as before, and the node returns by itself."""
+    monkeypatch.setattr(sicknesses, "ALL", {sickness: sicknesses.ALL[sickness]})
+    assert_clean(THREE_NODES, "sick leader", "raft")
+
+
+def test_share_of_seeds_with_sick_nodes():
+    """A campaign plays them without being asked to, and in time every kind of episode."""
+    drawn = [set(Scenario.drawn(seed).kinds) & set(sick_nodes.KINDS) for seed in range(30 * SICK_EVERY)]
+
+    assert sum(map(bool, drawn)) == 30
+    assert set().union(*drawn) == set(sick_nodes.KINDS)
+    assert [Scenario.drawn(seed).nodes for seed in (THREE_NODES, FIVE_NODES)] == [3, 5]
+
+
+@pytest.mark.parametrize("name", FINDINGS)
+def test_bug_of_sick_nodes_is_noticed_by_the_check_that_is_meant(name):
+    """Some history shows the bug, and says what is wrong."""
+    (bug,) = (bug for bug in BUGS if bug.name == name)
+    with bug.seeded():
+        assert any(FINDINGS[name] in examine(seed, bug.kinds).reason for seed in range(THREE_NODES, 20))
