@@ -101,6 +101,22 @@ async def test_new_client_passes_a_silent_pod_behind_a_service(nodes, silent):
     assert nodes[1].count("setKey") == 1
 
 
+async def test_slow_node_gets_only_three_further_dials(nodes):
+    """However many calls wait for their dials."""
+    dials = []
+
+    async def slowly(factory, host, port):
+        dials.append(host)
+        await asyncio.sleep(0.9)
+        return await connect_tcp(factory, host, port)
+
+    async with KvorumClient([nodes[0].endpoint], connector=slowly, connections_max=8) as client:
+        writes = asyncio.gather(*(client.set(b"k", b"v") for _ in range(20)))
+        await asyncio.sleep(0.85)
+        assert len(dials) == 8 + 3
+        await writes
+
+
 @pytest.mark.parametrize("strategy", ["leader", "round_robin"])
 async def test_calls_through_a_tunnel_never_wait_for_the_members_names(nodes, strategy):
     """The names drop packets, and the node refuses a call now and then."""

@@ -44,8 +44,8 @@ _GROWTH_REST: Final = Backoff(first_s=0.5, longest_s=30.0)
 """After a further connection was refused; meanwhile the open ones do."""
 
 _REDIAL_S: Final = 0.25
-_DIALS_MAX: Final = 4
-"""A dial without an answer is joined by another one after that time, until there are so many."""
+_REDIALS_MAX: Final = 3
+"""A dial without an answer is joined by another after that time. So many may be under way: the node may be busy."""
 
 LATENCY_CALLS: Final = 16
 """Reads over which the latency of a node is averaged."""
@@ -154,6 +154,7 @@ class NodePool:
         self._first_address = 0
         """Which of the name's addresses has answered last."""
         self._given_up_at = -math.inf
+        self._redials: list[asyncio.Task[Connection]] = []
         self._on_failure = on_failure
         self._closed = False
         self._forgotten = False
@@ -312,13 +313,13 @@ class NodePool:
     async def _connect(self, deadline: Deadline, *, answered: bool) -> Connection:
         """Open a private connection with the first dial that succeeds. Only the first dial's error counts."""
         begun, first, kept = deadline.loop.time(), self._first_address, None
-        dials_max = 1 if self.node_id is not None and self.heard_at > -math.inf else _DIALS_MAX
         dials: list[asyncio.Task[Connection]] = []
         try:
             while kept is None:
-                if len(dials) < dials_max and deadline.loop.time() >= begun + len(dials) * _REDIAL_S:
+                if not dials or self._may_redial(len(dials), deadline.loop.time() - begun):
                     dial = self._open(deadline, first + len(dials), answered=answered)
                     dials.append(asyncio.create_task(dial, name=f"kvorum client dials {self.endpoint}"))
+                    self._redials = [each for each in (*self._redials, *dials[1:][-1:]) if not each.done()]
                 kept = await self._await_dials(dials, begun)
             self._check(kept.result())
             self._first_address = first + dials.index(kept)
@@ -328,6 +329,12 @@ class NodePool:
                 if other is not kept:
                     other.cancel()
                     other.add_done_callback(_discard)
+
+    def _may_redial(self, dials: int, waited_s: float) -> bool:
+        """Whether another dial may get further than these. It cannot if the address has led to its only node before."""
+        if self.node_id is not None and self.heard_at > -math.inf:
+            return False
+        return waited_s >= dials * _REDIAL_S and sum(not each.done() for each in self._redials) < _REDIALS_MAX
 
     async def _await_dials(
         self, dials: list[asyncio.Task[Connection]], begun: float
