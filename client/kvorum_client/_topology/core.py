@@ -180,7 +180,9 @@ class Topology:
 
     def heard(self, endpoint: str, node_id: int | None, at: float) -> None:
         """Bytes came through an address at this time, from this node if that is known."""
-        for each in filter(None, (self.addresses[endpoint], self.nodes.get(node_id))):
+        address = self.addresses[endpoint]
+        ends: list[Address | Node] = [address, self.nodes.get(node_id) or address]
+        for each in ends:
             each.heard_at = max(each.heard_at, at)
             if at >= each.unheard_since:
                 each.unheard_since = math.inf
