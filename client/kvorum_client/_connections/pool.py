@@ -101,6 +101,8 @@ class NodePool:
     """The one node to which this address can lead; None if it may lead to several."""
     hides_token: bool | None = None
     """Whether the token could not be sent on the latest connection; None before the first."""
+    _first_address = 0
+    """Which of the name's addresses has answered last."""
 
     def __init__(
         self,
@@ -151,8 +153,6 @@ class NodePool:
         """When it answered last, on the loop's clock."""
         self.latency_s = 0.0
         """How long it takes to answer, averaged over the latest calls; 0 before the first, so that it is tried."""
-        self._first_address = 0
-        """Which of the name's addresses has answered last."""
         self._given_up_at = -math.inf
         self._redials: list[asyncio.Task[Connection]] = []
         self._on_failure = on_failure
