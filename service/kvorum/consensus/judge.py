@@ -20,8 +20,8 @@ if TYPE_CHECKING:
 RATIO: Final = 4
 """A node is slower than a peer if it waits this many times as long."""
 
-_RATIOS: Final = dict.fromkeys((Sickness.CPU, Sickness.STORE), RATIO**2)
-"""On a crowded machine the leader's loop waits longest, because it has most to do."""
+_RATIOS: Final = {Sickness.STORE: RATIO**2}
+"""The leader's store does more than the others, because it serves the reads."""
 
 HOLD_S: Final = 6.0
 HOLD_S_MAX: Final = 48.0

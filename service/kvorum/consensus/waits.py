@@ -35,6 +35,9 @@ TOLD_S: Final = 3.0
 STARVED_SHARE: Final = 0.2
 """A late loop that has used more of a processor is busy, not starved."""
 
+TIMER_S: Final = 0.002
+"""Timers are this late on any machine."""
+
 BUSY_SHARE: Final = 0.4
 """Beyond this share of a processor, a stalled store and slow round trips are due to the node's load."""
 
@@ -120,7 +123,8 @@ class Meter:
         self.log, self.commit, self._apply = Progress(), Progress(), Progress()
         self._loop, self._loop_in_store = Waits(), Waits()
         self._looked = now, 0.0, 0.0
-        self._cpu_share = 0.0
+        self._cpu_share = self._late_share = 0.0
+        """Of the last second or so: the time at work, and the time that the loop was late without working."""
         self._trips: dict[NodeId, tuple[int, float, float, float]] = {}
         """By peer: its process, the usual round trip, the last one, and when that was."""
         self._links_s = self._links_slow_s = 0.0
@@ -136,6 +140,7 @@ class Meter:
         passed_s, cpu_s = now - then, sample.cpu_s - cpu_s
         step_s = passed_s - max(0.0, late_s - TICK_S)
         self._cpu_share += (cpu_s - self._cpu_share * passed_s) / max(1.0, passed_s)
+        self._late_share += (max(0.0, late_s - cpu_s - TIMER_S) - self._late_share * passed_s) / max(1.0, passed_s)
         is_busy = self._is_busy = self._cpu_share > BUSY_SHARE
         stood_s = late_s - cpu_s if cpu_s < STARVED_SHARE * passed_s else 0.0
         self._loop.end(now, stood_s)
@@ -175,7 +180,8 @@ class Meter:
         loop_s = self._loop.figure(now, window_s)
         return {
             Sickness.STORE: loop_s + self._apply.figure(now, window_s),
-            Sickness.CPU: loop_s,
+            # For 10 ms of work: on a crowded machine the leader waits longest only because it has most to do.
+            Sickness.CPU: 0.01 * self._late_share / max(self._cpu_share, 0.01),
             Sickness.DISK: self.log.figure(now, window_s),
             Sickness.NETWORK: self._links_s + loop_s,  # its loop slows the round trips of its peers
         }

@@ -8,6 +8,7 @@ from tests.process.old_client import OldClient, commit
 from tests.releases.released import FIFTH, TODAY, output
 from tests.support.harness import ask
 from tests.support.waiting import eventually
+from tests.support.wire import get_status
 
 pytestmark = pytest.mark.process
 
@@ -47,17 +48,14 @@ async def test_leader_with_a_slow_disk_steps_aside_and_returns(make_cluster, tmp
     await ask(await cluster.serve(), "leader/move", node_id=0)
     assert await cluster.leader() is sick
 
-    async def metric(node, name):
-        return (await asyncio.to_thread(node.metrics))[name]
-
-    async def is_back():
-        return not await metric(sick, "kvorum_node_aside")
+    async def says(sickness, aside):
+        fields = (await sick.call(get_status())).fields
+        return (fields.get(45), fields.get(46)) == (sickness, aside)
 
     command = [*FIFTH.python, "-c", PROGRAM, cluster.url, str(slow), str(done)]
     program = asyncio.ensure_future(asyncio.to_thread(output, command))
     try:
-        await eventually(lambda: metric(sick, "kvorum_node_aside"), "a node that has stepped aside")
-        assert await metric(sick, 'kvorum_node_sick{reason="disk"}')
+        await eventually(lambda: says(b"disk", True), "a node that has stepped aside")
         assert await cluster.leader() in peers
         async with await OldClient.open(sick.port) as client:
             assert (await client.call(commit([(b"set", b"k", b"v")])))[1] is True
@@ -67,5 +65,5 @@ async def test_leader_with_a_slow_disk_steps_aside_and_returns(make_cluster, tmp
     assert await program == "True False\n"
     slow.unlink()
 
-    await eventually(is_back, "its return")
-    assert [await metric(peer, "kvorum_peer_frames_dropped_total") for peer in peers] == [0, 0]
+    await eventually(lambda: says(None, None), "its return")
+    assert [peer.metrics()["kvorum_peer_frames_dropped_total"] for peer in peers] == [0, 0]

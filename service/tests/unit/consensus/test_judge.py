@@ -35,7 +35,7 @@ CASES = {
     "two different sicknesses": (facts(AILING, WELL), "disk", False, None),
     "one of the last two": (facts(WELL), "disk", False, None),
     "nobody to compare with": (facts(), None, False, None),
-    "crowded machine": (facts(*[peer(cpu=0.01)] * 2, slow={"cpu": 0.06}), None, False, None),
+    "a store that serves more": (facts(*[peer(store=0.01)] * 2, slow={"store": 0.06}), None, False, None),
     "starved": (facts(*[peer(cpu=0.001)] * 2, slow={"cpu": 0.06}), "cpu", True, 1),
     "two sick of five": (facts(AILING, WELL, WELL, WELL, quorum=3), "disk", True, 2),
     "three sick of five": (facts(AILING, SLOW, WELL, WELL, quorum=3), "disk", False, None),

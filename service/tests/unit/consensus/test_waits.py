@@ -61,6 +61,18 @@ def test_what_has_lasted(seconds, given, reason):
     assert reasons(seconds, **given) == {reason} - {None}
 
 
+def test_wait_for_a_processor_is_that_for_the_same_work():
+    """On a crowded machine a leader and a follower both wait five times as long as they work."""
+    figures = []
+    for work_s in (0.02, 0.002):
+        meter, late_s = Meter(0.0, 0.5), 6 * work_s
+        for tick in range(1, 200):
+            meter.look(now := tick * (TICK_S + late_s), late_s, Sample(tick * work_s, 0, 0, False, 0, 0, 0, False))
+        figures.append(meter.figures(now)["cpu"])
+
+    assert figures == pytest.approx([0.05, 0.05], rel=0.25)
+
+
 def test_peer_that_starts_farther_away_has_a_new_distance():
     """A pod may move to another region."""
     meter = Meter(0.0, 0.5)
