@@ -128,6 +128,8 @@ class Meter:
         self._trips: dict[NodeId, tuple[int, float, float, float]] = {}
         """By peer: its process, the usual round trip, the last one, and when that was."""
         self._links_s = self._links_slow_s = 0.0
+        self._links_peak = 0.0, now
+        """The worst of about the last second, and its time: a peer's round trip may be older than the own one."""
         self._is_busy = False
         self.stood_at = -inf
         """When the loop last stood still."""
@@ -149,6 +151,8 @@ class Meter:
         self.commit.look(now, step_s, sample.commit_index, is_behind=sample.commit_index < sample.last_index)
         self._apply.look(now, step_s, sample.applied_index, is_behind=sample.is_stalled and not is_busy)
         self._links_slow_s = self._links_slow_s + step_s if self._has_slow_links(now) and not is_busy else 0.0
+        if self._links_s >= self._links_peak[0] or now - self._links_peak[1] > 1:
+            self._links_peak = self._links_s, now
         if stood_s > FLOOR_S:
             self.stood_at = now
         self.waits = (
@@ -178,12 +182,13 @@ class Meter:
     def figures(self, now: float, window_s: float = TOLD_S) -> dict[str, float]:
         """See `judge.Vitals.waits`."""
         loop_s = self._loop.figure(now, window_s)
+        links_s = max(self._links_s, self._links_peak[0]) if window_s == TOLD_S else self._links_s
         return {
             Sickness.STORE: loop_s + self._apply.figure(now, window_s),
             # For 10 ms of work: on a crowded machine the leader waits longest only because it has most to do.
             Sickness.CPU: 0.01 * self._late_share / max(self._cpu_share, 0.01),
             Sickness.DISK: self.log.figure(now, window_s),
-            Sickness.NETWORK: self._links_s + loop_s,  # its loop slows the round trips of its peers
+            Sickness.NETWORK: links_s + loop_s,  # its loop slows the round trips of its peers
         }
 
     def slow(self, now: float) -> dict[str, float]:

@@ -73,6 +73,18 @@ def test_wait_for_a_processor_is_that_for_the_same_work():
     assert figures == pytest.approx([0.05, 0.05], rel=0.25)
 
 
+def test_peers_are_told_of_slow_links_a_little_longer():
+    """If all links recover together, the node with the oldest round trip is not slower than the others."""
+    meter, told = Meter(0.0, 0.5), []
+    for now, trip_s in ((0.1, 0), (0.2, 0.1), (0.3, 0), (1.3, 0)):
+        meter.round_trip(now, 1, 7, trip_s)
+        meter.look_at_links([1], 2)
+        meter.look(now, 0, Sample(0, 0, 0, False, 0, 0, 0, False))
+        told.append(meter.figures(now)["network"])
+
+    assert told == pytest.approx([0, 0.1, 0.1, 0], abs=0.001)
+
+
 def test_peer_that_starts_farther_away_has_a_new_distance():
     """A pod may move to another region."""
     meter = Meter(0.0, 0.5)
