@@ -8,10 +8,9 @@ carries the own vitals. These frames pass the silence of a full or hung disk, be
 from __future__ import annotations
 
 from math import inf
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, Protocol
 
 from kvorum.consensus import frames
-from kvorum.consensus.handover import DONE, FAILED
 from kvorum.consensus.judge import HEALTHY, Facts, Judge, Verdict, Vitals, heirs
 from kvorum.consensus.waits import FLOOR_S, WINDOW_S, Meter, Sample
 from kvorum.core.errors import ErrorCode, Refusal
@@ -23,8 +22,13 @@ from kvorum.observe.sickness import CAUSES
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from kvorum.consensus.consensus import Consensus
-    from kvorum.consensus.settings import Dependencies
+    from kvorum.consensus.applier import Applier
+    from kvorum.consensus.contacts import Contacts
+    from kvorum.consensus.manager import ConsensusManager
+    from kvorum.consensus.settings import ConsensusSettings, Dependencies
+    from kvorum.consensus.standing import Standing
+    from kvorum.consensus.status import Status
+    from kvorum.consensus.ticker import Ticker
     from kvorum.core.ids import NodeId
 
 ASK_S: Final = 0.1
@@ -53,10 +57,22 @@ _WHY: Final = {
 }
 
 
+class Parts(Protocol):
+    """What `Health` needs of a node's consensus."""
+
+    settings: ConsensusSettings
+    standing: Standing
+    contacts: Contacts
+    status: Status
+    manager: ConsensusManager
+    applier: Applier
+    ticker: Ticker
+
+
 class Health:
     """See the module text. Only a node with peers has it look."""
 
-    def __init__(self, consensus: Consensus, dependencies: Dependencies) -> None:
+    def __init__(self, consensus: Parts, dependencies: Dependencies) -> None:
         self._consensus = consensus
         self._standing, self._contacts = consensus.standing, consensus.contacts
         self._dependencies = dependencies
@@ -71,7 +87,7 @@ class Health:
         self._doubt_until = self._ask_at = self._led_at = -inf
         self._transfer_until: float | None = None
         self._has_abdicated_in = 0
-        self.transfers = {DONE: 0, FAILED: 0}
+        self.transfers = {"done": 0, "failed": 0}
         self.on_aside: Callable[[Callable[[], Refusal] | None], None] = lambda _: None
         """Called with what to answer clients when this node steps aside, and with None when it is back."""
 
@@ -286,7 +302,7 @@ class Health:
         if self._transfer_until is not None:
             is_done = self._other_leader(now) is not None
             if is_done or now >= self._transfer_until:
-                self.transfers[DONE if is_done else FAILED] += 1
+                self.transfers["done" if is_done else "failed"] += 1
                 self._transfer_until = None
         silent_s = min((self._age_s(peer, now) for peer in self._others()), default=0.0)
         if silent_s > DEAF_TIMEOUTS * self._timeout_s and self._is_cut_off({}):

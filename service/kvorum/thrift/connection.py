@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Final, cast
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.security.access import proofs_of_certificate
 from kvorum.security.handshakes import write as write_secured
+from kvorum.thrift.adapter.aside import is_retried
 from kvorum.thrift.adapter.call import AbsentRequestCall, Call, UnknownMethodCall
-from kvorum.thrift.aside import is_retried
 from kvorum.thrift.intake import LARGE_BYTES
 from kvorum.thrift.protocol import codec
 from kvorum.thrift.protocol.scanner import Malformed, MalformedError, Progress, Scanner
@@ -690,9 +690,9 @@ class Connection(asyncio.Protocol):
         order, aside = call.method.order, self.edge.aside
         self.unscreened.discard(order)
         self._retried = tuple(other for other in self._retried if other != order)
-        if is_retried(call):
+        if is_retried(call.method.name, call.request):
             self._retried += (order,)
-            if aside is not None and aside.sends_away(call):
+            if aside is not None and aside.sends_away(self.address, call.method.name, call.request):
                 self.unscreened.clear()
                 return aside.refusal()
         return None

@@ -20,8 +20,8 @@ from kvorum.config.listening import is_loopback, listening_sockets
 from kvorum.core.errors import StartupError
 from kvorum.core.ports import EngineStatistics
 from kvorum.security import handshakes
+from kvorum.thrift.adapter.aside import Aside
 from kvorum.thrift.adapter.edge import Edge
-from kvorum.thrift.aside import Aside
 from kvorum.thrift.budget import LOG_INTERVAL_S
 from kvorum.thrift.connection import Connection
 from kvorum.thrift.dialects import STARTS, TranslatedConnection

@@ -48,7 +48,7 @@ BUGS: Final = (
         "sick node sends away a client with no other node",
         0,
         "A node that has stepped aside refuses a watch again and again, also through a port-forward.",
-        (edit("thrift.aside:Aside.sends_away", ("self._watches.add(watch)", "pass")),),
+        (edit("thrift.adapter.aside:Aside.sends_away", ("self._watches.add(watch)", "pass")),),
         kinds=("sick follower",),
     ),
 )

@@ -23,8 +23,8 @@ if TYPE_CHECKING:
     from kvorum.consensus.scheduler import Scheduler
     from kvorum.core.ports import EngineStatistics
     from kvorum.security.service_accounts import ServiceAccounts
+    from kvorum.thrift.adapter.aside import Aside
     from kvorum.thrift.adapter.ports import AppliedState, Routing
-    from kvorum.thrift.aside import Aside
     from kvorum.thrift.settings import ThriftSettings
 
 

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from kvorum.core.errors import Refusal
-    from kvorum.thrift.adapter.call import Call
+    from kvorum.thrift.protocol.codec import Request
 
 WATCH_LIMIT: Final = 10_000
 """The `limit` of every watch of kvorum's clients; a watch has no deadline."""
@@ -26,11 +26,11 @@ _FIELDS: Final = {name: tuple_type(kind)._fields for name, kind in REQUESTS.item
 """The requests of `get` and `setKey` are plain tuples."""
 
 
-def is_retried(call: Call) -> bool:
+def is_retried(method: str, request: Request) -> bool:
     """Whether a request is one of kvorum's clients, which repeat it at another node; a write needs its identity."""
-    fields = dict(zip(_FIELDS[call.method.name], call.request or (), strict=False))
-    if call.lasting:
-        return fields["limit"] == WATCH_LIMIT
+    fields = dict(zip(_FIELDS[method], request or (), strict=False))
+    if method == "watch":
+        return fields.get("limit") == WATCH_LIMIT
     return fields.get("deadline_ms") is not None and fields.get("client_id", b"") is not None
 
 
@@ -41,11 +41,11 @@ class Aside:
         self.refusal = refusal
         self._watches: set[int] = set()
 
-    def sends_away(self, call: Call) -> bool:
+    def sends_away(self, address: str, method: str, request: Request) -> bool:
         """False for a watch that was refused before: it comes back on a new connection."""
-        if not call.lasting:
+        if method != "watch":
             return True
-        watch = hash((call.connection.address, call.request.from_version, repr(call.request.ranges)))
+        watch = hash((address, request.from_version, repr(request.ranges)))
         if watch in self._watches or len(self._watches) >= WATCHES_MAX:
             return False
         self._watches.add(watch)
