@@ -8,17 +8,15 @@ has the cluster use up the identity of that write. The log refuses whichever of 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvorum_client._base.retry import Deadline
 from kvorum_client._calls.starts import LOCAL_LEVELS
 from kvorum_client._connections.connection import LOOK_S
 from kvorum_client.errors import (
-    InvalidRequestError,
+    ClientClosedError,
     KvorumError,
     OutcomeUnknownError,
-    PermissionDeniedError,
     UnavailableError,
 )
 from kvorum_idl.methods import CallKind
@@ -85,14 +83,19 @@ class Fence:
             if kind is CallKind.READ and self._only_reads():
                 return
             if deadline.remaining <= 0:
-                raise UnavailableError("; ".join(filter(None, (self._fault(deadline), _UNDECIDED))))
+                raise self._too_late(deadline)
             outlasts_it = deadline.at > self._ends_at
             await asyncio.wait((under_way,), timeout=min(LOOK_S, deadline.remaining))
             if under_way.cancelled():
                 text = "the client is closed"
-                raise UnavailableError(text)
+                raise ClientClosedError(text)
             if under_way.done() and not outlasts_it:
                 _raise_for_waiter(under_way.result())
+
+    def _too_late(self, deadline: Deadline) -> UnavailableError:
+        """Names the addresses if nothing more is known: a wrong port must not look like a slow cluster."""
+        cause = self._fault(deadline) or f"no answer in time from {', '.join(self._nodes.configured)}"
+        return UnavailableError(f"{cause}; {_UNDECIDED}")
 
     def _begin(self, seconds: float) -> asyncio.Task[KvorumError | None]:
         """The request under way; a new one has this much time."""
@@ -118,7 +121,7 @@ class Fence:
                 await self._use_up_each(identities, deadline)
         except KvorumError as problem:
             # A user who may write nothing has nothing on its way, and must go on reading.
-            if not (isinstance(problem, PermissionDeniedError) and problem.code == "PERMISSION_DENIED"):
+            if problem.code != "PERMISSION_DENIED":
                 return problem
         for identity in identities:
             self.abandoned.pop(identity, None)
@@ -129,8 +132,11 @@ class Fence:
 
         async def use_up(client_id: bytes, request_id: int) -> None:
             fields = {"read_version": 0, "operations": [], "read_conflict_keys": []}
-            with contextlib.suppress(InvalidRequestError):  # the write came first
+            try:
                 await self._write("atomicCommit", fields | {"client_id": client_id, "request_id": request_id}, deadline)
+            except KvorumError as problem:  # after a lost attempt it is an OutcomeUnknownError, with the same code
+                if problem.code != "INVALID_ARGUMENT":  # the write came first
+                    raise
 
         for outcome in await asyncio.gather(*(use_up(*each) for each in identities), return_exceptions=True):
             if outcome is not None:

@@ -12,7 +12,7 @@ import time
 import pytest
 
 import kvorum
-from kvorum_client import KvorumClient
+from kvorum_client import ClientClosedError, KvorumClient
 from kvorum_client._calls import fence
 from kvorum_client._calls.calls import Caller
 from tests.releases.released import FIFTH
@@ -267,6 +267,31 @@ async def test_call_outlasts_a_fence_that_fails(delay, monkeypatch):
         delay.words.remove(FENCE)
         delay.hang_up()
         assert await patient == b"first"
+
+
+@pytest.mark.parametrize("delay", ["without_fences"], indirect=True)
+async def test_empty_commit_is_repeated_after_the_write_came_first(delay, url):
+    """Its first attempt is lost, and its second one is refused. That refusal decides the write too."""
+    async with kvorum.connect_async(f"{url}?timeout={PATIENCE_S}") as db:
+        await db.set("warm", 1)
+        await give_up(delay, db.set("state", LATE.decode()))
+        await asyncio.to_thread(delay.deliver)
+        delay.words, delay.hangs_up = [b"atomicCommit"], True
+        read = asyncio.create_task(db.get("state"))
+        await holds(delay, 1, b"atomicCommit")
+        delay.words = []
+        assert await read == LATE.decode()
+
+
+async def test_close_ends_a_call_that_waits_for_the_fence(delay):
+    """The error must not invite a retry."""
+    async with KvorumClient([delay.endpoint]) as client:
+        await give_up(delay, client.set(b"closed", LATE))
+        delay.words.append(FENCE)
+        read = asyncio.create_task(client.get(b"closed"))
+        await holds(delay, 1, FENCE)
+    with pytest.raises(ClientClosedError):
+        await read
 
 
 async def test_read_of_an_embedded_store_waits_for_a_cancelled_write():
