@@ -38,4 +38,4 @@ def test_abuse_only_the_last_input_of_a_connection_may_end_it() -> None:
     sent = [inputs for _, inputs in streams(client_inputs(7, 1))]
 
     assert list(client_inputs(7, 1)) == list(itertools.chain.from_iterable(sent))
-    assert STREAM == max(map(len, sent))
+    assert STREAM == max(len(inputs) for block in range(1, 11) for _, inputs in streams(client_inputs(7, block)))

@@ -330,6 +330,7 @@ def test_archiver_waits_for_the_upgrade_of_an_old_node(tmp_path) -> None:
     """And after going back, the old release still shows the last backup, and lists and prunes the prefix."""
     with LocalCluster(tmp_path, size=1) as cluster:
         [node] = cluster.nodes
+        node.environment["KVORUM_CLUSTER__VERSION_MAX"] = str(THIRD.cluster_version)
         start(cluster, THIRD.program)
         rounds = Rounds(cluster, tmp_path / "backups")
         rounds.copier.round()

@@ -72,14 +72,16 @@ def test_retention_keeps_what_the_old_archiver_promised(release, prefix, tmp_pat
     assert shop_in(prefix, "--at-version", str(then["version"])) == then["keys"]
 
 
-@pytest.mark.parametrize("old", ["archiver", "node"])
-def test_archivers_of_two_releases_go_on_with_one_prefix(release, old, make_cluster, tmp_path) -> None:
-    """The archiver is upgraded after the node, or before it and rolled back. Both releases restore the end."""
+@pytest.mark.parametrize(("old", "pinned"), [("archiver", False), ("archiver", True), ("node", True)])
+def test_archivers_of_two_releases_go_on_with_one_prefix(release, old, pinned, make_cluster, tmp_path) -> None:
+    """The archiver is upgraded after the node, or before it and rolled back. With a pin, both releases restore."""
     cluster, prefix = make_cluster(1), f"{tmp_path}/backups/"
     node = standalone(cluster, cluster.data_directory(0))
     node.program, *archivers = (
         (TODAY.program, release, TODAY) if old == "archiver" else (release.program, TODAY, release)
     )
+    if pinned:
+        node.environment["KVORUM_CLUSTER__VERSION_MAX"] = str(release.cluster_version)
     node.start()
     with kvorum.connect(f"kvorum://{node.endpoint}/shop?timeout=120") as db:
         for archiver in archivers:
@@ -89,5 +91,6 @@ def test_archivers_of_two_releases_go_on_with_one_prefix(release, old, make_clus
         wanted = [{"key": key, "value": value} for key, value in db.items()]
 
     assert shop_in(prefix) == wanted
-    assert exported(output([*release.program, "export", "--backup", prefix, "--subspace", "shop"])) == wanted
+    if pinned:
+        assert exported(output([*release.program, "export", "--backup", prefix, "--subspace", "shop"])) == wanted
     assert len(listed(prefix)["windows"]) == 1
