@@ -286,6 +286,7 @@ async def test_empty_commit_is_repeated_after_the_write_came_first(delay, url):
 async def test_close_ends_a_call_that_waits_for_the_fence(delay):
     """The error must not invite a retry."""
     async with KvorumClient([delay.endpoint]) as client:
+        await client.set(b"closed", b"first")  # the client learns the cluster version
         await give_up(delay, client.set(b"closed", LATE))
         delay.words.append(FENCE)
         read = asyncio.create_task(client.get(b"closed"))
