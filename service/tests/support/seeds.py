@@ -36,7 +36,9 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 
 def _command(config: pytest.Config, test: str) -> str:
-    words = [config.cwd_relative_nodeid(test), f"--clock-seed={config.getoption('clock_seed')}"]
+    file, *rest = test.partition("::")
+    place = os.path.relpath(config.rootpath / file, config.invocation_params.dir)
+    words = ["".join([place, *rest]), f"--clock-seed={config.getoption('clock_seed')}"]
     if (seed := config.getoption("randomly_seed", None)) is not None:
         words.append(f"--randomly-seed={seed}")
     if CONDITIONS in os.environ:
