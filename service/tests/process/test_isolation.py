@@ -99,7 +99,8 @@ async def test_two_nodes_down_refuse_writes_and_serve_local_reads(
     leader = await cluster.serve()
     last = leader if survivor == "leader" else (await cluster.followers())[0]
     await last.call(set_key(b"k", b"v"))
-    down = [node for node in cluster.nodes if node is not last]
+    # The leader goes last: two followers would elect between the two kills.
+    down = sorted((node for node in cluster.nodes if node is not last), key=lambda node: node is leader)
     for node in down:
         node.kill()
 
