@@ -186,6 +186,7 @@ class Peers:
         self._refusals.pop(peer, None)
         consensus.contacts.greetings[peer] = greeting
         consensus.contacts.gone.discard(peer)
+        consensus.health.link_up(peer)
         self._tell(peer)
         self._birth.consider()
         consensus.manager.link_changed(peer, up=True)

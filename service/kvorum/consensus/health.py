@@ -118,14 +118,22 @@ class Health:
         if now >= self._doubt_until:
             self._unanswered_s.clear()
             return
-        self._unanswered_s = {peer: self._unanswered_s.get(peer, 0.0) + step_s for peer in self._others()}
+        self._await_answers(step_s)
         self._carry_out(now, self._judge.judge(now, self._facts(now)))
         if now >= self._ask_at:
             self._ask(now)
 
+    def _await_answers(self, step_s: float) -> None:
+        if self._consensus.manager.leader_changes_total:  # a node that has just started waits for its peers
+            self._unanswered_s = {peer: self._unanswered_s.get(peer, 0.0) + step_s for peer in self._others()}
+
     def leader_known(self) -> None:
         """Have the judge see the beginning of a term."""
         self._doubt_until = self._clock() + DOUBT_S
+
+    def link_up(self, peer: NodeId) -> None:
+        """A handshake is an answer too."""
+        self._unanswered_s.pop(peer, None)
 
     def _others(self) -> list[NodeId]:
         return [voter for voter in self._standing.members.voters if voter != self._standing.node_id]
@@ -229,8 +237,7 @@ class Health:
 
     def _facts(self, now: float) -> Facts:
         standing, peers = self._standing, self._peers(now)
-        # A node that has just started waits for its peers, and that is no sickness.
-        is_cut_off = self._consensus.manager.leader_changes_total > 0 and self._is_cut_off(peers)
+        is_cut_off = self._is_cut_off(peers)
         failures = (
             (Sickness.FULL, not standing.has_space),
             (Sickness.DISK, standing.log_hangs),
@@ -314,7 +321,7 @@ class Health:
         roomy = [peer for peer in facts.caught_up if peer in reports and reports[peer].fullness != Fullness.FULL]
         able = [peer for peer in roomy if self._answers(peer) and not facts.peers.get(peer, HEALTHY).ails]
         if len(able) >= facts.quorum:
-            self._abdicate(able)
+            self._abdicate(sorted(able, key=lambda peer: peer in facts.peers and not facts.peers[peer].can_lead))
 
     def _abdicate(self, able: list[NodeId]) -> None:
         """Leadership is about to end anyway: spare the others their election timeout."""

@@ -207,11 +207,7 @@ class Elections:
         """
         state = self._state
         if request.prevote:
-            granted = request.term > state.term and not state.trusts_leader and self._may_lead(request)
-            term = request.term if granted else state.term
-            state.send(sender, self._answer(term, prevote=True, granted=granted), urgent=True)
-            if granted and self._round_s:
-                self._give_way(sender, request)
+            self._prevote_requested(sender, request)
             return
         if request.term > state.term:
             if state.trusts_leader and not request.transfer:
@@ -229,6 +225,19 @@ class Elections:
             state.restart_election_timer()
             self._round_s = 0.0  # if the vote is split, its candidates repeat it
         state.send(sender, self._answer(state.term, prevote=False, granted=granted), urgent=True)
+
+    def _prevote_requested(self, sender: NodeId, request: VoteRequest) -> None:
+        state = self._state
+        is_vacant = request.term > state.term and not state.trusts_leader
+        granted = is_vacant and self._may_lead(request)
+        term = request.term if granted else state.term
+        state.send(sender, self._answer(term, prevote=True, granted=granted), urgent=True)
+        if granted:
+            if self._round_s:
+                self._give_way(sender, request)
+        elif is_vacant and state.defers and state.may_stand and state.role == Role.FOLLOWER:
+            # A sick node with the longer log may be the only one that can win.
+            self._stand()
 
     def vote_answered(self, sender: NodeId, reply: VoteReply) -> None:
         """Count an answer to the candidacy under way; everything older is ignored (catalogue bug 5)."""

@@ -111,6 +111,31 @@ def test_sick_follower_does_not_follow_a_leader_that_ends(seed, ends):
     world.run(story())
 
 
+@pytest.mark.parametrize("seed", range(3))
+def test_node_whose_links_come_up_late_is_not_sick(seed):
+    """The time since its start is not the time of an unanswered question."""
+    world = World(seed)
+
+    async def story():
+        async with in_use(world) as leader:
+            late, *others = sorted(world.node_ids, key=lambda node_id: node_id == leader.node_id)
+            links = [ends for other in others for ends in ((late, other), (other, late))]
+            world.crash(late, power=True)
+            for ends in links:
+                world.cut(*ends)
+            world.start(late)
+            await asyncio.sleep(1)
+            world.network.delay_s_max = 0.02
+            for ends in links:
+                world.heal(*ends)
+            for _ in range(100):
+                await asyncio.sleep(0.05)
+                assert not states(world)
+            assert world.process(late).consensus.standing.leader == leader.node_id
+
+    world.run(story())
+
+
 def test_far_leader_stays_and_an_idle_cluster_asks_nothing():
     """Its links were slow from the start."""
     world = World(1)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.core.machine import PeerGone, Proposed, Remind, Reminded, Role
+from kvorum.core.machine import PeerGone, Proposed, Remind, Reminded, Role, Ticked
 from kvorum.raft.messages import VoteRequest
 from kvorum_sim.cores.world import World
 
@@ -106,6 +106,20 @@ def test_two_that_ask_at_once_hold_one_election(algorithm, lagging):
         world.feed(node_id, Reminded())
     deliver(world)
     assert world.leader().node_id == (2 if lagging == 1 else 1)
+    assert elections(world) == 1
+
+
+@pytest.mark.parametrize("lagging", [1, 2, None])
+def test_sick_voter_stands_only_if_the_healthy_one_cannot_win(algorithm, lagging):
+    """Node 1 is sick. With Paxos a node that lags can win too."""
+    world = led_by_0(algorithm)
+    world.feed(0, Proposed([b"x"], 0))
+    deliver(world, deaf=lagging)
+    world.feed(1, Ticked(world.nodes[1].now, world.drawn, defers=True))
+    assert crashed(world)[0] is None
+    world.feed(2, Reminded())
+    deliver(world)
+    assert world.leader().node_id == (1 if (algorithm, lagging) == ("raft", 2) else 2)
     assert elections(world) == 1
 
 
