@@ -326,25 +326,31 @@ class Caller:
         ``seen`` is what the observer calls it.
         """
         method, kind = self._methods[name]
+        fence = self._fence
+        if fence.may_miss_a_cancel():
+            await asyncio.sleep(0)
         if kind is not CallKind.WRITE or self.sessions is None or "client_id" in fields:
-            if self._fence.abandoned and fenced and must_wait(kind, fields):
-                await self._fence.wait(kind, deadline)
+            if fence.abandoned and fenced and must_wait(kind, fields):
+                await fence.wait(kind, deadline)
             return await self._call(
                 method, kind, fields, deadline, seen, prefer_leader=prefer_leader, repeatable=retry_unknown
             )
         lane, request_id = await self.sessions.acquire(deadline)
         fields = fields | {"client_id": lane.client_id, "request_id": request_id}
+        task = cast("asyncio.Task[Any]", asyncio.current_task())
         try:
-            if self._fence.abandoned:  # only now, for the write that has made room may be one of them
-                await self._fence.wait(kind, deadline)
+            if fence.abandoned:  # only now, for the write that has made room may be one of them
+                await fence.wait(kind, deadline)
+            fence.writers.add(task)
             try:
                 return await self._call(
                     method, kind, fields, deadline, seen, prefer_leader=prefer_leader, repeatable=True
                 )
             except BaseException as problem:
-                self._fence.note(lane.client_id, request_id, problem)
+                fence.note(lane.client_id, request_id, problem)
                 raise
         finally:
+            fence.writers.discard(task)
             self.sessions.release(lane, request_id)
 
     async def _write_unseen(self, name: str, fields: dict[str, object], deadline: Deadline) -> Any:

@@ -36,6 +36,9 @@ FENCES: Final = 9
 FENCE_S: Final = 15.0
 """The least time that a fence has. It outlasts the calls that wait for it, or hasty ones would never get past it."""
 
+_WRITERS_ASKED_MAX: Final = 128
+"""Asking more tasks whether they were cancelled takes longer than a turn of the loop."""
+
 _WEAKER_LEVELS: Final = LOCAL_LEVELS | {"leader"}
 _UNDECIDED: Final = "this call was not sent, because an earlier write that was given up is still undecided"
 
@@ -62,8 +65,14 @@ class Fence:
         self._fault = fault
         self.abandoned: dict[Identity, None] = {}
         """Writes that may still take effect, oldest first. Any thread may add to them."""
+        self.writers: set[asyncio.Task[Any]] = set()
+        """The tasks whose writes are on their way."""
         self._under_way: asyncio.Task[KvorumError | None] | None = None
         self._ends_at = 0.0
+
+    def may_miss_a_cancel(self) -> bool:
+        """A task that was cancelled notes its write only in the next turn of the loop."""
+        return len(self.writers) > _WRITERS_ASKED_MAX or any(map(asyncio.Task.cancelling, self.writers))
 
     def note(self, client_id: bytes, request_id: int, problem: BaseException) -> None:
         """A write has ended with this exception."""

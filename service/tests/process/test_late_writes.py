@@ -187,6 +187,26 @@ def test_interrupted_write_does_not_replace_a_later_one(delay, url, write, is_fi
         assert db.get("state") == "new"
 
 
+@pytest.mark.parametrize("write", WRITES)
+@pytest.mark.parametrize("asked_max", [0, fence._WRITERS_ASKED_MAX])
+async def test_cancelled_write_is_excluded_before_its_task_has_run_again(delay, url, write, asked_max, monkeypatch):
+    """The program cancels a task and writes at once, without awaiting that task."""
+    monkeypatch.setattr(fence, "_WRITERS_ASKED_MAX", asked_max)
+
+    async def put(tr):
+        tr.set("state", LATE.decode())
+
+    async with kvorum.connect_async(url) as db:
+        await db.set("state", "first")
+        task = asyncio.ensure_future(db.run(put) if write == "transaction" else WRITES[write](db))
+        await holds(delay, 1)
+        delay.hang_up()
+        task.cancel()
+        await db.set("state", "new")
+        await asyncio.to_thread(delay.deliver)
+        assert await db.get("state") == "new"
+
+
 @on_both
 async def test_read_after_a_timeout_tells_the_fate_of_the_write(delay):
     """Every attempt of the write is kept."""
