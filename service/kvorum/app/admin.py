@@ -132,6 +132,8 @@ class Administration:
                     "is_leader": status.is_leader,
                     "incarnation": f"{incarnation:016x}" if incarnation else None,
                     "health": status.health,
+                    "sickness": status.sickness,
+                    "aside": status.aside,
                     "last_contact_s": status.last_contact_age_s,
                     "behind": self._behind(status.node_id, report.commit_index, matches),
                 }

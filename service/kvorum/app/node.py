@@ -495,6 +495,8 @@ class Node:
                     "client_endpoint": member.client_endpoint,
                     "voter": member.voter,
                     "health": member.health,
+                    "sickness": member.sickness,
+                    "aside": member.aside,
                     "is_leader": member.is_leader,
                     "last_contact_s": member.last_contact_age_s,
                 }

@@ -230,4 +230,6 @@ def _show_health(member: Mapping[str, Any]) -> str:
     health, heard = member.get("health", "-"), member.get("last_contact_s")
     if member.get("incarnation") is None:
         return "not seen yet"
-    return f"silent for {heard:.0f} s" if health != "unreachable" and (heard or 0) >= SILENT_S else health
+    if health != "unreachable" and (heard or 0) >= SILENT_S:
+        return f"silent for {heard:.0f} s"
+    return f"sick ({member['sickness']})" if member.get("sickness") else health

@@ -100,8 +100,14 @@ async def status(target: Target) -> int:
         _print_text(nodes, leader, pages, problem)
     if problem is not None:
         return ExitCode.FAILED
-    serves = leader is not None and _can_write(leader, pages.get(leader.endpoint, {}))
+    serves = _leads_beyond_tunnel(nodes) if leader is None else _can_write(leader, pages.get(leader.endpoint, {}))
     return ExitCode.DONE if serves else ExitCode.NO_CLUSTER
+
+
+def _leads_beyond_tunnel(nodes: Sequence[Node]) -> bool:
+    """Whether a follower behind a port-forward hears a leader; one whose disk is full or hangs falls silent."""
+    view = newest_view(node.answer for node in nodes)
+    return view is not None and view.leader_endpoint in _beyond_tunnel(nodes)
 
 
 def _can_write(leader: NodeStatus, page: Mapping[str, Any]) -> bool:

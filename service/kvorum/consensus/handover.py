@@ -49,7 +49,7 @@ class Handover:
             await asyncio.sleep(LOOK_S)
         taken = machine.leader not in {None, standing.node_id}
         self._total[why, DONE if taken else FAILED] += 1
-        self._logger.info("leadership handed over", leader=machine.leader)
+        self._logger.info("leadership handed over" if taken else "no voter has taken over", leader=machine.leader)
 
     def _choose(self, machine: Machine, heir: NodeId | None) -> NodeId | None:
         return self._consensus.health.heir() if heir is None or self._flaw(machine, heir) else heir
@@ -60,7 +60,7 @@ class Handover:
         machine = standing.machine
         if machine is None or not standing.may_serve:
             return None
-        text, ok = self._flaw(machine, target), target == standing.node_id
+        text, ok = self._flaw(machine, target) or self._sickness(target), target == standing.node_id
         if text is None:
             await self.hand_over(target, why="manual")
             ok = machine.leader not in {None, standing.node_id} and target in (None, machine.leader)
@@ -68,6 +68,12 @@ class Handover:
         elif not ok:
             self._total["manual", FAILED] += 1
         return ok, text
+
+    def _sickness(self, target: NodeId | None) -> str | None:
+        told = None if target is None else self._consensus.contacts.told(target, self._consensus.clock())
+        if told is None or not told.aside:
+            return None
+        return f"node {target} is sick ({told.sickness}) and would hand leadership back; choose another voter"
 
     def _flaw(self, machine: Machine, target: NodeId | None) -> str | None:
         configuration, own = machine.configuration, self._standing.node_id

@@ -11,7 +11,7 @@ from math import inf
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kvorum.consensus import frames
-from kvorum.consensus.judge import HEALTHY, Facts, Judge, Verdict, Vitals, heirs
+from kvorum.consensus.judge import HEALTHY, Facts, Judge, Verdict, Vitals
 from kvorum.consensus.waits import FLOOR_S, WINDOW_S, Meter, Sample
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.machine import TransferAsked
@@ -261,9 +261,13 @@ class Health:
 
     def heir(self) -> NodeId | None:
         """For a leader that leaves while a peer is sick: the voter that should take over."""
-        facts = self._facts(now := self._clock())
-        sick = [peer for peer in facts.caught_up if (told := self._contacts.told(peer, now)) and told.sickness]
-        return next(iter(heirs(facts, list(facts.peers))), None) if sick else None
+        peers = list(filter(self._answers, self._caught_up()))
+        return min(peers, key=self._unfitness) if any(self._unfitness(peer)[1] for peer in peers) else None
+
+    def _unfitness(self, peer: NodeId) -> tuple[bool, bool]:
+        """Whether a peer cannot lead, and whether it is sick. A healthy peer has usually told nothing."""
+        told = self._contacts.told(peer, self._clock())
+        return (False, False) if told is None else (not told.can_lead, told.sickness is not None)
 
     # --- the verdict ---
 
@@ -321,7 +325,7 @@ class Health:
         roomy = [peer for peer in facts.caught_up if peer in reports and reports[peer].fullness != Fullness.FULL]
         able = [peer for peer in roomy if self._answers(peer) and not facts.peers.get(peer, HEALTHY).ails]
         if len(able) >= facts.quorum:
-            self._abdicate(sorted(able, key=lambda peer: peer in facts.peers and not facts.peers[peer].can_lead))
+            self._abdicate(sorted(able, key=self._unfitness))
 
     def _abdicate(self, able: list[NodeId]) -> None:
         """Leadership is about to end anyway: spare the others their election timeout."""

@@ -104,7 +104,7 @@ def _symptom(facts: Facts) -> str | None:
     return facts.failure or next((reason for reason in facts.slow if len(_swifter(facts, reason)) >= needed), None)
 
 
-def heirs(facts: Facts, among: Sequence[NodeId]) -> list[NodeId]:
+def _heirs(facts: Facts, among: Sequence[NodeId]) -> list[NodeId]:
     """Those of some peers that can take over, the best first."""
     able = [peer for peer in facts.caught_up if peer in among and facts.peers[peer].can_lead]
     return sorted(able, key=lambda peer: facts.peers[peer].sickness is not None)
@@ -142,7 +142,7 @@ class Judge:
             defers = any(facts.peers[peer].sickness is None for peer in healthy)
             return Verdict(self._sickness, ails, self._is_aside, defers=defers)
         is_due = ails and len(healthy) >= facts.quorum and now >= self._transfer_from
-        return Verdict(self._sickness, ails, heir=self._transfer(now, heirs(facts, healthy)) if is_due else None)
+        return Verdict(self._sickness, ails, heir=self._transfer(now, _heirs(facts, healthy)) if is_due else None)
 
     def _steps_aside(self, facts: Facts, symptom: str | None) -> bool:
         """Whether a majority is better off than this node. Once it is aside, a peer's slow moment changes nothing."""

@@ -34,6 +34,9 @@ async def test_status_and_console_name_a_starved_node_until_it_recovers(make_clu
         rows = json.loads(await command(leader, "status", "-o", "json"))["nodes"]
         return (number, "cpu", True) in [(row["node_id"], row["sickness"], row["aside"]) for row in rows]
 
+    async def in_list():
+        return "sick (cpu)" in await command(leader, "member", "list")
+
     def in_view(view):
         return any(f"Node {number} {sentences}" in problem["text"] for problem in view["problems"])
 
@@ -42,6 +45,7 @@ async def test_status_and_console_name_a_starved_node_until_it_recovers(make_clu
         with starved(sick):
             await eventually(in_text, "the sentence")
             await eventually(in_json, "the fields")
+            await eventually(in_list, "the member's health")
             views = await asyncio.gather(*(page.until("cluster", in_view) for page in (Page.of(leader), forwarded)))
         assert [view["members"][number]["health"] for view in views] == ["sick", "sick"]
         assert views[1]["members"][number]["stale"]

@@ -112,6 +112,28 @@ def test_sick_follower_does_not_follow_a_leader_that_ends(seed, ends):
 
 
 @pytest.mark.parametrize("seed", range(3))
+def test_operator_moves_leadership_only_to_a_healthy_follower(seed):
+    """The cluster is at rest, so the healthy follower has told the leader nothing."""
+    world = World(seed)
+
+    async def story():
+        async with in_use(world) as leader:
+            sick, well = sorted(set(world.node_ids) - {leader.node_id})
+            suffering = asyncio.ensure_future(sicknesses.ALL["slow log"](world, sick, 3))
+            await world.until(lambda: states(world) == {sick: ("disk", True)}, within_s=3, what="a verdict")
+            await suffering
+        await asyncio.sleep(3)
+        assert states(world) == {sick: ("disk", True)}
+        handover = leader.cluster.membership.handover
+
+        refusal = f"node {sick} is sick (disk) and would hand leadership back; choose another voter"
+        assert await handover.request(sick) == (False, refusal)
+        assert await handover.request(None) == (True, f"node {well} leads")
+
+    world.run(story())
+
+
+@pytest.mark.parametrize("seed", range(3))
 def test_node_whose_links_come_up_late_is_not_sick(seed):
     """The time since its start is not the time of an unanswered question."""
     world = World(seed)

@@ -60,6 +60,12 @@ def test_peers_speak_for_a_node_that_is_out_of_reach(run):
     )
 
 
+@pytest.mark.parametrize(("host", "code"), [("localhost", 0), ("kv-1", 4)])
+def test_follower_behind_a_port_forward_vouches_for_its_leader(run, host, code):
+    """Where the members' own addresses work, the leader must answer itself."""
+    assert run({host: answer(1)})[0] == code
+
+
 def test_node_knows_its_health_better_than_a_peer(run):
     """The peer's knowledge is older."""
     assert "sick" not in run({"kv-0": answer(0, "leader", sick={1: ("disk", True)}), "kv-1": answer(1)})[1]
