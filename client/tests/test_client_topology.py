@@ -214,6 +214,22 @@ def test_probes_come_sooner_only_when_a_lively_watch_falls_silent(gap_s, probes)
     assert asked_at == pytest.approx(probes)
 
 
+def test_given_address_that_has_failed_is_asked_once_more_without_a_call():
+    """It may lead to another cluster now, while the members of the old one still answer."""
+    topology = calm([SERVICE], [said(0, SERVICE)])
+    service = topology.addresses[SERVICE]
+    topology.heard(SERVICE, 0, 1)
+    service.failed, service.rest_until = True, 10.05
+    assert step(topology, 10) == list(OWN)
+    answer(topology, 10, *map(said, range(3)))
+
+    assert topology.wake_at(10, ()) == 10.05
+    assert step(topology, 10.05) == [SERVICE]
+    topology.ended(SERVICE, 10.06, answered=False)
+    service.rest_until = 10.2
+    assert (topology.wake_at(10.06, ()), step(topology, 11)) == (float("inf"), [])
+
+
 def test_nothing_is_asked_without_a_call_or_a_watch():
     """Nor is a single node probed, since its watches have nowhere else to go."""
     alone = calm([A], [said(0, members=said(0).members[:1])])

@@ -426,7 +426,7 @@ class Topology:
 
     def _is_due(self, address: Address, now: float) -> bool:
         """Whether an address is asked: when it is new, once in a round, and again while a leader may be elected."""
-        if address.asked_at == -math.inf and not address.given:
+        if _is_unexplored(address):
             return True
         if now >= self._round_at + PROBE_S:
             return False
@@ -474,7 +474,15 @@ class Topology:
         awaited = any(node.unheard_since < math.inf and not self._is_silent(node, now) for node in self.nodes.values())
         if awaited or self._is_asking():
             return now + ASK_AGAIN_S
-        return min(map(self._probe_at, watched), default=math.inf)
+        rested = [address.rest_until for address in self.addresses.values() if _is_unexplored(address)]
+        return min([*map(self._probe_at, watched), *rested], default=math.inf)
+
+
+def _is_unexplored(address: Address) -> bool:
+    """Whether an address is new, or is a given one that has just failed: it may lead to another cluster now."""
+    if address.given:
+        return address.failed and address.asked_at < address.heard_at
+    return address.asked_at == -math.inf
 
 
 def _leaders(statuses: dict[str, NodeStatus]) -> list[str]:
