@@ -118,13 +118,16 @@ class Health:
         if now >= self._doubt_until:
             self._unanswered_s.clear()
             return
-        self._await_answers(step_s)
+        self._await_answers(now, step_s)
         self._carry_out(now, self._judge.judge(now, self._facts(now)))
         if now >= self._ask_at:
             self._ask(now)
 
-    def _await_answers(self, step_s: float) -> None:
-        if self._consensus.manager.leader_changes_total:  # a node that has just started waits for its peers
+    def _await_answers(self, now: float, step_s: float) -> None:
+        has_had_leader = self._consensus.manager.leader_changes_total > 0
+        if self._standing.installing or not has_had_leader:
+            self._meter.follows_from = now
+        if has_had_leader:  # a node that has just started waits for its peers
             self._unanswered_s = {peer: self._unanswered_s.get(peer, 0.0) + step_s for peer in self._others()}
 
     def leader_known(self) -> None:
@@ -167,7 +170,7 @@ class Health:
         if leader is not None and not standing.is_leader:
             silent_s = max(now - self._contacts.leader_heard, self._unanswered_s.get(leader, 0.0))
             leader = leader if silent_s < self._missed_s + self._meter.distance_s(leader) else None
-        parts = frames.encode_vitals(stamp, Vitals(self._meter.figures(now), *standing.verdict[:3], can_lead, leader))
+        parts = frames.encode_vitals(stamp, Vitals(self._meter.told(now), *standing.verdict[:3], can_lead, leader))
         for peer in peers:
             links.send(peer, kind, parts, urgent=True)
 

@@ -32,6 +32,9 @@ BUSY_LOST_S: Final = 1.5
 TOLD_S: Final = 3.0
 """Peers are told of a longer window: of nodes that recover together, the last one is not slower than the others."""
 
+GAP_S: Final = 0.3
+"""No pause between two ticks is this long. Before such a look the node was no member, or had no peers."""
+
 STARVED_SHARE: Final = 0.2
 """A late loop that has used more of a processor is busy, not starved."""
 
@@ -131,6 +134,8 @@ class Meter:
         self._links_peak = 0.0, now
         """The worst of about the last second, and its time: a peer's round trip may be older than the own one."""
         self._is_busy = False
+        self.follows_from = now
+        """Since when the node has the same work as its peers."""
         self.stood_at = -inf
         """When the loop last stood still."""
         self.waits = False
@@ -140,7 +145,7 @@ class Meter:
         """Take the sample of a tick that came so late; returns the time for which it counts."""
         (then, cpu_s, store_s), self._looked = self._looked, (now, sample.cpu_s, sample.store_s)
         passed_s, cpu_s = now - then, sample.cpu_s - cpu_s
-        step_s = passed_s - max(0.0, late_s - TICK_S)
+        step_s = self._step_s(now, passed_s, late_s)
         self._cpu_share += (cpu_s - self._cpu_share * passed_s) / max(1.0, passed_s)
         self._late_share += (max(0.0, late_s - cpu_s - TIMER_S) - self._late_share * passed_s) / max(1.0, passed_s)
         is_busy = self._is_busy = self._cpu_share > BUSY_SHARE
@@ -159,6 +164,12 @@ class Meter:
             max(stood_s, self.log.current_s, self._apply.current_s, self.commit.current_s, self._links_s) > FLOOR_S
         )
         return step_s
+
+    def _step_s(self, now: float, passed_s: float, late_s: float) -> float:
+        if passed_s - late_s > GAP_S:
+            self.follows_from = now
+            return 0.0
+        return passed_s - max(0.0, late_s - TICK_S)
 
     def _has_slow_links(self, now: float) -> bool:
         """A round trip also waits for the own loop, more than once."""
@@ -190,6 +201,11 @@ class Meter:
             Sickness.DISK: self.log.figure(now, window_s),
             Sickness.NETWORK: links_s + loop_s,  # its loop slows the round trips of its peers
         }
+
+    def told(self, now: float) -> dict[str, float]:
+        """The figures for peers. A node that has hardly worked yet has not waited, but must not count as swift."""
+        unknown = (Sickness.STORE, Sickness.CPU, Sickness.DISK) if now < self.follows_from + WINDOW_S else ()
+        return self.figures(now) | dict.fromkeys(unknown, WINDOW_S)
 
     def slow(self, now: float) -> dict[str, float]:
         """See `judge.Facts.slow`. A loop that stands still slows everything else, so it comes first."""

@@ -158,6 +158,31 @@ def test_node_whose_links_come_up_late_is_not_sick(seed):
     world.run(story())
 
 
+@algorithms
+@pytest.mark.parametrize("restarted", [1, 2])
+def test_restart_among_equally_slow_disks_makes_nobody_sick(algorithm, restarted):
+    """A node that has not synced yet is not swifter than the others."""
+    world = World(1, bounds=Bounds(algorithm=algorithm))
+
+    async def story():
+        async with in_use(world) as leader:
+            for node_id in world.node_ids:
+                world.disk(node_id).log.sync_delay_s = 0.06
+            await asyncio.sleep(4)
+            followers = sorted(set(world.node_ids) - {leader.node_id})[:restarted]
+            for node_id in followers:
+                world.crash(node_id, power=True)
+            await asyncio.sleep(0.3)
+            for node_id in followers:
+                world.start(node_id)
+            for _ in range(100):
+                await asyncio.sleep(0.05)
+                assert not states(world)
+            assert world.leader() is leader
+
+    world.run(story())
+
+
 def test_far_leader_stays_and_an_idle_cluster_asks_nothing():
     """Its links were slow from the start."""
     world = World(1)

@@ -94,3 +94,12 @@ def test_peer_that_starts_farther_away_has_a_new_distance():
 
     meter.round_trip(2, 1, process=8, trip_s=0.1)
     assert meter.distance_s(1) == 0.1
+
+
+def test_time_before_a_node_has_peers_is_no_wait():
+    """Nor has the node measured anything in that time."""
+    meter, sample = Meter(0.0, 0.5), Sample(0, 0, 0, False, 0, 0, 0, False)
+
+    assert meter.look(60, 0, sample) == 0
+    assert meter.told(61)["disk"] > 1
+    assert meter.told(62)["disk"] == 0
