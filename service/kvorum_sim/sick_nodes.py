@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final
 
+from kvorum.consensus.judge import PATIENCE_S
 from kvorum_sim import sicknesses
 from kvorum_sim.linearizability import Outcome, check
 from kvorum_sim.probes import Probe
@@ -222,6 +223,10 @@ class Story:
             leader = world.leader()
             await (asyncio.sleep(LOOK_S) if leader is None else self._suffer([leader.node_id], sickness, 0.3))
         self._limit_elections(elections, len(world.node_ids) - 1)
+        if world.faults.total() + 1 < len(self._kinds):
+            # The last heir would blame the load for the same sickness in the next episode.
+            self._pace(CALM_PAUSE_S)
+            await asyncio.sleep(PATIENCE_S)
 
     # --- their steps ---
 

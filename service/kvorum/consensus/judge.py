@@ -123,6 +123,10 @@ class Judge:
         self._rounds = 0
         """Sicknesses with a transfer."""
         self._transferred_at = self._transfer_from = -inf
+        self._patient_until: dict[str, float] = {}
+        """By reason: how long this node leads on with a sickness that came with leadership."""
+        self._leads_on_until = -inf
+        """The same for the present sickness, by the reason with which it began."""
         self._office: tuple[float, set[str | None]] | None = None
         """Since when this node leads, and the sicknesses that its peers had then."""
 
@@ -141,7 +145,7 @@ class Judge:
         if not facts.leads:
             defers = any(facts.peers[peer].sickness is None for peer in healthy)
             return Verdict(self._sickness, ails, self._is_aside, defers=defers)
-        is_due = ails and len(healthy) >= facts.quorum and now >= self._transfer_from
+        is_due = ails and len(healthy) >= facts.quorum and now >= max(self._transfer_from, self._leads_on_until)
         return Verdict(self._sickness, ails, heir=self._transfer(now, _heirs(facts, healthy)) if is_due else None)
 
     def _steps_aside(self, facts: Facts, symptom: str | None) -> bool:
@@ -170,7 +174,8 @@ class Judge:
             self._hold_s = min(2 * self._hold_s, HOLD_S_MAX) if is_relapse else HOLD_S
             self._attempts = 0
             self._rounds *= now - self._transferred_at < ROUNDS_S
-            self._transfer_from = max(self._transfer_from, now + self._patience_s(now, symptom))
+            until = max(self._patient_until.get(symptom, -inf), now + self._patience_s(now, symptom))
+            self._leads_on_until = self._patient_until[symptom] = until
         self._sickness, self._sick_until = symptom, now + self._hold_s
 
     def _patience_s(self, now: float, symptom: str) -> float:

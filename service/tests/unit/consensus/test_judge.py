@@ -122,6 +122,17 @@ def test_heir_with_the_same_sickness_at_once_leads_on(predecessor, sick_from, fi
     assert transfers(judge, SICK, range(sick_from, 100))[0] == (first, 1)
 
 
+@pytest.mark.parametrize(("inherited", "first"), [("disk", 61), ("cpu", 20)])
+def test_heir_that_has_recovered_is_patient_only_with_the_inherited_sickness(inherited, first):
+    """It gets a slow disk 20 s into its office."""
+    judge = Judge()
+    verdict = judge.judge(1, facts(peer(inherited), WELL, slow={inherited: 0.2}, leads=True))
+    assert (verdict.sickness, verdict.heir) == (inherited, None)
+    assert judge.judge(10, facts(WELL, WELL, slow={}, leads=True)) == HEALTHY
+
+    assert transfers(judge, SICK, range(20, 100))[0][0] == first
+
+
 @pytest.mark.parametrize("onset_s", [1, 10])
 def test_sickness_that_follows_the_leader_moves_it_ever_more_rarely(onset_s):
     """Three judges for an hour; whoever leads is slow after a while."""
