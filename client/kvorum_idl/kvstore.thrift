@@ -431,12 +431,13 @@ struct AddReadConflictRangeResponse {
 
 // --- changes -------------------------------------------------------------------------------------------------------
 
-/** Changes above `from_version`; waits up to `timeout_ms` for the first one. */
+/** Changes above `from_version`; waits up to `timeout_ms` for the first one. With `watch_id` it holds up no call. */
 struct WatchRequest {
   1: required list<WatchRange> ranges,
   2: required i64 from_version,
   3: optional i32 timeout_ms = 5000,
   4: optional i32 limit = 1000,
+  47: optional i32 watch_id,
 }
 
 /** `resume_version` is the next `from_version`. */
@@ -654,6 +655,7 @@ struct GetStatusResponse {
   44: optional string overview,
   45: optional string sickness,
   46: optional bool aside,
+  48: optional bool shares_watches,
 }
 
 // --- the service ---------------------------------------------------------------------------------------------------

@@ -19,6 +19,7 @@ from kvorum.security.access import proofs_of_certificate
 from kvorum.security.handshakes import write as write_secured
 from kvorum.thrift.adapter.aside import is_retried
 from kvorum.thrift.adapter.call import AbsentRequestCall, Call, UnknownMethodCall
+from kvorum.thrift.adapter.shared_watches import SharedWatches
 from kvorum.thrift.intake import LARGE_BYTES
 from kvorum.thrift.protocol import codec
 from kvorum.thrift.protocol.scanner import Malformed, MalformedError, Progress, Scanner
@@ -166,6 +167,7 @@ class Connection(asyncio.Protocol):
         "_transport",
         "_unread",
         "_waiting",
+        "_watches",
         "_weight",
         "address",
         "closed",
@@ -198,6 +200,7 @@ class Connection(asyncio.Protocol):
         """Unanswered requests, oldest first."""
         self._waiting: deque[Call] = deque()
         """The youngest of them, which may not start yet."""
+        self._watches: SharedWatches | None = None
         self._calls_bytes = 0  # of the requests and replies in `_calls`, but for writes that routing has taken
         self._has_form = False  # the first byte has told the form of Thrift, and no later one may change it
         self._unread = 0
@@ -270,6 +273,8 @@ class Connection(asyncio.Protocol):
         for call in self._calls:
             if (call.ready or call.lasting) and call.reply is None:
                 call.drop()
+        if self._watches is not None:
+            self._watches.drop()
         self._waiting.clear()
         self._calls_bytes = self._unread = 0
         self._calls.clear()
@@ -315,6 +320,8 @@ class Connection(asyncio.Protocol):
         self._unread = 0
         self._note_held()
         self._give_back()
+        if self._watches is not None:
+            self._watches.resume()
         self.flush(self.edge.clock())
 
     def data_received(self, data: bytes) -> None:
@@ -566,6 +573,12 @@ class Connection(asyncio.Protocol):
             else:
                 self._start(call)
 
+    def shared_watches(self) -> SharedWatches:
+        """The watches that are answered out of order."""
+        if self._watches is None:
+            self._watches = SharedWatches(self._write, lambda: self._choked)
+        return self._watches
+
     def hold_back(self) -> None:
         """Start no call after the one that is being started, until `go_on`."""
         self._order = Order.HELD
@@ -699,6 +712,8 @@ class Connection(asyncio.Protocol):
 
     def send_away(self, refusal: Refusal) -> None:
         """Refuse the calls under way that the client retries, or else its next one."""
+        if self._watches is not None:
+            self._watches.send_away(refusal)
         started = islice(self._calls, len(self._calls) - len(self._waiting))
         calls = [call for call in started if call.reply is None] if self._order in self._retried else []
         self.unscreened = {Order.READ, Order.WRITE}
@@ -738,6 +753,8 @@ class Connection(asyncio.Protocol):
         for call in tuple(islice(self._calls, len(self._calls) - len(self._waiting))):
             if call.reply is None and call.method.order == Order.READ:
                 call.fail(_RIGHTS_CHANGED)
+        if self._watches is not None:
+            self._watches.check(self.rights, _RIGHTS_CHANGED)
 
     @property
     def is_stranger(self) -> bool:
@@ -757,7 +774,7 @@ class Connection(asyncio.Protocol):
     @property
     def idle(self) -> bool:
         """Nothing is under way in either direction."""
-        return not self._calls and not self._partial and not self._rest
+        return not (self._calls or self._partial or self._rest or (self._watches and self._watches.calls))
 
     @property
     def is_receiving(self) -> bool:
@@ -821,6 +838,8 @@ class Connection(asyncio.Protocol):
 
     def _close_if_done(self) -> None:
         if not self._calls and self._transport is not None:
+            if self._watches is not None:
+                self._watches.drop()
             self._transport.close()
             if self.secured is not None:
                 self._source.resume_reading()  # the end of TLS takes an answer

@@ -8,8 +8,10 @@ connection tell which it is: 80 binary, 82 compact, 00 or 01 a frame, whose cont
 from __future__ import annotations
 
 from collections import deque
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, NoReturn
 
+from kvorum.core.errors import ErrorCode
+from kvorum.thrift.adapter.validation import refuse
 from kvorum.thrift.connection import Connection
 from kvorum.thrift.protocol.compact import PROTOCOL, TURN, Feed, to_binary, to_compact
 from kvorum.thrift.protocol.scanner import Malformed, MalformedError
@@ -114,6 +116,10 @@ class TranslatedConnection(Connection):
             self._take_in(piece)
             if not self._frame_left and self._partial and not self._busy and not self._compact:
                 self._reject(Malformed.LENGTH)  # a frame holds whole messages
+
+    def shared_watches(self) -> NoReturn:
+        """Refuse: the replies of this form are translated in the order of the calls."""
+        refuse(ErrorCode.UNSUPPORTED, "watch_id needs the binary protocol without frames")
 
     def _begin_frame(self) -> bool:
         self._frame_left = int.from_bytes(self._head, "big")

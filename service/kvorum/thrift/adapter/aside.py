@@ -45,6 +45,8 @@ class Aside:
         """False for a watch that was refused before: it comes back on a new connection."""
         if method != "watch":
             return True
+        if request.watch_id is not None:
+            return False  # its client has read in the connection's greeting that this node stands aside
         watch = hash((address, request.from_version, repr(request.ranges)))
         if watch in self._watches or len(self._watches) >= WATCHES_MAX:
             return False

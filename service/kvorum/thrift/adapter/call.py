@@ -9,7 +9,7 @@ unanswered call: so reads of one connection never run backwards, and at most one
 from __future__ import annotations
 
 from abc import ABC, abstractmethod
-from typing import TYPE_CHECKING, ClassVar, Final
+from typing import TYPE_CHECKING, Any, ClassVar, Final
 
 from kvorum.core.codec import identified
 from kvorum.core.errors import ErrorCode, Refusal, RequestRefusedError
@@ -61,6 +61,10 @@ if TYPE_CHECKING:
 
         def is_next(self, call: Call) -> bool:
             """Whether this call is the oldest unanswered one."""
+            ...
+
+        def shared_watches(self) -> Any:
+            """Its `shared_watches.SharedWatches`."""
             ...
 
         def hold_back(self) -> None:

@@ -122,7 +122,7 @@ class StatusCall(ForEverybody, Call, method="getStatus"):
     def handle(self, request: Request) -> None:
         """Ask routing."""
         edge = self.connection.edge
-        status = diagnostics.status(edge.routing.report())
+        status = {**diagnostics.status(edge.routing.report()), "shares_watches": True}
         if request.with_overview and edge.overview is not None:
             rights = self.connection.rights
             status = {**status, "overview": edge.overview(rights is None or rights.user != ANONYMOUS)}

@@ -38,7 +38,7 @@ STEP_BYTES: Final = 256 * 1024
 STEP_EVENTS: Final = 64
 """The same in events, most of which need a look into the store: half a millisecond."""
 
-_CROWDED: Final = Refusal(
+CROWDED: Final = Refusal(
     ErrorCode.OVERLOADED, "this node watches as many ranges as it has memory for; watch fewer, or at another node"
 )
 
@@ -47,6 +47,7 @@ class WatchCall(ReadCall, method="watch"):
     """A watch. It begins when the calls before it on its connection are answered, and holds up those after it."""
 
     __slots__ = (
+        "bytes_max",
         "events",
         "from_version",
         "limit",
@@ -59,6 +60,7 @@ class WatchCall(ReadCall, method="watch"):
         "timer",
         "used_s",
         "wanted",
+        "watch_id",
         "whole",
     )
     lasting = True
@@ -66,6 +68,9 @@ class WatchCall(ReadCall, method="watch"):
     def __init__(self, connection: Owner, method: Method, seqid: bytes, received: float, request: Request) -> None:
         super().__init__(connection, method, seqid, received, request)
         self.from_version = request.from_version or 0
+        self.watch_id: int | None = request.watch_id
+        """With it, the call is answered out of order: see `shared_watches`."""
+        self.bytes_max = connection.edge.settings.response_bytes_max
         self.position: Index = self.from_version
         """Everything up to here is in the reply, or is not asked for."""
         self.selection: Selection | None = None
@@ -95,7 +100,7 @@ class WatchCall(ReadCall, method="watch"):
 
     def handle(self, request: Request) -> None:
         """Judge."""
-        ranges, from_version, timeout_ms, limit = request
+        ranges, from_version, timeout_ms, limit, _ = request
         check_version(from_version, "from_version")
         if ranges is OVERSIZED:
             refuse(ErrorCode.TOO_LARGE, f"more than {WATCH_RANGES_MAX} ranges; use several watches")
@@ -109,6 +114,12 @@ class WatchCall(ReadCall, method="watch"):
 
     def read(self) -> None:
         """Its turn has come."""
+        if self.watch_id is None:
+            self._begin()
+        else:
+            self.connection.shared_watches().take(self)
+
+    def _begin(self) -> None:
         edge = self.connection.edge
         self.selection = edge.watchers.selections.find(self.wanted)
         if self.selection is not None and self.position >= edge.state.applied_index:
@@ -145,17 +156,20 @@ class WatchCall(ReadCall, method="watch"):
 
     def proceed(self) -> None:
         """See `consensus.scheduler.Job`."""
-        edge = self.connection.edge
         try:
             pause_s = next(self.steps, None) if self.reply is None else None
-            if pause_s is None or self.reply is not None:
-                return
-            if pause_s:
-                edge.later(pause_s, lambda: edge.scheduler.add(self))
-            else:
-                edge.scheduler.add(self)
+            if pause_s is not None and self.reply is None:
+                self._come_back(pause_s)
         except Exception as problem:  # noqa: BLE001 - as in `begin`
             self.fail_with(problem)
+
+    def _come_back(self, pause_s: float) -> None:
+        """Have the next step follow after a pause."""
+        edge = self.connection.edge
+        if pause_s:
+            edge.later(pause_s, lambda: edge.scheduler.add(self))
+        else:
+            edge.scheduler.add(self)
 
     # --- the work -----------------------------------------------------------------------------------------------------
 
@@ -169,7 +183,7 @@ class WatchCall(ReadCall, method="watch"):
         if self.selection is None:
             self.selection = watchers.selections.make(self.wanted, state.feed)
             if self.selection is None:
-                self.fail(_CROWDED)
+                self.fail(CROWDED)
                 return
         asked = (self.selection, self.position, self.limit, state.applied_index)
         if watchers.answer is not None and watchers.answer.asked == asked:
@@ -217,7 +231,7 @@ class WatchCall(ReadCall, method="watch"):
         """Add events, whole commits only; answers if there is no room for the next one."""
         edge = self.connection.edge
         event_of, versions, events = edge.watchers.recent.event, commits.versions, self.events
-        bytes_max = edge.settings.response_bytes_max
+        bytes_max = self.bytes_max
         step_size = self.size + STEP_BYTES
         version = 0
         for count, place in enumerate(places, 1):
@@ -243,7 +257,7 @@ class WatchCall(ReadCall, method="watch"):
     def _reserve(self) -> Iterator[float]:
         """Take memory for a whole reply, which exists twice for a moment; without any, answer what is complete."""
         edge = self.connection.edge
-        size = 2 * edge.settings.response_bytes_max
+        size = 2 * self.bytes_max
         while self.reply is None and not edge.backlog.reserve(size):
             if self.whole:
                 self._answer(has_more=True)
@@ -308,7 +322,7 @@ class WatchCall(ReadCall, method="watch"):
         edge = self.connection.edge
         # The steps refer to this call: kept, they would leave megabytes to the garbage collector.
         self.steps = iter(())
-        self.events = []
+        self._drop_events()
         if self.timer is not None:
             self.timer.cancel()
             self.timer = None
@@ -316,6 +330,9 @@ class WatchCall(ReadCall, method="watch"):
             edge.watchers.leave(self)
             edge.watchers.selections.release(self.selection)
             self.selection = None
+
+    def _drop_events(self) -> None:
+        self.events = []
         if self.reserved:
-            edge.backlog.budget.give_back(self.reserved)
+            self.connection.edge.backlog.budget.give_back(self.reserved)
             self.reserved = 0

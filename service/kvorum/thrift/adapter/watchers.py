@@ -13,6 +13,7 @@ from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.statemachine.feed import Commits
 from kvorum.statemachine.layout import KIND_CLEAR, KIND_DELETE, KIND_EXPIRED, KIND_SET
 from kvorum.thrift.adapter.selections import Selections
+from kvorum.thrift.budget import Budget
 from kvorum.thrift.protocol.replies import encode_event
 from kvorum.thrift.rules import DEFECT
 
@@ -27,6 +28,9 @@ if TYPE_CHECKING:
 
 RECENT_BYTES_MAX: Final = 16 * 1024 * 1024
 """Memory of the newest changes and of the events made of them."""
+
+SHARED_BYTES_MAX: Final = 128 * 1024 * 1024
+"""Memory of the calls that share connections: about 100,000."""
 
 JOINED_CHANGES: Final = 1000
 """So many changes are looked through as one, whatever groups they were applied in."""
@@ -130,6 +134,7 @@ class Watchers:
         self._clock = clock
         self._on_defect = on_defect
         self.selections = Selections()
+        self.shared_memory = Budget(SHARED_BYTES_MAX)
         self.recent = SharedChanges(state)
         self.events_total = 0
         """Events sent."""
