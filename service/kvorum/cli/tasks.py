@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 State = Annotated[str, typer.Argument(help=f"One of {', '.join(STATES)}.")]
 FIELDS: Final = (
     *("id", "task", "queue", "state", "priority", "attempts", "error", "worker"),
-    *("enqueued_at", "due_at", "started_at", "finished_at", "run_s", "progress", "after", "expires_at"),
+    *("enqueued_at", "due_at", "started_at", "finished_at", "run_s", "progress", "after", "expires_at", "starts"),
 )
 SCAN: Final = 10_000
 Scan = Annotated[
@@ -70,6 +70,7 @@ def _checked(state: str, known: tuple[str, ...] = STATES) -> str:
 
 def _shown(keys: ProgramKeys, info: JobInfo) -> dict[str, Any]:
     shown = {name: getattr(info, name) for name in FIELDS} | {"errors": [each._asdict() for each in info.errors]}
+    shown["interruptions"] = [each._asdict() for each in info.interruptions]
     for name, stored in (("arguments", info.stored_arguments), ("result", info.stored_result)):
         if stored is not None:
             value = keys.decode(info.id, stored).get("value", stored)

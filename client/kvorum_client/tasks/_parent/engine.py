@@ -65,6 +65,7 @@ class Executor(Protocol):
         Have `run_job` or `arun_job` called, within the task's timeout.
 
         If this is cancelled, it ends only once the task has really stopped, or returns the task's `Leftovers`.
+        It then returns an outcome with an error if the task had begun.
         """
         ...
 
@@ -77,6 +78,12 @@ class LoopExecutor:
 
     async def run(self, claim: Claim) -> Outcome:
         """See `Executor.run`."""
+        try:
+            return await self._run(claim)
+        except asyncio.CancelledError as stop:
+            return failure(stop)
+
+    async def _run(self, claim: Claim) -> Outcome:
         task = self._app.find(claim.record["task"])
         if task is None or task.options.timeout is None:
             return await arun_job(self._app, claim, self._db)
@@ -222,7 +229,7 @@ class Engine:
         """If the cluster does not answer soon, the end of the lease brings the jobs back."""
         self._return_spare(math.inf)
         for held in self._running:
-            self._abort(held, steps.RETURNED)
+            self._abort(held, steps.SHUT_DOWN)
         await asyncio.gather(*(held.task for held in self._running if held.task), return_exceptions=True)
         for leftovers in self._lingering.values():
             leftovers.kill()
@@ -327,7 +334,7 @@ class Engine:
         if left_s <= 0:
             for held in self._running:
                 if held.options.limit:
-                    self._abort(held, steps.RETURNED)
+                    self._abort(held, steps.CUT_OFF)
             for leftovers in self._lingering.values():
                 leftovers.kill()
             if self._lease is not None and self._lease.ended:
@@ -442,14 +449,14 @@ class Engine:
 
     def _ran(self, held: Held, task: asyncio.Task[Outcome]) -> None:
         if task.cancelled():
-            outcome = failure(asyncio.CancelledError())
+            outcome = steps.RETURNED if held.stopped else failure(asyncio.CancelledError())
         else:
             outcome = task.result() if (problem := task.exception()) is None else failure(problem)
         held.slots.leave(held, QUICK_S, outcome.run_us / 1e6 if outcome.kind == "done" else None)
         if outcome.leftovers is not None:
             self._linger(held, outcome.leftovers)
         if outcome.kind in {"failed", "returned"} and held.stopped is not None:
-            outcome = held.stopped
+            outcome = held.stopped if outcome.error else held.stopped._replace(error="")  # it had not begun
         try:
             self._finish(held, outcome)
         finally:

@@ -1,4 +1,4 @@
-"""The errors of a job's earlier attempts."""
+"""The errors of a job's earlier attempts, and the reasons of its interruptions."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ EARLIER_MAX: Final = 4
 EARLIER_CHARACTERS: Final = 800
 EARLIER_BYTES_MAX: Final = 1000
 """As JSON, so that a page of failed jobs fits into one commit."""
+REASON_BYTES_MAX: Final = 200
 
 
 def before_next(record: Record, now: float) -> Record:
@@ -28,6 +29,13 @@ def before_next(record: Record, now: float) -> Record:
     if kept:
         fields["earlier"] = kept[:1] + kept[1:][1 - EARLIER_MAX :]
     return fields
+
+
+def interrupted(record: Record, reason: str, now: float) -> Record:
+    """The field that notes one more start which has used no attempt."""
+    kept = record.get("interrupted", [])
+    latest = kept[-1][0] + 1 if kept else 1, now, fitted(reason, REASON_BYTES_MAX, REASON_BYTES_MAX)
+    return {"interrupted": [*kept[:1], *kept[1:][1 - EARLIER_MAX :], latest]}
 
 
 def dropped(record: Record, why: str) -> Record:

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+import base64
+import math
 import re
+from collections.abc import Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass
+from datetime import date
 from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, TypeAlias, TypedDict
 
 from kvorum_client.database import KvorumError, TooLargeError
@@ -68,6 +72,8 @@ class Record(TypedDict, total=False):
     error_type: str | None
     failed: tuple[int, float]
     earlier: list[tuple[int, float | None, str]]
+    interrupted: list[tuple[int, float, str]]
+    attempts_before: int
     run_us: int
     suspect: bool
     alone: bool
@@ -135,6 +141,7 @@ class Outcome(NamedTuple):
     """``committed``: the task's transaction has ended the job. ``returned``: it goes back, and keeps its attempt."""
     result: bytes = b""
     error: str = ""
+    """Why it has failed. For a job that goes back after it has begun, why it was stopped."""
     error_type: str | None = None
     final: bool = False
     """No further attempt, however many are left."""
@@ -163,6 +170,15 @@ class FailedAttempt(NamedTuple):
     error: str
 
 
+class Interruption(NamedTuple):
+    """A start of a job that was cut short, and has used no attempt."""
+
+    number: int
+    """1 for the job's first interruption."""
+    at: float
+    reason: str
+
+
 def failed_attempts(record: Record) -> list[FailedAttempt]:
     """The failures that a job has kept, oldest first."""
     found = [FailedAttempt(*each[:3]) for each in record.get("earlier", ())]
@@ -170,6 +186,26 @@ def failed_attempts(record: Record) -> list[FailedAttempt]:
         noted, at = record.get("failed", (0, None))
         found.append(FailedAttempt(number, at if noted == number else None, record["error"]))
     return found
+
+
+def _for_json(value: object) -> Any:
+    """A codec may give values that JSON lacks."""
+    if isinstance(value, Mapping):
+        return {str(_for_json(name)): _for_json(each) for name, each in value.items()}
+    if isinstance(value, list | tuple | set | frozenset):
+        return [*map(_for_json, value)]
+    if isinstance(value, bytes):
+        return base64.b64encode(value).decode()
+    if isinstance(value, int | None) or (isinstance(value, float) and math.isfinite(value)):
+        return value
+    return value.isoformat() if isinstance(value, date) else str(value).encode(errors="replace").decode()
+
+
+_IN_JSON: Final = (
+    *("id", "task", "queue", "state", "priority", "meta", "after", "attempts", "attempts_max", "starts", "progress"),
+    *("error", "error_type", "error_message", "worker", "run_s"),
+    *("enqueued_at", "due_at", "expires_at", "started_at", "finished_at"),
+)
 
 
 class JobInfo:
@@ -209,6 +245,8 @@ class JobInfo:
         """The ids of the jobs that it waits or has waited for."""
         self.expires_at: float | None = record.get("expires")
         """When it is cancelled, unless it has begun."""
+        self.soft_timed_out = False
+        """Inside a task: whether its soft timeout has come. If not, a CancelledError is a stop by the worker."""
         self._results: tuple[bytes, ...] = ()
         self.stored_arguments = arguments
         """As the codec wrote them; None if they are large and were not loaded. The same holds for the result."""
@@ -233,6 +271,17 @@ class JobInfo:
     def errors(self) -> list[FailedAttempt]:
         """Its first failed attempt and the latest four, oldest first. All but the last error are shortened."""
         return failed_attempts(self._record)
+
+    @property
+    def interruptions(self) -> list[Interruption]:
+        """The starts that have used no attempt: the first and the latest four, oldest first."""
+        return [Interruption(*each[:3]) for each in self._record.get("interrupted", ())]
+
+    @property
+    def starts(self) -> int:
+        """How often it has begun: all attempts, also those before a retry by hand, and all interruptions."""
+        interrupted = max((each.number for each in self.interruptions), default=0)
+        return self._record.get("attempts_before", 0) + self.attempts + interrupted
 
     @property
     def run_s(self) -> float | None:
@@ -261,6 +310,16 @@ class JobInfo:
         last = re.split(r"(?m)^(?:  \+ Exception Group )?Traceback \(most recent call last\):\n(?=  )", self.error)[-1]
         found = re.search(rf"(?m)^(?:{name})(?:: ((?s:.*))|$)|^  \| (?:{name}): (.*)", last)
         return self.error.rpartition("\n")[2] if found is None else found[1] or found[2] or ""
+
+    def to_dict(self) -> dict[str, Any]:
+        """The job as JSON values, for a view to return. docs/tasks/results.md lists the fields."""
+        fields = {name: getattr(self, name) for name in _IN_JSON} | {
+            "arguments": None if self.stored_arguments is None else self.arguments,
+            "result": None if self.stored_result is None else self.result,
+            "errors": [each._asdict() for each in self.errors],
+            "interruptions": [each._asdict() for each in self.interruptions],
+        }
+        return {name: _for_json(value) for name, value in fields.items()}
 
     def _decoded(self, part: str, stored: bytes | None) -> Any:
         """Both parts are lists, so their first byte tells JSON from CBOR: jobs outlive a change of ``values=``."""
@@ -293,6 +352,10 @@ class TaskQueueStats(NamedTuple):
     paused: bool
     oldest_due_at: float | None
     """The earliest due time of a job that is next in line, or is delayed and overdue."""
+
+    def to_dict(self) -> dict[str, Any]:
+        """The fields by name, for a view to return. As JSON, the tuple itself would be a list without names."""
+        return self._asdict()
 
 
 class WorkerInfo(NamedTuple):

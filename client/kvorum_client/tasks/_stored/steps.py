@@ -22,6 +22,10 @@ if TYPE_CHECKING:
 ERROR_BYTES_MAX: Final = 6000
 """As JSON, so that a `PAGE` of failed jobs fits into one commit."""
 RETURNED: Final = Outcome("returned")
+"""For a job that has not begun."""
+SHUT_DOWN: Final = Outcome("returned", error="its worker was shut down")
+CUT_OFF: Final = Outcome("returned", error="its worker could not renew its lease, and the task has a limit")
+ORPHANED: Final = Outcome("returned", error="its worker died or lost its lease, perhaps before the job began")
 LAPSED: Final = Outcome("failed", error=jobs.LAPSED, after=0)
 
 
@@ -57,6 +61,8 @@ def ended(store: Store, tr: Transaction, record: Record, outcome: Outcome) -> Re
         done: Record = {"state": "done", "finished": now, "run_us": outcome.run_us}
         return store.attach(tr, record, "result", outcome.result) | done
     if outcome.kind == "returned":
+        if outcome.error:
+            record = record | errors.interrupted(record, outcome.error, now)
         return record | {"state": "waiting", "attempts": record["attempts"] - 1}
     error = errors.fitted(outcome.error, ERROR_CHARACTERS, ERROR_BYTES_MAX)
     failure: Record = {"error": error, "error_type": outcome.error_type, "failures": record.get("failures", 0) + 1}
@@ -66,6 +72,16 @@ def ended(store: Store, tr: Transaction, record: Record, outcome: Outcome) -> Re
     if (pause := pause_s(record, outcome)) is None:
         return record | failure | {"state": "dead", "finished": now}
     return record | failure | {"state": "delayed" if pause else "waiting", "due": now + pause}
+
+
+async def amend(store: Store, tr: Transaction, record: Record, fields: Record) -> bool:
+    """Store fields of a running job before its end; False if the attempt has lost the job."""
+    entry, stored = await tr.get_many([store.entry(record), key := schema.JOB.key(store.space, record["id"])])
+    if entry is None or stored is None:
+        return False
+    if (amended := encode(json.loads(stored) | fields)) != stored:
+        tr.set(key, amended)
+    return True
 
 
 async def end(store: Store, tr: Transaction, ends: list[tuple[Record, Outcome]], version: int | None = None) -> None:
@@ -156,7 +172,7 @@ async def dismiss(store: Store, tr: Transaction, worker: str, queues: Iterable[s
     entries, slots = await held_by(store, tr, worker, queues)
     moves = []
     for record in await store.records(tr, entries[:PAGE]):
-        new = ended(store, tr, record, LAPSED if died and not record["ahead"] else RETURNED)
+        new = ended(store, tr, record, (ORPHANED if record["ahead"] else LAPSED) if died else RETURNED)
         moves.append((record, new | {"suspect": True} if died else new))
     store.move(tr, moves)
     if len(entries) <= PAGE:

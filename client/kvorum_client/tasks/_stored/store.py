@@ -351,6 +351,7 @@ class Store(schema.Keys):
 
     def _revive(self, tr: Transaction, record: Record) -> None:
         """Give a finished job all its attempts again, and take the TTL off its keys."""
+        record["attempts_before"] = record.get("attempts_before", 0) + record["attempts"]
         record["attempts"] = 0
         del record["finished"]
         if record.pop("progress", None):
