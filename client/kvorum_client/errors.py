@@ -20,6 +20,8 @@ class KvorumError(Exception):
     """It is certain that the call changed nothing."""
     retry_transaction: ClassVar[bool] = False
     """The whole transaction may be started again at a new read version; `KvorumClient.run` does."""
+    _contenders = 0
+    """After a conflict: how many connections contend for the same key, if the node says so."""
 
     def __init__(
         self,

@@ -1,0 +1,57 @@
+"""
+Counts the connections whose commits conflict on the same key, so that their clients know how far to back off.
+
+A client cannot tell that by itself: it loses as often against one quick rival as against a hundred.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, OrderedDict
+from typing import TYPE_CHECKING, Final
+
+from kvorum.core.operations import DEFAULT_FAMILY
+
+if TYPE_CHECKING:
+    from kvorum.core.operations import AtomicCommit
+
+WINDOW_S: Final = 2.0
+"""How long a conflict counts."""
+
+READS_MAX: Final = 32
+"""The keys, the ranges and the writes of one commit that are looked at."""
+
+ENTRIES_MAX: Final = 50_000
+"""Pairs of a key and a connection that are remembered."""
+
+
+class Contenders:
+    """The recent conflicts that one node has answered."""
+
+    def __init__(self) -> None:
+        self._lost_at: OrderedDict[tuple[int, int], float] = OrderedDict()
+        """By the hash of a key, and the connection; the oldest first."""
+        self._counts: Counter[int] = Counter()
+
+    def count(self, commit: AtomicCommit, connection: int, now: float) -> int:
+        """Note that a commit has conflicted, and return how many connections contend for its hottest key."""
+        lost_at, counts = self._lost_at, self._counts
+        while lost_at and (len(lost_at) > ENTRIES_MAX or next(iter(lost_at.values())) < now - WINDOW_S):
+            (key, _), _ = lost_at.popitem(last=False)
+            counts[key] -= 1
+            if not counts[key]:
+                del counts[key]
+        keys = [*map(hash, _contended(commit))]
+        for key in keys:
+            counts[key] += lost_at.pop((key, connection), None) is None
+            lost_at[key, connection] = now
+        return max((counts[key] for key in keys), default=1)
+
+
+def _contended(commit: AtomicCommit) -> list[tuple[bytes, bytes]]:
+    """The keys that it reads and writes, and the begins of such ranges. Mere readers of a key are no rivals."""
+    written = {(family, key) for _, family, key, _ in commit.mutations[:READS_MAX]}
+    keys = written.intersection((DEFAULT_FAMILY, key) for key in commit.conflict_keys[:READS_MAX])
+    for family, begin, end in commit.conflict_ranges[:READS_MAX]:
+        if any(at == family and begin <= key < end for at, key in written):
+            keys.add((family, begin))
+    return [*keys]
