@@ -14,9 +14,12 @@ from kvorum_client.database._aio.aio_transaction import AsyncReadTransaction, As
 from kvorum_client.database._aio.changes import AsyncChanges, Change
 from kvorum_client.database._aio.codecs import Codec
 from kvorum_client.database._aio.leases import AsyncLease, AsyncLock, LockHolder
+from kvorum_client.database._aio.mirror import AsyncMirror
+from kvorum_client.database._aio.mirror_snapshot import MirrorSnapshot
 from kvorum_client.database._aio.renewal import KeptLease
 from kvorum_client.database._blocking.blocking import Changes, Database, connect
 from kvorum_client.database._blocking.blocking_leases import Lease, Lock
+from kvorum_client.database._blocking.blocking_mirror import Mirror
 from kvorum_client.database._blocking.blocking_transaction import ReadTransaction, Transaction
 from kvorum_client.database.transactional import transactional
 from kvorum_client.errors import (
@@ -55,6 +58,7 @@ __all__ = [
     "AsyncDatabase",
     "AsyncLease",
     "AsyncLock",
+    "AsyncMirror",
     "AsyncReadTransaction",
     "AsyncTransaction",
     "CertificateRefusedError",
@@ -77,6 +81,8 @@ __all__ = [
     "LeaseNotFoundError",
     "Lock",
     "LockHolder",
+    "Mirror",
+    "MirrorSnapshot",
     "NotACounterError",
     "NotOfferedError",
     "Observer",

@@ -33,6 +33,7 @@ from kvorum_client.database._aio.given import (
     ttl_of,
 )
 from kvorum_client.database._aio.leases import AsyncLease, AsyncLock
+from kvorum_client.database._aio.mirror import MIRROR_BYTES, AsyncMirror
 from kvorum_client.database._aio.owned import OwnedClient
 from kvorum_client.database._aio.pending import must_have_begun
 from kvorum_client.database._aio.swap import Swap
@@ -379,6 +380,20 @@ class AsyncDatabase:
             from_version: `AsyncChanges.version` of an earlier watch, to go on after it.
         """
         return AsyncChanges(self.client, self.space, self.codec, start, from_version, prefix=prefix, initial=initial)
+
+    def mirror(self, start: Key = (), *, prefix: Key = None, max_bytes: int = MIRROR_BYTES) -> AsyncMirror:
+        """
+        Keep the keys that `watch` would follow in this program's memory, and read them without a request.
+
+        ::
+
+            async with db.mirror("flag") as flags:
+                if flags.get(("flag", "beta")):
+                    ...
+
+        If the keys and values need more than ``max_bytes``, loading and reading raise `TooLargeError`.
+        """
+        return AsyncMirror(self, start, prefix, max_bytes)
 
     # --- transactions -------------------------------------------------------------------------------------------------
 

@@ -15,8 +15,10 @@ from kvorum_client.database._aio.aio_transaction import AsyncTransaction
 from kvorum_client.database._aio.codecs import decode_page, decode_value, encode_pairs, encode_value
 from kvorum_client.database._aio.embedded import EmbeddedClient, is_thread_of_node
 from kvorum_client.database._aio.given import age_of, keys_of, lifetime, pairs_of, timeout_of
+from kvorum_client.database._aio.mirror import MIRROR_BYTES
 from kvorum_client.database._aio.swap import Swap
 from kvorum_client.database._blocking.blocking_leases import Lease, Lock
+from kvorum_client.database._blocking.blocking_mirror import Mirror
 from kvorum_client.database._blocking.blocking_transaction import OneAtATime, Transaction
 from kvorum_client.database._blocking.loop_thread import loop_thread
 from kvorum_client.errors import ConflictError, KvorumError
@@ -278,6 +280,12 @@ class Database:
             return await self.db.watch(start, prefix=prefix, initial=initial, from_version=from_version).__aenter__()
 
         return Changes(self._thread.call(begun()), self._thread)
+
+    def mirror(self, start: Key = (), *, prefix: Key = None, max_bytes: int = MIRROR_BYTES) -> Mirror:
+        """Load the keys that `watch` would follow, and keep them current; a `TooLargeError` above ``max_bytes``."""
+        mirror = Mirror(self.db, start, prefix, max_bytes)
+        mirror.refresh()
+        return mirror
 
     # --- transactions -------------------------------------------------------------------------------------------------
 

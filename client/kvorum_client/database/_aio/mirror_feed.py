@@ -1,0 +1,202 @@
+"""
+Keeps a mirror's snapshot current, on one event loop.
+
+A watch brings the changes. Its node may lag, so only a refresh, which asks the leader, says how old the snapshot is.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import contextvars
+import copy
+import math
+import os
+from typing import TYPE_CHECKING, Any, Final
+
+from kvorum_client._base.outage import PAUSE_S, Outage
+from kvorum_client._calls.watch import watch_request
+from kvorum_client.database._aio.changes import _Present
+from kvorum_client.database._aio.mirror_snapshot import MirrorSnapshot
+from kvorum_client.errors import (
+    ClientClosedError,
+    KvorumError,
+    ProtocolViolationError,
+    TooLargeError,
+    TransactionTooOldError,
+)
+
+if TYPE_CHECKING:
+    from kvorum_client.database._aio.aio import AsyncDatabase
+    from kvorum_client.results import WatchRange
+
+REFRESH_S: Final = 5.0
+"""From this age on, a reply of the watch starts a refresh: just then the node has little history to search."""
+REFRESH_S_MAX: Final = 15.0
+RETRY_S_MAX: Final = 60.0
+"""The longest pause of a mirror that is too large or forbidden."""
+
+_running: Final[set[Feed]] = set()
+"""In a forked child also the parent's feeds: collecting those would close the parent's connections."""
+
+
+class Feed:
+    """See the module text."""
+
+    def __init__(self, db: AsyncDatabase, span: WatchRange, max_bytes: int) -> None:
+        self._db, self._span, self._max_bytes = db, span, max_bytes
+        self.process = os.getpid()
+        self.loop: asyncio.AbstractEventLoop | None = None
+        self.state: MirrorSnapshot | Exception = RuntimeError("the mirror is not loaded: use await or async with")
+        """The snapshot, or the error that reads raise."""
+        self.refreshed_at = self._failed_at = -math.inf
+        self._failure: KvorumError | None = None
+        self.closed = False
+        self._refreshing = asyncio.Lock()
+        self._due = asyncio.Event()
+        self._keeper: asyncio.Task[None] | None = None
+        self._watcher: asyncio.Task[None] | None = None
+
+    def forked(self) -> Feed:
+        """A running feed for a child process, which begins with the parent's snapshot."""
+        self._db.client._caller.check_process()  # noqa: SLF001 - of this package
+        feed = Feed(self._db, self._span, self._max_bytes)
+        feed.state, feed.refreshed_at = self.state, self.refreshed_at
+        feed._due.set()
+        feed.start()
+        return feed
+
+    def start(self) -> None:
+        """Refresh in the background from now on, outside the caller's trace."""
+        if self._keeper is None:
+            self.loop = asyncio.get_running_loop()
+            self._keeper = asyncio.create_task(self._keep(), context=contextvars.Context())
+            self._keeper.add_done_callback(lambda _: self.close())
+            _running.add(self)
+
+    def close(self) -> None:
+        """Any thread may call this, also the garbage collector's."""
+        self.closed = True
+        self.state = ClientClosedError("the mirror, its database or its event loop is closed")
+        if self.process == os.getpid():
+            _running.discard(self)
+            for task in filter(None, (self._keeper, self._watcher)):
+                with contextlib.suppress(RuntimeError):  # the loop is closed
+                    task.get_loop().call_soon_threadsafe(task.cancel)
+
+    async def refresh(self) -> None:
+        """Take in every write that was acknowledged before this call. Calls that wait together share the outcome."""
+        clock = asyncio.get_running_loop().time
+        called_at = clock()
+        async with self._refreshing:
+            self._must_be_open()
+            if self.refreshed_at > called_at:
+                return
+            if self._failure is not None and self._failed_at > called_at:
+                raise copy.copy(self._failure)
+            began = clock()
+            try:
+                if not await self._catch_up():
+                    await self._load()
+            except KvorumError as problem:
+                self._failure, self._failed_at = copy.copy(problem), clock()
+                self._note(problem)
+                raise
+            self.refreshed_at = began
+            self._due.clear()
+            self.start()
+            if (self._watcher is None or self._watcher.done()) and not isinstance(state := self.state, Exception):
+                self._watcher = asyncio.create_task(self._watch(state.version), context=contextvars.Context())
+
+    async def _keep(self) -> None:
+        outage, retry_s = Outage(self._db.client, "a mirror is not current: %s"), 1.0
+        while True:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(REFRESH_S_MAX):
+                    await self._due.wait()
+            try:
+                await self.refresh()
+            except ClientClosedError:
+                return
+            except KvorumError as problem:
+                pause_s = outage.pause_s(problem)
+                if not _is_outage(problem):
+                    pause_s = self._db.client._caller.random.uniform(retry_s / 2, retry_s)  # noqa: SLF001
+                    retry_s = min(2 * retry_s, RETRY_S_MAX)
+                await asyncio.sleep(pause_s)
+                self._due.set()
+            else:
+                retry_s = 1.0
+                await asyncio.sleep(PAUSE_S)  # a watch that fails at once must not make this loop spin
+
+    async def _watch(self, version: int) -> None:
+        try:
+            async with self._db.client.watch(ranges=[self._span], from_version=version) as watch:
+                while True:
+                    self._advance(*await watch._read())  # noqa: SLF001 - of this package
+                    if asyncio.get_running_loop().time() - self.refreshed_at >= REFRESH_S:
+                        self._due.set()
+        except KvorumError as problem:
+            self._note(problem)
+            self._due.set()
+
+    async def _catch_up(self) -> bool:
+        """Fetch the changes up to the newest version. False if the keys must be loaded instead."""
+        client, before = self._db.client, self.state
+        if isinstance(before, Exception):
+            return False
+        newest = await client.get_read_version(consistency="read_index")
+        if newest < before.version:  # another cluster has taken the address
+            return False
+        with contextlib.suppress(TransactionTooOldError):
+            while not isinstance(state := self.state, Exception):
+                if state.version >= newest:
+                    return True
+                reply = await client._caller.call("watch", watch_request([self._span], state.version, 0))  # noqa: SLF001
+                self._advance(reply.events, reply.resume_version)
+                if reply.resume_version <= state.version:  # a follower that lags
+                    await asyncio.sleep(PAUSE_S)
+        return False
+
+    async def _load(self) -> None:
+        """Read all keys. Readers keep the old snapshot until the new one is whole."""
+        self._end_watch()
+        present = _Present(self._db.client, self._span.begin, self._span.end or b"")
+        snapshot, version = MirrorSnapshot(self._db.space, self._db.codec), None
+        while version is None:
+            events, version = await present._read()  # noqa: SLF001 - of this package
+            snapshot = self._after(snapshot, events, version)
+        self.state = snapshot
+
+    def _advance(self, events: list[Any], version: int | None) -> None:
+        if not isinstance(state := self.state, Exception):
+            self.state = self._after(state, events, version)
+
+    def _after(self, snapshot: MirrorSnapshot, events: list[Any], version: int | None) -> MirrorSnapshot:
+        snapshot = snapshot._after(events, version or 0)  # noqa: SLF001 - of this package
+        if snapshot._bytes > self._max_bytes:  # noqa: SLF001
+            msg = f"the mirror needs more than max_bytes={self._max_bytes}: mirror fewer keys, or raise max_bytes"
+            raise TooLargeError(msg)
+        self._must_be_open()
+        return snapshot
+
+    def _must_be_open(self) -> None:
+        if self.closed:
+            msg = "the mirror is closed"
+            raise ClientClosedError(msg)
+
+    def _note(self, problem: KvorumError) -> None:
+        """An outage leaves the snapshot readable. Any other error replaces it."""
+        if not _is_outage(problem):
+            self.state = copy.copy(problem)  # without the traceback, which holds the keys
+            self._end_watch()
+
+    def _end_watch(self) -> None:
+        if self._watcher is not None:
+            self._watcher.cancel()
+            self._watcher = None
+            self._due.set()  # in case the refresh under way is cancelled
+
+
+def _is_outage(problem: KvorumError) -> bool:
+    return problem.transient or isinstance(problem, ProtocolViolationError)  # as from a proxy whose node is away

@@ -1,0 +1,125 @@
+"""The keys of a mirror at one version. A snapshot never changes, so threads read it without a lock."""
+
+from __future__ import annotations
+
+import marshal
+from collections.abc import Mapping
+from functools import partial
+from typing import TYPE_CHECKING, Any, Final
+
+from kvorum_client._base.interrupts import pass_on
+from kvorum_client.database._aio.codecs import decode_value
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Iterator
+
+    from kvorum_client.database._aio.codecs import Codec
+    from kvorum_client.subspace import Key, Subspace
+
+KEY_OVERHEAD_BYTES: Final = 200
+MISSING: Final = object()
+_MISSES_CACHED: Final = 1000
+_IMMUTABLE: Final = frozenset({str, bytes, int, float, bool, type(None)})
+
+
+class MirrorSnapshot(Mapping[Any, Any]):
+    """What a mirror held at one version, as a read-only mapping in the order of the keys."""
+
+    def __init__(self, space: Subspace, codec: Codec, version: int = 0) -> None:
+        self.version = version
+        """The version of the store that it shows."""
+        self._space, self._codec = space, codec
+        self._base: dict[bytes, bytes] = {}
+        """Shared with later snapshots, so that a change need not copy all keys."""
+        self._recent: dict[bytes, bytes | None] = {}
+        """The changes since the base. None is a deleted key."""
+        self._count = self._bytes = 0
+        self._cache: dict[bytes, tuple[Any, Callable[[], Any] | None]] = {}
+
+    def get(self, key: Key, default: Any = None) -> Any:
+        """Value of a key; ``default`` if there is none. A list or a dict is the caller's own copy."""
+        try:
+            name = marshal.dumps(key, 2)  # type: ignore[arg-type] # quicker than packing, and tells 1 from True and 1.0
+        except ValueError as error:  # a UUID, an enum or a named tuple
+            pass_on(error)
+            name = b"\0" + self._space.pack(key)
+        value, copy = self._cache.get(name) or self._decode(key, name)
+        if copy is not None:
+            return copy()
+        return default if value is MISSING else value
+
+    def __getitem__(self, key: Key) -> Any:
+        if (value := self.get(key, MISSING)) is MISSING:
+            raise KeyError(key)
+        return value
+
+    def __contains__(self, key: Any) -> bool:
+        return self._stored(self._space.pack(key)) is not None
+
+    def __iter__(self) -> Iterator[Any]:
+        return map(self._space.unpack, sorted(self._merged()))
+
+    def __len__(self) -> int:
+        return self._count
+
+    def _decode(self, key: Key, name: bytes) -> tuple[Any, Callable[[], Any] | None]:
+        """Cache a value that nobody can change, or else the quickest way to a copy of it."""
+        stored = self._stored(self._space.pack(key))
+        value: Any = MISSING if stored is None else decode_value(self._codec, key, stored)
+        entry: tuple[Any, Callable[[], Any] | None]
+        if stored is None or type(value) in _IMMUTABLE:
+            entry = value, None
+        else:
+            entry = None, value.copy if _is_flat(value) else partial(decode_value, self._codec, key, stored)
+        if len(self._cache) > self._count + _MISSES_CACHED:
+            self._cache.clear()
+        if stored is not None or len(name) <= KEY_OVERHEAD_BYTES:
+            self._cache[name] = entry
+        return entry
+
+    def _stored(self, key: bytes) -> bytes | None:
+        return self._recent.get(key, self._base.get(key))
+
+    def _merged(self) -> dict[bytes, bytes]:
+        merged = self._base.copy()
+        for key, value in self._recent.items():
+            if value is None:
+                merged.pop(key, None)
+            else:
+                merged[key] = value
+        return merged
+
+    def _after(self, events: Iterable[Any], version: int) -> MirrorSnapshot:
+        """The snapshot that follows this one after a watch's events. Events that it has already are skipped."""
+        new = MirrorSnapshot(self._space, self._codec, max(version, self.version))
+        new._base, new._recent, new._count, new._bytes = self._base, self._recent.copy(), self._count, self._bytes
+        for event in events:
+            if event.version > self.version:
+                new._apply(event)
+        if new._recent == self._recent:
+            new._cache = self._cache
+        elif len(new._recent) ** 2 > len(new._base):  # balances the cost of copying the two dicts
+            new._base, new._recent = new._merged(), {}
+        return new
+
+    def _apply(self, event: Any) -> None:
+        if event.type != "clear":
+            self._put(event.key, event.value if event.type == "set" else None)
+            return
+        for key in self._merged():
+            if event.key <= key and (not event.value or key < event.value):
+                self._put(key, None)
+
+    def _put(self, key: bytes, value: bytes | None) -> None:
+        for sign, stored in ((-1, self._stored(key)), (1, value)):
+            if stored is not None:
+                self._count += sign
+                self._bytes += sign * (len(key) + len(stored) + KEY_OVERHEAD_BYTES)
+        self._recent[key] = value
+
+
+def _is_flat(value: Any) -> bool:
+    """Whether it is a dict or a list of immutable values."""
+    if type(value) is dict:
+        return _IMMUTABLE.issuperset(map(type, value.values()))
+    return type(value) is list and _IMMUTABLE.issuperset(map(type, value))
