@@ -223,18 +223,40 @@ def test_crash_among_async_jobs_is_charged_to_its_cause(site):
     assert site.dead(site.enqueue("acrash")).attempts == 2
     site.open(*"ab")
     assert [job.result(WAIT_S) for job in others] == ["a", "b"]
+    for job, name in zip(others, "ab", strict=True):
+        assert (job.info().attempts, job.info().starts) == (1, len(site.told(name)))
+        assert job.info().interruptions[0].reason == "its process has exited with code 3"
 
 
-def test_async_job_that_blocks_the_loop_is_moved_to_a_child_of_its_own(site):
-    """No job has a timeout, and none loses an attempt."""
-    site.start(command=kvorum_with("kvorum_client.tasks._processes.children", BLOCKED_S=2))
-    other, _ = site.enqueue("agated", "other"), site.told("other")
-    blocking, _ = site.enqueue("ablocking", "blocking"), site.told("blocking")
-    site.open("other")
+def test_no_other_job_gets_a_job_killed_that_blocks_its_loop(site):
+    """A new job moves to another child. The timeout and the cancel of a neighbour wait for the loop."""
+    site.start(command=kvorum_with("kvorum_client.tasks._processes.children", BLOCKED_S=4, BEGIN_S=0.5))
+    cancelled, _ = site.enqueue("agated", "cancelled"), site.told("cancelled")
+    hog, _ = site.enqueue("ahogging", "hog"), site.told("hog.ready")
+    hasty, pids = site.enqueue("ahasty"), site.told("hog")
+    assert cancelled.cancel()
+    site.open("new")
+    (new := site.enqueue("agated", "new")).result(WAIT_S)
+    until(lambda: f"job {hog.id} of worker_tasks.ahogging has blocked the loop of" in site.output)
+    site.open("hog")
 
-    assert other.result(WAIT_S) == "other"
-    site.open("blocking")
-    assert blocking.result(WAIT_S) is None
+    assert [hog.result(WAIT_S), hasty.result(WAIT_S)] == [None, None]
+    assert all_end(pids)
+    assert (site.told("hog"), site.told("cancelled.finally"), len(site.told("new"))) == (pids, pids, 1)
+    assert [job.info().starts for job in (hog, hasty, new)] == [1, 1, 1]
+
+
+def test_blocked_loops_get_a_bounded_number_of_children(site):
+    """A job that waits for a loop has not begun, so a stop leaves no interruption on it."""
+    impatient = kvorum_with("kvorum_client.tasks._processes.children", BEGIN_S=0.1)
+    worker = site.start("-c", "1", "--grace", "0.5", command=impatient)
+    jobs = [(site.enqueue("ablocking", name), site.told(name))[0] for name in "ab"] + [site.enqueue("ablocking", "c")]
+    until(lambda: jobs[-1].info().state == "running")
+    worker.terminate()
+
+    assert worker.wait(WAIT_S) == 0
+    assert [job.info().starts for job in jobs] == [1, 1, 0]
+    assert not (site.folder / "c").exists()
 
 
 def test_time_in_which_another_job_blocks_the_loop_is_no_timeout(site):
@@ -273,7 +295,7 @@ def test_child_that_dies_before_it_begins_a_job_costs_nothing(site):
     os.kill(child, signal.SIGKILL)
 
     assert job.result(WAIT_S)[0] != child
-    assert job.info().attempts == 1
+    assert job.info().starts == 1
 
 
 def test_nothing_outlives_a_killed_parent(site):
@@ -318,10 +340,10 @@ def test_sigterm_lets_running_jobs_end(site):
 
 @pytest.mark.parametrize("signals", [[signal.SIGTERM], [signal.SIGTERM, signal.SIGINT]])
 def test_jobs_that_outlast_the_grace_period_keep_their_attempt(site, signals):
-    """Ctrl-C during that period ends it."""
+    """Ctrl-C during that period ends it. A task that catches the stop gets no result and no commit."""
     patient = kvorum_with("kvorum_client.tasks._parent.engine", LEAVE_S=600)
     worker = site.start("--grace", "0.1" if len(signals) == 1 else "600", command=patient)
-    jobs = [site.enqueue("stuck", "blocking"), site.enqueue("agated", "async")]
+    jobs = [site.enqueue("stuck", "blocking"), site.enqueue("acatching", "async")]
     pids = site.told("blocking") + site.told("async")
     for number in signals:
         worker.send_signal(number)
@@ -329,6 +351,8 @@ def test_jobs_that_outlast_the_grace_period_keep_their_attempt(site, signals):
 
     assert worker.wait(WAIT_S) == 0
     assert [(job.info().state, job.info().attempts) for job in jobs] == [("waiting", 0)] * 2
+    assert [each.reason for job in jobs for each in job.info().interruptions] == ["its worker was shut down"] * 2
+    assert (site.app.db.get(jobs[1].id), site.told("async.soft")[1]) == (None, False)
     assert all_end(pids)
 
 

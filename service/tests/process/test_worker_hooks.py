@@ -130,6 +130,7 @@ def test_a_start_that_fails_costs_an_attempt(app, tmp_path, trouble):
     with worker(tmp_path, "--lease", "120", "--start-method", "fork", START_S="2"):
         (job := app.named("shop.plain").enqueue()).result(WAIT_S)
     assert job.info().attempts >= 2
+    assert ("OSError: no pool" in job.info().errors[0].error) == (trouble == "raise")
 
 
 def test_the_failure_hook_hears_of_every_cause_once(app, tmp_path):

@@ -119,6 +119,31 @@ async def ablocking(name):
     gated(name)
 
 
+@app.task(attempts=1, timeout=1)
+async def ahasty():
+    """It lets `ahogging` block the loop."""
+    stall.set()
+    await asyncio.sleep(0.01)
+
+
+@app.task(attempts=1)
+async def ahogging(name):
+    tell(f"{name}.ready")
+    await stall.wait()
+    gated(name)
+
+
+@app.task(attempts=1, soft_timeout=600)
+async def acatching(tr, name):
+    tr.set(kvorum.current_job().id, "half")
+    try:
+        await agated(name)
+    except asyncio.CancelledError:
+        asyncio.current_task().uncancel()
+        tell(f"{name}.soft", int(kvorum.current_job().soft_timed_out))
+    return "half"
+
+
 @app.task(attempts=1, timeout=4)
 async def aneighbour():
     """Another job blocks its loop while its whole timeout passes."""

@@ -28,6 +28,10 @@ START_S: Final = 600.0
 log: Final = logging.getLogger("kvorum")
 
 
+class StartHookError(RuntimeError):
+    """Its cause is the exception of a hook of `Tasks.on_process_start`."""
+
+
 class Hooks:
     """Those of one app."""
 
@@ -127,7 +131,7 @@ def _starting(hook: object, *, guarded: bool) -> Iterator[None]:
         yield
     except Exception as problem:
         msg = f"the on_process_start hook {hook!r} has failed, so this process runs no job"
-        raise RuntimeError(msg) from problem
+        raise StartHookError(msg) from problem
     finally:
         if guarded:
             faulthandler.cancel_dump_traceback_later()

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import logging
 import os
 import threading
 from contextvars import Context, ContextVar
@@ -12,8 +13,8 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.database import AsyncDatabase, KvorumError
-from kvorum_client.tasks._stored import schema
-from kvorum_client.tasks._stored.store import encode
+from kvorum_client.tasks._logging import failures
+from kvorum_client.tasks._stored import steps
 from kvorum_client.toolkit import Bridge
 
 if TYPE_CHECKING:
@@ -31,19 +32,38 @@ present: Final[ContextVar[Progress | None]] = ContextVar("the progress of a job"
 announce: Final[ContextVar[Callable[[], None] | None]] = ContextVar("tells that a job has progress", default=None)
 """A child sets it: its parent needs to know, to end the job after a crash."""
 
+log: Final = logging.getLogger("kvorum")
+
 
 def report_progress(value: Any) -> None:
-    """Set `JobInfo.progress` of the running job to a little JSON. It never waits; outside of a job it does nothing."""
+    """
+    Set `JobInfo.progress` of the running job to a little JSON. The call never waits.
+
+    A value that is no JSON or too long is skipped with a warning. Only outside of jobs and workers does it raise.
+    """
+    progress = present.get()
     try:
-        stored = json.dumps(value, allow_nan=False).encode()
+        stored = _encoded(value)
     except (TypeError, ValueError) as problem:
+        if progress is not None:
+            progress.skip(problem)
+        elif failures.served is None:
+            raise
+    else:
+        if progress is not None:
+            progress.report(stored)
+
+
+def _encoded(value: Any) -> bytes:
+    try:
+        stored = json.dumps(value, allow_nan=False, ensure_ascii=False).encode(errors="backslashreplace")
+    except (TypeError, ValueError, RuntimeError) as problem:  # the last: too deep, or changed by another thread
         msg = f"a job's progress must be JSON: {problem}"
-        raise type(problem)(msg) from None
+        raise (TypeError if isinstance(problem, TypeError) else ValueError)(msg) from None
     if len(stored) > BYTES_MAX:
         msg = f"a job's progress may have {BYTES_MAX} bytes, not {len(stored)}"
         raise ValueError(msg)
-    if (progress := present.get()) is not None:
-        progress.report(stored)
+    return stored
 
 
 class Progress:
@@ -55,7 +75,13 @@ class Progress:
         self._loop = asyncio.get_running_loop() if isinstance(app.connection.source, AsyncDatabase) else None
         self._first = threading.Lock()
         self._writer: asyncio.Task[None] | None = None
-        self._is_over = False
+        self._is_over = self._has_warned = False
+
+    def skip(self, problem: Exception) -> None:
+        """Warn of the first unfit report."""
+        if not self._has_warned:
+            self._has_warned = True
+            log.warning("a report of job %s of %s is skipped: %s", self._record["id"], self._record["task"], problem)
 
     def report(self, stored: bytes) -> None:
         """From any thread."""
@@ -86,10 +112,7 @@ class Progress:
             await asyncio.sleep(APART_S)
 
     async def _write(self, stored: bytes, tr: Transaction) -> None:
-        store, job_id = self._app.store, self._record["id"]
-        entry, job = await tr.get_many([store.entry(self._record), schema.JOB.key(store.space, job_id)])
-        if entry is None or job is None:  # the attempt has lost its job
+        if await steps.amend(self._app.store, tr, self._record, {"progress": True}):
+            self._app.store.set_progress(tr, self._record, stored)
+        else:
             self._is_over = True
-            return
-        if (marked := store.set_progress(tr, record := json.loads(job), stored)) != record:
-            tr.set(schema.JOB.key(store.space, job_id), encode(marked))

@@ -77,7 +77,7 @@ class _Attempt:
         self._report = stopwatch.report.get()
         self.task = app.find(self._job.task)
         seconds = self.task and self.task.options.soft_timeout
-        self._soft = SoftTimeout(seconds, is_async=self.task.is_async) if self.task and seconds else None
+        self._soft = SoftTimeout(seconds, self._job, is_async=self.task.is_async) if self.task and seconds else None
         self._progress = progress.Progress(app, claim.record)
         self._undo = contextlib.ExitStack()
         """The caller's context lasts until a failure is logged."""
@@ -105,6 +105,16 @@ class _Attempt:
             current.reset(token)
             with contextlib.suppress(Exception):  # the program's own, and the outcome stands
                 self._undo.close()
+
+    async def may_restart(self) -> bool:
+        """Store the interruption now, since the worker may never store an end. False if the job has ended meanwhile."""
+        record = self._claim.record
+        try:
+            return await self._db.client.run(
+                partial(steps.amend, self._store, record=record, fields={"interrupted": record.get("interrupted", [])})
+            )
+        except KvorumError:  # the attempt's end stores it too
+            return True
 
     def begin(self) -> tuple[Task[..., Any], list[Any], dict[str, Any]]:
         """Check the arguments, and bind the caller's context."""
@@ -233,11 +243,33 @@ def run_job(app: Tasks, claim: Claim, on_failure: OnFailure | None = None) -> Ou
     return attempt.outcome
 
 
-async def arun_job(app: Tasks, claim: Claim, db: AsyncDatabase, on_failure: OnFailure | None = None) -> Outcome:
-    """Run an async task; ``db`` is of this loop. Only KeyboardInterrupt and the cancellation of this call come out."""
+async def _unless_stopped(
+    is_stopped: Callable[[], bool], function: Callable[..., Awaitable[object]], /, *args: Any, **kwargs: Any
+) -> object:
+    """A task that catches its worker's stop may return half a result."""
+    result = await function(*args, **kwargs)
+    if is_stopped():
+        raise asyncio.CancelledError
+    return result
+
+
+async def arun_job(
+    app: Tasks,
+    claim: Claim,
+    db: AsyncDatabase,
+    on_failure: OnFailure | None = None,
+    is_stopped: Callable[[], bool] | None = None,
+) -> Outcome:
+    """
+    Run an async task; ``db`` is of this loop. Only KeyboardInterrupt and the cancellation of this call come out.
+
+    ``is_stopped`` says whether the worker has cancelled the call. Libraries can falsify asyncio's own count.
+    """
     if _is_late(claim):
         return steps.RETURNED
     attempt, is_cancelled = _Attempt(app, claim, db, asyncio.get_running_loop().time), watch_task()
+    if claim.is_repeated and not await attempt.may_restart():
+        return Outcome("committed")
 
     def passes(problem: BaseException) -> bool:
         is_ours = isinstance(problem, asyncio.CancelledError | GeneratorExit) and is_cancelled()
@@ -252,6 +284,8 @@ async def arun_job(app: Tasks, claim: Claim, db: AsyncDatabase, on_failure: OnFa
                 else:
                     hooks.enter_context(manager)
             function = attempt.limited(task)
+            if task.is_async:
+                function = partial(_unless_stopped, is_stopped or is_cancelled, function)
             if task.takes_tr:
                 await attempt.commit(lambda tr: function(tr, *args, **kwargs))
             else:

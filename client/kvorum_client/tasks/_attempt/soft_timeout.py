@@ -5,18 +5,22 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import signal
+import sys
 import threading
 import time
 import traceback
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum_client.database import ReadTransaction
 from kvorum_client.tasks._attempt.stopwatch import SLOW_S, Stopwatch
-from kvorum_client.toolkit import monotonic
+from kvorum_client.toolkit import _around_write, monotonic
 
 if TYPE_CHECKING:
-    from collections.abc import Awaitable, Callable
+    from collections.abc import Awaitable, Callable, Coroutine
     from types import FrameType
+
+    from kvorum_client.tasks._stored.records import JobInfo
 
 AGAIN_S: Final = 0.02
 """The time after which a signal that has raised nothing is sent again."""
@@ -35,17 +39,42 @@ def credit_others(seconds: float) -> None:
         each.credit(seconds)
 
 
-def _is_counting_reads(frame: FrameType | None) -> bool:
-    """An exception there would leave a read of ``tr`` open for ever, for the commit and for the hard timeout."""
-    names = [each.f_code.co_qualname for each, _ in traceback.walk_stack(frame)]
-    return names[:1] == ["Transaction._ask"] or "_Attempt._on_read" in names
+def _is_ours(frame: FrameType | None) -> bool:
+    return frame is not None and frame.f_globals.get("__name__", "").startswith("kvorum_client.")
+
+
+def _call_with_transaction(innermost: FrameType | None) -> FrameType | None:
+    """The task's present call of kvorum, if that call works on a transaction. The task could commit half of it."""
+    calls = [frame for frame, _ in traceback.walk_stack(innermost) if _is_ours(frame) and not _is_ours(frame.f_back)]
+    for frame in reversed(calls):
+        if any(isinstance(frame.f_locals.get(name), ReadTransaction) for name in ("self", "tr")):
+            return frame
+    return None
+
+
+def _on_return(call: FrameType, then: Callable[[], None]) -> None:
+    """A loop of short calls is nearly always inside of one, so another signal would rarely come between two."""
+
+    def hear(frame: FrameType, event: str, _: object) -> None:
+        if frame is call and event == "return":
+            sys.setprofile(None)
+            then()
+
+    if sys.getprofile() is None:
+        sys.setprofile(hear)
 
 
 class SoftTimeout(Stopwatch):
     """That of one attempt. It runs only during `call` or `acall`, so it never interrupts a hook or the commit."""
 
-    def __init__(self, seconds: float, *, is_async: bool) -> None:
+    def __init__(self, seconds: float, job: JobInfo, *, is_async: bool) -> None:
         super().__init__(seconds, monotonic if is_async else time.monotonic)
+        self._job = job
+        self._is_armed = False
+        """The task runs, and has not been interrupted yet."""
+        self._is_due = False
+        self._writes = 0
+        """The calls of an async task that are changing its transaction."""
 
     def _left_s(self) -> float:
         return SLOW_S if (deadline := self.deadline) is None else deadline - self._clock()
@@ -53,42 +82,56 @@ class SoftTimeout(Stopwatch):
     def _error(self) -> SoftTimeoutError:
         return SoftTimeoutError(f"the task ran for longer than its soft_timeout of {self.seconds:g} s")
 
+    def _raise(self) -> None:
+        if self._is_armed:
+            self._is_armed, self._job.soft_timed_out = False, True
+            raise self._error()
+
+    def _interrupt(self, _: int, frame: FrameType | None) -> None:
+        if self._is_armed and self._is_due:
+            call = _call_with_transaction(frame)
+            self._raise() if call is None else _on_return(call, self._raise)
+
     def call(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
         """Only the main thread gets signals, and a worker's child calls its tasks there."""
         if threading.current_thread() is not threading.main_thread() or not hasattr(signal, "pthread_kill"):
             return function(*args, **kwargs)
         number = signal.SIGRTMAX - 2 if hasattr(signal, "SIGRTMAX") else signal.SIGUSR2
-        thread, over, is_armed, is_due = threading.get_ident(), threading.Event(), False, False
-
-        def interrupt(_: int, frame: FrameType | None) -> None:
-            nonlocal is_armed
-            if is_armed and is_due and not _is_counting_reads(frame):
-                is_armed = False
-                raise self._error()
+        thread, over, self._is_due = threading.get_ident(), threading.Event(), False
 
         def watch() -> None:
-            nonlocal is_due
             while (left_s := self._left_s()) > 0:
                 if over.wait(left_s):
                     return
-            is_due = True
+            self._is_due = True
             # A signal that comes just before a system call does not interrupt it.
             while not over.is_set():
-                if is_armed:
+                if self._is_armed:
                     signal.pthread_kill(thread, number)
                 over.wait(AGAIN_S)
 
         timer = threading.Thread(target=watch, name="kvorum soft timeout", daemon=True)
-        signal.signal(number, interrupt)  # it stays, since a late signal would end the process
+        signal.signal(number, self._interrupt)  # it stays, since a late signal would end the process
         self.mark("start")
         timer.start()
         try:
-            is_armed = True
+            self._is_armed, self._job.soft_timed_out = True, False
             return function(*args, **kwargs)
         finally:
-            is_armed = False
+            self._is_armed = False
             over.set()
             timer.join()
+
+    async def _whole(self, write: Coroutine[Any, Any, Any]) -> Any:
+        """The cancellation comes before this write or after it."""
+        with contextlib.closing(write):
+            while self._is_armed and self._is_due:  # noqa: ASYNC110 - the cancellation usually ends this wait
+                await asyncio.sleep(AGAIN_S)
+            self._writes += 1
+            try:
+                return await write
+            finally:
+                self._writes -= 1
 
     async def acall(self, function: Callable[..., Awaitable[Any]], /, *args: Any, **kwargs: Any) -> Any:
         """The task sees CancelledError; if it lets that out, the attempt fails with SoftTimeoutError."""
@@ -97,14 +140,19 @@ class SoftTimeout(Stopwatch):
 
         def watch() -> None:
             nonlocal timer
-            if (left_s := self._left_s()) > 0:
-                timer = loop.call_later(left_s, watch)
-            else:
+            self._is_due |= (left_s := self._left_s()) <= 0
+            if timeout.expired():
+                self._is_armed = False
+                return
+            if self._is_due and not self._writes:
+                self._job.soft_timed_out = True
                 timeout.reschedule(0)
+            timer = loop.call_later(AGAIN_S if self._is_due else left_s, watch)
 
         self.mark("start")
+        self._is_armed, self._is_due, self._job.soft_timed_out = True, False, False
         timer = loop.call_later(self.seconds, watch)
-        token = _present.set(self)
+        token, wrapping = _present.set(self), _around_write.set(self._whole)
         _on_loop.add(self)
         try:
             async with timeout:
@@ -114,7 +162,9 @@ class SoftTimeout(Stopwatch):
                 raise self._error().with_traceback((problem.__cause__ or problem).__traceback__) from None
             raise
         finally:
+            self._is_armed = False
             timer.cancel()
             _on_loop.discard(self)
             with contextlib.suppress(ValueError):  # closed by the garbage collector
                 _present.reset(token)
+                _around_write.reset(wrapping)

@@ -8,11 +8,13 @@ import os
 import pickle
 import sys
 import threading
+import time
 from contextvars import ContextVar, copy_context
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.database import Database, connect_async
+from kvorum_client.tasks._api.hooks import StartHookError
 from kvorum_client.tasks._attempt import stacks
 from kvorum_client.tasks._attempt.running import arun_job, failure, run_job
 from kvorum_client.tasks._logging import failures, scopes
@@ -23,7 +25,7 @@ from kvorum_client.toolkit import Bridge
 
 if TYPE_CHECKING:
     import socket
-    from collections.abc import Callable
+    from collections.abc import Callable, Iterator
     from contextvars import Context
 
     from kvorum_client.database import AsyncDatabase
@@ -31,9 +33,16 @@ if TYPE_CHECKING:
     from kvorum_client.tasks._stored.records import Claim, Outcome
 
 BLOCKING, ASYNC = b"b", b"a"
-"""The first byte to a child. Then it gets claims by number, or None to cancel one, and answers with their outcomes."""
+"""
+The first byte to a child. Then it gets jobs by the number of their claim, and answers with their outcomes.
+
+A job comes as its claim, and the `shared_clock` time by which an async job must begin. None cancels the job.
+"""
 PING: Final = 0
 """The number of a message that a child answers as soon as it is free."""
+
+shared_clock: Final = partial(time.clock_gettime, time.CLOCK_MONOTONIC) if sys.platform != "win32" else time.monotonic
+"""The same in all processes."""
 
 _number: Final[ContextVar[int]] = ContextVar("number of the claim")
 
@@ -81,7 +90,7 @@ def serve(app: Tasks, line: socket.socket, note: memoryview) -> None:
     with contextlib.suppress(ConnectionError):
         kind = line.recv(1)
     hooks = app._hooks.process(guarded=True) if kind else contextlib.nullcontext()  # noqa: SLF001 - of this package
-    with hooks, contextlib.suppress(EOFError, ConnectionError):
+    with child.telling_failed_start(), hooks, contextlib.suppress(EOFError, ConnectionError):
         if kind != ASYNC:
             child.run_blocking()
         elif isinstance(source, Database):  # its transactions belong to the client's loop
@@ -100,9 +109,20 @@ class _Child:
         self._app, self._line, self._note = app, line, note
         self._reports = Reports(app, lambda number, news: line.sendall(Messages.pack(number, news)), note)
         self._messages, self._pid = Messages(line), os.getpid()
-        self._tasks: dict[int, asyncio.Task[Outcome]] = {}
+        self._tasks: dict[int, asyncio.Task[Outcome | None]] = {}
         self._cancelled: set[int] = set()
         self._has_events = False
+
+    @contextlib.contextmanager
+    def telling_failed_start(self) -> Iterator[None]:
+        """The job that waits for this child fails with the exception of the start hook."""
+        try:
+            yield
+        except StartHookError as problem:
+            outcome = failure(cause := problem.__cause__ or problem)
+            error = f"an on_process_start hook has failed:\n{outcome.error}"
+            self._reports.tell(PING, outcome._replace(error=error, stack=stacks.of_exception(cause)))
+            raise
 
     def _failed(self, claim: Claim, outcome: Outcome, problem: BaseException) -> Outcome:
         """Only this process has the exception. But if the parent has stopped the job, its reason counts."""
@@ -122,11 +142,11 @@ class _Child:
 
     def run_blocking(self) -> None:
         while True:
-            for number, claim in self._messages.read():
+            for number, job in self._messages.read():
                 if number == PING:
                     self._reports.tell(PING, None)
                 else:
-                    copy_context().run(self._run_blocking, number, claim)
+                    copy_context().run(self._run_blocking, number, job[0])
                 if self._has_events:  # the next job may kill this process
                     self._has_events = False
                     scopes.flush_sentry()
@@ -154,12 +174,12 @@ class _Child:
 
         def read() -> None:
             try:
-                for number, claim in self._messages.read():
+                for number, job in self._messages.read():
                     if number == PING:
                         self._reports.tell(PING, None)
-                    elif claim is not None:
+                    elif job is not None:
                         (context := copy_context()).run(_number.set, number)  # so that its first step is noted too
-                        self._tasks[number] = loop.create_task(self._run(claim, db), context=context)
+                        self._tasks[number] = loop.create_task(self._run(db, *job), context=context)
                         self._tasks[number].add_done_callback(partial(self._ran, number))
                     elif number in self._tasks:
                         self._cancelled.add(number)
@@ -172,19 +192,28 @@ class _Child:
             await closed.wait()
             loop.remove_reader(self._line)
 
-    async def _run(self, claim: Claim, db: AsyncDatabase) -> Outcome:
+    async def _run(self, db: AsyncDatabase, claim: Claim, begin_by: float) -> Outcome | None:
+        """None if it is too late. The parent hears of the job first, so silence until that time means no start."""
+        self._reports.tell(number := claim.record["claim"], "begun")
+        if shared_clock() >= begin_by:
+            self._reports.tell(number, "late")
+            return None
         self._reports.begin(claim)
         with scopes.sentry_scope(claim.record), scopes.span(claim.record):
             try:
-                return await arun_job(self._app, claim, db, partial(self._failed, claim))
+                return await arun_job(
+                    self._app, claim, db, partial(self._failed, claim), lambda: number in self._cancelled
+                )
             except (Exception, KeyboardInterrupt, asyncio.CancelledError) as problem:  # noqa: BLE001 - it costs an attempt
                 return self._failed(claim, failure(problem), problem)
 
-    def _ran(self, number: int, task: asyncio.Task[Outcome]) -> None:
+    def _ran(self, number: int, task: asyncio.Task[Outcome | None]) -> None:
         del self._tasks[number]
         self._cancelled.discard(number)
-        outcome = failure(asyncio.CancelledError()) if task.cancelled() else task.result()
-        self._answer(number, outcome, stopped=task.cancelling() > 0)
+        if task.cancelled() or (outcome := task.result()) is None:
+            self._reports.tell(number, "declined")
+        else:
+            self._answer(number, outcome, stopped=task.cancelling() > 0)
 
     def _note_steps(self, loop: asyncio.AbstractEventLoop) -> None:
         """Note whose step the loop runs: that job is the first suspect after a crash, and the cause of a block."""

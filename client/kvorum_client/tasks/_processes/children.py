@@ -10,23 +10,26 @@ import asyncio
 import contextlib
 import itertools
 import logging
+import math
 import signal
 import socket
 from collections import deque
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
+from kvorum_client.recipes import jobs
 from kvorum_client.tasks._attempt import stacks
 from kvorum_client.tasks._attempt.stopwatch import SLOW_S, Stopwatch, timed_out
 from kvorum_client.tasks._processes import forker
-from kvorum_client.tasks._processes.child import ASYNC, BLOCKING, PING, Messages
+from kvorum_client.tasks._processes.child import ASYNC, BLOCKING, PING, Messages, shared_clock
+from kvorum_client.tasks._stored import errors
 from kvorum_client.tasks._stored.records import Leftovers, Options, Outcome
 from kvorum_client.tasks._stored.steps import RETURNED
 from kvorum_client.toolkit import monotonic
 
 if TYPE_CHECKING:
     from kvorum_client.tasks._api.app import Tasks
-    from kvorum_client.tasks._stored.records import Claim, Record, Stack
+    from kvorum_client.tasks._stored.records import Claim, Stack
 
 CANCEL_S: Final = 2.0
 """How long an async task may take to end after its cancellation."""
@@ -35,10 +38,15 @@ EXIT_S: Final = 5.0
 START_S: Final = 600.0
 """How long a task with a timeout may wait for the start of a child."""
 BLOCKED_S: Final = 10
-"""How long one async job may block the loop that it shares with others."""
+"""How long one async job may block the loop that it shares with others, before the worker warns."""
+BEGIN_S: Final = 2.0
+"""How long an async job waits for a blocked loop, before it moves to another child."""
 SUSPECT_S: Final = 10.0
 """How long an async job waits for its turn to run alone, before it shares a child with half of the other suspects."""
 ENDS: Final = ("done", "committed")
+MOVED: Final = Outcome("returned")
+"""A job has not begun in its child, and never will. Only its identity tells it from `RETURNED`."""
+STOPPED: Final = Outcome("returned", error="its worker stopped it")
 
 _Answer: TypeAlias = "asyncio.Future[Outcome | None]"
 """None if the child ends before the job does."""
@@ -57,7 +65,18 @@ class _Child:
         self._unsent = bytearray()
         self.jobs: dict[int, _Answer] = {}
         """By the number of their claim."""
-        self.records: dict[int, Record] = {}
+        self.claims: dict[int, Claim] = {}
+        self.begun: set[int] = set()
+        """The async jobs that have begun here."""
+        self.moved: set[int] = set()
+        """The jobs that were taken back, until the child has declined them. Meanwhile it counts as blocked."""
+        self._offers: dict[int, asyncio.TimerHandle] = {}
+        self._heard_at = math.inf
+        self.stopping: dict[int, float] = {}
+        """When the patience with each cancelled job ends."""
+        self.noted = asyncio.Event()
+        """The fork server has told the note."""
+        self.failed_start: Outcome | None = None
         self.stopwatches: dict[int, Stopwatch] = {}
         self.leftovers: dict[int, asyncio.Future[None]] = {}
         self._pong: asyncio.Future[None] | None = None
@@ -92,6 +111,39 @@ class _Child:
         if not waits and not self._write():
             self._loop.add_writer(self._line, lambda: self._write() and self._loop.remove_writer(self._line))
 
+    def offer(self, number: int) -> None:
+        """Send one of `claims`. Beside other jobs, it must begin within `BEGIN_S`."""
+        begin_by = shared_clock() + BEGIN_S if len(self.jobs) > 1 else math.inf
+        self.send(Messages.pack(number, (self.claims[number], begin_by)))
+        if begin_by < math.inf:
+            self._offers[number] = self._loop.call_later(BEGIN_S, self._move_if_blocked, number, begin_by)
+
+    def _move_if_blocked(self, number: int, begin_by: float) -> None:
+        now, offer = shared_clock(), self._offers[number]
+        while self._read():
+            pass
+        if offer.cancelled():
+            return
+        if now < max(begin_by, self._heard_at + BEGIN_S):  # the child is starting, or only busy
+            self._offers[number] = self._loop.call_later(BEGIN_S / 4, self._move_if_blocked, number, begin_by)
+        else:
+            del self._offers[number]
+            self.moved.add(number)
+            self.given -= 1
+            self.jobs.pop(number).set_result(MOVED)
+
+    def _hear_of_offer(self, number: int, news: str) -> None:
+        """A job that comes too late is "begun" and at once "late", and "declined" once the child has dropped it."""
+        if number in self.moved:
+            if news == "declined":
+                self.moved.remove(number)
+            return
+        if (offer := self._offers.pop(number, None)) is not None:
+            offer.cancel()
+        self.begun.add(number) if news == "begun" else self.begun.discard(number)
+        if news == "declined":
+            self.jobs.pop(number).set_result(RETURNED) if number in self.stopping else self.offer(number)
+
     def _write(self) -> bool:
         try:
             del self._unsent[: self._line.send(self._unsent)]
@@ -104,8 +156,13 @@ class _Child:
     def _read(self) -> bool:
         try:
             for number, news in self._messages.read():
-                if isinstance(news, Outcome):
+                self._heard_at = shared_clock()
+                if isinstance(news, Outcome) and number == PING:
+                    self.failed_start = news
+                elif isinstance(news, Outcome):
                     self.jobs.pop(number).set_result(news)
+                elif news in {"begun", "late", "declined"}:
+                    self._hear_of_offer(number, news)
                 else:
                     self._hear(number, news)
         except BlockingIOError:
@@ -122,10 +179,12 @@ class _Child:
         elif isinstance(news, float):  # this job has blocked the loop for so long
             for other in self.stopwatches.keys() - {number}:
                 self.stopwatches[other].credit(news)
+            for other in self.stopping.keys() - {number}:
+                self.stopping[other] += news
         elif news == "left":
             self.leftovers[number] = self._loop.create_future()
-        elif news == "progress":
-            self.records.get(number, {})["progress"] = True  # the engine ends the job from this record
+        elif news == "progress" and number in self.claims:
+            self.claims[number].record["progress"] = True  # the engine ends the job from this record
         elif news == "clear":
             self.leftovers.pop(number).set_result(None)
         elif number in self.stopwatches:
@@ -151,6 +210,9 @@ class _Child:
         self._loop.remove_writer(self._line)
         self._line.close()
         self.how = how
+        self.noted.set()
+        for offer in self._offers.values():
+            offer.cancel()
         for job in self.jobs.values():
             job.set_result(None)
         for left in self.leftovers.values():
@@ -165,14 +227,22 @@ class _Child:
 
     def crash(self) -> Outcome:
         """That of the job which is charged with its end."""
-        return Outcome("failed", error=f"the task's process {self.how}", alone=self.kind == ASYNC, stack=self.stack)
+        error = f"the task's process {self.how}"
+        return self.failed_start or Outcome("failed", error=error, alone=self.kind == ASYNC, stack=self.stack)
+
+    def has_begun(self, number: int) -> bool:
+        """Whether a job that has ended here, or with this child, had begun."""
+        return number in self.begun if self.kind == ASYNC else self.last == number
+
+    def name_of(self, number: int) -> str:
+        """A job, for people."""
+        return "job {id} of {task}".format_map(self.claims[number].record)
 
     def why_killed(self) -> str:
-        """For the log. Its note names the job in which its loop stood."""
-        names = {number: f"job {record['id']} of {record['task']}" for number, record in self.records.items()}
-        aim = f" to stop {names[self.stopped]}" if self.stopped in names else ""
-        holds = self.last in names and self.last != self.stopped
-        return f"was killed{aim}" + (f" while {names[self.last]} held its loop" if holds else "")
+        """Its note names the job in which its loop stood."""
+        aim = f" to stop {self.name_of(self.stopped)}" if self.stopped in self.claims else ""
+        holds = self.last in self.claims and self.last != self.stopped
+        return f"was killed{aim}" + (f" while {self.name_of(self.last)} held its loop" if holds else "")
 
     def acquit(self) -> None:
         """The job that has ended it is known, so the others need no children of their own."""
@@ -212,8 +282,7 @@ class Children:
         """The turns of async jobs to run alone. Long innocent jobs must not hold up a culprit's next attempt."""
         self._queued = 0
         self._general: list[_Child] = []
-        """The children that have taken any async job, and still have some."""
-        self._shared: _Child | None = None
+        """The children that take any async job."""
         self.broken = self._loop.create_future()
         """Done when the fork server has died, and all children with it."""
         self._loop.add_reader(server, self._hear)
@@ -235,12 +304,13 @@ class Children:
                     return RETURNED
                 began, outcome = monotonic(), await self._run_in(child, claim, options)
             elif not (lost or "alone" in record):
-                outcome = await self._run_in(child := self._for_async(), claim, options)
+                outcome = await self._run_in(child := await self._for_async(), claim, options)
             else:
                 child, outcome = await self._run_suspect(claim, options, lost)
-            if outcome is not None:
+            if outcome is None:
+                claim, lost = claim._replace(is_repeated="interrupted" in record), child
+            elif outcome is not MOVED:
                 break
-            claim, lost = claim._replace(is_repeated=True), child
         if outcome.kind in ENDS:
             began = max(began, child.up_at)
             with contextlib.suppress(Exception):  # a filter of the program's log must not fail the job
@@ -260,7 +330,7 @@ class Children:
             finally:
                 self._suspects.release()
         lost.heirs.rotate()
-        if (child := lost.heirs[0]) is None or child.killed or not child.jobs:
+        if (child := lost.heirs[0]) is None or child.killed or child.moved or not child.jobs:
             child = lost.heirs[0] = self._fork(ASYNC, is_shared=True)
             child.spent = True
         return child, await self._run_in(child, claim, options)
@@ -304,18 +374,21 @@ class Children:
         child.given += 1
         child.spent |= child.given == self._max_jobs
         job = child.jobs[number] = self._loop.create_future()
-        child.records[number] = claim.record
-        child.send(Messages.pack(number, claim))
+        child.claims[number] = claim
+        child.offer(number)
         try:
             if options.timeout is not None and await self._is_overdue(child, number, options.timeout):
                 outcome = await self._time_out(child, number, job, options)
             elif (outcome := await asyncio.shield(job)) is None and child.is_ended_by(number):
                 outcome = child.crash()
+            if outcome is None and child.has_begun(number):  # the engine ends the job from this record
+                claim.record.update(errors.interrupted(claim.record, f"its process {child.how}", jobs.wall()))
         except asyncio.CancelledError:
-            await self._stop(child, number, min(self._margin_s, CANCEL_S) if options.limit else CANCEL_S)
-            outcome = ended if (ended := job.result()) and ended.kind in ENDS else RETURNED
+            outcome = await self._cancel(child, number, job, options)
         finally:
-            del child.records[number]
+            del child.claims[number]
+            child.begun.discard(number)
+            child.stopping.pop(number, None)
             self._release(child)
         if outcome is not None and (left := child.leftovers.get(number)) is not None:
             if options.timeout is not None:
@@ -323,6 +396,39 @@ class Children:
                 left.add_done_callback(lambda _: timer.cancel())
             return outcome._replace(leftovers=Leftovers(left, partial(self._kill, child)))
         return outcome
+
+    async def _cancel(self, child: _Child, number: int, job: _Answer, options: Options) -> Outcome:
+        """Stop a job for the engine. A job with a limit cannot wait for a blocked loop: the lease may be ending."""
+        is_urgent = bool(options.limit) and number in child.begun
+        await self._stop(child, number, min(self._margin_s, CANCEL_S) if is_urgent else CANCEL_S, is_urgent=is_urgent)
+        if (ended := job.result()) is None:
+            return STOPPED if child.has_begun(number) else RETURNED
+        return ended if ended.kind in ENDS else STOPPED if ended.kind == "failed" else RETURNED
+
+    async def _holder(self, child: _Child) -> int | None:
+        """The job whose step the loop of a child is running."""
+        if not child.gone.is_set():
+            child.noted.clear()
+            self._order(forker.ASK + child.number)
+            await child.noted.wait()
+        return child.last if child.last in child.jobs else None
+
+    async def _has_used_its_time(self, child: _Child, number: int) -> bool | None:
+        """For a job past its deadline in a shared child. None if another job has taken that time, or still does."""
+        job, stopwatch, pong = child.jobs[number], child.stopwatches[number], child.ping()
+        deadline = stopwatch.deadline
+        if await _answers(child, job, CANCEL_S):
+            return True if stopwatch.deadline == deadline and not job.done() else None
+        if (
+            await self._holder(child) not in {number, None}
+            or job.done()
+            or pong.done()
+            or stopwatch.deadline != deadline
+        ):
+            return None
+        self._kill(child)
+        await asyncio.wait([job])
+        return job.result() is None and child.last == number
 
     async def _is_overdue(self, child: _Child, number: int, seconds: float) -> bool:
         """Wait until the job has ended, or its time is up."""
@@ -343,12 +449,8 @@ class Children:
                         return True
                 elif not child.is_shared or len(child.jobs) == 1 == child.given:
                     return True
-                elif not await _answers(child, job, CANCEL_S):
-                    self._kill(child)
-                    await asyncio.wait([job])
-                    return job.result() is None and child.last == number
-                elif stopwatch.deadline == deadline and not job.done():  # no other job has taken its time
-                    return True
+                elif (verdict := await self._has_used_its_time(child, number)) is not None:
+                    return verdict
             return False
         finally:
             del child.stopwatches[number]
@@ -389,22 +491,31 @@ class Children:
             self._starting.remove(child)
             self._release(child)
 
-    def _for_async(self) -> _Child:
-        """A spent child goes on taking jobs while the one before it still has some, so there are two at most."""
-        child = self._shared
-        if child is None or (child.spent and sum(bool(each.jobs) for each in self._general) < 2):
-            child = self._shared = self._fork(ASYNC, is_shared=True)
-            self._general = [*(each for each in self._general if each.jobs), child]
-        return child
+    async def _for_async(self) -> _Child:
+        """One whose loop is not blocked. A spent child goes on taking jobs while the one before it still has some."""
+        while True:
+            free = [each for each in self._general if not each.moved]
+            if fresh := [each for each in free if not each.spent]:
+                return fresh[0]
+            if self.broken.done() or (len(free) < 2 and len(self._general) <= self.slots):
+                self._general.append(self._fork(ASYNC, is_shared=True))
+            elif free:
+                return free[-1]
+            else:
+                await asyncio.sleep(SLOW_S)
 
     def _guard(self, child: _Child, pong: asyncio.Future[None], seconds: int) -> None:
-        """Kill a shared child whose loop stays blocked. It counts its own turns, as the worker may stand still."""
+        """Warn of a shared child whose loop stays blocked. It counts its own turns, as the worker may stand still."""
+        if child.gone.is_set():
+            return
         if pong.done() or not child.up_at or len(child.jobs) < 2:
             pong, seconds = child.ping() if len(child.jobs) > 1 else pong, 0
-        if seconds >= BLOCKED_S:
-            self._kill(child)
-        elif not child.gone.is_set():
-            self._loop.call_later(1, self._guard, child, pong, seconds + 1)
+        self._loop.call_later(1, self._guard, child, pong, seconds + 1)
+        if seconds == BLOCKED_S - 1:
+            self._order(forker.ASK + child.number)
+        elif seconds == BLOCKED_S:
+            holder = child.name_of(child.last) if child.last in child.claims else "a thread or a callback"
+            log.warning("%s has blocked the loop of %d async jobs for %d s", holder, len(child.jobs), seconds)
 
     def _fork(self, kind: bytes, *, is_shared: bool = False) -> _Child:
         ours, theirs = socket.socketpair()
@@ -417,12 +528,17 @@ class Children:
             self._guard(child, pong, 0)
         return child
 
-    async def _stop(self, child: _Child, number: int, patience_s: float) -> None:
+    async def _stop(self, child: _Child, number: int, patience_s: float, *, is_urgent: bool = False) -> None:
         """What an async task has started ends with its child, once the other jobs there have ended."""
         child.spent = True
         if child.kind == ASYNC and (job := child.jobs.get(number)):
             child.send(Messages.pack(number, None))
+            child.stopping[number] = monotonic() + patience_s
             await asyncio.wait([job], timeout=patience_s)
+            while not (job.done() or is_urgent):  # the time in which another job holds the loop does not count
+                if await self._holder(child) in {number, None} and child.stopping[number] <= monotonic():
+                    break
+                await asyncio.wait([job], timeout=SLOW_S)
         if number in child.jobs or not child.jobs:
             child.stopped = child.stopped if child.killed else number
             self._kill(child)
@@ -432,14 +548,17 @@ class Children:
         self._retire(child)
         if not child.killed and not child.gone.is_set():
             child.killed = True
-            with contextlib.suppress(ConnectionError):
-                self._server.sendall(forker.ORDER.pack(child.number))
+            self._order(child.number)
+
+    def _order(self, order: int) -> None:
+        with contextlib.suppress(ConnectionError):  # `_hear` learns of that
+            self._server.sendall(forker.ORDER.pack(order))
 
     def _retire(self, child: _Child) -> None:
         child.spent = True
         self._starting.discard(child)
-        if child is self._shared:
-            self._shared = None
+        if child in self._general:
+            self._general.remove(child)
         elif child in self._idle[child.kind]:
             self._idle[child.kind].remove(child)
 
@@ -474,7 +593,8 @@ class Children:
         self._all[number].theirs.close()
         self._all[number].stack = stacks.of_dump(dump)
         if not has_ended:
-            self._all[number].pid = value
+            self._all[number].pid, self._all[number].last = value, last
+            self._all[number].noted.set()
         elif value >= 0:
             self._ended(self._all[number], f"has exited with code {value}", last)
         else:
@@ -487,9 +607,9 @@ class Children:
         if len(self._waits) > len(self._starting):
             self._waits.popleft().set_result(child)
         child.last = last or 0
+        how = child.why_killed() if child.killed else how
         if child.is_shared and len(child.jobs) > 1:
-            why = child.why_killed() if child.killed else how
-            self._loop.call_soon(log.warning, "the process of %d async jobs %s; they start again", len(child.jobs), why)
+            self._loop.call_soon(log.warning, "the process of %d async jobs %s; they start again", len(child.jobs), how)
         child.ended(how)
 
     async def close(self) -> None:

@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 
 ORDER: Final = struct.Struct("q")
 """To the server: a child's number. With a socket it means "fork", and without one "kill"."""
+ASK: Final = 1 << 62
+"""Added to the number, it asks for a `Report` with the present note of that child."""
 SPARE: Final = -1
 """The number of a child that is forked ahead. Its order has both ends of its socket, and it serves the next order."""
 REPORT: Final = struct.Struct("?qqqq")
@@ -46,7 +48,7 @@ _OOM_STEP: Final = 100
 
 
 class Report(NamedTuple):
-    """That a child was forked, or has ended."""
+    """That a child was forked, still lives, or has ended."""
 
     has_ended: bool
     number: int
@@ -201,7 +203,7 @@ class _Server:
             raise EOFError
         (number,) = ORDER.unpack(order)
         if not descriptors:
-            self._kill(number)
+            self._tell_note(number - ASK) if number >= ASK else self._kill(number)
             return None
         line, *others = (socket.socket(fileno=each) for each in descriptors)
         if not (pid := self._hand_to_spare(line)):
@@ -230,6 +232,11 @@ class _Server:
                 socket.send_fds(spare[1], [b"!"], [line.fileno()])
                 return spare[0] if spare[0] in self._children else 0
         return 0
+
+    def _tell_note(self, number: int) -> None:
+        for pid, child in self._children.items():
+            if child.number == number:
+                self._line.sendall(REPORT.pack(False, number, pid, child.note[0], 0))
 
     def _kill(self, number: int) -> None:
         for pid, child in self._children.items():

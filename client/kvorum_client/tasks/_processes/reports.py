@@ -55,7 +55,7 @@ class Reports:
         """Run a step of an async job. The note has the job's number meanwhile, and its negative afterwards."""
         self._note[0], began = number, monotonic()
         callback(*arguments)
-        self._note[0] = -number
         if (took_s := monotonic() - began) > STALL_S:
             soft_timeout.credit_others(took_s)
             self.tell(number, took_s)
+        self._note[0] = -number
