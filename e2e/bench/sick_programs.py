@@ -133,7 +133,7 @@ class KvorumPrograms(Programs):
         writer, reader = kvorum.connect(self._url), kvorum.connect(self._url + self._reader_options)
         for first in range(0, self._keys, 100):
             writer.set_many({("cold", key): os.urandom(1000).hex() for key in range(first, first + 100)})
-        self._thread("event", self._follow, self._placed_watch(kvorum.connect(self._url)))
+        self._thread("event", self._follow, self._placed_watch())
         self._write(lambda number: writer.set(("hot", number % 10), f"{number} {self._padding}"))
         self._repeat("read", RATE, lambda: len(reader.get(("cold", random.randrange(self._keys)))))
         self._repeat("new", NEW_RATE, self._connect_and_read)
@@ -150,14 +150,15 @@ class KvorumPrograms(Programs):
         await_events()
         return metric(self._watched, EVENTS_METRIC) > before
 
-    def _placed_watch(self, db: kvorum.Database) -> Iterator[kvorum.Change]:
-        """The client chooses a watch's node, so open watches until one is at the right node."""
+    def _placed_watch(self) -> Iterator[kvorum.Change]:
+        """The client chooses one node for its watches, so connect until the watch is at the right node."""
         for _ in range(WATCH_TRIES):
+            db = kvorum.connect(self._url)
             changes = db.watch("hot")
-            if self._is_at_its_node(lambda changes=changes: (db.set(("hot", 0), "probe"), next(changes))):
+            if self._is_at_its_node(lambda db=db, changes=changes: (db.set(("hot", 0), "probe"), next(changes))):
                 return changes
-            changes.close()
-        return db.watch("hot")
+            db.close()
+        return kvorum.connect(self._url).watch("hot")
 
     def _await_events(self) -> None:
         wanted = len(self._events) + RATE // 4

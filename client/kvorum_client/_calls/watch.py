@@ -1,8 +1,8 @@
 """
 Follows the changes of some ranges over failovers.
 
-A watch has a connection of its own, because a waiting call holds up those after it. All it needs to go on at another
-node is a version, which every reply names.
+Each watch makes calls of its own, on a connection that it shares with the client's other watches. All it needs to go on
+at another node is a version, which every reply names.
 """
 
 from __future__ import annotations
@@ -14,9 +14,9 @@ from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from kvorum_client._base.arguments import end_of_prefix as end_of_prefix  # noqa: PLC0414 - 0.5.0 had it here
-from kvorum_client._base.retry import Backoff, Deadline, Retry, error_of, rule_of
-from kvorum_client._connections.connection import look_at
-from kvorum_client._connections.wire import Method, struct_type
+from kvorum_client._base.retry import Deadline, Retry, error_of, rule_of
+from kvorum_client._connections.wire import struct_type
+from kvorum_client._topology.placement import PAUSE
 from kvorum_client.errors import (
     CertificateRefusedError,
     ClientClosedError,
@@ -26,6 +26,7 @@ from kvorum_client.errors import (
     NotOfferedError,
     ProtocolViolationError,
     ReadTimeoutError,
+    TooLargeError,
     TransactionTooOldError,
     UnavailableError,
 )
@@ -37,7 +38,7 @@ if TYPE_CHECKING:
     from types import TracebackType
 
     from kvorum_client._calls.calls import Caller
-    from kvorum_client._connections.connection import Connection
+    from kvorum_client._connections.watching import WatchConnection
     from kvorum_client.results import WatchRange
 
 WAIT_S: Final = 10.0
@@ -48,9 +49,6 @@ SLACK_S: Final = 2.0
 
 EVENTS_MAX: Final = 10_000
 """Events asked for at once; the server's size limit may cut earlier."""
-
-_PAUSE: Final = Backoff(first_s=0.02, longest_s=1.0)
-_METHOD: Final = Method("watch")
 
 
 def watch_request(
@@ -110,7 +108,7 @@ class Watch:
         self._backlog = Backlog(from_version)
         self._position = from_version
         """The version after which the next call asks for events."""
-        self._connection: Connection | None = None  # `__del__` reads it, also if the next line raises
+        self._connection: WatchConnection | None = None  # `__del__` reads it, also if the next line raises
         self._loop = asyncio.get_running_loop()
         self.endpoint = ""
         """The node that was asked last."""
@@ -146,7 +144,7 @@ class Watch:
         self.close()
 
     def close(self) -> None:
-        """Give up the connection; an iteration ends."""
+        """Stop watching; an iteration ends."""
         self._closed = True
         self.hang_up()
 
@@ -182,7 +180,7 @@ class Watch:
 
     async def poll(self, ranges: Sequence[WatchRange], from_version: int, wait_s: float) -> tuple[list[Any], int]:
         """
-        Instead of iterating: one reply about any ranges, on the connection of the last call if that was answered.
+        Instead of iterating: one reply about any ranges.
 
         Returns the events as they arrive, none if ``wait_s`` has passed, and the version up to which they are complete.
         A call that was cancelled is taken up again if it covers this one. It may then end early, without events.
@@ -228,24 +226,21 @@ class Watch:
         connection = self._connection
         if connection is None or connection.retired:
             return
-        fields = watch_request(self._ranges, self._position, self._wait_s)
-        sequence = connection.next_sequence()
-        request = _METHOD.encode(_METHOD.request(fields), sequence)
-        self._reply = connection.call(_METHOD, sequence, request, now=self._loop.time(), patience_s=WAIT_S + SLACK_S)
-        self._reply.add_done_callback(look_at)
+        self._reply = connection.watch(watch_request(self._ranges, self._position, self._wait_s), WAIT_S + SLACK_S)
         # A client that only watches has to find the cluster, too, when all nodes it was given have been replaced.
         self._caller.nodes.keep_up()
         self._caller.nodes.keep_probing(connection)
 
     def hang_up(self) -> None:
-        """Close the present connection. The watch stays usable, and its next call opens another."""
-        _end(self._connection, self._reply)
+        """Give up the call under way. The watch stays usable, and its next step makes another call."""
+        if self._connection is not None:
+            self._connection.leave(self._reply)
         self._connection = self._reply = None
 
     def __del__(self) -> None:
-        """Give up the connection of an iteration that was left."""
+        """Give up the call of an iteration that was left."""
         if self._connection is not None and not self._loop.is_closed():
-            self._loop.call_soon_threadsafe(_end, self._connection, self._reply)
+            self._loop.call_soon_threadsafe(self._connection.leave, self._reply)
 
     async def _next_reply(self) -> Any:
         """A good reply from whichever node gives one; None if the watch was closed."""
@@ -278,11 +273,11 @@ class Watch:
                     if self._begun and failures > known and not warned and isinstance(cause, CertificateRefusedError):
                         warned = True  # unlike an outage, this does not end by itself
                         logging.getLogger("kvorum").warning("a watch waits: %s", cause)
-                    avoid.add(self.endpoint)
+                    avoid.add(problem.endpoint or self.endpoint)
                     if caller.nodes.all_tried(avoid):
                         avoid.clear()
                     if failures > 1:
-                        await asyncio.sleep(_PAUSE.pause(failures - 1, caller.random))
+                        await asyncio.sleep(PAUSE.pause(failures - 1, caller.random))
                 else:
                     self._begun = True
                     return reply
@@ -292,7 +287,10 @@ class Watch:
         """Wait for the answer to the call under way, or make one, perhaps on a new connection; None if closed."""
         if self._reply is None:
             if self._connection is None or self._connection.retired:
-                await self._connect(avoid)
+                self._connection = await self._caller.nodes.placements[self._at_leader].connection(
+                    lambda: self._dial(avoid)
+                )
+                self.endpoint = self._connection.endpoint
                 if self._closed:
                     self.hang_up()
                     return None
@@ -312,38 +310,33 @@ class Watch:
             return answer
         raise self._refusal(answer.error_code or "INTERNAL", answer.error)
 
-    async def _connect(self, avoid: set[str]) -> None:
+    async def _dial(self, avoid: set[str]) -> WatchConnection:
         nodes, deadline = self._caller.nodes, Deadline(self._caller.settings.connect_timeout_s)
         if self._at_leader and not nodes.topology.wants_leader:
             nodes.topology.wants_leader = True
             nodes.reconsider()
         pool = await nodes.choose(avoid, deadline, prefer_leader=self._at_leader)
         self.endpoint, target = pool.endpoint, nodes.leader if nodes.topology.leads else ""
-        self._connection = await pool.connect(deadline)
-        self._connection.placed_for = target if self._at_leader else None
+        connection = await pool.connect(deadline)
+        connection.placed_for = target if self._at_leader else None
         nodes.reconsider()
+        return connection
 
     def _refusal(self, code: str, text: str | None) -> KvorumError:
         assert self._connection is not None
         if code in {"UNAVAILABLE", "STALE"}:
             self._caller.nodes.doubt(self.endpoint)
+        if rule_of(code).read is not Retry.FAIL:
+            self._connection.retire()  # another node may do better; the other watches follow with their next calls
         return error_of(
             code, self._connection.explained(code, text or "no text"), self.endpoint, kind=CallKind.SNAPSHOT
         )
 
 
-def _end(connection: Connection | None, reply: asyncio.Future[Any] | None) -> None:
-    """Close a connection; nobody waits for the reply any more."""
-    if reply is not None:
-        reply.cancel()
-    if connection is not None:
-        connection.abort()
-
-
 def _is_final(problem: KvorumError) -> bool:
     """Whether every node would answer the same."""
     if problem.code is None:
-        return isinstance(problem, UnavailableError) and not problem.retryable
+        return isinstance(problem, UnavailableError | TooLargeError) and not problem.retryable
     return rule_of(problem.code).read is Retry.FAIL
 
 

@@ -89,8 +89,8 @@ class Connection(asyncio.Protocol):
     """Whether the node has said its status, and was accepted."""
     node_id: int | None = None
     """The node at the other end, if that is known."""
-    placed_for: str | None = None
-    """For a watch that wants the leader: the leader's address when the watch was placed; empty if none was known."""
+    shares_watches = False
+    """Whether that node answers watches out of order."""
 
     def __init__(
         self,
@@ -229,13 +229,10 @@ class Connection(asyncio.Protocol):
         """
         assert self._transport is not None, "call before the connection stands"
         if self._token is not None and message is not None:
-            token = self._token.current()
-            if token != self._shown or (self.stranger and now >= self._show_again_at):
-                self._show(self._token, token)
+            self._log_in(now)
         size = len(message or b"")
         if size > bytes_max:
-            text = f"the request needs {size:,} bytes, and nodes take at most {bytes_max:,}; split it"
-            raise TooLargeError(text)
+            raise too_large(size, bytes_max)
         if size > LARGE_BYTES and not self._calls:
             self._call_own(_PING, {})  # only the first in line gets time to upload: not on a connection that is dead
         reply: asyncio.Future[Any] = self._loop.create_future()
@@ -293,6 +290,13 @@ class Connection(asyncio.Protocol):
             if call.movable:
                 call.latest = -math.inf
         self._look()
+
+    def _log_in(self, now: float) -> None:
+        """Show the token, if the node does not know the present one."""
+        if self._token is not None:
+            token = self._token.current()
+            if token != self._shown or (self.stranger and now >= self._show_again_at):
+                self._show(self._token, token)
 
     def _show(self, source: Token, token: str) -> None:
         """Say who we are, in front of the next call; the node takes one after the other."""
@@ -432,6 +436,11 @@ class Connection(asyncio.Protocol):
                 text = f"the connection to {self._endpoint} was lost during {call.method.name}: {exc or 'closed'}"
                 call.reply.set_exception(self.failure or ConnectionLostError(text, endpoint=self._endpoint))
         self._on_lost(self)
+
+
+def too_large(size: int, bytes_max: int) -> TooLargeError:
+    """The error of a request that is not sent, because a node would hang up."""
+    return TooLargeError(f"the request needs {size:,} bytes, and nodes take at most {bytes_max:,}; split it")
 
 
 def look_at(reply: asyncio.Future[Any]) -> None:

@@ -19,6 +19,7 @@ from __future__ import annotations
 import asyncio
 import math
 import re
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from kvorum_client._base.retry import Backoff, Deadline
@@ -26,6 +27,7 @@ from kvorum_client._connections.connection import Connection
 from kvorum_client._connections.dialling import FIRST_ADDRESS
 from kvorum_client._connections.dialling import connect_tcp as connect_tcp  # noqa: PLC0414 - 0.5.0 had it here
 from kvorum_client._connections.line import Lines
+from kvorum_client._connections.watching import WatchConnection
 from kvorum_client.errors import CertificateRefusedError, ClientClosedError, KvorumError, UnavailableError
 from kvorum_client.results import node_status
 
@@ -271,29 +273,27 @@ class NodePool:
         finally:
             self._reserving = None
 
-    async def connect(self, deadline: Deadline) -> Connection:
+    async def connect(self, deadline: Deadline) -> WatchConnection:
         """
-        Open a connection for a watch, which aborts it in the end.
+        Open a connection for watches.
 
         Raises:
             UnavailableError: The node cannot be reached.
             ClientClosedError: The pool was closed.
         """
-        connection = await self._dial(deadline, wary=True)
-        connection.look_s = math.inf
-        return connection
+        return cast("WatchConnection", await self._dial(deadline, WatchConnection))
 
-    async def _dial(self, deadline: Deadline, *, wary: bool = False) -> Connection:
+    async def _dial(self, deadline: Deadline, kind: type[Connection] = Connection) -> Connection:
         """
         Open a connection where there is none; a failure is the node's.
 
         A request may follow the greeting at once. But where a silent node may be one of several, only the first dial
-        takes that risk, and only if it is not ``wary``.
+        takes that risk. Watches wait for the greeting, which says whether they can share the connection.
         """
-        wary = self.node_id is None and (wary or self.has_failed or self._dialling > 0)
+        wary = kind is WatchConnection or (self.node_id is None and (self.has_failed or self._dialling > 0))
         self._dialling += 1
         try:
-            connection = await self._connect(deadline, answered=self.discovered or wary)
+            connection = await self._connect(deadline, kind, answered=self.discovered or wary)
         except (OSError, UnicodeError) as problem:  # TimeoutError is one of them; no name can be like this one
             self.unreachable = True
             self.note_failure()
@@ -310,14 +310,14 @@ class NodePool:
         self.unreachable, self.refusal = False, None
         return connection
 
-    async def _connect(self, deadline: Deadline, *, answered: bool) -> Connection:
+    async def _connect(self, deadline: Deadline, kind: type[Connection] = Connection, *, answered: bool) -> Connection:
         """Open a private connection with the first dial that succeeds. Only the first dial's error counts."""
         begun, first, kept = deadline.loop.time(), self._first_address, None
         dials: list[asyncio.Task[Connection]] = []
         try:
             while kept is None:
                 if not dials or self._may_redial(len(dials), deadline.loop.time() - begun):
-                    dial = self._open(deadline, first + len(dials), answered=answered)
+                    dial = self._open(deadline, kind, first + len(dials), answered=answered)
                     dials.append(asyncio.create_task(dial, name=f"kvorum client dials {self.endpoint}"))
                     self._redials = [each for each in (*self._redials, *dials[1:][-1:]) if not each.done()]
                 kept = await self._await_dials(dials, begun)
@@ -355,11 +355,13 @@ class NodePool:
         """Whether an answer is expected here, so that silence is news."""
         return not self.has_failed and (self.heard_at > -math.inf or not self.discovered)
 
-    async def _open(self, deadline: Deadline, first_address: int, *, answered: bool) -> Connection:
+    async def _open(
+        self, deadline: Deadline, kind: type[Connection], first_address: int, *, answered: bool
+    ) -> Connection:
         """Dial once and greet the node; if ``answered``, wait until its status is accepted."""
         FIRST_ADDRESS.set(first_address)
         async with asyncio.timeout(min(self._connect_timeout_s, max(0.0, deadline.remaining))):
-            _, protocol = await self._connector(self._new_connection, self._host, self._port)
+            _, protocol = await self._connector(partial(self._new_connection, kind), self._host, self._port)
         connection = cast("Connection", protocol)
         try:
             self._check(connection)
@@ -400,6 +402,7 @@ class NodePool:
             return "it does not say which cluster it belongs to" if self.discovered else ""
         status = node_status(self.endpoint, greeting.result())
         connection.applied_index, connection.node_id = status.applied_index, status.node_id
+        connection.shares_watches = bool(greeting.result().shares_watches)
         objection = self._greeted(status)
         if not objection:
             self.heard_at, connection.greeted = connection.heard_at, True
@@ -430,8 +433,8 @@ class NodePool:
             self._growth = None
             self._wake()
 
-    def _new_connection(self) -> Connection:
-        return Connection(self.endpoint, self._lost, self._wake, self._on_silence, self._stalled, self._token)
+    def _new_connection(self, kind: type[Connection]) -> Connection:
+        return kind(self.endpoint, self._lost, self._wake, self._on_silence, self._stalled, self._token)
 
     async def _wait_for_change(self, deadline: Deadline) -> None:
         self._changed.clear()
@@ -485,9 +488,10 @@ class NodePool:
         return [*self._connections, *self._private]
 
     @property
-    def watches(self) -> list[Connection]:
-        """The connections on which a watch waits."""
-        return [each for each in self._private if each.look_s == math.inf and each.in_flight]
+    def watches(self) -> list[WatchConnection]:
+        """The connections on which watches wait, or which are kept for the next watch."""
+        opened = (each for each in self._private if isinstance(each, WatchConnection))
+        return [each for each in opened if each.is_watched or each.is_kept]
 
     def give_up(self, connection: Connection, *, astray: bool) -> None:
         """Have a connection's calls go elsewhere. It is ``astray`` if other connections lead to another node."""

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Final
 from kvorum_client._topology import core
 from kvorum_client._topology.core import LIVELY_S, Address, Topology, Use
 from kvorum_client._topology.identity import Identity
+from kvorum_client._topology.placement import Placement
 from kvorum_client._topology.survey import Survey
 from kvorum_client.errors import CertificateRefusedError, KvorumError, UnavailableError
 
@@ -86,6 +87,8 @@ class LeaderTracker:
         )
         self.cluster_version: int | None = None
         """As a node of the cluster told it last; 0 from releases before 0.3.0, None before any has answered."""
+        self.placements = {at_leader: Placement(random) for at_leader in (False, True)}
+        """The connections of watches, by whether the watches want the leader."""
         self._identity = Identity()
         self.leader: str | None = None
         """The core's target. This and the next two are its latest choices, kept for the calls of any thread."""
@@ -262,7 +265,7 @@ class LeaderTracker:
         if self._closed:
             return
         topology, now = self.topology, self._gather()
-        watches = [watch for pool in self.pools.values() for watch in pool.watches]
+        watches = [watch for pool in self.pools.values() for watch in pool.watches if watch.is_watched]
         watched = {watch.node_id for watch in watches if watch.node_id is not None}
         self.take_spares(topology.wanted(now, watched))
         for endpoint in topology.questions(now, watched):
@@ -330,6 +333,7 @@ class LeaderTracker:
         if self._timer is not None:
             self._timer.cancel()
         ending = [each for pool in self.pools.values() for each in pool.abort()]
+        ending += [each for placement in self.placements.values() for each in placement.abort()]
         return [*ending, *(task for task in self._questions.values() if task.cancel())]
 
     # --- why calls fail ---------------------------------------------------------------------------------------------

@@ -223,6 +223,25 @@ def test_python_client_lives_in_its_part(closed: Closed, tmp_path: Path) -> None
         db.set("tea", 3)
 
 
+def test_revocation_ends_one_watch_of_a_connection(closed: Closed, tmp_path: Path) -> None:
+    """The program's other watch goes on."""
+    file = tmp_path / "token"
+    file.write_text(closed.run("user", "add", "web"))
+    for right, space in (("read", "kept"), ("write", "kept"), ("read", "taken"), ("write", "taken")):
+        closed.run("grant", "web", right, space)
+    with kvorum.connect(f"kvorum://{closed.cluster.nodes[0].endpoint}?token_file={file}") as db:
+        kept, taken = db.watch(("kept", "k")), db.watch(("taken", "k"))
+        for changes in (kept, taken):
+            with pytest.raises(TimeoutError):
+                changes.next(0.1)
+        closed.run("revoke", "web", "read", "taken")
+        db.set(("taken", "k"), "secret")
+        with pytest.raises(kvorum.PermissionDeniedError):
+            taken.next(60)
+        db.set(("kept", "k"), "news")
+        assert kept.next(60).value == "news"
+
+
 def test_a_right_ends_on_every_node(closed: Closed) -> None:
     """For connections that are open and for watches that wait; so does the token of a user."""
     closed.tokens["ana"] = closed.run("user", "add", "ana")

@@ -106,6 +106,7 @@ class Programs:
                         async for event in watch:
                             self.seen.append(int(event.value))
                             self.note("event", self.written.get(self.seen[-1], self.world.now()))
+                    watch._connection.abort()
 
     async def hold(self):
         async with self.db() as db, db.lock("held", ttl=4):

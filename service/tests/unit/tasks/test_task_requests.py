@@ -9,6 +9,7 @@ import pytest
 
 import kvorum
 from kvorum_client._connections.connection import Connection
+from kvorum_client._connections.watching import WatchConnection
 from kvorum_client.tasks._api import handles
 from kvorum_client.tasks._parent import slots
 from tests.unit.tasks import programs
@@ -20,7 +21,7 @@ clock = programs.clock
 @pytest.fixture
 def sent(monkeypatch):
     """Requests by method, without renewals and questions about the nodes."""
-    counts, call = Counter(), Connection.call
+    counts, call, watch = Counter(), Connection.call, WatchConnection.watch
 
     def counting(connection, method, *arguments, **options):
         if method.name not in {"getStatus", "renewLease"}:
@@ -28,6 +29,7 @@ def sent(monkeypatch):
         return call(connection, method, *arguments, **options)
 
     monkeypatch.setattr(Connection, "call", counting)
+    monkeypatch.setattr(WatchConnection, "watch", lambda *arguments: counts.update(["watch"]) or watch(*arguments))
     return counts
 
 

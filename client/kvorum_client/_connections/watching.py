@@ -1,0 +1,161 @@
+"""
+A connection for watches.
+
+A node that *shares watches* answers each of them when it has something to say, so one connection carries any number.
+Nodes before 0.6.0 answer in order. There a connection belongs to one watch.
+"""
+
+from __future__ import annotations
+
+import math
+from typing import TYPE_CHECKING, Any, Final
+
+from kvorum_client._connections.connection import REQUEST_BYTES_MAX, Connection, ConnectionLostError, look_at, too_large
+from kvorum_client._connections.wire import Method
+from kvorum_client.errors import ProtocolViolationError
+
+if TYPE_CHECKING:
+    import asyncio
+    from collections.abc import Callable
+
+LINGER_S: Final = 60.0
+"""A shared connection without watches stays open for so long: the next wait for a lock needs no handshake."""
+
+_WATCH: Final = Method("watch")
+_REPLY_HEAD: Final = b"\x80\x01\0\x02\0\0\0\x05watch"
+_SEQUENCE: Final = slice(len(_REPLY_HEAD), len(_REPLY_HEAD) + 4)
+
+
+class WatchConnection(Connection):
+    """See the module text."""
+
+    placed_for: str | None = None
+    """For watches that want the leader: the leader's address when they were placed; empty if none was known."""
+
+    def __init__(self, endpoint: str, *arguments: Any) -> None:
+        super().__init__(endpoint, *arguments)
+        self.endpoint = endpoint
+        self.look_s = math.inf
+        self._replies: dict[int, asyncio.Future[Any]] = {}
+        """Of the shared calls that the node has yet to answer, by their sequence numbers."""
+        self._awaited: dict[asyncio.Future[Any], int] = {}
+        """The `watch_id` of each of them for which a watch waits."""
+        self._abandoned: dict[asyncio.Future[Any], int] = {}
+        """That of the others. A new call takes such an id, and so ends the abandoned call without a request."""
+        self._used_at = self._loop.time()
+        """When watches began to wait here."""
+        self._patience_s = LINGER_S
+        self._timer: asyncio.TimerHandle | None = None
+
+    @property
+    def is_watched(self) -> bool:
+        """Whether a watch waits on it."""
+        return bool(self._awaited or self.in_flight)
+
+    @property
+    def is_kept(self) -> bool:
+        """Whether it is shared, and stays open for further watches."""
+        return self._timer is not None
+
+    def watch(self, fields: dict[str, object], patience_s: float) -> asyncio.Future[Any]:
+        """Send a watch call. The future gives the reply, or TimeoutError if nothing comes for ``patience_s``."""
+        sequence, now = self.next_sequence(), self._loop.time()
+        if self.shares_watches:
+            reply = self._call_shared(fields, sequence, now, patience_s)
+        else:
+            message = _WATCH.encode(_WATCH.request(fields), sequence)
+            reply = self.call(_WATCH, sequence, message, now=now, patience_s=patience_s)
+        reply.add_done_callback(look_at)
+        return reply
+
+    def _call_shared(
+        self, fields: dict[str, object], sequence: int, now: float, patience_s: float
+    ) -> asyncio.Future[Any]:
+        assert self._transport is not None
+        watch_id = self._abandoned.popitem()[1] if self._abandoned else sequence
+        message = _WATCH.encode(_WATCH.request({**fields, "watch_id": watch_id}), sequence)
+        if len(message) > REQUEST_BYTES_MAX:
+            raise too_large(len(message), REQUEST_BYTES_MAX)
+        self._log_in(now)
+        if not self._replies:
+            self._used_at = now
+        reply = self._replies[sequence] = self._loop.create_future()
+        self._awaited[reply], self._patience_s = watch_id, patience_s
+        if self._timer is None or self._timer.when() > now + patience_s:
+            self._check_time()
+        if not self._transport.is_closing():
+            self._transport.write(message)
+        return reply
+
+    def leave(self, reply: asyncio.Future[Any] | None) -> None:
+        """A watch needs this connection no more, nor the reply to its call."""
+        if reply is not None:
+            reply.cancel()
+            if reply in self._awaited:
+                self._abandoned[reply] = self._awaited.pop(reply)
+        if self.retired or not self.shares_watches:
+            self.retire()
+        elif self._timer is None:
+            self._check_time()
+
+    def retire(self) -> None:
+        """Take no new calls, and close as soon as no watch waits."""
+        self.retired = True
+        if not self._awaited:
+            super().retire()
+
+    def _check_time(self) -> None:
+        """Close if the node has been silent for too long, or no watch has come; else look again later."""
+        if self._timer is not None:
+            self._timer.cancel()
+        quiet_s = self._loop.time() - max(self.heard_at, self._used_at)
+        left_s = (self._patience_s if self._replies else LINGER_S) - quiet_s
+        if left_s > 0.001:
+            self._timer = self._loop.call_later(min(left_s, self._patience_s), self._check_time)
+            return
+        if self._replies:
+            self._fail_all(TimeoutError)
+            self._on_stall(self, max(self.heard_at, self._used_at))
+        self.abort()
+
+    def _fail_all(self, problem: Callable[[], Exception]) -> None:
+        awaited, self._awaited = self._awaited, {}
+        for reply in awaited:
+            reply.set_exception(problem())
+
+    def data_received(self, data: bytes) -> None:
+        """Spare the scanner's walk if the bytes are exactly one reply."""
+        sequence = int.from_bytes(data[_SEQUENCE])
+        if not self._buffer and sequence in self._replies and (answer := _WATCH.take(data, sequence)) is not None:
+            self.heard_at = self._loop.time()
+            self._answer_watch(sequence, answer)
+        else:
+            super().data_received(data)
+
+    def _deliver(self, message: bytes) -> None:
+        sequence = int.from_bytes(message[_SEQUENCE])
+        if not message.startswith(_REPLY_HEAD) or sequence not in self._replies:
+            super()._deliver(message)
+            return
+        try:
+            answer = _WATCH.decode(message, sequence)
+        except Exception as problem:
+            text = f"the reply cannot be read: {problem}"
+            raise ProtocolViolationError(text) from problem
+        self._answer_watch(sequence, answer)
+
+    def _answer_watch(self, sequence: int, answer: Any) -> None:
+        reply = self._replies.pop(sequence)
+        self._abandoned.pop(reply, None)
+        if self._awaited.pop(reply, None) is not None:
+            reply.set_result(answer)
+        if self.retired:
+            self.retire()
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        """Fail the watches too."""
+        if self._timer is not None:
+            self._timer.cancel()
+        text = f"the connection to {self.endpoint} was lost during watch: {exc or 'closed'}"
+        self._fail_all(lambda: self.failure or ConnectionLostError(text, endpoint=self.endpoint))
+        super().connection_lost(exc)
