@@ -1,4 +1,4 @@
-"""What every worker does beside its jobs: it lines up delayed ones, runs schedules, and clears up after the dead."""
+"""What workers do beside their jobs: they line up delayed ones, run schedules, and clear up after the dead."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import math
 from functools import partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client import WatchRange
 from kvorum_client.recipes import jobs
@@ -14,11 +14,13 @@ from kvorum_client.recipes.taker import CLOCK_S
 from kvorum_client.tasks._logging.failures import log_failure
 from kvorum_client.tasks._stored import joins, schema, steps
 from kvorum_client.tasks._stored.stored_schedules import Runner
+from kvorum_client.toolkit import WATCH_WAIT_S, monotonic
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Sequence
 
     from kvorum_client import KvorumClient, Transaction
+    from kvorum_client.tasks._parent.crew import Crew
     from kvorum_client.tasks._stored.records import Record
     from kvorum_client.tasks._stored.schedules import Schedule
     from kvorum_client.tasks._stored.store import Store
@@ -26,17 +28,19 @@ if TYPE_CHECKING:
 SWEEP_S: Final = 3600.0
 SWEEPS_APART_S: Final = 10.0
 """A sweep takes a dozen requests, so those of many queues take turns."""
+DEPUTY_S: Final = 0.5
+"""A worker does a chore so much later than the worker ahead, and finds nothing to do unless that one hangs."""
 
 
 class Chores:
     """Each chore is a transaction that says when it is due again; a watch brings that time forward."""
 
     def __init__(
-        self, client: KvorumClient, store: Store, queues: Sequence[str], schedules: list[Schedule] | None
+        self, client: KvorumClient, store: Store, crew: Crew, queues: Sequence[str], schedules: list[Schedule] | None
     ) -> None:
         """With None for the declared ``schedules``, it runs no stored ones either."""
         self._indexes = () if schedules is None else (schema.DUE, schema.NUDGE)
-        self._client, self._store, self._queues = client, store, queues
+        self._client, self._store, self._crew, self._queues = client, store, crew, queues
         for schedule in schedules or ():
             schedule.job(store)  # now, and not at its first due time
         self._chores: dict[tuple[str, str], Callable[[Transaction], Awaitable[float]]] = {("reap", ""): self._reap}
@@ -46,7 +50,10 @@ class Chores:
         self._chores["review", ""] = lambda tr: joins.review(store, tr, jobs.wall())
         self._chores |= {("sweep", queue): partial(self._sweep, queue) for queue in queues}
         self._due = dict.fromkeys(self._chores, math.inf)
-        """By the wall clock. Each start of `listen` makes all due."""
+        """By the wall clock. All become due when the worker comes to the front of its crew."""
+        self._late_s = math.inf
+        """How long it leaves a chore to the workers ahead."""
+        self._clock_offset = -math.inf
         self._changed = asyncio.Event()
         self._lapsed: list[Record] | None = None
         """The jobs that the latest try of `_reap` has charged."""
@@ -69,10 +76,18 @@ class Chores:
             self._due[name] = due
             self._changed.set()
 
+    def _make_all_due(self) -> None:
+        for name in self._due:
+            turn = self._queues.index(name[1]) if name[0] == "sweep" else 0
+            self._bring_forward(name, jobs.wall() + turn * SWEEPS_APART_S)
+
     async def step(self) -> None:
         """Do the chores that are due, then wait for the next."""
+        before, self._clock_offset = self._clock_offset, jobs.wall() - monotonic()
+        if self._clock_offset < before - 1:  # the wall clock was set back
+            self._make_all_due()
         for name, chore in self._chores.items():
-            if self._due[name] <= jobs.wall():
+            if self._due[name] + self._late_s <= jobs.wall():
                 self._due[name], due = math.inf, jobs.wall() + 1  # one that fails lets the others have their turn
                 try:
                     due = await self._client.run(chore)
@@ -83,42 +98,72 @@ class Chores:
                     self._bring_forward(name, due)
         self._changed.clear()
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(min(min(self._due.values()) - jobs.wall() + 0.001, CLOCK_S)):
+            async with asyncio.timeout(min(min(self._due.values()) + self._late_s - jobs.wall() + 0.001, CLOCK_S)):
                 await self._changed.wait()
 
-    async def listen(self, worker: str, doubt: Callable[[], None], check: Callable[[], None]) -> None:
+    async def listen(
+        self, worker: str, doubt: Callable[[], None], check: Callable[[], None], wake: Callable[[], None]
+    ) -> None:
         """
-        Hear of delayed jobs, changed schedules and dead workers.
+        Hear of this worker and its places; in front, also of delayed jobs, changed schedules and dead workers.
 
-        ``check`` is called if a job of this worker was cancelled, and ``doubt`` if it may not count as alive any more.
+        ``check`` is called if a job of this worker was cancelled, ``doubt`` if it may not count as alive any more, and
+        ``wake`` if its places may have changed.
         """
-        store = self._store
-        spans = [schema.DELAYED.range(store.space, queue) for queue in self._queues]
-        spans += [kind.range(store.space) for kind in (schema.WORKER, *self._indexes, schema.REVIEW)]
-        async with self._client.watch(ranges=[WatchRange(*span) for span in spans]) as watch:
-            doubt()
-            for name in self._due:
-                turn = self._queues.index(name[1]) if name[0] == "sweep" else 0
-                self._bring_forward(name, jobs.wall() + turn * SWEEPS_APART_S)
-            async for event in watch:
-                if event.type == "clear":
-                    return
-                key = store.parse(event.key)
-                if key.kind not in {schema.WORKER, schema.ALIVE, schema.CHECK}:
-                    if event.value is not None:
-                        self._hear_of(key)
-                elif key.worker == worker and (event.value is None or key.kind is schema.CHECK):
-                    doubt() if event.value is None else check()
-                elif key.kind is schema.ALIVE:  # deleted, or perhaps imported without its lease
-                    self._bring_forward(("reap", ""), 0)
+        version = await self._client.run(lambda tr: tr.get_read_version())
+        doubt()
+        self._late_s, read_at = math.inf, -math.inf
+        with contextlib.closing(self._client.watch(ranges=self._ranges(worker), from_version=version)) as watch:
+            while True:
+                if monotonic() > read_at + CLOCK_S:  # the watch sees only the nearest places, and no lease
+                    read_at = monotonic()
+                    self._crew.forget()
+                await self._crew.refresh()
+                self._take_rank()
+                wake()
+                events, version = await watch.poll(self._ranges(worker), version, WATCH_WAIT_S)
+                for event in events:
+                    if event.type == "clear":
+                        return
+                    self._hear(event, worker, doubt, check)
+
+    def _take_rank(self) -> None:
+        place, before = self._crew.chores, self._late_s
+        self._late_s = len(place.ahead) * DEPUTY_S if place.is_in_front else math.inf
+        if self._late_s < before:
+            self._changed.set()
+            if before == math.inf:
+                self._make_all_due()
+
+    def _ranges(self, worker: str) -> list[WatchRange]:
+        space = self._store.space
+        if self._crew.chores.is_in_front:
+            spans = [schema.DELAYED.range(space, queue) for queue in self._queues]
+            spans += [kind.range(space) for kind in (schema.WORKER, *self._indexes, schema.REVIEW)]
+        else:
+            spans = [(schema.WORKER.key(space, worker), schema.WORKER.range(space, worker)[1])]
+        return [WatchRange(*span) for span in spans + self._crew.spans]
+
+    def _hear(self, event: Any, worker: str, doubt: Callable[[], None], check: Callable[[], None]) -> None:
+        key = self._store.parse(event.key)
+        if key.kind is schema.PLACE:
+            self._crew.hear(event)
+        elif key.kind not in {schema.WORKER, schema.ALIVE, schema.CHECK}:
+            if event.value is not None:
+                self._hear_of(key)
+        elif key.worker == worker and (event.value is None or key.kind is schema.CHECK):
+            doubt() if event.value is None else check()
+        elif key.kind is schema.ALIVE:  # deleted, or perhaps imported without its lease
+            self._bring_forward(("reap", ""), jobs.wall())
 
     def _hear_of(self, key: schema.Key) -> None:
         """Bring forward the chore for which a key was written."""
+        now = jobs.wall()
         if key.kind is schema.DELAYED:
-            self._bring_forward(("delayed", key.queue), key.time)
+            self._bring_forward(("delayed", key.queue), max(key.time, now))
         elif key.kind is schema.DUE:
-            self._bring_forward(("due", key.queue), key.time)
+            self._bring_forward(("due", key.queue), max(key.time, now))
         elif key.kind is schema.NUDGE:
-            self._bring_forward(("schedule", key.name), 0)
+            self._bring_forward(("schedule", key.name), now)
         elif key.kind is schema.REVIEW:
-            self._bring_forward(("review", ""), key.time)
+            self._bring_forward(("review", ""), max(key.time, now))

@@ -28,6 +28,7 @@ from kvorum_client.tasks._attempt.running import RESULT_BYTES_MAX, arun_job, fai
 from kvorum_client.tasks._attempt.stopwatch import Stopwatch, report, timed_out
 from kvorum_client.tasks._logging.failures import log_failure
 from kvorum_client.tasks._parent.chores import Chores
+from kvorum_client.tasks._parent.crew import Crew, Place
 from kvorum_client.tasks._parent.line import Line
 from kvorum_client.tasks._parent.slots import AHEAD_S, Held, Rules, Slots
 from kvorum_client.tasks._stored import joins, schema, steps
@@ -145,7 +146,16 @@ class Engine:
         """The slots for which the program may have tasks."""
         self._line = Line(db.client, self._store, self.queues, self._rules, self._kinds)
         ours = [each for each in app.schedules.values() if each.queue in self.queues] if schedules else None
-        self._chores = Chores(db.client, self._store, self.queues, ours)
+        abilities = (
+            sorted(self.queues),
+            sorted((name, task.is_async, task.options.limit) for name, task in app.tasks.items()),
+            sorted(app._hooks.failures),  # noqa: SLF001 - of this package
+            ours and sorted((each.name, each.when) for each in ours),
+            bool(async_slots),
+        )
+        self._crew = Crew(db.client, self._store.space, abilities, self.id)
+        self._places = {self._async: self._crew.idle["async"], self._blocking: self._crew.idle["blocking"]}
+        self._chores = Chores(db.client, self._store, self._crew, self.queues, ours)
         self._lease: KeptLease | None = None
         self._claims = 0
         self._signed_at = -math.inf
@@ -183,13 +193,14 @@ class Engine:
         """Claim no more. Jobs that still run after ``grace`` seconds are stopped, and keep their attempt."""
         self._deadline = min(self._deadline, monotonic() + grace)
         self._stop.set()
+        self._crew.changed.set()
         if self._draining and self._deadline < math.inf and not self._grace.expired():
             self._grace.reschedule(self._deadline)
 
     async def run(self) -> None:
         """Work until `stop`, through any outage. Raises what no waiting mends, such as missing rights."""
-        listen = partial(self._chores.listen, self.id, self._doubt.set, self._unchecked.set)
-        loops = (self._claim, self._chores.step, self._end, self._sign, self._check, self._guard, listen)
+        listen = partial(self._chores.listen, self.id, self._doubt.set, self._unchecked.set, self._room.set)
+        loops = (self._claim, self._chores.step, self._end, self._sign, self._check, self._guard, listen, self._tell)
         tasks = [asyncio.create_task(self._repeat(step)) for step in loops]
         tasks.append(asyncio.create_task(self._drain(tasks[:2])))
         try:
@@ -286,6 +297,7 @@ class Engine:
             await self._store.check_format(tr, mark=True)
             tr.add_read_conflict_key(schema.WORKER.key(self._store.space, self.id))
             steps.sign(self._store, tr, self.id, lease, self._about)
+            tr.set(self._crew.chores.own, b"true", lease=lease)
             for queue in self.queues:
                 self._store.name_hooks(tr, queue, [*self._app._hooks.failures])  # noqa: SLF001 - of this package
 
@@ -307,6 +319,18 @@ class Engine:
             self._unchecked.set()
         self.ready.set()
         self._wake()
+
+    async def _tell(self) -> None:
+        """Keep its places in the crew."""
+        await self.ready.wait()
+        await self._crew.tell(self._wanted_places, lambda: self._lease.id if self._lease else 0)
+
+    def _wanted_places(self) -> tuple[set[Place], set[Place]]:
+        if self._stop.is_set():
+            return set(), set()
+        kinds, backlog = self._kinds if self._crew.is_large else (), self._line.backlog
+        idle = {self._places[slots] for slots in kinds if slots.free > 0 and slots not in backlog}
+        return {self._crew.chores, *idle}, {self._places[slots] for slots in backlog}
 
     async def _check(self) -> None:
         """Stop the jobs that it has only here, and put back those that it has only in the store. Claims go on."""
@@ -356,25 +380,34 @@ class Engine:
     def _wake(self) -> None:
         """There may be room for more jobs."""
         self._room.set()
+        self._crew.changed.set()
         if self._watching is not None and self._line.has_work:
             if not self._watching.expired():
                 self._watching.reschedule(0)
             self._watching = None
 
     async def _wait_for_work(self) -> None:
-        while not (self._has_room() and self._line.has_work):
+        while True:
             self._room.clear()
+            rest_s = self._line.rest_s(self._places) if self._crew.is_large else None
             if not self._has_room():
                 await self._room.wait()
-                continue
-            try:  # one kind has room and no job in sight
+            elif rest_s is None:
+                break
+            elif rest_s <= 0:
+                return
+            else:
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(rest_s + 0.001):
+                        await self._room.wait()
+        if not self._line.has_work:  # one kind has room and no job in sight
+            try:
                 async with asyncio.timeout(AHEAD_S if self._line.is_moving else None) as self._watching:
                     await (asyncio.Future() if self._line.is_moving else self._line.wait())
             except TimeoutError:
                 pass
             finally:
                 self._watching = None
-            return
 
     async def _claim(self) -> None:
         try:
@@ -389,6 +422,7 @@ class Engine:
             self._line.close()
             self._doubt.set()
             raise
+        self._crew.changed.set()
 
     async def _commit_claim(self) -> None:
         store, tr = self._store, self._client.transaction()

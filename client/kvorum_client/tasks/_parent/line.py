@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client import WatchRange
 from kvorum_client.recipes import jobs
+from kvorum_client.tasks._parent.crew import GLANCE_S, RANK_MAX
 from kvorum_client.tasks._parent.heads import WINDOW_MAX, Heads, first
 from kvorum_client.tasks._stored import schema
 from kvorum_client.tasks._stored.joins import LANE
@@ -19,6 +20,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Collection, Sequence
 
     from kvorum_client import KvorumClient, Transaction, Watch
+    from kvorum_client.tasks._parent.crew import Place
     from kvorum_client.tasks._parent.heads import Lane
     from kvorum_client.tasks._parent.slots import Rules, Slots
     from kvorum_client.tasks._stored.records import Record
@@ -67,6 +69,8 @@ class Line:
         """Kinds of which the last claim has found jobs. The free slots of the other don't lengthen the next read."""
         self._dry: set[Slots] = set()
         """Kinds with nothing in sight to claim."""
+        self.backlog: set[Slots] = set()
+        """Kinds of which the last claim has left jobs, unless it has lost its race."""
         self.is_moving = False
         """Jobs are left of a kind whose slots turn over. So the next claim comes soon, and no watch is needed."""
 
@@ -74,6 +78,13 @@ class Line:
     def has_work(self) -> bool:
         """Whether a kind with room may have a job to claim."""
         return any(slots not in self._dry and slots.wanted for slots in self._kinds)
+
+    def rest_s(self, places: dict[Slots, Place]) -> float | None:
+        """The time until its next look, if workers ahead in these places watch for all jobs that it could begin."""
+        hungry = [places[slots] for slots in self._kinds if slots.free > 0]
+        if any(slots.wanted for slots in self.backlog) or any(not each.is_taken or each.is_in_front for each in hungry):
+            return None
+        return self._looked_at + GLANCE_S * min((len(each.ahead) for each in hungry), default=RANK_MAX) - monotonic()
 
     async def choose(self, tr: Transaction) -> list[tuple[Record, Rules]]:
         """The jobs to claim. Those that would block the common lane are moved to their task's own."""
@@ -113,6 +124,7 @@ class Line:
         """Note what the next claim can expect. ``left`` are the kinds that may still have jobs."""
         self._is_clearing = aside > PAGE or (aside > 0 and is_cut_short)
         self._dry = set() if self._is_clearing else {*self._kinds} - left
+        self.backlog = left
         self.is_moving = not all(slots.is_stalled for slots in left)
 
     async def _first(self, tr: Transaction, lanes: list[Lane], limit: int) -> tuple[list[Record], set[Slots | None]]:
@@ -187,7 +199,7 @@ class Line:
             self._spread = max(self._spread * 0.9, 1)
             self._patience_s = 0 if self._spread < 2 else self._patience_s / 2
         else:
-            self._spread, self._dry = min(self._spread * 2, WINDOW_MAX), set()
+            self._spread, self._dry, self.backlog = min(self._spread * 2, WINDOW_MAX), set(), set()
             self._patience_s = min(self._patience_s * 2 + PATIENCE_S_MAX / 16, PATIENCE_S_MAX)
 
     async def wait(self) -> None:

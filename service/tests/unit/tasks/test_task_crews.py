@@ -1,0 +1,103 @@
+"""Many workers on one queue: what a job costs, and who steps in for whom."""
+
+from __future__ import annotations
+
+import asyncio
+
+import pytest
+
+from kvorum_client.tasks._parent.crew import FRONT
+from kvorum_client.tasks._stored import schema
+from tests.unit.tasks import programs, test_task_requests
+from tests.unit.tasks.programs import Program, simulated
+
+clock, sent = programs.clock, test_task_requests.sent
+
+
+async def crew_of(site, count, roster="blocking", **options):
+    """Idle workers, in the order of a roster. Their leases outlast each test."""
+    workers = await asyncio.gather(*(Program(site, f"w{n}").work(**{"ttl": 60} | options) for n in range(count)))
+    await asyncio.sleep(2)
+    return sorted(workers, key=lambda each: each.engine._crew.idle.get(roster, each.engine._crew.chores).own)
+
+
+@pytest.mark.parametrize(("delay", "slots", "most"), [(0, 2, 20), (0.1, 2, 30), (0, 1, 40)])
+@simulated
+async def test_job_wakes_only_the_front_of_a_crew(site, sent, delay, slots, most):
+    """Each worker that watches makes two requests. A worker with one slot leaves its roster and comes back."""
+    await crew_of(site, 20, slots=slots)
+    program = Program(site, "a")
+    sent.clear()
+    for number in range(10):
+        assert await (await program.nap.using(delay=delay).aenqueue(number, 0.05)).aresult(1) == number
+        await asyncio.sleep(0.1)
+
+    assert sent.total() - sent["ping"] <= 10 * most
+
+
+@simulated
+async def test_each_job_finds_the_next_free_worker(site):
+    workers, program = await crew_of(site, 12), Program(site, "a")
+    for number in range(12):
+        await program.nap.aenqueue(number, 60)
+        await asyncio.sleep(0.3)
+        assert sum(len(each.inside) for each in workers) == number + 1
+
+
+@simulated
+async def test_backlog_reaches_all_workers(site):
+    workers = await crew_of(site, 30)
+    await Program(site, "a").fill(range(30), seconds=60)
+    await site.until(lambda: all(each.inside for each in workers), 1.5)
+
+
+@simulated
+async def test_job_begins_while_the_whole_front_hangs(site):
+    for worker in (await crew_of(site, 6))[:FRONT]:
+        site.cut(worker.name)
+    assert await (await Program(site, "a").nap.aenqueue(1)).aresult(2) == 1
+
+
+@pytest.mark.parametrize(("count", "ttl", "within_s"), [(FRONT - 1, 60, 3), (FRONT, 3, 6)])
+@simulated
+async def test_chores_pass_on_from_workers_that_hang(site, count, ttl, within_s):
+    """A deputy does not wait for the end of a lease."""
+    for worker in (await crew_of(site, 6, "chores", ttl=ttl))[:count]:
+        site.cut(worker.name)
+    assert await (await Program(site, "a").nap.using(delay=0.2).aenqueue(1)).aresult(within_s) == 1
+
+
+@simulated
+async def test_stopping_workers_hand_over_while_their_jobs_run_on(site):
+    workers, program = await crew_of(site, FRONT + 1, "chores"), Program(site, "a")
+    jobs = await program.fill(range(FRONT + 1), seconds=60)
+    await site.until(lambda: all(each.inside for each in workers))
+    await jobs[workers[-1].inside[0]].acancel()
+    for worker in workers[:FRONT]:
+        worker.engine.stop()
+
+    assert await (await program.nap.using(delay=0.2).aenqueue("late")).aresult(1) == "late"
+
+
+@simulated
+async def test_worker_with_another_task_relies_on_nobody(site):
+    await crew_of(site, 12)
+    newer = Program(site, "newer")
+    task = newer.app.task(name="new")(newer._nap)
+    await newer.work()
+    for number in range(5):
+        await asyncio.sleep(0.3)
+        assert await (await task.aenqueue(number)).aresult(0.5) == number
+
+
+@simulated
+async def test_imported_places_hold_nobody_up(site):
+    """An import drops leases, so these places would never end."""
+    program = await Program(site, "a").work()
+    store = program.app.store
+    crew = store.parse(program.engine._crew.chores.own).crew
+    for lot in range(5):
+        await program.db.client.set(schema.PLACE.key(store.space, crew, "chores", lot, "gone"), b"true")
+
+    assert await (await program.nap.using(delay=0.2).aenqueue(1)).aresult(1) == 1
+    assert len(await program.db.client.get_range(*schema.PLACE.range(store.space))) == 1
