@@ -624,9 +624,11 @@ struct GetNodeInfoResponse {
   20: optional string error_code,
 }
 
+/** With `backs_off`, the writes of this connection are refused early when the cluster is overloaded. */
 struct GetStatusRequest {
   1: optional string auth_token,
   43: optional bool with_overview,
+  49: optional bool backs_off,
 }
 
 /**

@@ -143,6 +143,20 @@ groups:
           description: "{{ $labels.namespace }}/{{ $labels.job }} refuses or times out {{ $value | humanize }} writes per second."
           runbook_url: docs/operations/runbooks.md#kvorumfailedproposals
 
+      # The address is no label, or the alert would begin anew whenever another client is the heaviest.
+      - alert: KvorumOverloaded
+        expr: sum by (namespace, job) (rate(kvorum_admission_shed_total[2m])) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: kvorum gets more writes than it can take
+          description: >-
+            {{ $labels.namespace }}/{{ $labels.job }} refuses {{ $value | humanize }} writes per second.
+            {{- range printf "topk(1, kvorum_admission_client_share{namespace=%q, job=%q} and on (namespace, job, pod) rate(kvorum_admission_shed_total[2m]) > 0)" $labels.namespace $labels.job | query }}
+            The heaviest client is {{ .Labels.address }}, with {{ .Value | humanizePercentage }} of the waiting work.{{ end }}
+          runbook_url: docs/operations/runbooks.md#kvorumoverloaded
+
       # Conflicts and mistakes of clients do not count as errors.
       - alert: KvorumRpcErrors
         expr: >-

@@ -636,6 +636,7 @@ def _thrift_settings(
         port=settings.client_port,
         hosts=settings.deployment.listen,
         request_timeout_s=settings.request_timeout_s,
+        leader_wait_s=settings.leader_wait_s,
         key_bytes_max=limits.max_key_bytes,
         value_bytes_max=limits.max_value_bytes,
         transaction_bytes_max=limits.max_transaction_bytes,

@@ -65,7 +65,7 @@ _FULL_TEXT: Final = (
 OLD_RIGHTS_S: Final = 0.25
 """A write that was allowed before rights were changed may wait this long for the log."""
 
-_OLD_RIGHTS: Final = Refusal(
+OLD_RIGHTS: Final = Refusal(
     ErrorCode.UNAVAILABLE, "rights were changed while this write waited for the log; nothing was done, ask again"
 )
 
@@ -577,7 +577,7 @@ class Proposals:
             self._queue_bytes -= sum(len(item.payload) for item in old)
             self.refused_total += len(old)
             for item in old:
-                item.pending.decided(0, _OLD_RIGHTS)
+                item.pending.decided(0, OLD_RIGHTS)
 
     def expire(self, now: float) -> None:
         """Answer whoever ran out of time; called a few times a second and after a revival."""

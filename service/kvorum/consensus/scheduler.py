@@ -41,14 +41,18 @@ class Job(Protocol):
 class Scheduler:
     """See the module text."""
 
-    def __init__(self, clock: Callable[[], float], soon: Callable[[Callable[[], None]], object]) -> None:
+    def __init__(
+        self, clock: Callable[[], float], soon: Callable[[Callable[[], None]], object], slices: int = 1
+    ) -> None:
         """
         Begin idle.
 
         Args:
             clock: Monotonic seconds.
             soon: Calls back in the next turn of the loop: ``loop.call_soon``.
+            slices: How many it has in each turn.
         """
+        self._slices = slices
         self._clock = clock
         self._soon = soon
         self._queues: tuple[deque[Job], ...] = tuple(deque() for _ in range(len(LEVEL_S) + 1))
@@ -82,7 +86,7 @@ class Scheduler:
         return await draw.drawn
 
     def _has_time(self) -> bool:
-        return self._spent_s < SLICE_S and self._steps < STEPS_MAX
+        return self._spent_s < self._slices * SLICE_S and self._steps < self._slices * STEPS_MAX
 
     def _book(self) -> None:
         if not self._booked:

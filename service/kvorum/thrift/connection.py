@@ -20,6 +20,7 @@ from kvorum.security.handshakes import write as write_secured
 from kvorum.thrift.adapter.aside import is_retried
 from kvorum.thrift.adapter.call import AbsentRequestCall, Call, UnknownMethodCall
 from kvorum.thrift.adapter.shared_watches import SharedWatches
+from kvorum.thrift.admission import Flow
 from kvorum.thrift.intake import LARGE_BYTES
 from kvorum.thrift.protocol import codec
 from kvorum.thrift.protocol.scanner import Malformed, MalformedError, Progress, Scanner
@@ -82,6 +83,9 @@ READ_AHEAD_BYTES: Final = 512 * 1024
 
 TURN_CALLS_MAX: Final = 64
 """Requests taken from one connection before others get a turn: about half a millisecond."""
+
+FEW_BYTES: Final = 512
+"""So little is parsed at once, as every renewal and probe is. More takes its turn in `Edge.parsing`."""
 
 SCAN_STEPS: Final = 1000
 """Values scanned before others get a turn: a quarter of a millisecond."""
@@ -172,6 +176,7 @@ class Connection(asyncio.Protocol):
         "address",
         "closed",
         "edge",
+        "flow",
         "half_closed",
         "held",
         "held_since",
@@ -232,6 +237,7 @@ class Connection(asyncio.Protocol):
         self.marked = False
         """No further `Host.mark` is needed: a flush will come, is under way, or is pointless."""
         self.running = 0
+        self.flow = Flow()
         self.closed = False
         self.received = 0.0
         """When bytes last came, on the edge's clock."""
@@ -331,6 +337,7 @@ class Connection(asyncio.Protocol):
             return
         if self._rest:
             self._rest += data
+            self._pause()
             self._note_held()
         elif self._partial:
             self._partial += data
@@ -339,8 +346,18 @@ class Connection(asyncio.Protocol):
             scanner, size = self._scanner, len(self._partial)
             if size and scanner is not None and max(size, scanner.need - size) > LARGE_BYTES:
                 self._wait_for_turn(len(data))
+        elif len(data) > FEW_BYTES:
+            self._parse_in_turn(data)
         else:
             self._parse(data, 0)
+
+    def _parse_in_turn(self, data: bytes) -> None:
+        if self._busy or not self._has_form:
+            self._parse(data, 0)
+            return
+        self._rest, self._busy = data, True
+        self.edge.parsing.begin(self)
+        self._note_held()
 
     # --- bytes to calls ---------------------------------------------------------------------------------------------
 
@@ -788,6 +805,7 @@ class Connection(asyncio.Protocol):
         """Whether another request may be taken before some are answered."""
         return (
             len(self._calls) < calls_max
+            and (len(self.flow.waiting) < calls_max // 8 or self.flow.backs_off)
             and self._weight <= LARGE_CALLS_BYTES_MAX
             and self._calls_bytes <= READ_AHEAD_BYTES
         )

@@ -51,6 +51,7 @@ class Enforcement:
         self._limit_all()
         if changed and records.closed:
             self._edge.routing.rights_changed()
+            self._edge.admission.rights_changed_at = self._edge.clock()
         if self._timer is not None:
             self._timer.cancel()
         self._look()

@@ -81,6 +81,18 @@ def edge_metrics(server: ThriftServer) -> Iterable[Metric]:
     yield from _connections(server)
 
 
+def _admission(server: ThriftServer) -> Iterable[Metric]:
+    admission = server.edge.admission
+    yield gauge("kvorum_admission_waiting_writes", "Writes that wait for room in the log.", admission.waiting_count)
+    yield counter("kvorum_admission_shed_total", "Writes that were refused for overload.", admission.shed_total)
+    yield Metric(
+        "kvorum_admission_client_share",
+        "gauge",
+        "Share of the recently waiting work that came from the client at `address`. Only the ten largest are shown.",
+        [({"address": address}, share) for address, _, share in admission.heavy_clients.shares(server.edge.clock())],
+    )
+
+
 def _connections(server: ThriftServer) -> Iterable[Metric]:
     yield gauge("kvorum_client_connections", "Open client connections.", server.connection_count)
     yield gauge("kvorum_watches", "Open watches.", server.edge.methods["watch"].in_flight)
@@ -115,3 +127,4 @@ def _connections(server: ThriftServer) -> Iterable[Metric]:
         "Idle connections closed to make room for new ones.",
         server.connections_displaced,
     )
+    yield from _admission(server)

@@ -16,6 +16,7 @@ class ThriftSettings:
     """0 takes any free port; `ThriftServer.port` tells which."""
     hosts: tuple[str, ...] = EVERYWHERE
     request_timeout_s: float = 10.0
+    leader_wait_s: float = 4.0
     key_bytes_max: int = limits.KEY_BYTES_MAX
     value_bytes_max: int = limits.VALUE_BYTES_MAX
     transaction_bytes_max: int = limits.TRANSACTION_BYTES_MAX

@@ -781,6 +781,26 @@ tests:
               description: "db/bad uses 81% of its leases; at 100% it refuses more of them from every client."
               runbook_url: docs/operations/runbooks.md#kvorumlimitnear
 
+  # KvorumOverloaded: One cluster sheds writes for ten minutes, another for one.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_admission_shed_total{namespace="db", job="bad", pod="k-0"}', values: 0+600x10 6000x20}
+      - {series: 'kvorum_admission_client_share{namespace="db", job="bad", pod="k-0", address="10.0.0.7"}', values: 0.8x10}
+      - {series: 'kvorum_admission_client_share{namespace="db", job="bad", pod="k-0", address="10.0.0.8"}', values: 0.2x10}
+      - {series: 'kvorum_admission_shed_total{namespace="db", job="good", pod="k-0"}', values: 0 600x30}
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: KvorumOverloaded
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: bad}
+            exp_annotations:
+              summary: kvorum gets more writes than it can take
+              description: db/bad refuses 10 writes per second. The heaviest client is 10.0.0.7, with 80% of the waiting work.
+              runbook_url: docs/operations/runbooks.md#kvorumoverloaded
+      - eval_time: 14m
+        alertname: KvorumOverloaded
+        exp_alerts: []
+
   # KvorumNodeSick: One node stays sick for a while, another flaps; one was sick for two minutes.
   - interval: 1m
     input_series:

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from kvorum.core.operations import Applied
     from kvorum.security.rights import Rights
     from kvorum.thrift.adapter.edge import Edge
+    from kvorum.thrift.admission import Flow
     from kvorum.thrift.rules import Method
     from kvorum.thrift.settings import ThriftSettings
 
@@ -38,6 +39,7 @@ if TYPE_CHECKING:
         """What a call needs of its connection."""
 
         edge: Edge
+        flow: Flow
         address: str
         proofs: tuple[str, ...]
         """What it has shown to say who it is, the most important first; see `security.access`."""
@@ -255,15 +257,20 @@ class Call(ABC):
 class WriteCall(Call):
     """A request that goes through the log; see `core.ports.PendingWrite`."""
 
-    __slots__ = ()
+    __slots__ = ("entered", "load", "work")
+    work: int
+    entered: float
+    load: int
+    """Set by `admission.Admission`: its work, when it entered the window, and the work in there; 0 if it is light."""
 
     def propose(self, body: bytes, identity: tuple[bytes, int] | None) -> None:
         """Hand an encoded operation to routing, with its checked client id and request id."""
         body = body if identity is None else identified(body, *identity)
-        self.connection.edge.routing.write(body, self, self.received, self.deadline)
+        self.connection.edge.admission.write(body, self)
 
     def decided(self, index: Index, outcome: Applied | Refusal) -> None:
         """The write was applied at ``index`` or refused."""
+        self.connection.edge.admission.decided(self, index)
         if isinstance(outcome, Refusal):
             self.fail(outcome)
         else:

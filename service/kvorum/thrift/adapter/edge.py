@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Final
 
+from kvorum.consensus.scheduler import Scheduler
 from kvorum.core.limits import WHOLE_RESPONSES_BYTES_MAX
 from kvorum.security.access import Access, Audit
 from kvorum.thrift.adapter.watchers import Watchers
+from kvorum.thrift.admission import Admission
 from kvorum.thrift.budget import STRANGERS_BYTES_MAX, Backlog, Budget, backlog_bytes_max
 from kvorum.thrift.diagnostics import RecentAverage
 from kvorum.thrift.faults import FaultInjector
@@ -20,12 +22,14 @@ if TYPE_CHECKING:
 
     import structlog
 
-    from kvorum.consensus.scheduler import Scheduler
     from kvorum.core.ports import EngineStatistics
     from kvorum.security.service_accounts import ServiceAccounts
     from kvorum.thrift.adapter.aside import Aside
     from kvorum.thrift.adapter.ports import AppliedState, Routing
     from kvorum.thrift.settings import ThriftSettings
+
+PARSING_SLICES: Final = 10
+"""Enough to read twice the capacity. With less, requests would grow old unseen, in their sockets."""
 
 
 class Edge:
@@ -49,6 +53,8 @@ class Edge:
         self.state = state
         self.settings = settings
         self.scheduler = scheduler
+        self.parsing = Scheduler(clock, lambda call: self.later(0.0, call), PARSING_SLICES)
+        """Bounds the time that newly received requests take from one turn of the loop."""
         self.clock = clock
         self.wall = wall
         self.engine_statistics = engine_statistics
@@ -73,6 +79,7 @@ class Edge:
         self.methods = {name: Method(name) for name in codec.METHODS}
         self.unknown_method = Method(UNKNOWN_METHOD)
         self.access = Access()
+        self.admission = Admission(self, logger)
         self.service_accounts: ServiceAccounts | None = None
         """Checks tokens of Kubernetes; None: they prove nothing."""
         self.overview: Callable[[bool], str] | None = None

@@ -123,6 +123,7 @@ class StatusCall(ForEverybody, Call, method="getStatus"):
         """Ask routing."""
         edge = self.connection.edge
         status = {**diagnostics.status(edge.routing.report()), "shares_watches": True}
+        self.connection.flow.backs_off |= bool(request.backs_off)
         if request.with_overview and edge.overview is not None:
             rights = self.connection.rights
             status = {**status, "overview": edge.overview(rights is None or rights.user != ANONYMOUS)}

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
     from kvorum.core.ids import Index
     from kvorum.core.operations import Applied
     from kvorum.security.rights import Rights
+    from kvorum.thrift.adapter.edge import Edge
 
 
 class SetCall(WriteCall, method="setKey", fault=FaultTarget.SET):
@@ -44,8 +45,8 @@ class SetCall(WriteCall, method="setKey", fault=FaultTarget.SET):
         return refusal
 
     def start(self) -> None:
-        """`Call.start`, the checks and `propose` in one function, for this is the most frequent write."""
-        key, value, family, deadline_ms, client_id, request_id, lease_id, ttl_ms = self.request
+        """`Call.start` and `propose` in few steps, for this is the most frequent write."""
+        key, value, _, deadline_ms, _, _, _, _ = self.request
         if key is None:
             refuse_missing("key")
         if value is None:
@@ -54,12 +55,16 @@ class SetCall(WriteCall, method="setKey", fault=FaultTarget.SET):
         if edge.faults.armed and self.injected_fault(deadline_ms, edge.timeout_s):
             return
         received = self.received
-        deadline = (
+        self.deadline = (
             received + edge.timeout_s if deadline_ms is None else deadline_of(received, edge.timeout_s, deadline_ms)
         )
+        edge.admission.write(self._encode(edge), self)
+
+    def _encode(self, edge: Edge) -> bytes:
+        key, value, family, _, client_id, request_id, lease_id, ttl_ms = self.request
         if family:
             family = checked_family(family)
-        identity = None if client_id is None and request_id is None else checked_identity(client_id, request_id)
+        identity = checked_identity(client_id, request_id)
         if not 0 < len(key) <= edge.key_bytes_max:
             check_key(key, edge.key_bytes_max)
         if len(value) > edge.value_bytes_max:
@@ -68,11 +73,8 @@ class SetCall(WriteCall, method="setKey", fault=FaultTarget.SET):
         if lease_id is not None or ttl_ms is not None:
             mutation = Mutation(MutationKind.SET, family, key, value)
             body = encode_operation(bind_checked(mutation, lease_id, ttl_ms, edge.state.cluster_version))
-            if identity is not None:
-                body = identified(body, *identity)
-        else:
-            body = encode_set(family, key, value) if identity is None else identify_set(family, key, value, *identity)
-        edge.routing.write(body, self, received, deadline)
+            return body if identity is None else identified(body, *identity)
+        return encode_set(family, key, value) if identity is None else identify_set(family, key, value, *identity)
 
     def success_reply(self, index: Index, applied: Applied) -> bytes:  # noqa: ARG002 - the reply carries neither
         """Encode success."""
@@ -101,7 +103,7 @@ class DeleteCall(WriteCall, method="deleteKey", fault=FaultTarget.DELETE):
         body = encode_delete(family, key)
         if identity is not None:
             body = identified(body, *identity)
-        edge.routing.write(body, self, self.received, self.deadline)
+        edge.admission.write(body, self)
 
     def success_reply(self, index: Index, applied: Applied) -> bytes:  # noqa: ARG002 - the reply carries neither
         """Encode success."""

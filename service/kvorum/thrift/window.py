@@ -1,0 +1,57 @@
+"""
+How much work a node lets into the log at once (docs/design.md#overload).
+
+The window holds what the cluster decides in a few times its *base latency*: the time of a write that meets no queue.
+So slow disks and distant nodes get a large window, and a busy processor a small one.
+"""
+
+from __future__ import annotations
+
+from math import inf
+from typing import Final
+
+SIZE_MIN: Final = 512
+"""In operations: some 10 ms of large commits, and enough small writes for full groups."""
+
+GAIN: Final = 3
+QUEUE_S_MAX: Final = 0.25
+"""A write may take this many times the base latency, but no more than this much longer."""
+
+PROBE_S: Final = 3.0
+"""
+How often the window shrinks for two rounds, so that the base latency shows.
+
+All nodes do that at the same wall time. A node that did it alone would take the others' queue for the base latency.
+"""
+
+
+class Window:
+    """See the module text."""
+
+    def __init__(self) -> None:
+        self.size: float = SIZE_MIN
+        self.base_s = 0.0
+        self._least_s = inf
+        self._period = self._probed_at = -inf
+        self._is_draining = False
+        """The first round of a probe still meets the queue of the other nodes."""
+
+    def probe(self, now: float, wall: float, load: int) -> None:
+        """Shrink, if a new period has begun. ``load`` is the work in the log."""
+        if wall // PROBE_S != self._period:
+            self._period, self._probed_at, self._least_s = wall // PROBE_S, now, inf
+            self.size = max(SIZE_MIN, load / (GAIN + 1))
+            self._is_draining = True
+
+    def note(self, entered: float, now: float, load: int) -> None:
+        """A write is decided. ``load`` is the work that was in the log once the write had entered."""
+        latency_s = now - entered
+        if entered < self._probed_at or latency_s <= 0:
+            return
+        if self._is_draining:
+            self._is_draining, self._probed_at = False, now
+            return
+        if latency_s < self._least_s:
+            self._least_s = self.base_s = latency_s
+        fitting = load * min(GAIN * self.base_s, self.base_s + QUEUE_S_MAX) / latency_s
+        self.size = max(self.size, fitting) if fitting >= load else max(SIZE_MIN, min(self.size, fitting))
