@@ -112,7 +112,7 @@ class UnavailableError(KvorumError):
 
 
 class OverloadedError(UnavailableError):
-    """The cluster refused more work for the whole time of the call; nothing was done."""
+    """The cluster has more work than it can take, and this call could wait no longer; nothing was done."""
 
 
 class StaleReadError(UnavailableError):

@@ -7,12 +7,14 @@ import contextlib
 import math
 import os
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING, Any, Final, cast
 
 from kvorum_client._base.retry import Backoff, Deadline, Retry, error_of, rule_of
 from kvorum_client._calls.fence import Fence, must_wait
 from kvorum_client._calls.sessions import Sessions, random_client_id
 from kvorum_client._calls.starts import Starts
+from kvorum_client._calls.throttle import Throttle
 from kvorum_client._connections.connection import REQUEST_BYTES_MAX, ConnectionLostError
 from kvorum_client._connections.dialling import connect_tcp
 from kvorum_client._connections.pool import NodePool
@@ -24,6 +26,7 @@ from kvorum_client.errors import (
     InvalidRequestError,
     KvorumError,
     OutcomeUnknownError,
+    OverloadedError,
     ProtocolViolationError,
     ReadTimeoutError,
     UnavailableError,
@@ -58,6 +61,10 @@ _DOUBTED: Final = frozenset({"NOT_LEADER", "UNAVAILABLE", "TIMEOUT"})
 
 NOTHING_NEW: Final = frozenset({"getReadVersion", "snapshotGet", "snapshotGetRange", "renewLease"})
 """Methods whose replies show no data, or only those of a version that the client named."""
+
+_WRITES: Final = frozenset(name for name, kind in METHODS.items() if kind is CallKind.WRITE)
+THROTTLED: Final = _WRITES - {"grantLease", "revokeLease", "fence"}
+"""Locks do not wait behind a program's other writes, and those writes wait for the fence."""
 
 _MAY_BE_THE_CLUSTER: Final = frozenset({UnavailableError, ReadTimeoutError, OutcomeUnknownError})
 """Errors that a missing quorum or leader explains; the others have reasons of their own."""
@@ -100,6 +107,39 @@ class Sent:
     budget: float
     unsent: bytes | None = None
     """The request, if it is too large for a line."""
+
+
+class _Failures:
+    """What the failed attempts of one call have shown."""
+
+    latest: KvorumError | None = None
+    answer: KvorumError | None = None
+    """The latest failure that came from a node."""
+    unknown = False
+    pauses = 0
+
+    def __init__(self) -> None:
+        self.endpoints: set[str] = set()
+
+    def add(self, problem: KvorumError, retry: Retry, endpoint: str, *, repeatable: bool, closed: bool) -> None:
+        """Raises if the write may have been done, and cannot be repeated."""
+        self.latest = problem
+        self.answer = problem if problem.code is not None else self.answer
+        self.endpoints.add(endpoint)
+        if retry is Retry.UNKNOWN:
+            # A peer that does not speak the contract will not learn it within the budget.
+            if not repeatable or closed or isinstance(problem, ProtocolViolationError):
+                raise _as_unknown(problem) from problem
+            self.unknown = True
+
+    def is_for_throttle(self, name: str) -> bool:
+        """Whether the throttle takes the write back. Safety: its next try has a new identity."""
+        return isinstance(self.latest, OverloadedError) and name in THROTTLED and not self.unknown
+
+    def leave_unknown(self, fields: dict[str, object]) -> bool:
+        """Whether the write may have been done."""
+        is_decided = "client_id" in fields and self.latest is not None and self.latest.code in _DECIDED_BY_APPLY
+        return self.unknown and not is_decided
 
 
 class _Forks:
@@ -160,6 +200,7 @@ class Caller:
         self.join_in_doubt = False
         """Whether the fate of a lock request that was given up is still unknown. A long outage must not add more."""
         self._starts = Starts()
+        self._throttle = Throttle(random)
         self._fence = Fence(self._write_unseen, self.nodes, self._fault)
         self._waiting = None if on_wait is None else Waiting(self.nodes.look, on_wait)
         self.diagnose: Callable[[], str | None] = lambda: None
@@ -213,6 +254,7 @@ class Caller:
     def _abort(self) -> list[asyncio.Future[Any]]:
         """End all tasks and connections; gives what is done when they are gone."""
         self._closed = True
+        self._throttle.end()
         starts = [start for start in self._starts.pending if start.cancel()]
         waiting = () if self._waiting is None else self._waiting.abort()
         return [*starts, *waiting, *self._fence.abort(), *self.nodes.abort()]
@@ -282,7 +324,7 @@ class Caller:
         if starts and name != "renewLease" and asyncio.current_task() not in starts:
             await asyncio.wait(starts, timeout=deadline.remaining)
         if self._observer is None and self._waiting is None:
-            reply = await self._identified(
+            reply = await self._throttled(
                 name, fields, deadline, UNSEEN, prefer_leader=prefer_leader, retry_unknown=retry_unknown, fenced=fenced
             )
         else:
@@ -300,7 +342,7 @@ class Caller:
             seen = observer.call_begun(name, cast("str | None", fields.get("column_family")))
         try:
             with self.waiting():
-                reply = await self._identified(name, fields, deadline, seen, **options)
+                reply = await self._throttled(name, fields, deadline, seen, **options)
         except BaseException as problem:
             if observer is not None:
                 observer.call_ended(seen, problem)
@@ -308,6 +350,12 @@ class Caller:
         if observer is not None:
             observer.call_ended(seen, None)
         return reply
+
+    def _throttled(self, name: str, fields: dict[str, object], deadline: Deadline, seen: Any, **options: bool) -> Any:
+        """Give the coroutine of a call."""
+        if name in THROTTLED:
+            return self._throttle.send(partial(self._identified, name, fields, deadline, seen, **options), deadline)
+        return self._identified(name, fields, deadline, seen, **options)
 
     async def _identified(
         self,
@@ -376,25 +424,11 @@ class Caller:
     ) -> Any:
         """All attempts of one call; a write that may have been done is tried again only if it is ``repeatable``."""
         only_once = kind is CallKind.WRITE and not repeatable
-        if not self._reads_at_leader and kind not in (CallKind.WRITE, CallKind.RENEWAL):
-            prefer_leader = False
+        prefer_leader = self._goes_to_leader(kind, prefer_leader=prefer_leader)
         attempt_s = math.inf if only_once else min(self.settings.attempt_timeout_s, deadline.attempt_s)
         pool = sent.pool if sent else self.nodes.known_leader(deadline) if prefer_leader else None
-        avoid: set[str] = set()
-        problem: KvorumError | None = None
-        answer: KvorumError | None = None
-        unknown = False
-        pauses = 0
-        # Every node is tried once before the next pause, so only the time needs a bound.
-        while True:
-            if pool is None:
-                if avoid and self.nodes.all_tried(avoid):
-                    avoid.clear()
-                    pauses += 1
-                    await self._pause(pauses, deadline)
-                pool = await self._choose(kind, avoid, deadline, prefer_leader=prefer_leader, again=problem is not None)
-                if pool is None:
-                    break
+        failed = _Failures()
+        while pool := pool or await self._next_node(kind, failed, deadline, prefer_leader=prefer_leader):
             try:
                 if sent is not None:
                     return await self._finish(sent, method, kind, deadline)
@@ -402,26 +436,35 @@ class Caller:
                     pool, method, kind, fields, deadline=deadline, attempt_s=attempt_s, movable=not only_once, seen=seen
                 )
             except KvorumError as failure:
-                problem, sent = failure, None
-                answer = failure if failure.code is not None else answer
-            avoid.add(pool.endpoint)
+                problem = failure
             retry = self._judge(problem, kind, pool, seen)
-            if retry is Retry.UNKNOWN:
-                # A peer that does not speak the contract will not learn it within the budget.
-                if not repeatable or self._closed or isinstance(problem, ProtocolViolationError):
-                    raise _as_unknown(problem) from problem
-                unknown = True
-            if retry is Retry.FAIL:
+            failed.add(problem, retry, pool.endpoint, repeatable=repeatable, closed=self._closed)
+            if not await self._goes_on(method.name, retry, failed, deadline):
                 break
-            if retry is Retry.PAUSE:
-                pauses += 1
-                await self._pause(pauses, deadline)
-            pool = None
-        if "client_id" in fields and problem is not None and problem.code in _DECIDED_BY_APPLY:
-            unknown = False
-        survey = self.nodes.survey
-        fault = self.diagnose() or (survey.fault if survey is not None and survey.at >= deadline.begun else None)
-        raise _final(self.nodes.cause(problem), answer, method.name, kind, unknown=unknown, fault=fault)
+            pool = sent = None
+        cause, unknown = self.nodes.cause(failed.latest), failed.leave_unknown(fields)
+        raise _final(cause, failed.answer, method.name, kind, unknown=unknown, fault=self._fault(deadline))
+
+    def _goes_to_leader(self, kind: CallKind, *, prefer_leader: bool) -> bool:
+        return prefer_leader and (self._reads_at_leader or kind in (CallKind.WRITE, CallKind.RENEWAL))
+
+    async def _goes_on(self, name: str, retry: Retry, failed: _Failures, deadline: Deadline) -> bool:
+        """Whether a failed attempt is followed by another; returns when that one is due."""
+        if retry is Retry.FAIL or failed.is_for_throttle(name):
+            return False
+        if retry is Retry.PAUSE:
+            await self._pause(failed, deadline)
+        return True
+
+    async def _next_node(
+        self, kind: CallKind, failed: _Failures, deadline: Deadline, *, prefer_leader: bool
+    ) -> NodePool | None:
+        """Every node is tried once before the next pause, so only the time needs a bound."""
+        if failed.endpoints and self.nodes.all_tried(failed.endpoints):
+            failed.endpoints.clear()
+            await self._pause(failed, deadline)
+        again = failed.latest is not None
+        return await self._choose(kind, failed.endpoints, deadline, prefer_leader=prefer_leader, again=again)
 
     async def _choose(
         self, kind: CallKind, avoid: set[str], deadline: Deadline, *, prefer_leader: bool, again: bool
@@ -562,8 +605,9 @@ class Caller:
         text = connection.explained(code, reply.error or "no text")
         raise error_of(code, text, pool.endpoint, kind=kind, leader_endpoint=getattr(reply, "leader_endpoint", None))
 
-    async def _pause(self, count: int, deadline: Deadline) -> None:
-        await self._sleep(_PAUSE.pause(count, self.random), deadline)
+    async def _pause(self, failed: _Failures, deadline: Deadline) -> None:
+        failed.pauses += 1
+        await self._sleep(_PAUSE.pause(failed.pauses, self.random), deadline)
 
     @staticmethod
     async def _sleep(seconds: float, deadline: Deadline) -> None:

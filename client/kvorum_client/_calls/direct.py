@@ -13,10 +13,10 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._base.inline import here
-from kvorum_client._calls.calls import NOTHING_NEW, UNSEEN, Caller, Sent, is_plain_success, server_ms
+from kvorum_client._calls.calls import NOTHING_NEW, THROTTLED, UNSEEN, Caller, Sent, is_plain_success, server_ms
 from kvorum_client._connections.connection import LARGE_BYTES
 from kvorum_client._connections.line import PATIENCE_S
-from kvorum_client.errors import OutcomeUnknownError
+from kvorum_client.errors import OutcomeUnknownError, OverloadedError
 from kvorum_idl.methods import CallKind
 
 if TYPE_CHECKING:
@@ -69,7 +69,7 @@ class DirectCaller(Caller):
             timeout_s = self.settings.timeout_s
         if type(timeout_s) not in {int, float} or timeout_s < PATIENCE_S or kind in _ON_LOOP:
             return None
-        if self._starts.pending or self._fence.abandoned:
+        if self._starts.pending or self._fence.abandoned or self._throttle.refusal:
             return None
         at_leader = kind is CallKind.WRITE or (self._reads_at_leader and options.get("prefer_leader", True))
         return self.nodes.ready(now, prefer_leader=at_leader)
@@ -185,6 +185,13 @@ class DirectCaller(Caller):
         try:
             return await self._call(
                 method, kind, fields, deadline, UNSEEN, prefer_leader=at_leader, repeatable=True, sent=sent
+            )
+        except OverloadedError as refusal:
+            if name not in THROTTLED:
+                raise
+            self._throttle.refused(refusal, sent.at)
+            return await self._throttled(
+                name, fields, deadline, UNSEEN, prefer_leader=True, retry_unknown=True, fenced=True
             )
         finally:
             self._lend(host)

@@ -157,7 +157,7 @@ class Connection(asyncio.Protocol):
 
     def greet(self) -> asyncio.Future[Any]:
         """Ask for the node's status, without showing the token: it may be anybody."""
-        return self._call_own(_STATUS, {})
+        return self._call_own(_STATUS, {"backs_off": True})
 
     def _call_own(self, method: Method, fields: dict[str, object]) -> asyncio.Future[Any]:
         assert self._transport is not None

@@ -1,0 +1,104 @@
+"""Programs behind their throttles, on virtual time, at a queue that refuses what would wait for a quarter second."""
+
+import asyncio
+from random import Random
+
+import pytest
+
+from kvorum_client import OverloadedError
+from kvorum_client._base.retry import Deadline
+from kvorum_client._calls.throttle import Throttle
+from kvorum_sim.world import World
+
+CAPACITY = 200
+CODE = "OVERLOADED"
+
+
+class Cluster:
+    def __init__(self):
+        self.chance = Random(1)
+        self.time = asyncio.get_running_loop().time
+        self.free_at = self.start = self.time()
+        self.refusals = 0
+        self.done, self.failed = [], []
+
+    async def attempt(self):
+        if self.free_at > self.time() + 0.25:
+            self.refusals += 1
+            await asyncio.sleep(0.25)
+            raise OverloadedError(CODE, code=CODE)
+        self.free_at = max(self.free_at, self.time()) + 1 / CAPACITY
+        await asyncio.sleep(self.free_at - self.time())
+
+    async def write(self, throttle, timeout_s=15):
+        began, outcomes = self.time(), self.done
+        try:
+            await throttle.send(self.attempt, Deadline(timeout_s))
+        except OverloadedError:
+            outcomes = self.failed
+        outcomes.append((began - self.start, self.time() - began))
+
+    async def offer(self, steps, timeout_s=15):
+        throttle, writes = Throttle(self.chance), []
+        for per_s, until in steps:
+            await asyncio.sleep(self.chance.random() / per_s)
+            while self.time() < self.start + until:
+                writes.append(asyncio.ensure_future(self.write(throttle, timeout_s)))
+                await asyncio.sleep(min(1 / per_s, self.start + until + 0.001 - self.time()))
+        await asyncio.gather(*writes)
+
+    def in_time(self, since, until):
+        return sum(since <= at < until and seconds < 1 for at, seconds in self.done) / (until - since) / CAPACITY
+
+
+def play(programs):
+    async def run():
+        cluster = Cluster()
+        await asyncio.gather(*programs(cluster))
+        return cluster
+
+    return World(1, nodes=1).run(run())
+
+
+@pytest.mark.parametrize(("count", "recovery_s"), [(1, 4), (10, 4), (100, 4), (1000, 10)])
+def test_at_twice_the_capacity_half_is_in_time_and_recovery_is_quick(count, recovery_s):
+    steps = (2 * CAPACITY / count, 20), (CAPACITY / 2 / count, 41)
+    cluster = play(lambda cluster: [cluster.offer(steps) for _ in range(count)])
+
+    assert cluster.in_time(10, 20) > 0.5
+    assert cluster.in_time(20 + recovery_s, 30 + recovery_s) > 0.47
+    assert cluster.refusals < 3 * len(cluster.done)
+
+
+@pytest.mark.parametrize(("at_once", "each"), [(2000, 1), (500, 10), (100, 40)])
+def test_batch_program_only_slows_down(at_once, each):
+    throttle = Throttle(Random(1))
+
+    async def work(cluster):
+        for _ in range(each):
+            await cluster.write(throttle)
+
+    cluster = play(lambda cluster: [work(cluster) for _ in range(at_once)])
+
+    assert not cluster.failed
+    assert cluster.free_at - cluster.start < 1.2 * at_once * each / CAPACITY
+
+
+def test_long_timeout_lets_a_flood_wait():
+    assert not play(lambda cluster: [cluster.offer([(2 * CAPACITY, 8)], timeout_s=300)]).failed
+
+
+def test_cancelled_writes_give_their_turns_back():
+    throttle = Throttle(Random(1))
+
+    async def story(cluster):
+        writes = [asyncio.ensure_future(cluster.write(throttle)) for _ in range(400)]
+        for write in cluster.chance.sample(writes, 200):
+            await asyncio.sleep(1 / CAPACITY)
+            write.cancel()
+        await asyncio.wait(writes)
+        assert throttle.refusal is not None
+        await asyncio.sleep(7)
+
+    assert not play(lambda cluster: [story(cluster)]).failed
+    assert (throttle._under_way, throttle.refusal) == (0, None)
