@@ -19,6 +19,7 @@ from kvorum.consensus.scheduler import Scheduler
 from kvorum.consensus.settings import ConsensusSettings, Dependencies
 from kvorum.core.algorithms import DEFAULT
 from kvorum.core.cluster_version import BASE, NEWEST
+from kvorum.core.entries import entry_bytes
 from kvorum.core.errors import OutOfSpaceError
 from kvorum.routing.manager import RoutingSettings
 from kvorum.statemachine.executor import KvStoreExecutor
@@ -124,7 +125,8 @@ class _WatchedExecutor(KvStoreExecutor):
 
     def apply(self, entries: Sequence[Entry]) -> Iterator[list[Applied | Refusal | None] | None]:
         self._witness.applying(self._process, entries)
-        if seconds := self._process.disk.slow_store_s:
+        disk = self._process.disk
+        if seconds := disk.slow_store_s + disk.apply_s_per_byte * entry_bytes(entries):
             self._process.loop.block(seconds)
         return super().apply(entries)
 
@@ -241,6 +243,8 @@ class Disk:
     """How far the wall clock of its machine is ahead; a restart doesn't correct that."""
     slow_store_s: float = 0.0
     """How long the store blocks the loop for each group that is applied."""
+    apply_s_per_byte: float = 0.0
+    """The same for each byte of the group; it gives the node a capacity."""
 
     def copy(self) -> Copy:
         """Copy the directory of a node that is down."""

@@ -11,7 +11,7 @@ import asyncio
 from typing import TYPE_CHECKING, Final
 
 from kvorum.consensus.judge import PATIENCE_S
-from kvorum_sim import sicknesses
+from kvorum_sim import flood, sicknesses
 from kvorum_sim.linearizability import Outcome, check
 from kvorum_sim.probes import Probe
 from kvorum_sim.restarts import is_upgraded, restart
@@ -34,6 +34,7 @@ KINDS: Final = (
     "last nodes",
     "flapping",
     "slow when leading",
+    "flood",
 )
 
 SICK_S: Final = 6.0
@@ -227,6 +228,14 @@ class Story:
             # The last heir would blame the load for the same sickness in the next episode.
             self._pace(CALM_PAUSE_S)
             await asyncio.sleep(PATIENCE_S)
+
+    async def _flood(self) -> None:
+        """A busy node is not a sick one."""
+        began, elections = self._world.now(), self._world.elections
+        self._begin("a flood", may_step_aside=())
+        await flood.Flood(self._world).play()
+        self._limit_waits(began, self._world.now(), flood.BYSTANDER_S)
+        self._limit_elections(elections, 0)
 
     # --- their steps ---
 

@@ -1,4 +1,4 @@
-"""Bugs in how a sick node steps aside, which `kvorum_sim.sick_nodes` notices."""
+"""Bugs in how a sick node steps aside and a busy node sheds load, which `kvorum_sim.sick_nodes` notices."""
 
 from __future__ import annotations
 
@@ -50,5 +50,12 @@ BUGS: Final = (
         "A node that has stepped aside refuses a watch again and again, also through a port-forward.",
         (edit("thrift.adapter.aside:Aside.sends_away", ("self._watches.add(watch)", "pass")),),
         kinds=("sick follower",),
+    ),
+    Bug(
+        "renewals wait behind a flood",
+        0,
+        "A node lets every write into the log, so renewals wait until all of them are applied.",
+        (edit("thrift.admission:Admission.write", ("self._load < self.window.size", "True")),),
+        kinds=("flood",),
     ),
 )

@@ -12,6 +12,7 @@ FINDINGS = {
     "sick leader stays": "no healthy node leads",
     "sick node aside without a healthy majority": "stays aside although it is needed",
     "sick heir hands over at once": "leadership moved",
+    "renewals wait behind a flood": "a renewal has waited",
 }
 """`make teeth` tries all."""
 
