@@ -38,6 +38,13 @@ An insert searches a skip list. In one that fits the processor's cache it takes 
 MEMTABLE_BLOOM_RATIO: Final = 0.01
 """Share of a memtable's memory for its bloom filter: 14 bits a row of 60 bytes; a larger filter misses the cache."""
 
+REPLACED_ROWS_SKIPPED_MAX: Final = 32
+"""
+An iterator steps over this many replaced rows of one key, and then seeks the next key.
+
+A seek searches every memtable, and costs about as much as these steps. RocksDB's default of 8 suits a single memtable.
+"""
+
 DELETIONS_WINDOW: Final = 50_000
 DELETIONS_TRIGGER: Final = 45_000
 """
@@ -319,20 +326,23 @@ class IteratorView:
         return self._walk_down(begin, end) if reverse else self._walk_up(begin, end)
 
     def _walk_up(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:
-        cursor, me, position = self._cursor, object(), begin
-        while position < end:
-            if self._user is me:
-                cursor.next()
-            else:
-                cursor.seek(position)
-                self._user = me
-            if not cursor.valid():
-                break
-            key = cursor.key()
-            if key >= end:
+        cursor, me = self._cursor, object()
+        valid, read_key, read_value, advance = cursor.valid, cursor.key, cursor.value, cursor.next
+        last = end.removesuffix(b"\0")  # no key after this one is below the end
+        cursor.seek(begin)
+        self._user = me
+        while valid():
+            key = read_key()
+            if key >= last:
+                if key < end:
+                    yield key, read_value()
                 return
-            position = key + b"\0"
-            yield key, cursor.value()
+            yield key, read_value()
+            if self._user is me:
+                advance()
+            else:
+                cursor.seek(key + b"\0")
+                self._user = me
         must_be_healthy(cursor, self._path)
 
     def _walk_down(self, begin: bytes, end: bytes) -> Iterator[tuple[bytes, bytes]]:

@@ -37,6 +37,7 @@ from kvorum.storage.rocksdb import (
     MANIFEST_ALLOCATED_BYTES,
     MEBIBYTE,
     MEMTABLE_BLOOM_RATIO,
+    REPLACED_ROWS_SKIPPED_MAX,
     TABLE_BYTES,
     TABLE_CACHE_SHARD_BITS,
     EngineTuning,
@@ -80,6 +81,7 @@ def _options(tuning: EngineTuning) -> Options:
     # Bloom filters for memtables: a get skips those without its key (3.6 instead of 4.6 us per get).
     options.set_memtable_whole_key_filtering(True)
     options.set_memtable_prefix_bloom_ratio(MEMTABLE_BLOOM_RATIO)
+    options.set_max_sequential_skip_in_iterations(REPLACED_ROWS_SKIPPED_MAX)
     options.add_compact_on_deletion_collector_factory(DELETIONS_WINDOW, DELETIONS_TRIGGER, 0)
     options.set_max_compaction_bytes(tuning.compaction_bytes)
     options.set_max_bytes_for_level_base(tuning.compaction_bytes)
