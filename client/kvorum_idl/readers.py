@@ -15,6 +15,8 @@ from typing import TYPE_CHECKING, Any, Final, Protocol
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Mapping
 
+    from kvorum_idl._strings import StringStructs
+
 APPENDED_FROM: Final = 20
 """Field ids of requests from here on are kvorum's own; a client of the predecessor never sends one."""
 
@@ -40,6 +42,7 @@ def reader(
     names: Mapping[str, object] | None = None,
     *,
     raw: bool = False,
+    bulk: Mapping[str, StringStructs] | None = None,
 ) -> Reader:
     """
     Generate the reader of a method's calls or replies.
@@ -51,10 +54,11 @@ def reader(
             use each field as ``{field}``, and ``{appended}``: whether one from `APPENDED_FROM` on was sent.
         names: What else the expressions use.
         raw: Leave strings as bytes, which are empty if absent.
+        bulk: By the name of a struct, a quicker reader for the beginning of its lists.
     """
     ((field_id, (_, _, content, _)),) = envelope.thrift_spec.items()
     start = struct.pack(">HHI", 0x8001, 1 if field_id else 2, len(method)) + method.encode()
-    source = _Source(result, raw=raw)
+    source = _Source(result, bulk or {}, raw=raw)
     lines = [
         f"start, seqid, head = {source.unpack(f'{len(start)}s4s3s')}",
         f"if start != {start!r} or head != {_head(_STRUCT, field_id)!r}: return None",
@@ -84,7 +88,10 @@ def _indented(lines: Iterator[str] | list[str]) -> list[str]:
 class _Source:
     """Lines that read at ``data[at]`` and move on. A slice past the end is noticed by whatever is read after it."""
 
-    def __init__(self, result: Callable[[str, list[str]], str], *, raw: bool) -> None:
+    def __init__(
+        self, result: Callable[[str, list[str]], str], bulk: Mapping[str, StringStructs], *, raw: bool
+    ) -> None:
+        self._bulk = bulk
         self._result = result
         self._raw = raw
         self.names: dict[str, object] = {}
@@ -139,8 +146,17 @@ class _Source:
         if kind == _STRUCT:
             yield from self.struct(inner[0], target)
         elif kind == _LIST:
-            element, *of_element = inner[0] if isinstance(inner[0], tuple) else inner
-            yield f"if element != {_wire_type(element)} or size > items_max: return None"
+            yield from self._elements(inner, target)
+
+    def _elements(self, inner: list[Any], target: str) -> Iterator[str]:
+        """Read a list, after its head."""
+        element, *of_element = inner[0] if isinstance(inner[0], tuple) else inner
+        yield f"if element != {_wire_type(element)} or size > items_max: return None"
+        if element == _STRUCT and (name := of_element[0].__name__) in self._bulk:
+            self.names[f"read_{name}"] = self._bulk[name].read
+            yield f"{target}, at = read_{name}(data, at, size)"
+            yield f"size -= len({target})"
+        else:
             yield f"{target} = []"
-            yield "for _ in range(size):"
-            yield from _indented([*self._value(element, of_element, f"{target}_"), f"{target}.append({target}_)"])
+        yield "for _ in range(size):"
+        yield from _indented([*self._value(element, of_element, f"{target}_"), f"{target}.append({target}_)"])

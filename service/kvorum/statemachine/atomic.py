@@ -41,7 +41,7 @@ class NewestValues:
         view: View,
         overlay: Overlay,
         entries: Sequence[Entry],
-        nets: Mapping[Index, Net],
+        nets: Mapping[Index, Mapping[tuple[bytes, bytes], bytes | None]],
         family_of: Callable[[bytes], FamilyEntry | None],
     ) -> None:
         """

@@ -3,13 +3,14 @@ One applied group: a write batch, the overlay of what it will do, and one outcom
 
 Nothing of the group can be seen until `finish` has written its batch; a group that is dropped has changed nothing. The
 common cases, a plain set or delete and an identified set in the default family, are tight loops that cut the rows
-straight out of the log record; everything else is decoded first.
+straight out of the log record; everything else is decoded first. A large commit of plain sets has a tight loop too.
 """
 
 from __future__ import annotations
 
 import struct
 from dataclasses import dataclass
+from itertools import islice
 from typing import TYPE_CHECKING, Final
 
 from kvorum.core.cluster_version import (
@@ -25,7 +26,7 @@ from kvorum.core.cluster_version import (
     encode_version,
     too_new,
 )
-from kvorum.core.codec import IDENTIFIED, IDENTITY_BYTES, TAG_BYTES, decode_in_steps, identity_of
+from kvorum.core.codec import IDENTIFIED, IDENTITY_BYTES, TAG_BYTES, decode_with_sets, identity_of
 from kvorum.core.entries import HEADER_BYTES, EntryKind
 from kvorum.core.errors import ErrorCode, LocalError, Refusal
 from kvorum.core.expiry import Expiry
@@ -55,6 +56,7 @@ from kvorum.statemachine.expiry import Binding, StagedLifetimes, unbound
 from kvorum.statemachine.layout import (
     CLUSTER_VERSION_KEY,
     CURRENT_DEFAULT,
+    DEFAULT_FAMILY_ID,
     FAMILY_PREFIX,
     FORMAT_3,
     FORMAT_KEY,
@@ -69,6 +71,7 @@ from kvorum.statemachine.layout import (
     VERSION_LIMIT,
     StateRow,
     clear_record,
+    family_varint,
     pack_family,
     pack_state,
     pack_u32,
@@ -81,6 +84,7 @@ from kvorum_idl.values import STAMP_BYTES
 if TYPE_CHECKING:
     from collections.abc import Generator, Mapping, Sequence
 
+    from kvorum.core.codec import Sets
     from kvorum.core.entries import Entry
     from kvorum.core.ids import Index
     from kvorum.core.operations import WriteOperation
@@ -203,7 +207,7 @@ class ApplyGroup:
         self._known_lifetimes = lifetimes
         self._lifetimes: StagedLifetimes | None = None
         self._entries = entries
-        self._nets: dict[Index, Net] = {}
+        self._nets: dict[Index, Net | Sets] = {}
         """What each entry that is not plain has made of its keys, for the atomic operations after it."""
         self.full = False
         """The group ends here, although there are more entries: it takes much memory, or they must see it written."""
@@ -327,21 +331,10 @@ class ApplyGroup:
     def stage_other(self, entry: Entry) -> Generator[None, None, None]:
         """Stage one entry of any kind; yields where the caller may serve others."""
         if entry.kind != _COMMAND:
-            if entry.kind == EntryKind.MAINTENANCE:
-                self._maintain(entry)
-            elif entry.kind == EntryKind.CLUSTER_VERSION:
-                yield from self._rise(entry)
-            elif entry.kind == EntryKind.EXPIRY:
-                yield from self._expire(entry)
-            elif entry.kind not in (EntryKind.NOOP, EntryKind.CONFIGURATION):
-                msg = (
-                    f"log entry {entry.index} has kind {entry.kind}, which this release does not know; "
-                    "run the release that wrote it"
-                )
-                raise LocalError(msg)
+            yield from self._stage_internal(entry)
             self.outcomes.append(None)
             return
-        operation = yield from decode_in_steps(entry.record, _OPCODE_AT)
+        operation, sets = yield from decode_with_sets(entry.record, _OPCODE_AT)
         if self.outcomes and (
             isinstance(operation, AccessChange) or (isinstance(operation, AtomicCommit) and operation.clears)
         ):
@@ -351,7 +344,7 @@ class ApplyGroup:
         self.work += OTHER_WORK
         identity = identity_of(entry.record, _OPCODE_AT)
         if identity is None:
-            outcome = yield from self._stage_operation(entry, operation)
+            outcome = yield from self._stage_operation(entry, operation, sets)
         else:
             client_id, request_id = identity
             session = self._sessions.use(client_id, entry.index, entry.time_ms)
@@ -362,7 +355,7 @@ class ApplyGroup:
                 self.retries += 1
                 self.outcomes.append(known)
                 return
-            outcome = yield from self._stage_operation(entry, operation)
+            outcome = yield from self._stage_operation(entry, operation, sets)
             code, results = (outcome.code, b"") if isinstance(outcome, Refusal) else ("", results_of(outcome))
             self._sessions.record(session, request_id, digest, code, results)
         self.outcomes.append(outcome)
@@ -372,7 +365,24 @@ class ApplyGroup:
             self.refusals += 1
             self.conflicts += outcome.code == ErrorCode.CONFLICT
 
-    def _stage_operation(self, entry: Entry, operation: WriteOperation) -> Generator[None, None, Applied | Refusal]:
+    def _stage_internal(self, entry: Entry) -> Generator[None, None, None]:
+        """Stage an entry that no client has sent."""
+        if entry.kind == EntryKind.MAINTENANCE:
+            self._maintain(entry)
+        elif entry.kind == EntryKind.CLUSTER_VERSION:
+            yield from self._rise(entry)
+        elif entry.kind == EntryKind.EXPIRY:
+            yield from self._expire(entry)
+        elif entry.kind not in (EntryKind.NOOP, EntryKind.CONFIGURATION):
+            msg = (
+                f"log entry {entry.index} has kind {entry.kind}, which this release does not know; "
+                "run the release that wrote it"
+            )
+            raise LocalError(msg)
+
+    def _stage_operation(
+        self, entry: Entry, operation: WriteOperation, sets: Sets | None
+    ) -> Generator[None, None, Applied | Refusal]:
         """Decide and stage one operation that is no known retry."""
         if isinstance(operation, Mutation):
             return (yield from self._stage_mutations(entry, (operation,)))
@@ -383,7 +393,30 @@ class ApplyGroup:
             refusal = yield from self._conflict_check().refusal(operation, entry.index, self.cluster_version)
             if refusal is not None:
                 return refusal
+        if sets is not None:
+            return (yield from self._stage_sets(entry, sets))
         return (yield from self._stage_mutations(entry, operation.mutations))
+
+    def _stage_sets(self, entry: Entry, sets: Sets) -> Generator[None, None, Applied]:
+        """Stage the same rows as `_stage_mutations` would."""
+        put, note, version = self._put, self._changes.append, entry.record[_INDEX_AT:_INDEX_END]
+        in_history, suffix = IN_HISTORY + version[1:], version + KIND_SET
+        change = suffix + family_varint(DEFAULT_FAMILY_ID)
+        left = iter(sets.items())
+        while some := list(islice(left, SLICE_WORK)):
+            # One key space after the other: RocksDB inserts a row sooner if it is next to the row before.
+            for (_, key), value in some:
+                put(CURRENT_DEFAULT + key, version + value if len(value) <= INLINE_VALUE_BYTES_MAX else in_history)
+            for (_, key), value in some:
+                sized_key = pack_u32(len(key)) + key
+                put(HISTORY_DEFAULT + sized_key + suffix, value)
+                note(change + sized_key)
+            if len(some) == SLICE_WORK:
+                yield
+        self.mutations += len(sets)
+        self.work += len(sets)
+        self._nets[entry.index] = sets
+        return APPLIED
 
     def _stage_keyless(
         self, entry: Entry, operation: GrantLease | RevokeLease | AccessChange | Fence

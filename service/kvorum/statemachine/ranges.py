@@ -6,6 +6,9 @@ A scan holds one iterator, so it sees one state of the store however long it tak
 
 from __future__ import annotations
 
+import sys
+from dataclasses import dataclass
+from itertools import chain
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.core.limits import KEY_BYTES_CEILING
@@ -17,7 +20,10 @@ from kvorum.statemachine.layout import (
     FLAG_TOMBSTONE,
     KIND_SET,
     ROW_HEAD_BYTES,
+    TOMBSTONE,
+    VERSION_LIMIT,
     history_prefix_of_current,
+    pack_u64,
     row_version,
 )
 
@@ -147,41 +153,74 @@ def scan_range(
     ``version`` None is the newest state of the view. ``rows`` are its rows within `bounds`, with None after work
     that found nothing. ``clears`` are those within the bounds; none may be above the version.
     """
-    pairs: list[tuple[bytes, bytes]] = []
-    skip = max(query.offset, 0)
-    limit = query.limit if query.limit > 0 else -1
-    bytes_left = query.bytes_max
-    work = 0
     if query.keys_only:
         rows = (found and (found[0], emptied(found[1])) for found in rows)
-    for found in rows:
-        work += 1
-        if work >= SLICE_ROWS or found is None:
-            work = 0
-            yield query.bytes_max - bytes_left
-            if found is None:
-                continue
-        current_key, row = found
-        if version is None or row_version(row) <= version:
-            if row[0] == FLAG_TOMBSTONE:
-                continue
-            if skip:
-                skip -= 1
-                continue
-            value = row[ROW_HEAD_BYTES:] if row[0] == FLAG_INLINE else value_now(view, current_key, row)
-        else:
-            value = value_before(view, current_key, version, clears)
-            work += PAST_ROWS - 1
-        if value is None:
-            continue
-        work += len(value) // BYTES_PER_ROW
-        if skip:
-            skip -= 1
-            continue
-        key = current_key[CURRENT_KEY_OFFSET:]
-        bytes_left -= len(key) + len(value)
-        if len(pairs) == limit or (pairs and bytes_left < 0):
-            yield RangeResult(pairs, has_more=True, next_key=key)
+    scan = _Scan(view, iter(rows), version, clears, skip=max(query.offset, 0))
+    pairs: list[tuple[bytes, bytes]] = []
+    limit = query.limit if query.limit > 0 else sys.maxsize
+    size = 0
+    while True:
+        # One pair beyond the limit tells whether there is more.
+        some, has_ended = scan.slice(limit - len(pairs) + 1)
+        pairs += some
+        size += sum(map(len, chain.from_iterable(some)))
+        if len(pairs) > limit or (size > query.bytes_max and len(pairs) > 1) or has_ended:
+            yield _cut(pairs, limit, size - query.bytes_max)
             return
-        pairs.append((key, value))
-    yield RangeResult(pairs)
+        yield size
+
+
+def _cut(pairs: list[tuple[bytes, bytes]], limit: int, excess_bytes: int) -> RangeResult:
+    """Leave out the pairs beyond the limits. The first pair stays, however large it is."""
+    next_key = None
+    while len(pairs) > limit or (excess_bytes > 0 and len(pairs) > 1):
+        next_key, value = pairs.pop()
+        excess_bytes -= len(next_key) + len(value)
+    return RangeResult(pairs, next_key is not None, next_key)
+
+
+@dataclass(slots=True)
+class _Scan:
+    """Makes pairs of rows; see `scan_range`."""
+
+    view: View
+    rows: Iterator[tuple[bytes, bytes] | None]
+    version: Index | None
+    clears: Collection[Clear]
+    skip: int
+    """Pairs that the offset still leaves out."""
+
+    def slice(self, wanted: int) -> tuple[list[tuple[bytes, bytes]], bool]:
+        """The pairs of the next slice, at most the wanted number; and whether the rows have ended."""
+        pairs: list[tuple[bytes, bytes]] = []
+        # A row begins with its flag and its version. So a row below this bound is inline, and old enough.
+        bound = TOMBSTONE if self.version is None else pack_u64(min(self.version + 1, VERSION_LIMIT))
+        work_left = SLICE_ROWS
+        pairs_max = min(wanted, work_left)
+        for found in self.rows:
+            if found is None:
+                return pairs, False
+            current_key, row = found
+            if row < bound and not self.skip:
+                pairs.append((current_key[CURRENT_KEY_OFFSET:], row[ROW_HEAD_BYTES:]))
+            else:
+                work_left -= self._add_other(pairs, current_key, row)
+                pairs_max = min(wanted, work_left)
+            if len(pairs) >= pairs_max:
+                return pairs, False
+        return pairs, True
+
+    def _add_other(self, pairs: list[tuple[bytes, bytes]], current_key: bytes, row: bytes) -> int:
+        """Add the pair of any row, if it has one. Returns the work in rows, less one for a pair that was added."""
+        if self.version is None or row_version(row) <= self.version:
+            value, work = value_now(self.view, current_key, emptied(row) if self.skip else row), 1
+        else:
+            value, work = value_before(self.view, current_key, self.version, self.clears), PAST_ROWS
+        if value is None:
+            return work
+        work += len(value) // BYTES_PER_ROW
+        if self.skip:
+            self.skip -= 1
+            return work
+        pairs.append((current_key[CURRENT_KEY_OFFSET:], value))
+        return work - 1

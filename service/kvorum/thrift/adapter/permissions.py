@@ -13,6 +13,7 @@ from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.operations import BOUND_BYTES, DEFAULT_FAMILY, MutationKind
 from kvorum.security.accounts import Right
 from kvorum.statemachine.expiry import lease_of_another
+from kvorum_idl._strings import BULK_MIN
 from kvorum_idl.values import STAMP_BYTES
 
 if TYPE_CHECKING:
@@ -119,10 +120,11 @@ def forbidden_commit(commit: AtomicCommit, rights: Rights, edge: Edge) -> Genera
 
     Yields where others may be served.
     """
-    for position, mutation in enumerate(commit.mutations, 1):
-        if (refusal := _forbidden_mutation(mutation, rights, edge)) is not None:
+    for start in range(0, len(commit.mutations), STEP_ITEMS):
+        mutations = commit.mutations[start : start + STEP_ITEMS]
+        if (refusal := _forbidden_mutations(mutations, rights, edge)) is not None:
             return refusal
-        if position % STEP_ITEMS == 0:
+        if len(mutations) == STEP_ITEMS:
             yield
     for position, key in enumerate(commit.conflict_keys, 1):
         if (refusal := rights.key(Right.READ, DEFAULT_FAMILY, key)) is not None:
@@ -150,6 +152,22 @@ on integers make values as long as their operand.
 _CONDITIONS: Final = (MutationKind.IF_ABSENT, MutationKind.IF_EQUAL)
 _ANSWERING: Final = (MutationKind.INCREMENT, MutationKind.REMOVE, MutationKind.EXPIRE, MutationKind.ADD_TO_COUNTER)
 """They tell the client what they found, and so need that right too."""
+
+_BLIND: Final = frozenset({MutationKind.SET, MutationKind.DELETE, MutationKind.SET | MutationKind.EXPIRING})
+"""They need nothing but the right to write their key."""
+
+
+def _forbidden_mutations(mutations: tuple[Mutation, ...], rights: Rights, edge: Edge) -> Refusal | None:
+    """The refusal of the first mutation that has one. Many blind writes usually lie in one range that is granted."""
+    if len(mutations) >= BULK_MIN:
+        kinds, families, keys, _ = zip(*mutations, strict=True)
+        are_alike = _BLIND.issuperset(kinds) and len(set(families)) == 1
+        if are_alike and rights.range(Right.WRITE, families[0], min(keys), max(keys) + b"\0") is None:
+            return None
+    for mutation in mutations:
+        if (refusal := _forbidden_mutation(mutation, rights, edge)) is not None:
+            return refusal
+    return None
 
 
 def _forbidden_mutation(mutation: Mutation, rights: Rights, edge: Edge) -> Refusal | None:

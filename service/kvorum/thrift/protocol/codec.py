@@ -19,6 +19,7 @@ import kvorum_idl
 from kvorum.core.codec import STEP_ITEMS
 from kvorum.core.errors import LocalError
 from kvorum.thrift.protocol.scanner import BOOL, LIST, STRING, ListRule, ListRules
+from kvorum_idl._strings import StringStructs
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Generator, Mapping
@@ -50,9 +51,16 @@ class LongList:
 
     def read(self) -> Generator[None, None, list[Request]]:
         """Decode it; yields where others may be served."""
-        reader = _binary_protocol(TCyMemoryBuffer(self._data), decode_response=False)
         found: list[Request] = []
-        for start in range(0, self._count, STEP_ITEMS):
+        at, bulk = 0, BULK_READERS.get(self._kind.__name__)
+        while bulk is not None:
+            structs, at = bulk.read(self._data, at, min(STEP_ITEMS, self._count - len(found)))
+            found += structs
+            if len(structs) < STEP_ITEMS:
+                break
+            yield
+        reader = _binary_protocol(TCyMemoryBuffer(self._data[at:]), decode_response=False)
+        for start in range(len(found), self._count, STEP_ITEMS):
             elements = [self._kind() for _ in range(min(STEP_ITEMS, self._count - start))]
             for element in elements:
                 reader.read_struct(element)
@@ -98,6 +106,10 @@ def tuple_type(kind: Any) -> Any:
     made = namedtuple(kind.__name__, names)  # type: ignore[misc]  # noqa: PYI024 - only the IDL knows the fields
     made.required = tuple(spec[1] for spec in kind.thrift_spec.values() if spec[-1])  # type: ignore[attr-defined]
     return made
+
+
+BULK_READERS: Final = {"Operation": StringStructs(tuple_type(kvorum_idl.load().Operation), 3, b"", None, None)}
+"""Most operations of a large commit have a type, a key and a value, and no family, lease or time to live."""
 
 
 def list_rules(method: str, limits: Mapping[str, int]) -> ListRules:

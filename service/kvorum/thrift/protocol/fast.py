@@ -13,7 +13,7 @@ from functools import cache
 from typing import TYPE_CHECKING, Final, TypeAlias
 
 from kvorum.core.operations import CONSISTENCY_ALIASES
-from kvorum.thrift.protocol.codec import ARGUMENTS, REQUESTS, Request, tuple_type
+from kvorum.thrift.protocol.codec import ARGUMENTS, BULK_READERS, REQUESTS, Request, tuple_type
 from kvorum.thrift.protocol.scanner import STRING
 from kvorum_idl.readers import Reader, reader
 
@@ -34,7 +34,7 @@ def request_reader(method: str) -> Reader:
         values = "".join(f"{{{field}}}, " for field in types[name]._fields)
         return f"({values})" if method in ("get", "setKey") else f"new({name}, ({values}))"
 
-    return reader(method, ARGUMENTS[method], made, {"new": tuple.__new__, **types}, raw=True)
+    return reader(method, ARGUMENTS[method], made, {"new": tuple.__new__, **types}, raw=True, bulk=BULK_READERS)
 
 
 _read_get: Final = request_reader("get")

@@ -129,13 +129,19 @@ RANGE_TEMPLATES: Final = {name: RangeTemplate(name) for name in ("getRange", "sn
 _pair_key: Final = struct.Struct(">3sI").pack
 _KEY_FIELD: Final = b"\x0b\x00\x01"
 _VALUE_FIELD: Final = b"\x0b\x00\x02"
+_SHORT_BYTES_MAX: Final = 1024
+_KEY_HEADS: Final = [_pair_key(_KEY_FIELD, size) for size in range(_SHORT_BYTES_MAX + 1)]
+_VALUE_HEADS: Final = [_pair_key(_VALUE_FIELD, size) for size in range(_SHORT_BYTES_MAX + 1)]
 
 
 def encode_pairs(pairs: Iterable[tuple[bytes, bytes]]) -> bytes:
     """Encode structs KeyValue back to back."""
     parts: list[bytes] = []
     for key, value in pairs:
-        parts += (_pair_key(_KEY_FIELD, len(key)), key, _pair_key(_VALUE_FIELD, len(value)), value, b"\0")
+        try:
+            parts += (_KEY_HEADS[len(key)], key, _VALUE_HEADS[len(value)], value, b"\0")
+        except IndexError:
+            parts += (_pair_key(_KEY_FIELD, len(key)), key, _pair_key(_VALUE_FIELD, len(value)), value, b"\0")
     return b"".join(parts)
 
 
