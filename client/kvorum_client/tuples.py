@@ -8,10 +8,13 @@ can read them. Specification: design/tuple.md in FoundationDB's repository.
 from __future__ import annotations
 
 import struct
-from typing import Any, Final, NamedTuple, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 from uuid import UUID
 
 from kvorum_client.errors import InvalidRequestError
+
+if TYPE_CHECKING:
+    from collections.abc import Iterable
 
 NESTING_MAX: Final = 64
 """Depth of tuples in tuples; a deeper one is refused rather than ending in a recursion error."""
@@ -72,17 +75,19 @@ def pack(items: tuple[Element, ...], prefix: bytes = b"") -> bytes:
         TypeError: An element is of a type that has no encoding.
         InvalidRequestError: An integer or a nesting is too large.
     """
-    out = bytearray(prefix)
+    parts: list[bytes | bytearray] = [prefix]
     for item in items:
         # What nearly all keys are made of is done here, without a call.
         if type(item) is str and "\0" not in item:
-            out += b"\x02" + item.encode() + b"\0"
+            parts += (b"\x02", item.encode(), b"\0")
         elif type(item) is int and 0 <= item < _SHORT_INT_LIMIT:
             code, size = _SHORT_INTS[item.bit_length()]
-            out += (code | item).to_bytes(size)
+            parts.append((code | item).to_bytes(size))
         else:
+            out = bytearray()
             _encode(item, out, 0)
-    return bytes(out)
+            parts.append(out)
+    return b"".join(parts)
 
 
 def _encode(item: Any, out: bytearray, depth: int) -> None:
@@ -183,6 +188,21 @@ def unpack(key: bytes, prefix_bytes: int = 0) -> tuple[Element, ...]:
             item, at = _decode(key, at, 0)
             items.append(item)
     return tuple(items)
+
+
+def _unpack_all(keys: Iterable[bytes], shared: tuple[Element, ...], at: int) -> list[tuple[Element, ...]]:
+    """``shared + unpack(key, at)`` for keys that are longer than ``at``. Most have one integer or one string there."""
+    found: list[tuple[Element, ...]] = []
+    start = at + 1
+    for key in keys:
+        code = key[at]
+        if code - _ZERO == len(key) - start <= _SHORT_INT_BYTES:
+            found.append(shared + (_from_bytes(key[start:]),))  # noqa: RUF005 - quicker than unpacking
+        elif code == _STRING and key.find(0, start) == len(key) - 1:
+            found.append(shared + (key[start:-1].decode(),))  # noqa: RUF005 - as above
+        else:
+            found.append(shared + unpack(key, at))
+    return found
 
 
 def _decode(key: bytes, at: int, depth: int) -> tuple[Element, int]:

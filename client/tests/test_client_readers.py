@@ -1,6 +1,7 @@
 """The short ways of the client's codecs give what the general ones give."""
 
 import json
+import random
 
 import pytest
 from hypothesis import given, settings
@@ -122,3 +123,59 @@ def test_json_has_the_text_of_the_standard_library(value):
     else:
         assert CODECS["json"].encode(value) == text.encode()
         assert CODECS["json"].decode(text.encode()) == value
+
+
+def test_value_that_was_refused_can_be_stored_once_it_is_mended():
+    """An encoder that is used again does not take the value for a part of itself."""
+    value = [[object()]]
+    with pytest.raises(TypeError):
+        CODECS["json"].encode(value)
+    value[0].clear()
+    assert CODECS["json"].encode(value) == b"[[]]"
+
+
+def test_many_pairs_are_taken_as_thriftpy2_reads_them():
+    """A long list is read in bulk. Cut or changed, it is left alone or read the same."""
+    pairs = [kvorum_idl.KeyValue(b"k%d" % size, bytes(size)) for size in range(10)]
+    out, method = TCyMemoryBuffer(), Method("getRange")
+    protocol = TCyBinaryProtocol(out)
+    protocol.write_message_begin("getRange", 2, 7)
+    protocol.write_struct(SERVICE.getRange_result(kvorum_idl.GetRangeResponse(pairs, success=True, has_more=False)))
+    whole = out.getvalue()
+
+    assert method.take(whole, 7) == general("getRange", whole)
+    for at in range(len(whole)):
+        assert method.take(whole[:at], 7) is None
+        for byte in (b"\0", b"\x09", b"\xff"):
+            changed = whole[:at] + byte + whole[at + 1 :]
+            if (taken := method.take(changed, 7)) is not None:
+                assert taken == general("getRange", changed)
+
+
+def until_error(pairs):
+    found = []
+    try:
+        found.extend(pairs)
+    except ValueError as error:
+        found.append(error)
+    return repr(found)
+
+
+@pytest.mark.parametrize("start", [(), ("user", 7)])
+def test_long_page_is_decoded_as_pair_by_pair(start):
+    """Among the pairs are bad keys, counters, and values that are JSON only together with their neighbours."""
+    space, codec, chance = Subspace(("app",)), CODECS["json"], random.Random(0)
+    rests = [(0,), (300,), (-1,), (2**64,), ("",), ("é",), ("a\0",), ("a", "b"), (1, 2), (b"b",), (None,), ((1,),)]
+    good = [b'{"a":[1,{}]}', '"é"'.encode(), b" 1.5\n", b"null", b"12345678", b"NaN"]
+    odd = [[b"[1", b"2]", b"3,4,5"], [b'"a', b'b"'], [b"1,2"], [b"1]"], [b""], [codec.encode(5)], [b'"\xff"']]
+    for _ in range(200):
+        keys = [space.pack(start + rest) for rest in chance.choices(rests, k=chance.choice([8, 20, 130]))]
+        stored = chance.choices(good, k=len(keys))
+        at = chance.randrange(len(keys))
+        stored[at:at] = chance.choice(odd) if chance.random() < 0.4 else []
+        if chance.random() < 0.2:
+            keys[at] = space.pack(start) + chance.choice([b"\x16\1", b"\2a", b"\2\xff\0", b"\x13", b"\x1d" + bytes(9)])
+        pairs = list(zip(keys, stored, strict=False))
+
+        expected = until_error(decode_pair(space, codec, *pair) for pair in pairs)
+        assert until_error(decode_page(space, codec, pairs, start)) == expected

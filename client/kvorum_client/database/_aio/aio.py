@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 from kvorum_client._base.counters import CounterOverflowError, NotACounterError
 from kvorum_client._base.interrupts import pass_on, sheltered
 from kvorum_client._connections.tokens import Token
-from kvorum_client.database._aio.aio_transaction import AsyncTransaction, _add_at_once
+from kvorum_client.database._aio.aio_transaction import AsyncTransaction, _add_at_once, _set_all
 from kvorum_client.database._aio.changes import AsyncChanges
 from kvorum_client.database._aio.codecs import (
     as_codec,
@@ -286,8 +286,7 @@ class AsyncDatabase:
 
     async def _write(self, pairs: list[tuple[bytes, bytes]], ends: dict[str, Any]) -> None:
         async with self.client.transaction() as transaction:
-            for packed, encoded in pairs:
-                transaction.set(packed, encoded, **ends)
+            _set_all(transaction, pairs, ends)
 
     async def delete_many(self, keys: Iterable[Key]) -> None:
         """Delete a list of keys in one moment."""

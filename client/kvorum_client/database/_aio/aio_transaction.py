@@ -178,8 +178,7 @@ class AsyncTransaction(AsyncReadTransaction):
     def set_many(self, pairs: Pairs, *, ttl: Seconds | None = None, lease: HasId | None = None) -> None:
         """Write several keys; none of them if one cannot be encoded."""
         ends = lifetime(ttl, lease)
-        for packed, encoded in encode_pairs(self.space, self.codec, pairs_of(pairs)):
-            self.client.set(packed, encoded, **ends)
+        _set_all(self.client, encode_pairs(self.space, self.codec, pairs_of(pairs)), ends)
 
     def set_versionstamped_key(self, start: Key, value: Any) -> None:
         """Write a new key below ``start``; see `AsyncDatabase.set_versionstamped_key`. Only the commit decides it."""
@@ -250,6 +249,13 @@ class AsyncTransaction(AsyncReadTransaction):
     def cancel(self) -> None:
         """Write nothing."""
         self.client.cancel()
+
+
+def _set_all(transaction: ClientTransaction, pairs: list[tuple[bytes, bytes]], ends: dict[str, Any]) -> None:
+    """Write encoded pairs; ``ends`` is what `lifetime` gives."""
+    write = partial(transaction.set, **ends) if ends else transaction._set_plain  # noqa: SLF001 - of this package
+    for packed, encoded in pairs:
+        write(packed, encoded)
 
 
 async def _add_at_once(client: KvorumClient, space: Subspace, codec: Codec, key: Key, amount: int) -> bool:

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import inspect
 import json
+import os
 import re
 import warnings
 from collections.abc import Mapping, Sequence
+from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, Final, NoReturn, Protocol
 
 from kvorum_client._base.interrupts import pass_on
-from kvorum_client.tuples import unpack
+from kvorum_client.tuples import _unpack_all, unpack
+from kvorum_idl._strings import BULK_MIN
 from kvorum_idl.values import COUNTER_BYTES, as_counter, is_counter
 
 if TYPE_CHECKING:
@@ -23,6 +26,13 @@ _new_encoder: Final = json.encoder.c_make_encoder  # type: ignore[attr-defined]
 _from_json: Final = json.JSONDecoder().scan_once  # type: ignore[attr-defined]
 _MAY_BE_NO_STRING: Final = re.compile(r'"(?:[-0-9][-+.0-9e]*|true|false|null)":')
 """A key of a dict as JSON writes those that were no strings; only with one is the value itself searched."""
+_idle_encoders: Final[list[Any]] = []
+
+_BOUNDARY: Final = os.urandom(12).hex()
+"""Stands between values that are parsed as one JSON array. It is random, so no stored value has it."""
+_BATCH_PAIRS: Final = 128
+_BATCH_BYTES_MAX: Final = 256 * 1024
+"""Pairs that are decoded together. A program that leaves its loop early has paid for no more than these."""
 
 
 class _NoJsonError(TypeError):
@@ -38,8 +48,27 @@ def _refuse(value: object) -> NoReturn:
 
 def _to_json(value: Any) -> str:
     """Compact, in Unicode and without NaN. An encoder notes what it is inside of, so threads cannot share one."""
-    encode = _new_encoder({}, _refuse, json.encoder.encode_basestring, None, ":", ",", False, False, False)
-    return "".join(encode(value, 0))
+    try:
+        encode = _idle_encoders.pop()
+    except IndexError as error:
+        pass_on(error)
+        encode = _new_encoder({}, _refuse, json.encoder.encode_basestring, None, ":", ",", False, False, False)
+    text = "".join(encode(value, 0))
+    _idle_encoders.append(encode)  # not after an error, which leaves its notes behind
+    return text
+
+
+def _from_json_together(values: Sequence[bytes]) -> list[Any] | None:
+    """Parse many values in one call; None if they are large, or if one of them is not JSON by itself."""
+    if sum(map(len, values)) > _BATCH_BYTES_MAX:
+        return None
+    try:
+        found: list[Any] = json.loads("[" + f',"{_BOUNDARY}",'.encode().join(values).decode() + "]")
+    except (ValueError, RecursionError) as error:
+        pass_on(error)
+        return None
+    is_aligned = len(found) == 2 * len(values) - 1 and found[1::2].count(_BOUNDARY) == len(values) - 1
+    return found[::2] if is_aligned else None
 
 
 class Codec(Protocol):
@@ -257,7 +286,31 @@ def decode_page(
 ) -> Iterator[tuple[Key, Any]]:
     """`decode_pair` for pairs from ``space.range(start)``; what their keys share is decoded once."""
     stem = space.pack(start)
-    shared, skip, decode = unpack(stem, len(space.prefix)), len(stem), codec.decode
+    shared, left = unpack(stem, len(space.prefix)), iter(pairs)
+    batches = iter(lambda: list(islice(left, _BATCH_PAIRS)), [])
+    return chain.from_iterable(_decode_batch(space, codec, batch, shared, len(stem)) for batch in batches)
+
+
+def _decode_batch(
+    space: Subspace, codec: Codec, pairs: list[tuple[bytes, bytes]], shared: tuple[Any, ...], skip: int
+) -> Iterator[tuple[Key, Any]]:
+    """Decode JSON pairs together. If one is bad, decode one by one: the program gets the pairs before the error."""
+    if type(codec) is JsonCodec and len(pairs) >= BULK_MIN:
+        packed, values = zip(*pairs, strict=True)
+        if (found := _from_json_together(values)) is not None:
+            try:
+                return zip(
+                    _unpack_all(packed, shared, skip) if shared else map(space.unpack, packed), found, strict=True
+                )
+            except (ValueError, IndexError) as error:
+                pass_on(error)
+    return _decode_each(space, codec, pairs, shared, skip)
+
+
+def _decode_each(
+    space: Subspace, codec: Codec, pairs: list[tuple[bytes, bytes]], shared: tuple[Any, ...], skip: int
+) -> Iterator[tuple[Key, Any]]:
+    decode = codec.decode
     for packed, value in pairs:
         key = shared + unpack(packed, skip) if shared else space.unpack(packed)
         try:
