@@ -4,11 +4,15 @@ What Python programs get: eight calls through each store's blocking client, in a
 Three nodes of kvorum run beside three of etcd and a Redis with two replicas, and `file:` beside diskcache. Each store
 is filled and restarted first. With `--dir` the data stays there, and is used again without filling; a million keys
 take 5 GB. `--publish` writes docs/performance.md, its picture and the README's headline.
+
+Further tables show scans just after overwrites, four programs on `file:`, and syncs that take a millisecond longer.
+They leave out etcd. A preloaded library delays the syncs, so the benchmark needs a C compiler.
 """
 
 import argparse
 import importlib.metadata
 import multiprocessing
+import os
 import platform
 import re
 import secrets
@@ -18,18 +22,20 @@ import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ProcessPoolExecutor, ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
+from unittest.mock import patch
 
 import kvorum
 from bench import programs_page
 from bench.clusters import BenchError, Cluster, Etcd, Kvorum, Redis, settle
 from bench.machine import ROOT
-from bench.programs_load import CALLS, LEADER_READ, Run, connect, do, random_text
+from bench.programs_load import CALLS, LEADER_READ, OVERWRITTEN_SCAN, READS, Run, connect, do, random_text
 from bench.programs_stores import FILL_BATCH, PAGE
 from bench.runner import Harness, Parser, Result, alternate
+from bench.sick_clusters import disk_library, disk_switches
 
 RIVALS: Final = {"kvorum": ("etcd", "redis"), "file": ("diskcache",)}
 PACKAGES: Final = {"etcd": "etcd3", "redis": "redis", "diskcache": "diskcache"}
@@ -37,6 +43,7 @@ SERVERS: Final = {
     "etcd": ("etcd", (3, 4), "github.com/etcd-io/etcd/releases"),
     "redis": ("redis-server", (7, 2), "conda-forge has it"),
 }
+FILE_PROGRAMS: Final = 4
 WARM_UP_S: Final = 0.1
 PUBLISHED_S_MIN: Final = 2.0
 """A shorter run misses the stores' background work, such as flushes and sweeps."""
@@ -76,9 +83,10 @@ def circumstances(options: argparse.Namespace) -> dict[str, Any]:
 class Store:
     """One of the stores, with its servers if it has any. It is filled unless an earlier run left it so."""
 
-    def __init__(self, name: str, folder: Path, keys: int) -> None:
+    def __init__(self, name: str, folder: Path, keys: int, library: Path) -> None:
         self.name, self.folder, self.keys = name, folder, keys
         self.cluster: Cluster | None = None
+        self.disk, self._preload = disk_switches(library, library.with_name(f"{name}.switches"), folder)
 
     def fill(self) -> None:
         """Write the records, and stop."""
@@ -99,6 +107,10 @@ class Store:
             self.cluster = (Kvorum if self.name == "kvorum" else Redis)(self.folder)
         with self.cluster or ExitStack():
             yield
+
+    def preloading(self) -> AbstractContextManager[object]:
+        """The processes that start meanwhile obey `disk`. It changes the environment, so it is for one thread."""
+        return patch.dict(os.environ, self._preload)
 
     def _address(self) -> str:
         if self.cluster is None:
@@ -138,24 +150,91 @@ class Store:
         }
 
 
-def compare(stores: list[Store], count: int, calls: list[str], options: argparse.Namespace) -> Iterator[dict[str, Any]]:
-    """A row of the report for each call."""
+Sides = list[tuple[Store, list[ProcessPoolExecutor]]]
+
+
+@contextmanager
+def connected(stores: list[Store], count: int) -> Iterator[Sides]:
+    """Each store with so many programs."""
     with ExitStack() as stack:
-        sides = [(store, stack.enter_context(store.programs(count))) for store in stores]
-        for call in calls:
-            for store, programs in sides:
-                store.run(programs, call, WARM_UP_S)
-            once = {store.name: partial(store.run, programs, call, options.seconds) for store, programs in sides}
-            runs = alternate(once, options.rounds)
-            row = {"call": call, "programs": count, "runs": runs}
-            print(programs_page.line(row), flush=True)
-            yield row
+        sides = []
+        for store in stores:
+            with store.preloading():
+                sides.append((store, stack.enter_context(store.programs(count))))
+        yield sides
+
+
+def compare(sides: Sides, count: int, calls: list[str], options: argparse.Namespace) -> Iterator[programs_page.Row]:
+    """A row of the report for each call, which so many of each side's programs make."""
+    for call in calls:
+        for store, programs in sides:
+            store.run(programs[:count], call, WARM_UP_S)
+        once = {store.name: partial(store.run, programs[:count], call, options.seconds) for store, programs in sides}
+        row = {"call": call, "programs": count, "runs": alternate(once, options.rounds)}
+        print(programs_page.line(row), flush=True)
+        yield row
+
+
+def after_overwrites(sides: Sides, counts: list[int], options: argparse.Namespace) -> Iterator[programs_page.Row]:
+    """The rows of scans just after overwrites."""
+    if "scan-100" in options.further:
+        for written in [programs[0].submit(do, "overwrite") for _, programs in sides]:
+            written.result()
+        for count in counts:
+            yield from compare(sides, count, [OVERWRITTEN_SCAN], options)
+
+
+def with_slow_syncs(sides: Sides, count: int, options: argparse.Namespace) -> list[programs_page.Row]:
+    """The rows of the writes, while each sync takes a millisecond longer."""
+    if not (writes := [call for call in options.further if call not in READS]):
+        return []
+    print("with slow syncs:", flush=True)
+    for store, _ in sides:
+        store.disk.sync_ms, store.disk.met = 1, False
+    rows = list(compare(sides, count, writes, options))
+    for store, _ in sides:
+        store.disk.sync_ms = 0
+        if not store.disk.met:
+            raise BenchError(f"no sync of {store.name} was delayed: is it linked statically?")
+    print("with usual syncs:", flush=True)
+    return rows
+
+
+def measure_clusters(stores: list[Store], report: programs_page.Report, options: argparse.Namespace) -> None:
+    """Add the rows of kvorum and its rivals, whose servers run."""
+    settle([store.cluster for store in stores])
+    for count in sorted(options.programs):
+        with connected(stores, count) as sides:
+            report["rows"] += compare(sides, count, options.only, options)
+            report["memory_mib"] = {store.name: max(store.cluster.resident_mib()) for store in stores}
+            if stores[-1].name != "redis":
+                continue
+            pair = [sides[0], sides[-1]]
+            if "get" in options.only:
+                report["leader_reads"] += compare(pair, count, [LEADER_READ], options)
+            if count == max(options.programs):  # last, so that these writes change no row above
+                report["overwritten"] += after_overwrites(pair, options.programs, options)
+                for writers in options.programs:
+                    report["slow_syncs"] += with_slow_syncs(pair, writers, options)
+
+
+def measure_files(stores: list[Store], report: programs_page.Report, options: argparse.Namespace) -> None:
+    """Add the rows of `file:` and diskcache."""
+    with connected(stores, 1) as sides:
+        report["rows"] += compare(sides, 1, options.only, options)
+        report["overwritten"] += after_overwrites(sides, [1], options)
+        report["slow_syncs"] += with_slow_syncs(sides, 1, options)
+    if options.further:
+        with connected(stores, FILE_PROGRAMS) as sides:
+            report["shared_file"] += compare(sides, FILE_PROGRAMS, options.further, options)
+            report["slow_syncs"] += with_slow_syncs(sides, FILE_PROGRAMS, options)
 
 
 def add_options(parser: Parser) -> None:
     """The rows, the size and the runs."""
     add = parser.add_argument
     add("--only", nargs="+", choices=CALLS, default=list(CALLS), metavar="CALL", help=f"of {', '.join(CALLS)}")
+    add("--further", nargs="*", choices=CALLS, metavar="CALL", help="in the further tables (those of --only)")
     add("--against", nargs="+", choices=list(PACKAGES), default=list(PACKAGES))
     add("--programs", nargs="+", type=int, default=[1, 8], metavar="N", help="that use a cluster at once (1 8)")
     parser.number("--keys", 1_000_000, "in each store")
@@ -176,9 +255,11 @@ def run(harness: Harness) -> None:
         raise BenchError("\n  ".join(["install first, or leave a store out with --against:", *lacking]))
     folder = (options.dir or harness.folder).absolute() / f"{options.keys}-keys"
     folder.mkdir(exist_ok=True)
-    report |= circumstances(options) | {"rows": [], "leader_reads": [], "memory_mib": {}}
+    report |= circumstances(options) | {name: [] for name in ("rows", *programs_page.FURTHER)} | {"memory_mib": {}}
+    options.further = options.only if options.further is None else options.further
+    library = disk_library(harness.folder)
     groups = [
-        [Store(name, folder, options.keys) for name in (ours, *chosen)]
+        [Store(name, folder, options.keys, library) for name in (ours, *chosen)]
         for ours, rivals in RIVALS.items()
         if (chosen := [rival for rival in rivals if rival in options.against])
     ]
@@ -187,13 +268,9 @@ def run(harness: Harness) -> None:
     for stores in groups:
         with ExitStack() as stack:
             for store in stores:
-                stack.enter_context(store.started())
-            settle([store.cluster for store in stores if store.cluster])
-            for count in options.programs if stores[0].cluster else [1]:
-                report["rows"] += compare(stores, count, options.only, options)
-                if "get" in options.only and stores[-1].name == "redis":
-                    report["leader_reads"] += compare([stores[0], stores[-1]], count, [LEADER_READ], options)
-            report["memory_mib"] |= {each.name: max(each.cluster.resident_mib()) for each in stores if each.cluster}
+                with store.preloading():
+                    stack.enter_context(store.started())
+            (measure_clusters if stores[0].cluster else measure_files)(stores, report, options)
 
 
 def _report(result: Result) -> programs_page.Report:

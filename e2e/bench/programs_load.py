@@ -13,6 +13,11 @@ from bench.programs_stores import FILL_BATCH, PAGE, STORES, TTL_S, Record
 CALLS: Final = ("get", "set", "set-ttl", "add", "transfer", "lock", "scan-100", "write-100")
 LEADER_READ: Final = "get-leader"
 """A get that asks no quorum. It counts in no mean, because only Redis reads that way."""
+READS: Final = ("get", "scan-100")
+OVERWRITTEN_SCAN: Final = "scan-overwritten"
+OVERWRITTEN_KEYS: Final = 10_000
+OVERWRITES: Final = 4
+"""That scan reads among so many keys, each of which was just written so many times."""
 TEXT_LENGTH: Final = 200
 ACCOUNTS: Final = 2000
 READ_BACK: Final = 20
@@ -73,6 +78,11 @@ class Program:
             numbers = range(first, min(first + FILL_BATCH, self.keys))
             self.store.write([(number, {"text": random_text(), "n": number}) for number in numbers])
 
+    def overwrite(self) -> None:
+        """Prepare the records of `OVERWRITTEN_SCAN`."""
+        for first in [*range(0, min(self.keys, OVERWRITTEN_KEYS), PAGE)] * OVERWRITES:
+            self.store.write([(number, {"text": random_text(), "n": number}) for number in _page_of(first)])
+
     def repeat(self, run: Run) -> Outcome:
         """Call at least once, with random records."""
         call, numbers = getattr(self, "_" + run.call.replace("-", "_")), []
@@ -122,6 +132,9 @@ class Program:
 
     def _scan_100(self, _: Run, number: int) -> None:
         _expect(sorted(map(_number_of, self.store.scan(number // PAGE))), list(_page_of(number)), "scan")
+
+    def _scan_overwritten(self, run: Run, number: int) -> None:
+        self._scan_100(run, number % OVERWRITTEN_KEYS)
 
     def _write_100(self, run: Run, number: int) -> None:
         self.store.write([(each, {"text": run.text, "n": each}) for each in _page_of(number)])

@@ -6,7 +6,7 @@ import math
 import statistics
 from typing import TYPE_CHECKING, Any, Final
 
-from bench.programs_load import CALLS
+from bench.programs_load import CALLS, OVERWRITES, OVERWRITTEN_KEYS
 from bench.runner import Ratio
 
 if TYPE_CHECKING:
@@ -22,6 +22,13 @@ RIVALS: Final = ("etcd", "redis", "diskcache")
 BEGIN: Final = "<!-- begin: written by make programs -->"
 END: Final = "<!-- end: written by make programs -->"
 PICTURE: Final = "programs.svg"
+FURTHER: Final = {
+    "leader_reads": "With `consistency=leader`, a get asks no quorum, as with Redis. No mean counts it:",
+    "shared_file": "Four programs share one `file:` directory, or one diskcache:",
+    "overwritten": f"Scans of 100 keys among {OVERWRITTEN_KEYS:,} that were just overwritten {OVERWRITES} times:",
+    "slow_syncs": "Every sync takes a millisecond longer, which is nearer to a cloud's volume:",
+}
+"""The tables that count in no mean, by their names in the report."""
 
 
 def _median(row: Row, store: str, figure: str) -> float:
@@ -85,6 +92,15 @@ def _costs(rows: list[Row]) -> str:
     return _table(["call", *(f"{NAMES[store]}, {place}" for store, _, place in columns)], body)
 
 
+def _further(report: Report) -> Iterator[str]:
+    for name, title in FURTHER.items():
+        if report.get(name):
+            yield title
+            for ours in ("kvorum", "file"):
+                if rows := [row for row in report[name] if ours in row["runs"]]:
+                    yield _rates(rows)
+
+
 def section(report: Report) -> str:
     """All figures as Markdown."""
     versions = ", ".join(f"{name} {version}" for name, version in report["versions"].items())
@@ -98,8 +114,7 @@ def section(report: Report) -> str:
         "A ratio is the median of the rounds' ratios, and not the quotient of the two rates beside it.",
     ]
     parts += [_rates(rows, report) for ours in ("kvorum", "file") if (rows := _rows(report, ours))]
-    if rows := report.get("leader_reads"):
-        parts += ["With `consistency=leader`, a get asks no quorum, as with Redis. No mean counts it:", _rates(rows)]
+    parts += _further(report)
     if alone := [row for row in _rows(report, "kvorum") if row["programs"] == 1]:
         parts += ["CPU time for one call of one program, in µs, in its client and in all three nodes:", _costs(alone)]
     if report["memory_mib"]:

@@ -31,6 +31,14 @@ def disk_library(folder: Path) -> Path:
     return compiled(Path(__file__).with_name("sick_disk.c"), folder / "sick_disk.so", "-shared", "-fPIC", "-ldl")
 
 
+def disk_switches(library: Path, path: Path, directory: Path) -> tuple[_Switches, dict[str, str]]:
+    """New switches in a file, and the variables with which a process obeys them for the files of a directory."""
+    path.write_bytes(bytes(_Switches()))
+    variables = {"LD_PRELOAD": str(library), "SICK_SWITCHES": str(path), "SICK_DIRECTORY": str(directory.resolve())}
+    with path.open("r+b") as file:
+        return _Switches.from_buffer(mmap.mmap(file.fileno(), 0)), variables
+
+
 def metric(endpoint: str, name: str) -> float:
     """The sum of a metric's samples at one node."""
     with contextlib.closing(HTTPConnection(endpoint, timeout=SCRAPE_S)) as connection:
@@ -136,12 +144,9 @@ class SickKvorum(SickCluster, Kvorum):
             self._relay([port - PEER_PORT_DISTANCE for port in self.ports])
 
     def _preload(self, number: int, library: Path) -> _Switches:
-        path, directory = self.folder / f"switches_{number}", self.data_directory(number).resolve()
-        path.write_bytes(bytes(_Switches()))
-        variables = {"LD_PRELOAD": library, "SICK_SWITCHES": path, "SICK_DIRECTORY": directory}
-        self.nodes[number].environment |= {name: str(value) for name, value in variables.items()}
-        with path.open("r+b") as file:
-            return _Switches.from_buffer(mmap.mmap(file.fileno(), 0))
+        switches, variables = disk_switches(library, self.folder / f"switches_{number}", self.data_directory(number))
+        self.nodes[number].environment |= variables
+        return switches
 
     def start(self) -> None:
         """Also wait until all nodes vote and the cluster version has risen."""

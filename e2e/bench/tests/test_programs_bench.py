@@ -10,7 +10,7 @@ from xml.etree import ElementTree as ET
 import pytest
 
 from bench import programs, programs_page, runner
-from bench.programs_load import CALLS, LEADER_READ, Program, Run, WrongAnswerError, random_text
+from bench.programs_load import CALLS, LEADER_READ, OVERWRITTEN_SCAN, READS, Program, Run, WrongAnswerError, random_text
 
 ROOT = Path(__file__).resolve().parents[3]
 PAGES = ("README.md", "docs/performance.md")
@@ -64,6 +64,18 @@ def test_publishing_replaces_the_marked_sections_and_nothing_else(root):
     assert all(float(value.get("x")) > 0 for value in values)
 
 
+def test_further_rows_get_a_table_for_each_pair_of_stores_and_count_in_no_mean():
+    """Rows with slow syncs stand under their own title; a title without rows is left out."""
+    pairs = ("kvorum", "redis"), ("file", "diskcache")
+    slow = [{"call": "set", "programs": 4, "runs": {a: [{"rate": 90}], b: [{"rate": 10}]}} for a, b in pairs]
+    report = _report() | {"slow_syncs": slow}
+
+    before, after = programs_page.section(report).split(programs_page.FURTHER["slow_syncs"])
+    assert programs_page.section(_report()).startswith(before)
+    assert after.count("---|\n| set | 4 | 90 | 10 | 9.0 |") == 2
+    assert programs_page.FURTHER["overwritten"] not in before
+
+
 def test_a_kept_result_is_published_by_the_runner(root, monkeypatch):
     """The page names the commit and the load of the run, not those of the moment."""
     figures = _report()
@@ -98,7 +110,7 @@ def program():
     program.close()
 
 
-@pytest.mark.parametrize("call", [*CALLS, LEADER_READ])
+@pytest.mark.parametrize("call", [*CALLS, LEADER_READ, OVERWRITTEN_SCAN])
 def test_a_call_passes_its_check_until_the_data_is_lost(program, call):
     """Each call works with today's client, and its check notices missing keys; a lock leaves none."""
     run = Run(call, "run", random_text(), 0, 0)
@@ -109,4 +121,4 @@ def test_a_call_passes_its_check_until_the_data_is_lost(program, call):
 
     if call != "lock":
         with pytest.raises(WrongAnswerError):
-            program.repeat(run) if call in ("get", LEADER_READ, "scan-100") else program.read_back(run, numbers)
+            program.repeat(run) if call in (*READS, LEADER_READ, OVERWRITTEN_SCAN) else program.read_back(run, numbers)
