@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo quick test conditions frameworks django oldest limits coverage e2e e2e-kind check fix bench programs failover sick false-alarms queue queue-soak tasks tasks-soak moments archive strategies calls steady endurance restart sim crash teeth abuse lock docs metrics-docs aiorocksdb raftos clean
+.PHONY: help install demo quick test conditions frameworks django oldest limits coverage e2e e2e-kind check fix bench programs failover sick fleet false-alarms queue queue-soak tasks tasks-soak moments archive strategies calls steady endurance restart sim crash teeth abuse lock docs metrics-docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -132,6 +132,9 @@ failover: $(READY) ## measure a writer's pause when the leader is killed or froz
 
 sick: $(READY) ## measure what programs feel while one node is slow, full or cut off, beside etcd; SICK=--help
 	@$(MEASURE) sick $(SICK)
+
+fleet: $(READY) ## measure hundreds of programs, and twice as much load as fits; FLEET=--help
+	@$(MEASURE) fleet $(FLEET)
 
 false-alarms: $(READY) ## check that a cluster which is slow everywhere keeps its leader; ALARMS=--help
 	@$(MEASURE) false-alarms $(ALARMS)

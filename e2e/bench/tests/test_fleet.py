@@ -1,0 +1,42 @@
+"""The fleet's benchmark: how it times a recovery, and one small row on real nodes."""
+
+import json
+import math
+import subprocess
+import sys
+
+import pytest
+
+from bench.fleet_crowd import Note
+from bench.fleet_overload import recovery_s
+from bench.machine import ROOT
+
+
+def test_programs_reach_real_nodes_with_tls_and_a_login(tmp_path):
+    """The row counts connections, so the machine's speed doesn't matter."""
+    flags = ["--only", "watches", "--scale=0.003", "--seconds=0.5", "--dir", tmp_path, "--json", tmp_path / "result"]
+
+    subprocess.run([sys.executable, "-m", "bench", "fleet", *flags], cwd=ROOT / "e2e", check=True)
+
+    (criterion, _, connections), _ = json.loads((tmp_path / "result").read_text())["verdicts"]
+    assert "3 watches" in criterion
+    assert float(connections) >= 1
+
+
+@pytest.mark.parametrize(
+    ("waits", "share", "expected"),
+    [
+        ([0.1, 0.1, 0.1, 0.1], None, 0),
+        ([3, 0.1, 2, 0.1], None, 3),
+        ([None, 0.1, 0.1, 0.1], None, 1),
+        ([0.1, 0.1, 0.1, 2], None, math.inf),
+        ([0.1, 0.1, 0.1, 0.1], 0.5, math.inf),
+        ([0.1, 0.1], None, math.inf),
+    ],
+)
+def test_recovery_ends_with_the_last_bad_second(waits, share, expected):
+    """A second is bad if its calls were late, failed, were partly refused, or were never begun."""
+    offered = [Note(0, 100.5 + second, 100.5 + second, None) for second in range(len(waits))]
+    done = [Note(0, due.began, due.began + wait, share) for due, wait in zip(offered, waits, strict=True) if wait]
+
+    assert recovery_s(offered, done, 100, 4) == expected
