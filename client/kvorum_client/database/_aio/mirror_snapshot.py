@@ -8,7 +8,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._base.interrupts import pass_on
-from kvorum_client.database._aio.codecs import decode_value
+from kvorum_client.database._aio.codecs import JsonCodec, decode_value
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Iterator
@@ -19,6 +19,8 @@ if TYPE_CHECKING:
 KEY_OVERHEAD_BYTES: Final = 200
 MISSING: Final = object()
 _MISSES_CACHED: Final = 1000
+_MARSHAL_DEPTH_MAX: Final = 1000
+"""How deep `marshal` nests on every platform. A shorter JSON text cannot be deeper."""
 _IMMUTABLE: Final = frozenset({str, bytes, int, float, bool, type(None)})
 
 
@@ -69,8 +71,12 @@ class MirrorSnapshot(Mapping[Any, Any]):
         entry: tuple[Any, Callable[[], Any] | None]
         if stored is None or type(value) in _IMMUTABLE:
             entry = value, None
+        elif _is_flat(value):
+            entry = None, value.copy
+        elif type(self._codec) is JsonCodec and len(stored) < _MARSHAL_DEPTH_MAX:
+            entry = None, partial(marshal.loads, marshal.dumps(value))
         else:
-            entry = None, value.copy if _is_flat(value) else partial(decode_value, self._codec, key, stored)
+            entry = None, partial(decode_value, self._codec, key, stored)
         if len(self._cache) > self._count + _MISSES_CACHED:
             self._cache.clear()
         if stored is not None or len(name) <= KEY_OVERHEAD_BYTES:

@@ -200,11 +200,11 @@ def test_keys_mean_what_they_do_in_the_database(db):
 
 def test_reader_cannot_change_the_mirror(db):
     """Each read of a list or a dict gives a copy."""
-    values = {"list": [1], "dict": {"a": 1}, "nested": {"a": [1]}}
+    values = {"list": [1], "dict": {"a": 1}, "nested": {"a": [1]}, "large": [["v" * 1000]]}
     db.set_many(values)
     mirror = db.mirror()
 
-    for value in (mirror["list"], mirror["dict"], mirror["nested"]["a"]):
+    for value in (mirror["list"], mirror["dict"], mirror["nested"]["a"], mirror["large"][0]):
         value.clear()
 
     assert mirror == values

@@ -32,9 +32,10 @@ MAY_CREATE_TASKS: frozenset[str] = frozenset(
         # A lease keeps the task that renews it, and ends it with its block; so does a block in another thread.
         "client/kvorum_client/database/_blocking/blocking.py",
         "client/kvorum_client/database/_aio/joining.py",
-        "client/kvorum_client/database/_aio/mirror_feed.py",
         "client/kvorum_client/database/_blocking/loop_thread.py",
         "client/kvorum_client/database/_aio/renewal.py",
+        # A mirror keeps its watch and its refreshes, and ends them in `close`.
+        "client/kvorum_client/database/_aio/mirror_feed.py",
         # A watch keeps the read of its next batch, and ends it in `close`.
         "client/kvorum_client/database/_aio/changes.py",
         # A worker's child answers with the end of each; the parent cancels its greeting when it stops.
