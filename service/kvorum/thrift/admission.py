@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from kvorum.thrift.adapter.call import WriteCall
     from kvorum.thrift.adapter.edge import Edge
 
-OPERATION_BYTES: Final = 1000
+OPERATION_BYTES: Final = 500
 """The work of a write is one, and one more for each operation of a commit and for so many bytes."""
 
 _COUNT_AT: Final = {OPCODE_COMMIT: 10, OPCODE_COMMIT | IDENTIFIED: 10 + IDENTITY_BYTES}
@@ -105,6 +105,8 @@ class Admission:
         """Routing has answered a write; ``index`` is 0 unless the write was applied."""
         if not call.load:
             self._light_load -= call.work
+            if self._load and index:
+                self.window.note_latency(self._edge.clock() - call.received)
             return
         if index:
             self._progress_at = now = self._edge.clock()

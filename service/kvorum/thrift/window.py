@@ -40,7 +40,7 @@ class Window:
         """Shrink, if a new period has begun. ``load`` is the work in the log."""
         if wall // PROBE_S != self._period:
             self._period, self._probed_at, self._least_s = wall // PROBE_S, now, inf
-            self.size = max(SIZE_MIN, load / (GAIN + 1))
+            self.size = load / (GAIN + 1) if load >= SIZE_MIN else SIZE_MIN
             self._is_draining = True
 
     def note(self, entered: float, now: float, load: int) -> None:
@@ -51,7 +51,11 @@ class Window:
         if self._is_draining:
             self._is_draining, self._probed_at = False, now
             return
-        if latency_s < self._least_s:
-            self._least_s = self.base_s = latency_s
+        self.note_latency(latency_s)
+        self.base_s = self._least_s
         fitting = load * min(GAIN * self.base_s, self.base_s + QUEUE_S_MAX) / latency_s
-        self.size = max(self.size, fitting) if fitting >= load else max(SIZE_MIN, min(self.size, fitting))
+        self.size = max(SIZE_MIN, max(self.size, fitting) if fitting >= load else min(self.size, fitting))
+
+    def note_latency(self, latency_s: float) -> None:
+        """A write has taken this long, so the base latency is no longer."""
+        self._least_s = min(self._least_s, latency_s)
