@@ -125,6 +125,7 @@ bench: $(READY) ## measure the speed of three nodes, and of etcd if it is instal
 	@$(MEASURE) throughput $(BENCH)
 
 programs: $(READY) ## measure the calls of Python programs beside etcd, Redis and diskcache; PROGRAMS=--help
+	@$(NEED_C)
 	@$(MEASURE) programs $(PROGRAMS)
 
 failover: $(READY) ## measure a writer's pause when the leader is killed or frozen, beside etcd; FAILOVER=--help
