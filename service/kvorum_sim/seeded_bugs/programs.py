@@ -7,6 +7,7 @@ from typing import Final
 from kvorum_sim.seeded_bugs.mutation import Bug, Edit, edit
 
 _LOCK: Final = "kvorum_client.database._aio.leases:AsyncLock"
+_PLACE: Final = "kvorum_client.database._aio.place:Place"
 _IS_CURRENT: Final = "consensus.timekeeper:Timekeeper.is_current"
 
 BUGS: Final = (
@@ -14,29 +15,14 @@ BUGS: Final = (
         "revoked waiter enters",
         0,
         "A waiter whose place in the queue is gone takes the lock when nobody stands before that place.",
-        (
-            Edit(
-                f"{_LOCK}._ahead",
-                (
-                    (
-                        "if not found or found[0].key != own:",
-                        "found = [own, *(p for p in found if p.key != own)]\n    if False:",
-                    ),
-                ),
-            ),
-        ),
+        (Edit(f"{_PLACE}.has_turn", (("if self._own not in self._places or self._lease.ended:", "if False:"),)),),
         kinds=("revoked lease",),
     ),
     Bug(
         "one permit for two waiters",
         0,
         "A waiter of a semaphore that sees somebody leave takes that permit, without counting who still stands ahead.",
-        (
-            Edit(
-                f"{_LOCK}._wait_for_turn",
-                (("(*ahead, lease)", "(*ahead, lease); is_first = self._kind.permits > 1"),),
-            ),
-        ),
+        (Edit(f"{_PLACE}._follow", (("self._version = version", "self._permits += self._permits > 1"),)),),
         kinds=("revoked lease",),
     ),
     Bug(

@@ -17,9 +17,11 @@ from kvorum_client._transactions.transaction import Transaction
 from kvorum_client.database._aio.given import timeout_of
 from kvorum_client.database._aio.joining import Joining
 from kvorum_client.database._aio.pending import MayBeAwaited
+from kvorum_client.database._aio.place import FEW_PERMITS, Place
+from kvorum_client.database._aio.place import LOCKS as LOCKS  # noqa: PLC0414 - 0.5.0 had it here
+from kvorum_client.database._aio.place import LOOK_S as LOOK_S  # noqa: PLC0414 - 0.5.0 had it here
 from kvorum_client.database._aio.renewal import Holding, Renewal
 from kvorum_client.errors import KvorumError, LeaseLostError, LeaseNotFoundError
-from kvorum_client.results import WatchRange
 from kvorum_client.subspace import Subspace
 from kvorum_idl.values import HOLDER_BYTES_MAX
 
@@ -29,9 +31,6 @@ if TYPE_CHECKING:
 
     from kvorum_client._api.client import KvorumClient
     from kvorum_client.database._aio.given import Seconds
-
-LOOK_S: Final = 2.0
-"""How often a program that waits for a lock reads the queue too: the connection of its watch may be dead."""
 
 ASK_S: Final = 1.0
 """Time for finding out whether a lock is free, however short its timeout is."""
@@ -90,10 +89,6 @@ class AsyncLease:
     ) -> None:
         assert self._lease is not None
         await self._lease.end_block(kind, problem, traceback)
-
-
-LOCKS: Final = "kvorum.locks"
-"""Column family of the queues, so that locks and data of the same name have nothing to do with each other."""
 
 
 class Kind(NamedTuple):
@@ -181,6 +176,8 @@ class AsyncLock:
         """Its request for one, until that is answered."""
         self._number = 0
         """Of its place."""
+        self._joined_at: int | None = None
+        """The version that made its place, if it has promised to announce its turn, and has not read the queue yet."""
         self._asked_at: float | None = None
         self._obstacle = "the cluster did not say in time whether the lock is free"
         self.token = 0
@@ -357,15 +354,24 @@ class AsyncLock:
 
     async def _wait_for_turn(self, limit: asyncio.Timeout, due: float | None) -> Renewal:
         lease, is_first = (self._lease, False) if self._lease else await self._join()
-        while not is_first and (ahead := await self._client.run(self._ahead)) is not None:
+        if not is_first:
+            await self._wait_in_queue(lease, limit, due)
+        if lease.is_late:
+            await lease.renew()
+        return lease
+
+    async def _wait_in_queue(self, lease: Renewal, limit: asyncio.Timeout, due: float | None) -> None:
+        place = Place(self._client, self._queue, self._kind.permits, self._number, lease)
+        joined_at, self._joined_at = None if lease.is_late else self._joined_at, None
+        await place.read(joined_at)
+        if not place.has_turn():
             self._obstacle = self._kind.taken
             if self._timeout == 0:
                 raise TimeoutError
             limit.reschedule(due)
-            await self._deleted(*ahead, lease)
-        if lease.is_late:
-            await lease.renew()
-        return lease
+        elif joined_at is not None:
+            return  # nobody has seen it wait, so there is nothing to announce
+        await place.wait()
 
     def _holder(self) -> bytes:
         return json.dumps(holder_name()).encode() if self._value is None else self._value
@@ -396,31 +402,11 @@ class AsyncLock:
 
     async def _join_at_once(self, timeout_s: float | None = None) -> tuple[Renewal, bool]:
         """Do that with one request."""
-        self._joining = self._joining or Joining(self._client, self._queue.prefix, self._holder(), self._ttl)
+        announces = self._kind.permits > FEW_PERMITS and self._value is None
+        holder = self._holder() + b" " if announces else self._holder()  # see `place.ANNOUNCES`
+        self._joining = self._joining or Joining(self._client, self._queue.prefix, holder, self._ttl)
         lease, reply = await self._joining.send(timeout_s)
         # A node of 0.2.0 has only granted the lease: then the place is not found, and this program joins again.
         self._lease, self._number, self._joining = lease, reply.place or 0, None
+        self._joined_at = lease.id if announces else None
         return lease, bool(reply.first)
-
-    async def _ahead(self, tr: Transaction) -> tuple[bytes, int] | None:
-        """The key as many places before its own as there are permits, if any, and the version at which it was there."""
-        begin, own, permits = self._queue.range()[0], self._queue.pack(self._number), self._kind.permits
-        found = await tr.get_range(begin, own + b"\x00", limit=permits + 1, reverse=True, family=LOCKS)
-        if not found or found[0].key != own:
-            msg = "the lease has ended while it waited"
-            raise LeaseNotFoundError(msg)
-        return (found[-1].key, await tr.get_read_version()) if len(found) > permits else None
-
-    async def _deleted(self, key: bytes, version: int, lease: Renewal) -> None:
-        """Wait until a place from this key to its own has changed, or this program has lost its place."""
-        own, permits = self._queue.pack(self._number), self._kind.permits
-        async with self._client.watch(ranges=[WatchRange(key, own, LOCKS)], from_version=version) as watch:
-            watch._at_leader = True  # noqa: SLF001 - not for programs
-            while not lease.ended:
-                with contextlib.suppress(TimeoutError):
-                    async with asyncio.timeout(LOOK_S):
-                        await anext(watch)
-                        return
-                left = await self._client.get_range(key, own, limit=permits, family=LOCKS, consistency="read_index")
-                if len(left) < permits:
-                    return
