@@ -32,7 +32,7 @@ LOOK_S: Final = 2.0
 """How often a waiter reads the queue too: the connection of its watch may be dead, or a waiter ahead frozen."""
 
 FAR_LOOK_S: Final = 15.0
-"""The same for a waiter that would still be far from its turn if all holders left."""
+"""The same for a waiter that relies on no announcement, and would not be the next even if all holders left."""
 
 FRONT_MAX: Final = 6
 """How many waiters watch every place ahead, at most."""
@@ -118,14 +118,20 @@ class Place:
     def _announces(self, key: bytes) -> bool:
         return self._permits > FEW_PERMITS and self._places[key].endswith(ANNOUNCES)
 
-    async def _follow(self, watch: Watch) -> bool:
-        """Wait for a change. True if the events tell all about the places ahead; False if they have to be read."""
+    async def _events(self, watch: Watch) -> tuple[list[Any], int]:
+        """The next commits to the watched keys, and the version after them; none if it is time for a look."""
         events: list[Any] = []
         ranges, version = self._watched(), self._version
+        is_far = self._rank > self._permits + 1 and self._permits <= FEW_PERMITS
         with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(LOOK_S if self._rank <= self._permits + 1 else FAR_LOOK_S):
+            async with asyncio.timeout(FAR_LOOK_S if is_far else LOOK_S):
                 while not events:
                     events, version = await watch.poll(ranges, version, WAIT_S)
+        return events, version
+
+    async def _follow(self, watch: Watch) -> bool:
+        """Wait for a change. True if the events tell all about the places ahead; False if they have to be read."""
+        events, version = await self._events(watch)
         if not events or self._rank > self._front or any(event.type == "clear" for event in events):
             return False
         # Safety: these are whole commits. The commit that ends a holder's lease may end this place's lease too.

@@ -9,7 +9,7 @@ import random
 
 import kvorum
 from kvorum.core.cluster_version import NEWEST
-from kvorum_client import KvorumClient
+from kvorum_client import KvorumClient, Observer
 from kvorum_client.database._aio.codecs import codec_named
 from kvorum_sim.world import World
 
@@ -70,6 +70,35 @@ class Site:
     async def queue(self):
         async with self.connect(f"operator at {self.world.now()}") as db:
             return await db.client.get_range(family="kvorum.locks")
+
+
+class Counter(Observer):
+    def __init__(self):
+        self.methods = []
+
+    def call_begun(self, method, family):
+        self.methods.append(method)
+
+    async def of(self, call):
+        self.methods.clear()
+        await call
+        return self.methods.copy()
+
+
+async def connect(site, name, **options):
+    """A database that has heard of the cluster, and what counts its requests."""
+    chance, counter = random.Random(name), Counter()
+    client = KvorumClient(
+        [f"node-{node}:9090" for node in site.world.node_ids],
+        connector=functools.partial(site.world.clients.sockets.connect, name),
+        random=chance,
+        new_client_id=lambda: chance.randbytes(16),
+        observer=counter,
+        **options,
+    )
+    await client.ping()
+    await asyncio.sleep(0.1)
+    return kvorum.AsyncDatabase(client, kvorum.Subspace(), codec_named("json")), counter
 
 
 def simulated(story):

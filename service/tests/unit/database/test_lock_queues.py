@@ -9,8 +9,7 @@ import pytest
 
 import kvorum
 from kvorum_client.database._aio.place import LOCKS, LOOK_S
-from tests.unit.database.simulation import simulated
-from tests.unit.database.test_round_trips import connect
+from tests.unit.database.simulation import connect, simulated
 
 SOON_S = LOOK_S / 5
 
@@ -47,6 +46,7 @@ class Line:
 @pytest.mark.parametrize("waiters", [1, 2, 6])
 @simulated
 async def test_next_waiter_takes_a_lock_without_a_read(site, waiters):
+    """However long the queue was when it came."""
     programs = [await connect(site, f"P{number}") for number in range(waiters + 1)]
     line = Line(1)
     for db, _ in programs:
@@ -59,6 +59,7 @@ async def test_next_waiter_takes_a_lock_without_a_read(site, waiters):
 @pytest.mark.parametrize("clears", [False, True])
 @simulated
 async def test_waiter_whose_place_goes_with_the_holders_joins_again(site, permits, clears):
+    """One commit deletes them all: the event of the holder alone must not let it in."""
     db, _ = await connect(site, "A")
     await Line(permits).join(db, permits)
     permit = kvorum.AsyncSemaphore(db, "s", permits).permit()
@@ -76,6 +77,7 @@ async def test_waiter_whose_place_goes_with_the_holders_joins_again(site, permit
 
 @simulated
 async def test_returned_permit_wakes_few_of_many_waiters(site, monkeypatch):
+    """A free permit is not announced, and all waiters get in quickly if all holders leave at once."""
     monkeypatch.setattr("kvorum_client.database._aio.place.LOOK_S", 100)
     db, counter = await connect(site, "A")
     line = Line(30)
@@ -102,6 +104,7 @@ async def test_permits_go_in_order_and_at_once_whoever_leaves(site, permits, sil
 
 @simulated
 async def test_frozen_waiters_keep_only_their_own_permits(site):
+    """Those behind them hear no announcement, and find out by a look."""
     (db, _), (frozen, _) = await connect(site, "A"), await connect(site, "frozen")
     line = Line(10)
     await line.join(db, 10)

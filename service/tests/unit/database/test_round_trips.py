@@ -3,45 +3,12 @@
 from __future__ import annotations
 
 import asyncio
-import functools
 import math
-import random
 
 import pytest
 
 import kvorum
-from kvorum_client import KvorumClient, Observer
-from kvorum_client.database._aio.codecs import codec_named
-from tests.unit.database.simulation import simulated
-
-
-class Counter(Observer):
-    def __init__(self):
-        self.methods = []
-
-    def call_begun(self, method, family):
-        self.methods.append(method)
-
-    async def of(self, call):
-        self.methods.clear()
-        await call
-        return self.methods.copy()
-
-
-async def connect(site, name, **options):
-    """A database that has heard of the cluster, and what counts its requests."""
-    chance, counter = random.Random(name), Counter()
-    client = KvorumClient(
-        [f"node-{node}:9090" for node in site.world.node_ids],
-        connector=functools.partial(site.world.clients.sockets.connect, name),
-        random=chance,
-        new_client_id=lambda: chance.randbytes(16),
-        observer=counter,
-        **options,
-    )
-    await client.ping()
-    await asyncio.sleep(0.1)
-    return kvorum.AsyncDatabase(client, kvorum.Subspace(), codec_named("json")), counter
+from tests.unit.database.simulation import connect, simulated
 
 
 def replies(site, name, how):

@@ -34,6 +34,8 @@ MAY_CREATE_TASKS: frozenset[str] = frozenset(
         "client/kvorum_client/database/_aio/joining.py",
         "client/kvorum_client/database/_blocking/loop_thread.py",
         "client/kvorum_client/database/_aio/renewal.py",
+        # An announcement is one call, which ends with its timeout or with the client.
+        "client/kvorum_client/database/_aio/place.py",
         # A mirror keeps its watch and its refreshes, and ends them in `close`.
         "client/kvorum_client/database/_aio/mirror_feed.py",
         # A watch keeps the read of its next batch, and ends it in `close`.
