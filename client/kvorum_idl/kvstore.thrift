@@ -368,6 +368,7 @@ struct AtomicCommitResponse {
   34: optional bool unmet,
   35: optional i32 existed,
   36: optional list<i64> numbers,
+  50: optional i32 contenders,
 }
 
 struct SetVersionstampedKeyRequest {

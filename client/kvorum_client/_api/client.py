@@ -477,6 +477,7 @@ class KvorumClient(Reads, Inquiries):
         with self.attempts(attempts=attempts, retry_unknown=retry_unknown, timeout_s=timeout_s) as tries:
             while True:
                 transaction = tries.begin()
+                transaction._runs(body, may_skip_quorum=False)  # noqa: SLF001 - of this package
                 try:
                     running: Any = body(transaction)
                     if not inspect.isawaitable(running):
@@ -488,6 +489,9 @@ class KvorumClient(Reads, Inquiries):
                 except KvorumError as problem:
                     pass_on(problem)
                     await tries.again(problem)
+                except (Exception, SystemExit) as problem:
+                    if not await tries._is_void(problem):  # noqa: SLF001 - of this package
+                        raise
                 else:
                     return result
 

@@ -603,7 +603,7 @@ class Caller:
             raise KvorumError(text, endpoint=pool.endpoint)
         code = "INTERNAL" if reply.error_code is None else reply.error_code
         text = connection.explained(code, reply.error or "no text")
-        raise error_of(code, text, pool.endpoint, kind=kind, leader_endpoint=getattr(reply, "leader_endpoint", None))
+        raise _refusal_in(reply, code, text, pool.endpoint, kind)
 
     async def _pause(self, failed: _Failures, deadline: Deadline) -> None:
         failed.pauses += 1
@@ -649,6 +649,13 @@ def _as_unknown(problem: KvorumError) -> OutcomeUnknownError:
     if isinstance(problem, OutcomeUnknownError):
         return problem
     return OutcomeUnknownError(f"the write may have been done: {problem}", code=problem.code, endpoint=problem.endpoint)
+
+
+def _refusal_in(reply: Any, code: str, text: str, endpoint: str, kind: CallKind) -> KvorumError:
+    """The error of a reply, with the node's hints."""
+    problem = error_of(code, text, endpoint, kind=kind, leader_endpoint=getattr(reply, "leader_endpoint", None))
+    problem._contenders = getattr(reply, "contenders", None) or 0  # noqa: SLF001 - of this package
+    return problem
 
 
 def _final(

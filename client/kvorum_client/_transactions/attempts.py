@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, Self
 
 from kvorum_client._base.inline import on_loop
+from kvorum_client._base.interrupts import is_interrupt
 from kvorum_client._base.retry import Deadline
 from kvorum_client._transactions.contention import Contender
 from kvorum_client._transactions.transaction import Transaction
@@ -77,16 +78,28 @@ class Attempts:
         """Return when it is time for another attempt; raise the problem if there will be none."""
         transaction = self._transaction
         assert transaction is not None, "an attempt was begun"
+        if await self._is_void(problem):
+            return
         may = transaction.may_begin_again(problem, retry_unknown=self._retry_unknown)
         if not may or self._left == 0 or self._deadline.remaining <= 0:
             if isinstance(problem, ConflictError) and problem.code is not None:
                 problem.key = await transaction.find_conflict()
             raise problem
-        await on_loop(self._contender.pause(transaction.collides_on))
+        await on_loop(self._contender.pause(transaction.collides_on, problem._contenders))  # noqa: SLF001 - of this package
+
+    async def _is_void(self, problem: BaseException) -> bool:
+        """Whether the attempt has raised this after outdated reads. Then another begins, however late it is."""
+        assert self._transaction is not None, "an attempt was begun"
+        if is_interrupt(problem) or not await self._transaction._was_outdated():  # noqa: SLF001 - of this package
+            return False
+        self._contender.conflicts += 1
+        return True
 
     def leave(self) -> None:
         """End them, however it went: let others go on that wait for the same keys."""
         self._contender.leave()
+        if self._transaction is not None:
+            self._transaction._note_outcome()  # noqa: SLF001 - of this package
 
     def __enter__(self) -> Self:
         return self

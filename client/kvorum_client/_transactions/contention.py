@@ -6,7 +6,8 @@ same thing next joins it: so they take effect one after the other instead of und
 work and is no lock: a turn that lasts too long passes on, and the commit decides as ever.
 
 Clients do not know each other. Of several whose first in the queue conflict, the one that has lost less often leaves
-more room.
+more room. A node says with each conflict how many contend. In a crowd the room grows with that number, so that the
+cluster gets as many attempts as from a few; and a winner rests before its next transaction, so that the others win too.
 """
 
 from __future__ import annotations
@@ -15,7 +16,8 @@ import asyncio
 from bisect import insort
 from typing import TYPE_CHECKING, Final
 
-from kvorum_client._base.inline import here, on_loop
+from kvorum_client._base.inline import here, on_loop, the_loop
+from kvorum_client._transactions.habits import Habit, Habits
 
 if TYPE_CHECKING:
     from random import Random
@@ -29,6 +31,12 @@ TURN_S: Final = 2.0
 ROOM_ATTEMPTS: Final = 8
 """Pause after the first conflict, at most, in attempts of the same length; later ones are shorter."""
 
+FEW: Final = 10
+"""So many contenders need no more room than that. Those beyond are the crowd."""
+
+PAUSE_S_MAX: Final = 1.9
+"""The longest pause or rest: within a turn, and while the node still counts this client."""
+
 SHORTEST_ATTEMPT_S: Final = 0.002
 LONGEST_ATTEMPT_S: Final = 0.1
 """What an attempt is taken to last at least, so that nobody spins, and at most, so that nobody pauses for long."""
@@ -37,32 +45,58 @@ LONGEST_ATTEMPT_S: Final = 0.1
 class Contender:
     """One call of `KvorumClient.run`, through all its attempts."""
 
-    __slots__ = ("_contention", "_queue", "_random", "_since", "conflicts", "deadline", "turn")
+    __slots__ = ("_contention", "_queue", "_random", "_since", "conflicts", "deadline", "habit", "turn")
 
     def __init__(self, contention: Contention, deadline: Deadline, random: Random) -> None:
         self.deadline = deadline
         self.turn: asyncio.Future[None] | None = None
         """Set while it waits in the queue; done when its turn comes."""
         self.conflicts = 0
+        self.habit = Habit()
         self._contention = contention
         self._random = random
         self._queue: Queue | None = None
         self._since = deadline.begun
 
+    def runs(self, function: object) -> Habit:
+        """Say which function makes the attempts."""
+        self.habit = self._contention.habits.of(function)
+        return self.habit
+
     async def before_read(self, read: Read) -> None:
-        """Wait for a turn if others of this client collide on what is read first."""
+        """Wait for a turn if a crowd, or others of this client, collide on what is read first."""
+        if self._queue is None and read == self.habit.hot:
+            await on_loop(self._rest())
         if self._queue is None and read in self._contention.queues:
             await on_loop(self._join_for(read))
+
+    async def _rest(self) -> None:
+        loop = asyncio.get_running_loop()
+        await asyncio.sleep(min(self.habit.rests_until - loop.time(), self.deadline.remaining / 4))
+        self._since = loop.time()
+
+    def won(self, reads: list[Read]) -> None:
+        """The commit has succeeded. If a crowd wants one of these reads, let about half of the crowd go first."""
+        habit = self.habit
+        if habit.hot in reads:
+            habit.crowd //= 1 if self.conflicts else 2
+            rest_s = min(habit.crowd * self._attempt_s(), PAUSE_S_MAX) * self._random.uniform(0.25, 0.75)
+            habit.hot, habit.rests_until = habit.hot if habit.crowd else None, the_loop().time() + rest_s
+
+    def _attempt_s(self) -> float:
+        return min(max(the_loop().time() - self._since, SHORTEST_ATTEMPT_S), LONGEST_ATTEMPT_S)
 
     async def _join_for(self, read: Read) -> None:
         if (queue := self._contention.queues.get(read)) is not None:
             await self._join(queue)
 
-    async def pause(self, collided_on: Read | None) -> None:
+    async def pause(self, collided_on: Read | None, contenders: int = 0) -> None:
         """Wait between a conflict and the next attempt, but not beyond the deadline."""
         loop = asyncio.get_running_loop()
         self.conflicts += 1
-        attempt_s = min(max(loop.time() - self._since, SHORTEST_ATTEMPT_S), LONGEST_ATTEMPT_S)
+        attempt_s, crowd = self._attempt_s(), max(contenders - FEW, 0)
+        if crowd or collided_on == self.habit.hot:
+            self.habit.hot, self.habit.crowd = collided_on, crowd
         if self._queue is None or self._queue.first is not self:
             self.leave()
             waited = await self._join(self._contention.queue_for(collided_on))
@@ -70,8 +104,9 @@ class Contender:
             self._queue.give_turn(self)
             waited = False
         if not waited:
-            room = max(1.0, ROOM_ATTEMPTS / self.conflicts) * self._random.random()
-            await asyncio.sleep(max(0.0, min(room * attempt_s, self.deadline.remaining)))
+            room = max(ROOM_ATTEMPTS, crowd) / min(self.conflicts, ROOM_ATTEMPTS)
+            pause_s = min(room * attempt_s, PAUSE_S_MAX) * self._random.random()
+            await asyncio.sleep(max(0.0, min(pause_s, self.deadline.remaining)))
         self._since = loop.time()
 
     async def _join(self, queue: Queue) -> bool:
@@ -138,6 +173,7 @@ class Contention:
     def __init__(self) -> None:
         self.queues: dict[Read | None, Queue] = {}
         """None: for transactions that write nothing of what they read."""
+        self.habits = Habits()
 
     def queue_for(self, read: Read | None) -> Queue:
         """The queue for one thing, perhaps a new one."""

@@ -2,6 +2,10 @@
 Optimistic transactions: reads at one version, writes kept here until the commit, one conflict check at the end.
 
 A transaction without writes needs no commit round: everything it read is of one moment.
+
+The first read has a quorum confirm that the moment is the present. A commit that checks all reads proves as much. So a
+function whose last runs ended with such a commit reads from the leader alone, which may have been deposed. If the
+function then writes nothing, raises, or makes a read that no commit checks, `Transaction._confirm` makes up for that.
 """
 
 from __future__ import annotations
@@ -12,6 +16,7 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Self
 
 from kvorum_client._base.arguments import as_bytes, as_keys, as_range, binding, check_family
 from kvorum_client._base.counters import as_amount
+from kvorum_client._base.interrupts import pass_on
 from kvorum_client._calls.batches import commit, look_up, operation, times_left
 from kvorum_client._calls.watch import watch_request
 from kvorum_client._connections.wire import new_struct, struct_type
@@ -104,6 +109,12 @@ class Transaction:
         self._conflicts = ConflictSet()
         self._operations: list[Any] = []
         self._read_version: int | None = None
+        self._skips_quorum = False
+        """Whether the first read may ask the leader alone."""
+        self._is_unconfirmed = False
+        """Whether it did, and neither a quorum nor the commit has vouched for the reads since."""
+        self._is_outdated = False
+        self._has_unchecked_reads = False
         self._failure: KvorumError | None = None
         """Why this transaction cannot commit any more, or did not."""
         self._required: dict[tuple[bytes, str | None], KvorumError] = {}
@@ -171,6 +182,7 @@ class Transaction:
     async def get_read_version(self) -> int:
         """Return the version all reads of this transaction show; fixed by the first call or the first read."""
         self._must_be_open()
+        await self._before_unchecked_read()
         return await self._fix_read_version()
 
     def set_read_version(self, version: int) -> None:
@@ -194,14 +206,20 @@ class Transaction:
     async def _read(self, method: str, fields: dict[str, object], family: str | None = None) -> Any:
         """Do `_ask` at the read version. The first read asks for the newest state; its reply brings that version."""
         if self._read_version is None and takes_one_request(self._caller):
-            reply = await self._ask(_OF_THE_NEWEST[method], fields | {"consistency": "read_index"}, family)
+            skips = self._skips_quorum and self.on_failure is None  # a job's handler must not run twice for this
+            level = "leader" if skips else "read_index"
+            reply = await self._ask(_OF_THE_NEWEST[method], fields | {"consistency": level}, family)
             if reply is not None and reply.read_version is not None:  # a node of 0.2.0 does not name it
-                if self._read_version is None:
-                    self._read_version = reply.read_version
+                self._adopt(reply.read_version, unconfirmed=skips)
                 # Safety: of reads that began at once, those that show another moment than the first answer ask again.
                 if reply.read_version == self._read_version:
                     return reply
         return await self._ask(method, fields | {"read_version": await self._fix_read_version()}, family)
+
+    def _adopt(self, version: int, *, unconfirmed: bool) -> None:
+        # Safety: an unchecked read may have begun while the first read was under way.
+        if self._read_version is None and not (unconfirmed and self._has_unchecked_reads):
+            self._is_unconfirmed, self._read_version = unconfirmed, version
 
     async def _ask(self, method: str, fields: dict[str, object], family: str | None = None) -> Any:
         """Make a call that reads; None if the family did not exist at the read version. A failure is remembered."""
@@ -304,6 +322,7 @@ class Transaction:
         self._must_be_open()
         key = as_bytes("key", key)
         check_family(family)
+        await self._before_unchecked_read()
         return await self._stored(key, family)
 
     async def _stored(self, key: bytes, family: str | None) -> bytes | None:
@@ -588,6 +607,7 @@ class Transaction:
     async def check_required(self) -> None:
         """Read the keys of `require` now. If one is missing nothing is written, also if its error is caught."""
         for place, problem in [*self._required.items()]:
+            await self._before_unchecked_read()
             found = await self._stored(*place)
             self._required.pop(place, None)
             if found is None:
@@ -599,6 +619,60 @@ class Transaction:
                     await self.on_required(place[0], found)
                 finally:
                     self.closed = was_closed
+
+    # --- reads without a quorum ---------------------------------------------------------------------------------------
+
+    def _runs(self, function: object, *, may_skip_quorum: bool) -> None:
+        """Say whose attempt this is. Whoever allows the skip asks `Attempts._is_void` about all that it raises."""
+        assert self._contender is not None, "it is one of `Attempts`"
+        is_doubted = self._contender.runs(function).doubt or self._contender.conflicts
+        self._skips_quorum = may_skip_quorum and not is_doubted and len(self._caller.nodes.topology.members) > 1
+
+    def _note_outcome(self) -> None:
+        """Remember how the function's last attempt has ended."""
+        if self._contender is not None and self._read_version is not None:
+            has_committed = self.committed_version is not None
+            self._contender.habit.note_run(checked=has_committed and not self._has_unchecked_reads)
+            if has_committed:
+                self._contender.won(self._first_reads)
+
+    async def _before_unchecked_read(self) -> None:
+        self._skips_quorum, self._has_unchecked_reads = False, True
+        await self._confirm()
+
+    async def _confirm(self) -> None:
+        """Move on to a version that a quorum has confirmed; raises ConflictError unless the reads hold there too."""
+        if not self._is_unconfirmed:
+            return
+        newest = int((await self._ask("getReadVersion", {"consistency": "read_index"})).read_version)
+        self._settle(newest, holds=newest == self._read_version or await self._is_unchanged_until(newest))
+
+    def _settle(self, version: int, *, holds: bool) -> None:
+        if not self._is_unconfirmed:  # another task was quicker
+            return
+        if not holds:
+            problem = ConflictError("what this transaction has read may have been written since; start it again")
+            self._is_outdated, self._failure = True, self._failure or problem
+            raise problem
+        self._read_version, self._is_unconfirmed = version, False
+        self._caller.news += 1
+
+    async def _is_unchanged_until(self, version: int) -> bool:
+        spans = self._spans()
+        reply = await self._first_change(spans) if len(spans) <= WATCH_RANGES_MAX else None
+        if self._asking or spans != self._spans():  # another task has read meanwhile, at the old version
+            return False
+        return reply is not None and not reply.events and reply.resume_version >= version
+
+    async def _was_outdated(self) -> bool:
+        """After an error: whether it may be due to reads that were outdated, and nothing was written."""
+        failure = self._failure
+        if self.committed_version is not None or (failure is not None and not failure.outcome_known):
+            return False
+        if failure is None or not failure.transient:
+            with contextlib.suppress(ConflictError):
+                await self._confirm()
+        return self._is_outdated
 
     # --- the end ------------------------------------------------------------------------------------------------------
 
@@ -618,7 +692,8 @@ class Transaction:
         self._must_be_open()
         self.closed = True
         try:
-            return await self._commit()
+            version = await self._commit()
+            await self._confirm()
         except KvorumError as problem:
             self._failure = problem
             raise
@@ -627,6 +702,7 @@ class Transaction:
                 "the commit was cancelled while it was under way; it may have been done"
             )
             raise
+        return version
 
     async def _commit(self) -> int:
         while self._asking:
@@ -663,7 +739,7 @@ class Transaction:
         reply = await self._deliver(fields)
         if reply.unmet:
             reply = await self._deliver(fields | {"operations": await self._checked_here()})
-        self.committed_version = int(reply.committed_version)
+        self.committed_version, self._is_unconfirmed = int(reply.committed_version), False
         self.generated_keys = tuple(reply.generated_keys or ())
         self.generated_values = tuple(reply.generated_values or ())
         self.incremented = tuple(reply.numbers or ())
@@ -693,6 +769,8 @@ class Transaction:
             await self.commit()
         elif self._failure is not None:
             raise self._failure
+        else:
+            await self._confirm()
 
     def may_begin_again(self, problem: KvorumError, *, retry_unknown: bool) -> bool:
         """Whether all of it may be done anew after this error, which need not come from this transaction."""
@@ -704,16 +782,23 @@ class Transaction:
 
     async def find_conflict(self) -> bytes | None:
         """The first key that others wrote although this transaction depends on it; None if it cannot be found soon."""
-        keys, ranges = self._conflicts.normalised()
-        spans = [(DEFAULT_FAMILY, key, key + b"\x00") for key in keys] + ranges
-        watched = [(begin, end, family) for family, begin, end in spans[:WATCH_RANGES_MAX]]
-        fields = watch_request(watched, self._read_version, 0, limit=1)
-        try:
-            reply = await self._caller.call("watch", fields, timeout_s=FIND_CONFLICT_S)
-        except KvorumError:
-            return None
-        key: bytes | None = next((event.key for event in reply.events or () if event.type != "clear"), None)
+        reply = await self._first_change(self._spans()[:WATCH_RANGES_MAX])
+        events = () if reply is None else reply.events or ()
+        key: bytes | None = next((event.key for event in events if event.type != "clear"), None)
         return key
+
+    def _spans(self) -> list[Read]:
+        keys, ranges = self._conflicts.normalised()
+        return [(DEFAULT_FAMILY, key, key + b"\x00") for key in keys] + ranges
+
+    async def _first_change(self, spans: list[Read]) -> Any:
+        """A watch's reply with the first commit to them since the read version; None if there is no reply soon."""
+        fields = watch_request([(begin, end, family) for family, begin, end in spans], self._read_version, 0, limit=1)
+        try:
+            return await self._caller.call("watch", fields, timeout_s=FIND_CONFLICT_S)
+        except KvorumError as problem:
+            pass_on(problem)
+            return None
 
     def cancel(self) -> None:
         """Drop everything, unless a commit was begun; nothing was sent that could take effect."""
@@ -736,11 +821,13 @@ class SnapshotReads:
 
     async def get(self, key: Data, *, family: str | None = None) -> bytes | None:
         """Like `Transaction.get`, without entering the conflict set."""
+        await self._transaction._before_unchecked_read()  # noqa: SLF001 - one class in two faces
         return await self._transaction._get(key, family, conflict=False)  # noqa: SLF001 - one class in two faces
 
     async def get_many(self, keys: Iterable[Data], *, family: str | None = None) -> list[bytes | None]:
         """Like `Transaction.get_many`, without entering the conflict set."""
         check_family(family)
+        await self._transaction._before_unchecked_read()  # noqa: SLF001 - one class in two faces
         return await self._transaction._get_many(as_keys(keys), family, keys_only=False, conflict=False)  # noqa: SLF001 - one class in two faces
 
     async def get_range(
@@ -753,12 +840,14 @@ class SnapshotReads:
         family: str | None = None,
     ) -> list[KeyValue]:
         """Like `Transaction.get_range`, without entering the conflict set."""
+        await self._transaction._before_unchecked_read()  # noqa: SLF001 - one class in two faces
         return await self._transaction._get_range(  # noqa: SLF001 - one class in two faces
             begin, end, limit, family, reverse=reverse, conflict=False
         )
 
     async def count(self, begin: Data = b"", end: Data | None = None, *, family: str | None = None) -> int:
         """Like `Transaction.count`, without entering the conflict set."""
+        await self._transaction._before_unchecked_read()  # noqa: SLF001 - one class in two faces
         read = self._transaction._get_range  # noqa: SLF001 - one class in two faces
         return len(await read(begin, end, None, family, reverse=False, conflict=False, keys_only=True))
 

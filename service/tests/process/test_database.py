@@ -564,3 +564,21 @@ def test_memory_is_gone_with_its_process() -> None:
 
     assert (ended.returncode, ended.stderr) == (0, "")
     assert not os.path.exists(ended.stdout.strip())  # noqa: PTH110
+
+
+@pytest.mark.parametrize("kind", [StopIteration, SystemExit])
+def test_blocking_function_that_usually_commits_raises_only_after_a_check(three_nodes: Cluster, kind: type) -> None:
+    """Its first read had no quorum round, so a change of what it read makes it run again."""
+    with kvorum.connect(f"{three_nodes.url}/{kind.__name__}?timeout=60") as db:
+
+        @kvorum.transactional
+        def count(tr: kvorum.Transaction) -> None:
+            if (number := tr.get("n", 0)) >= 3:
+                db.set("n", 10)
+                raise kind(number)
+            tr.set("n", number + 1)
+
+        for _ in range(3):
+            count(db)
+        with pytest.raises(kind, match="10"):
+            count(db)

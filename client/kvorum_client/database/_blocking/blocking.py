@@ -300,7 +300,9 @@ class Database:
 
         async def begun() -> tuple[Attempts, AsyncTransaction]:
             attempts = db.client.attempts(timeout_s=timeout_of(timeout))
-            return attempts, AsyncTransaction(attempts.begin(), db.space, db.codec)
+            first = attempts.begin()
+            first._runs(body, may_skip_quorum=True)  # noqa: SLF001 - of this package
+            return attempts, AsyncTransaction(first, db.space, db.codec)
 
         async def begun_again(problem: KvorumError) -> AsyncTransaction:
             try:
@@ -323,16 +325,15 @@ class Database:
             while True:
                 try:
                     result = body(Transaction(transaction, thread))
-                    if result is not None and inspect.isawaitable(result):
-                        msg = f"{body!r} is async: use connect_async, or pass an ordinary function"
-                        raise TypeError(msg)
-                    if result is not None and inspect.isgeneratorfunction(body):
-                        msg = f"{body!r} is a generator: it would run after the transaction has ended; return a list"
-                        raise TypeError(msg)
+                    _must_have_run(body, result)
                     thread.run(finished())
                 except KvorumError as problem:
                     pass_on(problem)
                     transaction = thread.run(begun_again(problem))
+                except (Exception, SystemExit) as problem:
+                    if not thread.run(attempts._is_void(problem)):  # noqa: SLF001 - of this package
+                        raise
+                    transaction = AsyncTransaction(attempts.begin(), db.space, db.codec)
                 else:
                     return result
         except BaseException:
@@ -348,6 +349,16 @@ class Database:
     def lock(self, name: Key, *, ttl: Seconds = 10.0, timeout: Seconds | None = None) -> Lock:
         """Make a lock that one program holds at a time; a TimeoutError ends the wait for it. 0: only if it is free."""
         return Lock(self.db.lock(name, ttl=ttl, timeout=timeout), self._thread)
+
+
+def _must_have_run(body: object, result: object) -> None:
+    """Refuse a transaction's function whose code would run only after the commit."""
+    if result is not None and inspect.isawaitable(result):
+        msg = f"{body!r} is async: use connect_async, or pass an ordinary function"
+        raise TypeError(msg)
+    if result is not None and inspect.isgeneratorfunction(body):
+        msg = f"{body!r} is a generator: it would run after the transaction has ended; return a list"
+        raise TypeError(msg)
 
 
 class Changes:

@@ -18,6 +18,7 @@ from kvorum.core.operations import (
     MutationKind,
     merged,
 )
+from kvorum.thrift.adapter.contenders import contended
 from kvorum.thrift.adapter.long_writes import LongWriteCall
 from kvorum.thrift.adapter.permissions import ForWriters, forbidden_commit
 from kvorum.thrift.adapter.validation import (
@@ -46,6 +47,7 @@ from kvorum_idl.values import ATOMIC_OPERATIONS, ATOMIC_VALUE_BYTES_MAX, COUNTER
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
 
+    from kvorum.core.errors import Refusal
     from kvorum.core.ids import Index
     from kvorum.core.operations import Applied
     from kvorum.thrift.adapter.long_writes import Steps
@@ -93,7 +95,7 @@ class CommitCall(ForWriters, LongWriteCall, method="atomicCommit", fault=FaultTa
     What it needs beyond being a writer is known when all of it is decoded.
     """
 
-    __slots__ = ("appended",)
+    __slots__ = ("appended", "contended")
 
     @staticmethod
     def list_limits(settings: ThriftSettings) -> dict[str, int]:
@@ -108,18 +110,7 @@ class CommitCall(ForWriters, LongWriteCall, method="atomicCommit", fault=FaultTa
 
     def prepare(self, request: Request) -> Steps[None]:
         """Judge and hand to routing."""
-        check_required(request)
-        for name in ("operations", "read_conflict_ranges"):
-            if not (items := getattr(request, name)):
-                continue
-            if isinstance(items, LongList):
-                items = yield from items.read()
-                request = request._replace(**{name: items})
-            for i, item in enumerate(_items(items)):
-                if item[0] is None or item[1] is None:  # in both structs, these are the required fields
-                    check_required(item, f"{name}[{i}].")
-                if i % STEP_ITEMS == _LAST:
-                    yield
+        request = yield from _complete(request)
         edge = self.connection.edge
         timeout_s = min(edge.timeout_s, request.timeout_seconds) if request.timeout_seconds > 0 else edge.timeout_s
         if edge.faults.armed and self.injected_fault(request.deadline_ms, timeout_s):
@@ -132,7 +123,17 @@ class CommitCall(ForWriters, LongWriteCall, method="atomicCommit", fault=FaultTa
             return
         body = yield from encode_commit(commit)
         self.appended = request.appended
+        self.contended = contended(commit)
         self.propose(body, checked_identity(request.client_id, request.request_id))
+
+    def failure_reply(self, refusal: Refusal) -> bytes:
+        """Encode a failed reply; that of a conflict says how many contend."""
+        if refusal.code == ErrorCode.CONFLICT and (keys := getattr(self, "contended", None)):  # not if injected
+            edge = self.connection.edge
+            count = edge.contenders.count(keys, id(self.connection), edge.clock())
+            if count > 1 and self.appended:
+                return self.method.failure_reply(self.seqid, refusal, contenders=count)
+        return super().failure_reply(refusal)
 
     def success_reply(self, index: Index, applied: Applied) -> bytes:
         """Encode the commit version, for a known retry that of its first attempt, and whatever else came of it."""
@@ -148,6 +149,23 @@ class CommitCall(ForWriters, LongWriteCall, method="atomicCommit", fault=FaultTa
         fields["existed"] = applied.existed or None
         fields["numbers"] = list(applied.numbers) or None
         return encode_reply(self.method.name, self.seqid, fields)
+
+
+def _complete(request: Request) -> Steps[Request]:
+    """The request with its long lists decoded; refused if a required field is missing."""
+    check_required(request)
+    for name in ("operations", "read_conflict_ranges"):
+        if not (items := getattr(request, name)):
+            continue
+        if isinstance(items, LongList):
+            items = yield from items.read()
+            request = request._replace(**{name: items})
+        for i, item in enumerate(_items(items)):
+            if item[0] is None or item[1] is None:  # in both structs, these are the required fields
+                check_required(item, f"{name}[{i}].")
+            if i % STEP_ITEMS == _LAST:
+                yield
+    return request
 
 
 def _items(value: object) -> Sequence[Any]:

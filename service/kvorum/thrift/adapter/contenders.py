@@ -32,26 +32,27 @@ class Contenders:
         """By the hash of a key, and the connection; the oldest first."""
         self._counts: Counter[int] = Counter()
 
-    def count(self, commit: AtomicCommit, connection: int, now: float) -> int:
-        """Note that a commit has conflicted, and return how many connections contend for its hottest key."""
+    def count(self, keys: list[int], connection: int, now: float) -> int:
+        """Note a conflict of a commit with these `contended` keys; return how many connections want the hottest."""
         lost_at, counts = self._lost_at, self._counts
         while lost_at and (len(lost_at) > ENTRIES_MAX or next(iter(lost_at.values())) < now - WINDOW_S):
             (key, _), _ = lost_at.popitem(last=False)
             counts[key] -= 1
             if not counts[key]:
                 del counts[key]
-        keys = [*map(hash, _contended(commit))]
         for key in keys:
             counts[key] += lost_at.pop((key, connection), None) is None
             lost_at[key, connection] = now
         return max((counts[key] for key in keys), default=1)
 
 
-def _contended(commit: AtomicCommit) -> list[tuple[bytes, bytes]]:
-    """The keys that it reads and writes, and the begins of such ranges. Mere readers of a key are no rivals."""
+def contended(commit: AtomicCommit) -> list[int]:
+    """Hashes of the keys that it reads and writes, and of the begins of such ranges. Mere readers are no rivals."""
+    if not (commit.conflict_keys or commit.conflict_ranges):
+        return []
     written = {(family, key) for _, family, key, _ in commit.mutations[:READS_MAX]}
     keys = written.intersection((DEFAULT_FAMILY, key) for key in commit.conflict_keys[:READS_MAX])
     for family, begin, end in commit.conflict_ranges[:READS_MAX]:
         if any(at == family and begin <= key < end for at, key in written):
             keys.add((family, begin))
-    return [*keys]
+    return [*map(hash, keys)]

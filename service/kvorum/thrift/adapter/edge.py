@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Final
 from kvorum.consensus.scheduler import Scheduler
 from kvorum.core.limits import WHOLE_RESPONSES_BYTES_MAX
 from kvorum.security.access import Access, Audit
+from kvorum.thrift.adapter.contenders import Contenders
 from kvorum.thrift.adapter.watchers import Watchers
 from kvorum.thrift.admission import Admission
 from kvorum.thrift.budget import STRANGERS_BYTES_MAX, Backlog, Budget, backlog_bytes_max
@@ -86,6 +87,7 @@ class Edge:
         """What getStatus adds for a console, given whether the client may see sizes and traffic."""
         self.aside: Aside | None = None
         """There while this node has stepped aside."""
+        self.contenders = Contenders()
         self.audit = Audit()
         self.denials: dict[str, int] = {}
         """Answers to wrong tokens that are on their way, by address."""
