@@ -102,7 +102,7 @@ async def test_new_client_passes_a_silent_pod_behind_a_service(nodes, silent):
 
 
 async def test_slow_node_gets_only_three_further_dials(nodes):
-    """However many calls wait for their dials."""
+    """However many calls wait for the dial."""
     dials = []
 
     async def slowly(factory, host, port):
@@ -113,8 +113,27 @@ async def test_slow_node_gets_only_three_further_dials(nodes):
     async with KvorumClient([nodes[0].endpoint], connector=slowly, connections_max=8) as client:
         writes = asyncio.gather(*(client.set(b"k", b"v") for _ in range(20)))
         await asyncio.sleep(0.85)
-        assert len(dials) == 8 + 3
+        assert len(dials) == 1 + 3
         await writes
+
+
+async def test_slow_handshake_outlasts_its_callers(nodes):
+    """After a failover, dials that gave up and began anew would keep the nodes too busy to finish any."""
+    dials = []
+
+    async def slow_handshake(factory, host, port):
+        dials.append(host)
+        opened = await connect_tcp(factory, host, port)
+        try:
+            await asyncio.sleep(3)
+        except asyncio.CancelledError:
+            opened[0].abort()
+            raise
+        return opened
+
+    async with KvorumClient([nodes[0].endpoint], connector=slow_handshake, connect_timeout_s=0.2) as client:
+        await client.set(b"k", b"v")
+        assert len(dials) <= 2  # a question about the node may open a second connection
 
 
 @pytest.mark.parametrize("strategy", ["leader", "round_robin"])

@@ -172,15 +172,15 @@ async def test_watches_leave_a_frozen_node_without_any_other_call(cluster):
         assert now() - began < 2
 
 
-async def test_idle_watches_share_one_question_a_second_to_each_node(cluster):
+async def test_idle_watches_share_one_question_in_three_seconds_to_each_node(cluster):
     """They stay where they are, however long nothing changes."""
     async with cluster.client() as client:
         events = asyncio.gather(*(anext(client.watch(from_version=1)) for _ in range(30)))
         await asyncio.sleep(2.5)
         before = cluster.count("getStatus")
-        await asyncio.sleep(5)
+        await asyncio.sleep(6)
 
-        assert cluster.count("getStatus") - before == 3 * 5
+        assert cluster.count("getStatus") - before == 3 * 2
         assert cluster.count("watch") == 30
         cluster.changed.set()
         await events

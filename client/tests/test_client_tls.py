@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import datetime as dt
 import ssl
 from typing import TYPE_CHECKING
@@ -11,6 +12,8 @@ import pytest
 import trustme
 
 from kvorum_client import KvorumClient, Tls, UnavailableError
+from kvorum_client._connections.pool import split_endpoint
+from kvorum_client._connections.tls import connect_tls
 from kvorum_client.database._aio.url import parse
 
 if TYPE_CHECKING:
@@ -57,6 +60,19 @@ async def test_each_reason_has_its_sentence(tmp_path: Path) -> None:
     assert "missing.crt" in await reason(Tls(ca_file=str(tmp_path / "missing.crt")), good)
     (tmp_path / "ca.crt").write_text(authority.cert_pem.bytes().decode(), encoding="utf-16")  # as PowerShell does
     assert "not UTF-16" in await reason(tls, good)
+
+
+async def test_connections_share_a_context_until_a_file_changes(tmp_path, nodes, monkeypatch) -> None:
+    """These nodes speak no TLS, so each dial fails after it has got its context."""
+    made, context, file = [], Tls.context, str(tmp_path / "ca.crt")
+    monkeypatch.setattr(Tls, "context", lambda tls: made.append(tls) or context(tls))
+    connect, nodes[0].connections_max = connect_tls(Tls(ca_file=file)), 0
+    for contexts in (1, 2):
+        trustme.CA().cert_pem.write_to_path(file)
+        for _ in range(3):
+            with contextlib.suppress(OSError):
+                await connect(asyncio.Protocol, *split_endpoint(nodes[0].endpoint))
+        assert len(made) == contexts
 
 
 def test_a_url_says_how_to_encrypt() -> None:

@@ -7,6 +7,7 @@ from dataclasses import replace
 import pytest
 
 from kvorum_client import Member, NodeStatus
+from kvorum_client._calls.fence import FENCES
 from kvorum_client._topology.core import Address, Fault, Topology, Use
 
 A, B, C = OWN = ("a:1", "b:1", "c:1")
@@ -198,20 +199,37 @@ def test_connections_through_one_address_are_judged_by_their_nodes():
 
 
 @pytest.mark.parametrize(
-    ("gap_s", "probes"), [(5, [11, 12]), (0.05, [10.3, 10.6, 11.6, 12.6])], ids=["quiet watch", "lively watch"]
+    ("gap_s", "probes"),
+    [(6, [13]), (4, [11, 12, 13]), (0.05, [10.3, 10.6, 11.6, 12.6])],
+    ids=["idle program", "quiet watch", "lively watch"],
 )
 def test_probes_come_sooner_only_when_a_lively_watch_falls_silent(gap_s, probes):
     """The last reply came at the time 10. The probes ask nobody else."""
     topology, asked_at = calm(), []
     for now in (10 - gap_s, 10):
         topology.heard(B, 1, now)
-        topology.watch_asked(1, now)
-    while (now := topology.wake_at(10, [1])) < 12.9:
+        topology.changed(1, now)
+    while (now := topology.wake_at(10, [1])) < 13.1:
         assert step(topology, now, [1]) == [B]
         answer(topology, now, said(1))
         asked_at.append(now)
 
     assert asked_at == pytest.approx(probes)
+
+
+@pytest.mark.parametrize(
+    ("now", "calls", "cluster_version", "asks"),
+    [(10, 5, FENCES, False), (10, 6, FENCES, True), (60, 0, FENCES, True), (10, 0, FENCES - 1, True)],
+    ids=["idle", "at work", "after a minute", "before an upgrade"],
+)
+def test_idle_program_goes_without_most_rounds(now, calls, cluster_version, asks):
+    """Its calls go on trusting the leader."""
+    topology = calm(statuses=[said(n, cluster_version=cluster_version) for n in range(3)])
+    topology.called(calls, now)
+    topology.keep_up(now)
+
+    assert step(topology, now) == ([*OWN] if asks else [])
+    assert topology.trusted_until == now + 5
 
 
 def test_given_address_that_has_failed_is_asked_once_more_without_a_call():

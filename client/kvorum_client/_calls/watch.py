@@ -217,6 +217,8 @@ class Watch:
         events = [event for event in reply.events if event.version > self._position]
         self._position = max(reply.resume_version, self._position)
         self._caller.news += bool(events)
+        if events and self._connection is not None:
+            self._caller.nodes.topology.changed(self._connection.node_id, self._loop.time())
         if not self._is_polled:
             self._ask()  # the next reply may come while these events are looked at
         return events, self._position
@@ -229,7 +231,7 @@ class Watch:
         self._reply = connection.watch(watch_request(self._ranges, self._position, self._wait_s), WAIT_S + SLACK_S)
         # A client that only watches has to find the cluster, too, when all nodes it was given have been replaced.
         self._caller.nodes.keep_up()
-        self._caller.nodes.keep_probing(connection)
+        self._caller.nodes.keep_probing()
 
     def hang_up(self) -> None:
         """Give up the call under way. The watch stays usable, and its next step makes another call."""

@@ -1,15 +1,12 @@
 """
 The connections to one node: a bounded number, dialled when needed, the least loaded one first.
 
-Calls wait for a dial only if there is no connection with room. Further ones are opened beside them, and take calls once
+Calls that find no connection wait for one dial. Further connections are opened beside the calls, and take calls once
 they have answered: a node that is full hangs up on new connections, and goes on serving those it has.
 
 Every connection begins with the node's status. A node that the client has discovered gets nothing else before that has
 shown it to be of the client's cluster. Neither does a node with TLS: it judges the client's certificate only after the
 client's handshake has ended, and a write that was sent meanwhile would be in doubt.
-
-An address may lead to several nodes: through a load balancer, or as a name with several addresses. So a dial that gets
-no answer is joined by further dials, and the first that succeeds is kept.
 
 A node that cannot be reached rests for a growing, jittered time; `rest_s` says how long, so that callers go elsewhere.
 """
@@ -17,6 +14,8 @@ A node that cannot be reached rests for a growing, jittered time; `rest_s` says 
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import copy
 import math
 import re
 from functools import partial
@@ -26,6 +25,7 @@ from kvorum_client._base.retry import Backoff, Deadline
 from kvorum_client._connections.connection import Connection
 from kvorum_client._connections.dialling import FIRST_ADDRESS
 from kvorum_client._connections.dialling import connect_tcp as connect_tcp  # noqa: PLC0414 - 0.5.0 had it here
+from kvorum_client._connections.dials import REACHED_REDIAL_S, REDIAL_S, REDIALS_MAX, Dial, LeftDials
 from kvorum_client._connections.line import Lines
 from kvorum_client._connections.watching import WatchConnection
 from kvorum_client.errors import CertificateRefusedError, ClientClosedError, KvorumError, UnavailableError
@@ -45,9 +45,7 @@ _DISCOVERED_REST: Final = Backoff(first_s=2.0, longest_s=60.0)
 _GROWTH_REST: Final = Backoff(first_s=0.5, longest_s=30.0)
 """After a further connection was refused; meanwhile the open ones do."""
 
-_REDIAL_S: Final = 0.25
-_REDIALS_MAX: Final = 3
-"""A dial without an answer is joined by another after that time. So many may be under way: the node may be busy."""
+_SETTLE_S: Final = 0.05
 
 LATENCY_CALLS: Final = 16
 """Reads over which the latency of a node is averaged."""
@@ -103,6 +101,12 @@ class NodePool:
     """The one node to which this address can lead; None if it may lead to several."""
     hides_token: bool | None = None
     """Whether the token could not be sent on the latest connection; None before the first."""
+    replies = 0
+    """Calls that were answered since the monitor took the count."""
+    _opening = False
+    """Whether the first connection for calls is being dialled."""
+    _open_failure: KvorumError | None = None
+    """The latest error of such a dial."""
     _first_address = 0
     """Which of the name's addresses has answered last."""
 
@@ -156,7 +160,8 @@ class NodePool:
         self.latency_s = 0.0
         """How long it takes to answer, averaged over the latest calls; 0 before the first, so that it is tried."""
         self._given_up_at = -math.inf
-        self._redials: list[asyncio.Task[Connection]] = []
+        self._redials: list[Dial] = []
+        self._left = LeftDials()
         self._on_failure = on_failure
         self._closed = False
         self._forgotten = False
@@ -195,6 +200,7 @@ class NodePool:
         self._failures = 0
         self.rest_until = 0.0
         self.heard_at = now
+        self.replies += 1
         if read:
             self.latency_s += (now - asked_at - self.latency_s) / LATENCY_CALLS
 
@@ -234,9 +240,33 @@ class NodePool:
                 return best
             if usable:
                 self._grow()
-            elif self._dialling < self._connections_max:
-                return self._share(await self._dial(deadline))
+                await self._wait_for_change(deadline)
+            else:
+                await self.open(deadline)
+
+    async def open(self, deadline: Deadline) -> bool:
+        """Dial the first connection for calls, or wait for that dial; whether the node has answered its greeting."""
+        earlier = self._open_failure
+        while self._opening and not self.connections and not self._closed:
             await self._wait_for_change(deadline)
+            if self._open_failure is not earlier and self._open_failure is not None:
+                raise copy.copy(self._open_failure)
+        if not self.connections and not self._closed:
+            self._opening = True
+            try:
+                self._share(await self._dial(deadline))
+            except KvorumError as problem:
+                self._open_failure = copy.copy(problem)  # a traceback would keep the caller alive
+                raise
+            finally:
+                self._opening = False
+        return any(each.greeted and not each.retired for each in self._connections)
+
+    async def settle(self) -> None:
+        """Wait briefly if a single call is under way: a question beside that call would need a second connection."""
+        if [(each.in_flight, each.is_silent) for each in self._connections] == [(1, False)]:
+            with contextlib.suppress(UnavailableError):
+                await self._wait_for_change(Deadline(_SETTLE_S))
 
     def lend(self, selector: selectors.BaseSelector) -> None:
         """Make a line of one idle connection, unless the loop needs them."""
@@ -246,23 +276,36 @@ class NodePool:
 
     async def acquire_reserved(self, deadline: Deadline) -> Connection:
         """
-        Like `acquire`, within the time of one attempt: give the connection that carries nothing but renewals.
+        Like `acquire`, within the time of one attempt: give a connection on which a renewal waits behind no other call.
 
-        It is opened beside the call, so that a later one finds it if that takes longer. Only at a node that refuses it
-        do renewals share the other connections.
+        A program that has one connection, and nothing under way there, needs no other. Otherwise a connection is opened
+        that carries nothing but renewals. Only at a node that refuses it do renewals queue among the other calls.
         """
         attempt = Deadline(min(deadline.remaining, deadline.attempt_s))
         if self._reserved is None or self._reserved.retired:
-            if self._reserving is None and attempt.begun >= self._reserve_after and not self._closed:
-                self._reserving = asyncio.create_task(self._reserve(), name=f"kvorum client renews at {self.endpoint}")
-            if self._reserving is not None and not self._reserve_after:
-                done, _ = await asyncio.wait((self._reserving,), timeout=max(0.0, attempt.remaining))
-                if not done:
-                    text = f"cannot connect to {self.endpoint}: no answer in time"
-                    raise UnavailableError(text, endpoint=self.endpoint)
+            if (idle := self._idle()) is None or self.connections > 1:
+                self._begin_to_reserve(attempt.begun)
+            if idle is not None:
+                return idle
+            await self._await_reserved(attempt)
         if self._reserved is None or self._reserved.retired:
             return await self.acquire(attempt)
         return self._reserved
+
+    def _idle(self) -> Connection | None:
+        self.lines.recall()
+        return next((each for each in self._connections if not (each.in_flight or each.retired or each.lent)), None)
+
+    def _begin_to_reserve(self, now: float) -> None:
+        if self._reserving is None and now >= self._reserve_after and not self._closed:
+            self._reserving = asyncio.create_task(self._reserve(), name=f"kvorum client renews at {self.endpoint}")
+
+    async def _await_reserved(self, attempt: Deadline) -> None:
+        if self._reserving is not None and not self._reserve_after:
+            done, _ = await asyncio.wait((self._reserving,), timeout=max(0.0, attempt.remaining))
+            if not done:
+                text = f"cannot connect to {self.endpoint}: no answer in time"
+                raise UnavailableError(text, endpoint=self.endpoint)
 
     async def _reserve(self) -> None:
         try:
@@ -313,39 +356,46 @@ class NodePool:
     async def _connect(self, deadline: Deadline, kind: type[Connection] = Connection, *, answered: bool) -> Connection:
         """Open a private connection with the first dial that succeeds. Only the first dial's error counts."""
         begun, first, kept = deadline.loop.time(), self._first_address, None
-        dials: list[asyncio.Task[Connection]] = []
+        dials = self._left.take(kind)
         try:
             while kept is None:
-                if not dials or self._may_redial(len(dials), deadline.loop.time() - begun):
-                    dial = self._open(deadline, kind, first + len(dials), answered=answered)
-                    dials.append(asyncio.create_task(dial, name=f"kvorum client dials {self.endpoint}"))
-                    self._redials = [each for each in (*self._redials, *dials[1:][-1:]) if not each.done()]
-                kept = await self._await_dials(dials, begun)
-            self._check(kept.result())
+                if not dials or self._may_redial(dials, deadline.loop.time() - begun):
+                    work = partial(self._open, first_address=first + len(dials), answered=answered)
+                    dials.append(Dial(kind, work, f"kvorum client dials {self.endpoint}"))
+                    self._redials = [each for each in (*self._redials, *dials[1:][-1:]) if not each.task.done()]
+                kept = await self._await_dials(dials, begun, deadline)
+            self._check(kept.task.result())
             self._first_address = first + dials.index(kept)
-            return kept.result()
+            return kept.task.result()
         finally:
-            for other in dials:
-                if other is not kept:
-                    other.cancel()
-                    other.add_done_callback(_discard)
+            self._end_dials(dials, kept)
 
-    def _may_redial(self, dials: int, waited_s: float) -> bool:
+    def _end_dials(self, dials: list[Dial], kept: Dial | None) -> None:
+        """Discard the other dials. If none was kept, leave the most promising one to the next caller."""
+        if kept is None and not self._closed and (alive := [dial for dial in dials if dial.is_alive]):
+            kept = max(alive, key=lambda dial: dial.has_reached(only_node=False))
+            self._left.keep(kept)
+        for other in dials:
+            if other is not kept:
+                other.discard()
+
+    def _may_redial(self, dials: list[Dial], waited_s: float) -> bool:
         """Whether another dial may get further than these. It cannot if the address has led to its only node before."""
-        if self.node_id is not None and self.heard_at > -math.inf:
+        only_node = self.node_id is not None
+        if only_node and self.heard_at > -math.inf:
             return False
-        return waited_s >= dials * _REDIAL_S and sum(not each.done() for each in self._redials) < _REDIALS_MAX
+        gap_s = REACHED_REDIAL_S if any(dial.has_reached(only_node=only_node) for dial in dials) else REDIAL_S
+        return waited_s >= len(dials) * gap_s and sum(not each.task.done() for each in self._redials) < REDIALS_MAX
 
-    async def _await_dials(
-        self, dials: list[asyncio.Task[Connection]], begun: float
-    ) -> asyncio.Task[Connection] | None:
+    async def _await_dials(self, dials: list[Dial], begun: float, deadline: Deadline) -> Dial | None:
         """Wait a while, and give a dial that has succeeded, or the first dial if that has ended."""
-        under_way = [dial for dial in dials if not dial.done()]
-        await asyncio.wait(under_way, timeout=_REDIAL_S, return_when=asyncio.FIRST_COMPLETED)
-        ended = next((dial for dial in dials if dial.done() and dial.exception() is None), dials[0])
-        if ended.done():
+        left_s = min(deadline.at, max(begun, dials[0].opened_at) + self._connect_timeout_s) - deadline.loop.time()
+        under_way = [dials[0].task, *(dial.task for dial in dials if not dial.task.done())]
+        await asyncio.wait(under_way, timeout=max(0, min(REDIAL_S, left_s)), return_when=asyncio.FIRST_COMPLETED)
+        ended = next((dial for dial in dials if dial.has_succeeded), dials[0])
+        if ended.task.done():
             return ended
-        if self._given_up_at > begun:
+        if self._given_up_at > begun or left_s < 0.001:
             raise TimeoutError
         if self._is_trusted():
             self._on_silence()
@@ -355,13 +405,11 @@ class NodePool:
         """Whether an answer is expected here, so that silence is news."""
         return not self.has_failed and (self.heard_at > -math.inf or not self.discovered)
 
-    async def _open(
-        self, deadline: Deadline, kind: type[Connection], first_address: int, *, answered: bool
-    ) -> Connection:
+    async def _open(self, dial: Dial, *, first_address: int, answered: bool) -> Connection:
         """Dial once and greet the node; if ``answered``, wait until its status is accepted."""
         FIRST_ADDRESS.set(first_address)
-        async with asyncio.timeout(min(self._connect_timeout_s, max(0.0, deadline.remaining))):
-            _, protocol = await self._connector(partial(self._new_connection, kind), self._host, self._port)
+        _, protocol = await self._connector(partial(self._new_connection, dial), self._host, self._port)
+        dial.opened_at = asyncio.get_running_loop().time()
         connection = cast("Connection", protocol)
         try:
             self._check(connection)
@@ -369,10 +417,10 @@ class NodePool:
             connection.node_id, self.hides_token = self.node_id, connection.hides_token
             greeting = connection.greet()
             if answered or connection.refusal is not None:
-                await asyncio.wait((greeting,), timeout=min(self._connect_timeout_s, max(0.0, deadline.remaining)))
+                await asyncio.wait((greeting,))
                 self._check(connection)
                 if objection := self._hear(connection, greeting):
-                    raise ConnectionError(objection) if greeting.done() else TimeoutError(objection)
+                    raise ConnectionError(objection)
             else:
                 # It runs before any later reply is looked at, so no hint is followed before it.
                 greeting.add_done_callback(lambda _: self._hear(connection, greeting))
@@ -396,8 +444,6 @@ class NodePool:
 
     def _hear(self, connection: Connection, greeting: asyncio.Future[Any]) -> str:
         """Take in the answer to a greeting; gives why the connection must not be used, if so."""
-        if not greeting.done():
-            return "no answer in time"
         if greeting.exception() is not None or not greeting.result().success:
             return "it does not say which cluster it belongs to" if self.discovered else ""
         status = node_status(self.endpoint, greeting.result())
@@ -433,8 +479,9 @@ class NodePool:
             self._growth = None
             self._wake()
 
-    def _new_connection(self, kind: type[Connection]) -> Connection:
-        return kind(self.endpoint, self._lost, self._wake, self._on_silence, self._stalled, self._token)
+    def _new_connection(self, dial: Dial) -> Connection:
+        dial.connection = dial.kind(self.endpoint, self._lost, self._wake, self._on_silence, self._stalled, self._token)
+        return dial.connection
 
     async def _wait_for_change(self, deadline: Deadline) -> None:
         self._changed.clear()
@@ -507,7 +554,7 @@ class NodePool:
 
     def forget(self) -> bool:
         """Take no more calls; False if there are connections, or may be in a moment."""
-        self._forgotten = not (self._connections or self._private or self._dialling or self._growth or self._reserving)
+        self._forgotten = not (self.all_connections or self._left or self._dialling or self._growth or self._reserving)
         return self._forgotten
 
     def hang_up(self) -> list[asyncio.Future[None]]:
@@ -523,10 +570,5 @@ class NodePool:
         """Like `hang_up`, for good."""
         self._closed = True
         self._wake()
-        return [*self.hang_up(), *(task for task in (self._growth, self._reserving) if task and task.cancel())]
-
-
-def _discard(dial: asyncio.Task[Connection]) -> None:
-    """Close the connection of a dial that is not needed any more."""
-    if not dial.cancelled() and dial.exception() is None:
-        dial.result().abort()
+        tasks = [task for task in (self._growth, self._reserving) if task and task.cancel()]
+        return [*self.hang_up(), *self._left.abort(), *tasks]

@@ -7,7 +7,9 @@ for the name or address by which the node was called.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+import functools
 import ssl
 import weakref
 from dataclasses import dataclass
@@ -18,7 +20,6 @@ from kvorum_client._connections.connection import Connection
 from kvorum_client._connections.dialling import connect_tcp
 
 if TYPE_CHECKING:
-    import asyncio
     from collections.abc import Callable
 
     from kvorum_client._connections.pool import Connector
@@ -108,10 +109,19 @@ class Tls:
 def connect_tls(tls: Tls) -> Connector:
     """Open connections with TLS."""
 
+    @functools.lru_cache(maxsize=1)
+    def context_of(_files: tuple[bytes, ...], _minute: float) -> ssl.SSLContext:
+        """A context costs as much as a handshake, and far more with the system's CAs. Those are read once a minute."""
+        return tls.context()
+
     async def connect(
         protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int
     ) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
-        context = tls.context()
+        try:
+            files = _contents(tls)
+        except OSError:
+            files = ()  # `Tls.context` says which file it is
+        context = context_of(files, asyncio.get_running_loop().time() // 60 if tls.ca_file is None else 0)
         try:
             transport, protocol = await connect_tcp(protocol_factory, host, port, context)
         except (ssl.SSLError, ConnectionResetError, ConnectionAbortedError) as problem:
@@ -122,6 +132,10 @@ def connect_tls(tls: Tls) -> Connector:
         return transport, protocol
 
     return connect
+
+
+def _contents(tls: Tls) -> tuple[bytes, ...]:
+    return tuple(Path(file).read_bytes() for file in (tls.ca_file, tls.cert_file, tls.key_file) if file is not None)
 
 
 def _silent_refusal(tls: Tls) -> str | None:

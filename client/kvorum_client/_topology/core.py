@@ -19,15 +19,26 @@ from kvorum_client._connections.connection import LOOK_S
 from kvorum_client._topology.survey import knowledge
 
 if TYPE_CHECKING:
-    from collections.abc import Collection, Iterable
+    from collections.abc import Collection, Iterable, Iterator
 
     from kvorum_client.results import NodeStatus
 
 PROBE_S: Final = 1.0
 """So often a node is asked for its status, if watches wait there and nothing else is heard of it."""
 
+IDLE_PROBE_S: Final = 3.0
+IDLE_REFRESH_S: Final = 60.0
+"""The time between the probes, and between the rounds, of a program that is not at work."""
+
+ALL_FEATURES: Final = 9
+"""The latest cluster version that changes what a client does. Below it, an idle program must hear of an upgrade."""
+
+WORK_S: Final = 5.0
+WORK_CALLS: Final = 6
+"""A program is at work for `WORK_S` after it has made so many calls, or heard of two changes, within that time."""
+
 LIVELY_S: Final = 0.3
-"""If watch replies came more often than this and then stop, the next two probes are only this far apart."""
+"""If changes came more often than this and then stop, the next two probes are only this far apart."""
 
 DEPOSED_S: Final = 0.2
 """A status is overdue after this time. Until then, a node that others have given up may still speak for itself."""
@@ -111,7 +122,6 @@ class Node:
     recheck_at: float = math.inf
     """When to ask whether it has applied what a round found it to owe."""
     probed_at: float = -math.inf
-    watch_asked_at: float = -math.inf
     lively_until: float = -math.inf
 
 
@@ -150,6 +160,11 @@ class Topology:
         self._settled = False
         """Whether the target is as good as it can be."""
         self._sought_since = math.inf
+        self._works_until = self._changed_at = self._counted_at = -math.inf
+        self._calls = 0
+        """How many were answered since `_counted_at`."""
+        self._spared_at = -math.inf
+        """When an idle program last went without a round."""
 
     # --- facts ------------------------------------------------------------------------------------------------------
 
@@ -157,6 +172,10 @@ class Topology:
         """A node of the cluster has said its status, as a greeting or as an answer."""
         address = self.addresses[status.endpoint]
         address.node_id, address.doubted, address.failed = status.node_id, False, False
+        self.probe_told(status, now)
+
+    def probe_told(self, status: NodeStatus, now: float) -> None:
+        """A node has said its status on a connection of watches. The calls to that address may reach another node."""
         node = self.nodes.setdefault(status.node_id, Node(status, now))
         node.status, node.status_at, node.recheck_at = status, now, math.inf
         node.behind = status.applied_index < node.owed and now >= node.owed_at + LAG_S
@@ -210,18 +229,41 @@ class Topology:
         is_news, self._hint, self._hinted_at = self._hint != endpoint, endpoint, now
         return is_news
 
-    def watch_asked(self, node_id: int | None, now: float) -> None:
-        """A watch has sent its next request to a node."""
-        if node := self.nodes.get(node_id):
-            if now < node.watch_asked_at + LIVELY_S:
-                node.lively_until = now + 2 * LIVELY_S
-            node.watch_asked_at = now
+    def changed(self, node_id: int | None, now: float) -> None:
+        """A watch has heard of a change from a node."""
+        if now < self._changed_at + WORK_S:
+            self._works_until = now + WORK_S
+        if now < self._changed_at + LIVELY_S and (node := self.nodes.get(node_id)):
+            node.lively_until = now + 2 * LIVELY_S
+        self._changed_at = now
+
+    def called(self, calls: int, now: float) -> None:
+        """So many calls of the program were answered since the core was last told."""
+        self._calls += calls
+        works = self._calls >= WORK_CALLS
+        if works:
+            self._works_until = now + WORK_S
+        if works or now >= self._counted_at + WORK_S:
+            self._calls, self._counted_at = 0, now
 
     def replaced(self) -> None:
         """Another cluster answers at the given addresses."""
         self.nodes, self.members, self._hint, self._term, self._round_at = {}, {}, None, 0, -math.inf
         for address in self.addresses.values():
             address.node_id = None
+
+    def keep_up(self, now: float) -> bool:
+        """A round is due. Begin it, unless the program is idle and all is well; whether anything has changed."""
+        is_idle = now >= self._works_until and now < self._round_at + IDLE_REFRESH_S
+        if is_idle and self._is_all_well(now):
+            self._spared_at = now
+            return True
+        return self.look(now, troubled=False)
+
+    def _is_all_well(self, now: float) -> bool:
+        if not self._settled or any(each.doubted and not each.failed for each in self.addresses.values()):
+            return False
+        return any(status.cluster_version >= ALL_FEATURES for status in self._statuses(now))
 
     def look(self, now: float, *, troubled: bool) -> bool:
         """Begin a round, unless the last one is too recent; whether one has begun."""
@@ -332,7 +374,7 @@ class Topology:
     def trusted_until(self) -> float:
         """When the next round is due. Without the leader that is soon at first, and then ever later."""
         if self._settled:
-            return self._round_at + self.refresh_s
+            return max(self._round_at, self._spared_at) + self.refresh_s
         return self._round_at + min(self.refresh_s, max(self.interval_s, (self._round_at - self._sought_since) / 2))
 
     def tiers(self, now: float) -> list[list[str]]:
@@ -410,9 +452,16 @@ class Topology:
             if self.members and not address.given and each not in needed
         ]
 
+    def probes(self, now: float, watched: Collection[int]) -> list[int]:
+        """Which of these nodes to probe now. From now on they count as probed."""
+        due = [node_id for node_id in watched if now >= self._probe_at(node_id)]
+        for node in map(self.nodes.__getitem__, due):
+            node.probed_at, node.recheck_at, node.unheard_since = now, math.inf, min(node.unheard_since, now)
+        return due
+
     def questions(self, now: float, watched: Collection[int]) -> list[str]:
         """The addresses to ask now, if watches wait at these nodes. From now on they count as asked."""
-        probed = {self._probe(node_id, now) for node_id in watched if now >= self._probe_at(node_id)}
+        probed = {self._way_to(node_id) for node_id in self.probes(now, watched)}
         if any(self._is_suspect(node_id, now) for node_id in watched):
             self.look(now, troubled=True)
         asked = []
@@ -451,12 +500,12 @@ class Topology:
         if node is None or max(len(self.members), len(self.nodes)) < 2:
             return math.inf
         last = max(node.heard_at, node.probed_at)
-        return min(node.recheck_at, last + (LIVELY_S if last < node.lively_until else PROBE_S))
+        quiet_s = PROBE_S if last < self._works_until else IDLE_PROBE_S
+        return min(node.recheck_at, last + (LIVELY_S if last < node.lively_until else quiet_s))
 
-    def _probe(self, node_id: int, now: float) -> str | None:
-        """Note that a node is probed, and give the address that is most likely to lead to it."""
-        node, own = self.nodes[node_id], self.members.get(node_id)
-        node.probed_at, node.recheck_at, node.unheard_since = now, math.inf, min(node.unheard_since, now)
+    def _way_to(self, node_id: int) -> str | None:
+        """The address that is most likely to lead to a node."""
+        own = self.members.get(node_id)
         ways = [each for each, address in self.addresses.items() if address.node_id == node_id]
         return own if own in ways or not ways else ways[0]
 
@@ -473,9 +522,20 @@ class Topology:
         """When a choice may change without a new fact."""
         awaited = any(node.unheard_since < math.inf and not self._is_silent(node, now) for node in self.nodes.values())
         if awaited or self._is_asking():
-            return now + ASK_AGAIN_S
+            moments = [*self._turning_points(now), *map(self._probe_at, watched), now + DEPOSED_S]
+            return max(now + ASK_AGAIN_S, min(each for each in moments if each >= now) + 0.001)
         rested = [address.rest_until for address in self.addresses.values() if _is_unexplored(address)]
         return min([*map(self._probe_at, watched), *rested], default=math.inf)
+
+    def _turning_points(self, now: float) -> Iterator[float]:
+        """The times at which missing answers begin to mean more, or another question may be asked."""
+        ends: list[Address | Node] = [*self.addresses.values(), *self.nodes.values()]
+        for end in ends:
+            yield from (end.unheard_since + self._usual_s + each for each in (DEPOSED_S, IMPATIENT_S, SILENT_S))
+            yield end.heard_at + LOOK_S + SILENT_S
+        for address in self.addresses.values():
+            yield from (address.rest_until, self._again_at(address, now))
+        yield from (self._round_at + each for each in (self.interval_s, DEPOSED_S, LOOK_S))
 
 
 def _is_unexplored(address: Address) -> bool:

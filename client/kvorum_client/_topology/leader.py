@@ -12,22 +12,24 @@ import contextlib
 import math
 from enum import StrEnum
 from functools import cache, partial
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Any, Final
 
+from kvorum_client._base.retry import Deadline
 from kvorum_client._topology import core
 from kvorum_client._topology.core import LIVELY_S, Address, Topology, Use
 from kvorum_client._topology.identity import Identity
 from kvorum_client._topology.placement import Placement
 from kvorum_client._topology.survey import Survey
 from kvorum_client.errors import CertificateRefusedError, KvorumError, UnavailableError
+from kvorum_client.results import node_status
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection, Sequence
     from random import Random
 
-    from kvorum_client._base.retry import Deadline
     from kvorum_client._connections.connection import Connection
     from kvorum_client._connections.pool import NodePool
+    from kvorum_client._connections.watching import WatchConnection
     from kvorum_client.results import NodeStatus
 
 # Release 0.5.0 had these names here.
@@ -144,14 +146,12 @@ class LeaderTracker:
     def keep_up(self) -> None:
         """Ask who leads and who the members are, if the last answer is old; nobody waits for it."""
         now = asyncio.get_running_loop().time()
-        if now >= self._believed_until and self.topology.look(now, troubled=False):
+        if now >= self._believed_until and self.topology.keep_up(self._gather()):
             self._step()
 
-    def keep_probing(self, connection: Connection) -> None:
-        """A watch waits on a connection, and cannot tell a node that hangs from one without news."""
-        now = asyncio.get_running_loop().time()
-        self.topology.watch_asked(connection.node_id, now)
-        self._wake_by(now + LIVELY_S)
+    def keep_probing(self) -> None:
+        """A watch waits, and cannot tell a node that hangs from one without news."""
+        self._wake_by(asyncio.get_running_loop().time() + LIVELY_S)
 
     def reconsider(self) -> None:
         """Have the core choose again in a moment, because a fact has changed."""
@@ -242,15 +242,18 @@ class LeaderTracker:
 
     def _gather(self) -> float:
         """Tell the core what the pools have seen; calls only note that there. Gives the time."""
+        now = asyncio.get_running_loop().time()
         for endpoint, pool in self.pools.items():
             address = self.topology.addresses[endpoint]
             address.failed, address.rest_until = pool.has_failed, pool.rest_until
+            calls, pool.replies = pool.replies, 0
+            self.topology.called(calls, now)
             pool.node_id = self.topology.only_node(endpoint)
             self.topology.heard(endpoint, None, pool.heard_at)
             for connection in pool.all_connections:
                 if connection.greeted:
                     self.topology.heard(endpoint, connection.node_id, connection.heard_at)
-        return asyncio.get_running_loop().time()
+        return now
 
     def _catch_up(self) -> None:
         """Take a step that is due, before a call acts on the last one."""
@@ -267,7 +270,7 @@ class LeaderTracker:
         topology, now = self.topology, self._gather()
         watches = [watch for pool in self.pools.values() for watch in pool.watches if watch.is_watched]
         watched = {watch.node_id for watch in watches if watch.node_id is not None}
-        self.take_spares(topology.wanted(now, watched))
+        self.take_spares(topology.wanted(now, watched - self._probe(watches, now)))
         for endpoint in topology.questions(now, watched):
             self._questions[endpoint] = asyncio.create_task(self._ask(endpoint), name=f"kvorum client asks {endpoint}")
         self._publish(now)
@@ -275,6 +278,20 @@ class LeaderTracker:
             self._leave(pool, now)
         self._wake_by(topology.wake_at(now, watched))
         self._announce()
+
+    def _probe(self, watches: list[WatchConnection], now: float) -> set[int]:
+        """Send the probes that are due on the shared connections of watches; gives the nodes that have one."""
+        shared = {each.node_id: each for each in watches if each.shares_watches and each.node_id is not None}
+        for node_id in self.topology.probes(now, shared):
+            shared[node_id].greet().add_done_callback(partial(self._probed, shared[node_id]))
+        return {*shared}
+
+    def _probed(self, connection: WatchConnection, reply: asyncio.Future[Any]) -> None:
+        if reply.exception() is None and reply.result().success and not connection.closed.done():
+            status, now = node_status(connection.endpoint, reply.result()), asyncio.get_running_loop().time()
+            if not self._identity.objection(status, now):
+                self.topology.probe_told(status, now)
+                self.reconsider()
 
     def _publish(self, now: float) -> None:
         topology = self.topology
@@ -298,7 +315,7 @@ class LeaderTracker:
     def _leave(self, pool: NodePool, now: float) -> None:
         """Have the calls, watches and dials go elsewhere that the core gives up."""
         topology = self.topology
-        leaves = cache(partial(topology.leaves, pool.endpoint, now=now))  # a program may have thousands of watches
+        leaves = cache(partial(topology.leaves, pool.endpoint, now=now))  # at an old node, each watch has a connection
         if leaves(pool.node_id, Use.DIAL):
             pool.give_up_dials()
         for watch in pool.watches:
@@ -319,12 +336,21 @@ class LeaderTracker:
         answered = False
         try:
             with contextlib.suppress(KvorumError):
-                self.greeted(await self._ask_status(endpoint))
+                await self._hear_status(self.pools[endpoint])
                 answered = True
         finally:
             del self._questions[endpoint]
             self.topology.ended(endpoint, asyncio.get_running_loop().time(), answered=answered)
             self.reconsider()
+
+    async def _hear_status(self, pool: NodePool) -> None:
+        """The greeting of a new connection is an answer too."""
+        if pool.connections:
+            await pool.settle()
+        elif await pool.open(Deadline(PROBE_S)):
+            return
+        self.greeted(await self._ask_status(pool.endpoint))
+        pool.replies -= 1  # this call was not the program's
 
     def abort(self) -> list[asyncio.Future[None]]:
         """End the questions and every connection; gives what is done when they are gone."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import itertools
-from collections import defaultdict
+from collections import Counter, defaultdict
 from functools import partial
 from random import Random
 
@@ -14,6 +14,8 @@ from kvorum_client.database.codecs import codec_named
 
 import kvorum
 from kvorum_client import KvorumClient
+from kvorum_client._connections.connection import Connection
+from kvorum_client._topology import core
 from kvorum_sim import process, sicknesses
 from kvorum_sim.restarts import is_upgraded
 from kvorum_sim.world import World
@@ -218,3 +220,49 @@ def test_healthy_cluster_moves_nothing(addresses, dialled):
         assert {*programs.dials} == dialled
 
     simulate(story, "follower", addresses)
+
+
+@pytest.mark.parametrize("addresses", [ALL, ONE])
+def test_idle_watcher_leaves_a_silent_node_within_four_seconds(addresses):
+    """The node freezes at the worst moment: just after it has answered."""
+
+    async def story(programs):
+        world = programs.world
+        async with programs.client() as client, client.watch(b"hot") as watch, programs.client() as writer:
+            event = asyncio.ensure_future(anext(watch))
+            await asyncio.sleep(1)
+            connection, since = watch._connection, world.now()
+            await world.until(lambda: connection.heard_at > since, within_s=4, what="a probe")
+            programs.balanced = itertools.cycle(world.node_ids)
+            world.pause(connection.node_id)
+            async with asyncio.timeout(4):
+                await writer.set(b"hot", b"news")
+                assert (await event).value == b"news"
+
+    simulate(story, "follower", addresses)
+
+
+def test_idle_programs_cost_few_requests_and_connections(monkeypatch):
+    """Behind one address. The time includes a round, which comes sooner here."""
+    monkeypatch.setattr(core, "IDLE_REFRESH_S", 15)
+    replies, received = Counter(), Connection._answer
+    monkeypatch.setattr(Connection, "_answer", lambda each, reply: replies.update([each]) or received(each, reply))
+
+    async def hold(db):
+        async with db.lock("held"):
+            await asyncio.Future()
+
+    async def story(programs):
+        programs.balanced = itertools.cycle(programs.world.node_ids)
+        watcher, holder = dbs = programs.db(), programs.db()
+        _tasks = [asyncio.ensure_future(each) for each in (anext(watcher.watch("hot")), hold(holder))]
+        await asyncio.sleep(1)
+        replies.clear()
+        programs.dials.clear()
+        await asyncio.sleep(20)
+        for db in dbs:
+            (pool,) = db.client._caller.nodes.pools.values()
+            assert 5 <= sum(replies[each] for each in pool.all_connections) <= 8
+        assert len(programs.dials) <= 1  # for renewals
+
+    simulate(story, "follower", ONE)
