@@ -173,7 +173,7 @@ def test_node_lags_if_it_has_not_applied_what_another_one_has(own, leaders, lags
     [
         (said(1, SERVICE), False, set()),
         (said(0, SERVICE), True, set()),
-        (said(1, SERVICE), True, {*OWN}),
+        (said(1, SERVICE), True, {A}),
         (said(1, SERVICE, aside=True), False, {*OWN}),
         (said(1, SERVICE, leader=None), False, {*OWN}),
         (None, False, {*OWN}),

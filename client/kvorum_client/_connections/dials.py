@@ -30,6 +30,28 @@ LIFE_S: Final = 6.0
 """The age up to which a dial is kept for the next caller. A node gives a handshake five seconds."""
 
 
+class Lateness:
+    """How late the program's own timers are. A program that lacks processor time must not take the nodes for silent."""
+
+    TURNS: Final = 8
+    """Turns of the event loop that a dial or a question may need."""
+    USUAL_S: Final = 0.01
+    DELAY_MAX_S: Final = 2.0
+    HALF_LIFE_S: Final = 0.5
+
+    delay_s = 0.0
+    """How much longer an answer may take for this reason."""
+    _noted_at = -math.inf
+
+    def note(self, due: float) -> float:
+        """A timer for this time has fired, or is not needed any more; gives `delay_s`."""
+        now = asyncio.get_running_loop().time()
+        faded_s = self.delay_s * math.exp2((self._noted_at - now) / self.HALF_LIFE_S)
+        self.delay_s = min(max(faded_s, self.TURNS * (now - due - self.USUAL_S)), self.DELAY_MAX_S)
+        self._noted_at = now
+        return self.delay_s
+
+
 class Dial:
     """One try to open and greet a connection."""
 

@@ -25,7 +25,7 @@ from kvorum_client._base.retry import Backoff, Deadline
 from kvorum_client._connections.connection import Connection
 from kvorum_client._connections.dialling import FIRST_ADDRESS
 from kvorum_client._connections.dialling import connect_tcp as connect_tcp  # noqa: PLC0414 - 0.5.0 had it here
-from kvorum_client._connections.dials import REACHED_REDIAL_S, REDIAL_S, REDIALS_MAX, Dial, LeftDials
+from kvorum_client._connections.dials import REACHED_REDIAL_S, REDIAL_S, REDIALS_MAX, Dial, Lateness, LeftDials
 from kvorum_client._connections.line import Lines
 from kvorum_client._connections.watching import WatchConnection
 from kvorum_client.errors import CertificateRefusedError, ClientClosedError, KvorumError, UnavailableError
@@ -44,6 +44,9 @@ _DISCOVERED_REST: Final = Backoff(first_s=2.0, longest_s=60.0)
 """An endpoint learned from a hint may not be reachable from here at all; trying it often would cost every call."""
 _GROWTH_REST: Final = Backoff(first_s=0.5, longest_s=30.0)
 """After a further connection was refused; meanwhile the open ones do."""
+
+_GROWTH_PACE: Final = 20
+"""After a TLS handshake, the pool does not grow for so many times as long: slow handshakes mean a busy node."""
 
 _SETTLE_S: Final = 0.05
 
@@ -103,6 +106,9 @@ class NodePool:
     """Whether the token could not be sent on the latest connection; None before the first."""
     replies = 0
     """Calls that were answered since the monitor took the count."""
+    _handshake_s = 0.0
+    """How long the latest dial with TLS took."""
+    _paced_until = 0.0
     _opening = False
     """Whether the first connection for calls is being dialled."""
     _open_failure: KvorumError | None = None
@@ -161,6 +167,7 @@ class NodePool:
         """How long it takes to answer, averaged over the latest calls; 0 before the first, so that it is tried."""
         self._given_up_at = -math.inf
         self._redials: list[Dial] = []
+        self._lateness = Lateness()
         self._left = LeftDials()
         self._on_failure = on_failure
         self._closed = False
@@ -232,7 +239,7 @@ class NodePool:
                 continue
             if best is not None:
                 if least and usable + self._dialling < self._connections_max:
-                    self._grow()
+                    self._grow(paced=not idle or usable > 1)
                     if idle and self._growth is not None:
                         idle = False
                         await asyncio.wait((self._growth,), timeout=deadline.remaining / 2)
@@ -278,16 +285,17 @@ class NodePool:
         """
         Like `acquire`, within the time of one attempt: give a connection on which a renewal waits behind no other call.
 
-        A program that has one connection, and nothing under way there, needs no other. Otherwise a connection is opened
-        that carries nothing but renewals. Only at a node that refuses it do renewals queue among the other calls.
+        An idle connection will do. If there is none, or the program has many, a connection is opened that carries
+        nothing but renewals. Only at a node that refuses it do renewals queue among the other calls.
         """
         attempt = Deadline(min(deadline.remaining, deadline.attempt_s))
         if self._reserved is None or self._reserved.retired:
-            if (idle := self._idle()) is None or self.connections > 1:
+            if self._idle() is None or self.connections > 2:
                 self._begin_to_reserve(attempt.begun)
+            while (idle := self._idle()) is None and self._reserving is not None and not self._reserve_after:
+                await self._wait_for_change(attempt)
             if idle is not None:
                 return idle
-            await self._await_reserved(attempt)
         if self._reserved is None or self._reserved.retired:
             return await self.acquire(attempt)
         return self._reserved
@@ -300,13 +308,6 @@ class NodePool:
         if self._reserving is None and now >= self._reserve_after and not self._closed:
             self._reserving = asyncio.create_task(self._reserve(), name=f"kvorum client renews at {self.endpoint}")
 
-    async def _await_reserved(self, attempt: Deadline) -> None:
-        if self._reserving is not None and not self._reserve_after:
-            done, _ = await asyncio.wait((self._reserving,), timeout=max(0.0, attempt.remaining))
-            if not done:
-                text = f"cannot connect to {self.endpoint}: no answer in time"
-                raise UnavailableError(text, endpoint=self.endpoint)
-
     async def _reserve(self) -> None:
         try:
             self._reserved = await self._connect(Deadline(math.inf), answered=True)
@@ -315,6 +316,7 @@ class NodePool:
             self._reserve_after = asyncio.get_running_loop().time() + _GROWTH_REST.first_s if self.connections else 0.0
         finally:
             self._reserving = None
+            self._wake()
 
     async def connect(self, deadline: Deadline) -> WatchConnection:
         """
@@ -385,19 +387,23 @@ class NodePool:
         if only_node and self.heard_at > -math.inf:
             return False
         gap_s = REACHED_REDIAL_S if any(dial.has_reached(only_node=only_node) for dial in dials) else REDIAL_S
+        gap_s = max(gap_s, min(4 * self._handshake_s, REACHED_REDIAL_S)) + self._lateness.delay_s
         return waited_s >= len(dials) * gap_s and sum(not each.task.done() for each in self._redials) < REDIALS_MAX
 
     async def _await_dials(self, dials: list[Dial], begun: float, deadline: Deadline) -> Dial | None:
         """Wait a while, and give a dial that has succeeded, or the first dial if that has ended."""
         left_s = min(deadline.at, max(begun, dials[0].opened_at) + self._connect_timeout_s) - deadline.loop.time()
         under_way = [dials[0].task, *(dial.task for dial in dials if not dial.task.done())]
-        await asyncio.wait(under_way, timeout=max(0, min(REDIAL_S, left_s)), return_when=asyncio.FIRST_COMPLETED)
+        wait_s = max(0, min(REDIAL_S, left_s))
+        due = deadline.loop.time() + wait_s
+        await asyncio.wait(under_way, timeout=wait_s, return_when=asyncio.FIRST_COMPLETED)
+        delay_s = self._lateness.note(due)
         ended = next((dial for dial in dials if dial.has_succeeded), dials[0])
         if ended.task.done():
             return ended
         if self._given_up_at > begun or left_s < 0.001:
             raise TimeoutError
-        if self._is_trusted():
+        if self._is_trusted() and due > begun + delay_s + 2 * self._handshake_s:
             self._on_silence()
         return None
 
@@ -408,9 +414,13 @@ class NodePool:
     async def _open(self, dial: Dial, *, first_address: int, answered: bool) -> Connection:
         """Dial once and greet the node; if ``answered``, wait until its status is accepted."""
         FIRST_ADDRESS.set(first_address)
+        begun = asyncio.get_running_loop().time()
         _, protocol = await self._connector(partial(self._new_connection, dial), self._host, self._port)
         dial.opened_at = asyncio.get_running_loop().time()
         connection = cast("Connection", protocol)
+        if connection.refusal is not None:
+            self._handshake_s = min(dial.opened_at - begun, 1.0)
+            self._paced_until = dial.opened_at + _GROWTH_PACE * self._handshake_s
         try:
             self._check(connection)
             self._private.append(connection)
@@ -461,10 +471,10 @@ class NodePool:
         self._connections.append(connection)
         return connection
 
-    def _grow(self) -> None:
+    def _grow(self, *, paced: bool = True) -> None:
         """Open one more connection beside the calls, if there may be one and that has not failed lately."""
         now, has_room = asyncio.get_running_loop().time(), self.connections + self._dialling < self._connections_max
-        if self._growth is None and now >= self._grow_after and has_room:
+        if self._growth is None and now >= max(self._grow_after, self._paced_until if paced else 0) and has_room:
             self._growth = asyncio.create_task(self._open_another(), name=f"kvorum client connects to {self.endpoint}")
 
     async def _open_another(self) -> None:

@@ -151,6 +151,8 @@ class Topology:
         """Whether a watch has asked for the leader itself. No other node can forward a watch."""
         self._usual_s = 0.0
         """How long the fastest address takes to answer. A distant client must wait that much longer for every node."""
+        self.own_delay_s = 0.0
+        """How much longer answers take because the client's own event loop is late."""
         self._term = 0
         """The latest in which a leader has said that it leads."""
         self._hint: str | None = None
@@ -282,7 +284,7 @@ class Topology:
 
     def _waited_s(self, asked: Address | Node, now: float) -> float:
         """How long a node or an address has been silent beyond the usual; minus infinity if no answer is awaited."""
-        return now - asked.unheard_since - self._usual_s
+        return now - asked.unheard_since - self._usual_s - self.own_delay_s
 
     def _is_silent(self, asked: Address | Node, now: float) -> bool:
         return self._waited_s(asked, now) >= SILENT_S and now >= asked.heard_at + LOOK_S + SILENT_S
@@ -431,17 +433,17 @@ class Topology:
         An address that serves is not left: it may be a proxy that the program is meant to use.
         """
         named, fit = self._named(now), self._fit(now)
-        if self._spread or self._is_in_need(fit, now):
+        swift = {each: status for each, status in fit.items() if self._waited_s(self.addresses[each], now) < DEPOSED_S}
+        if self._spread or not swift:
             return [*named, *self.members.values()]
         unreached = {*watched} - {status.node_id for status in fit.values()}
         wanted = [own for node_id, own in self.members.items() if node_id in unreached]
-        agreed = len(named) > 1 and not _leaders(fit)
-        return [*wanted, *named] if agreed or (self.wants_leader and len(self.members) > 1) else wanted
+        return [*wanted, *named] if self._needs_leader(named, fit, swift) else wanted
 
-    def _is_in_need(self, fit: dict[str, NodeStatus], now: float) -> bool:
-        """Whether no fit node answers in time; or, after something has gone wrong, no leader."""
-        swift = {each: status for each, status in fit.items() if self._waited_s(self.addresses[each], now) < DEPOSED_S}
-        return not (_leaders(swift) if self._troubled else swift)
+    def _needs_leader(self, named: list[str], fit: dict[str, NodeStatus], swift: dict[str, NodeStatus]) -> bool:
+        """Whether the leader's own address is needed, although some fit nodes answer in time."""
+        agreed = len(named) > 1 and not _leaders(fit)
+        return agreed or (self._troubled and not _leaders(swift)) or (self.wants_leader and len(self.members) > 1)
 
     def needless(self, now: float) -> list[str]:
         """The discovered addresses that belong to no member any more."""
@@ -531,7 +533,8 @@ class Topology:
         """The times at which missing answers begin to mean more, or another question may be asked."""
         ends: list[Address | Node] = [*self.addresses.values(), *self.nodes.values()]
         for end in ends:
-            yield from (end.unheard_since + self._usual_s + each for each in (DEPOSED_S, IMPATIENT_S, SILENT_S))
+            since = end.unheard_since + self._usual_s + self.own_delay_s
+            yield from (since + each for each in (DEPOSED_S, IMPATIENT_S, SILENT_S))
             yield end.heard_at + LOOK_S + SILENT_S
         for address in self.addresses.values():
             yield from (address.rest_until, self._again_at(address, now))

@@ -15,6 +15,7 @@ from functools import cache, partial
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._base.retry import Deadline
+from kvorum_client._connections.dials import Lateness
 from kvorum_client._topology import core
 from kvorum_client._topology.core import LIVELY_S, Address, Topology, Use
 from kvorum_client._topology.identity import Identity
@@ -98,6 +99,7 @@ class LeaderTracker:
         self._believed_until = 0.0
         self._questions: dict[str, asyncio.Task[None]] = {}
         self._timer: asyncio.TimerHandle | None = None
+        self._lateness = Lateness()
         self._decided = asyncio.Event()
         """Clear while calls that want the leader had better wait for the round."""
         self._closed = False
@@ -263,6 +265,7 @@ class LeaderTracker:
     def _step(self) -> None:
         """Give the core the latest facts, and do what it chooses."""
         if self._timer is not None:
+            self.topology.own_delay_s = self._lateness.note(self._timer.when())
             self._timer.cancel()
             self._timer = None
         if self._closed:
@@ -330,7 +333,8 @@ class LeaderTracker:
         if not self._closed and due < (math.inf if self._timer is None else self._timer.when()):
             if self._timer is not None:
                 self._timer.cancel()
-            self._timer = asyncio.get_running_loop().call_at(due, self._step)
+            loop = asyncio.get_running_loop()
+            self._timer = loop.call_at(max(due, loop.time()), self._step)
 
     async def _ask(self, endpoint: str) -> None:
         answered = False

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import select
 import ssl
 from collections import deque
 from functools import partial
@@ -163,7 +164,8 @@ class Handshakes:
         opening = self._waiting.popleft()
         if self._waiting:
             loop.call_soon(self._turn)
-        if opening.transport.is_closing():
+        if opening.transport.is_closing() or _has_hung_up(opening.transport):
+            opening.transport.abort()
             self._forget(opening)
             return
         opening.task = loop.create_task(self._shake_hands(opening), name="tls-handshake")
@@ -214,6 +216,16 @@ class Handshakes:
         if now - self._logged >= LOG_INTERVAL_S and not self._stopping:
             self._logged = now
             log.warning("a TLS handshake failed", address=opening.address, reason=_reason(problem))
+
+
+def _has_hung_up(transport: asyncio.Transport) -> bool:
+    """Whether the client has left while it waited for its turn. Only Linux tells that without a read."""
+    raw = transport.get_extra_info("socket")
+    if raw is None or not hasattr(select, "POLLRDHUP"):
+        return False
+    poll = select.poll()
+    poll.register(raw.fileno(), select.POLLRDHUP)
+    return bool(poll.poll(0))
 
 
 def _reason(problem: OSError | None) -> str:
