@@ -11,14 +11,13 @@ from collections.abc import Mapping
 from time import monotonic
 from typing import TYPE_CHECKING, Any, Final, Self
 
-from kvorum_client.database._aio.mirror_feed import Feed
+from kvorum_client.database._aio.mirror_feed import Feed, Source
 from kvorum_client.database._aio.mirror_snapshot import MISSING, MirrorSnapshot
 from kvorum_client.results import WatchRange
 
 if TYPE_CHECKING:
     from collections.abc import Generator, ItemsView, Iterator, KeysView, ValuesView
 
-    from kvorum_client.database._aio.aio import AsyncDatabase
     from kvorum_client.subspace import Key
 
 MIRROR_BYTES: Final = 64 * 1024 * 1024
@@ -29,7 +28,7 @@ FORK_CHECK_S: Final = 0.001
 class BaseMirror(Mapping[Any, Any]):
     """The reads of both kinds of mirror."""
 
-    def __init__(self, db: AsyncDatabase, start: Key, prefix: Key, max_bytes: int) -> None:
+    def __init__(self, db: Source, start: Key, prefix: Key, max_bytes: int) -> None:
         if type(max_bytes) is not int or max_bytes <= 0:
             msg = f"max_bytes must be a positive integer, not {max_bytes!r}"
             raise ValueError(msg)

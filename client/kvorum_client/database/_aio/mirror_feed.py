@@ -12,7 +12,7 @@ import contextvars
 import copy
 import math
 import os
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, Protocol
 
 from kvorum_client._base.outage import PAUSE_S, Outage
 from kvorum_client._calls.watch import watch_request
@@ -27,8 +27,10 @@ from kvorum_client.errors import (
 )
 
 if TYPE_CHECKING:
-    from kvorum_client.database._aio.aio import AsyncDatabase
+    from kvorum_client._api.client import KvorumClient
+    from kvorum_client.database._aio.codecs import Codec
     from kvorum_client.results import WatchRange
+    from kvorum_client.subspace import Subspace
 
 REFRESH_S: Final = 5.0
 """From this age on, a reply of the watch starts a refresh: just then the node has little history to search."""
@@ -40,10 +42,18 @@ _running: Final[set[Feed]] = set()
 """In a forked child also the parent's feeds: collecting those would close the parent's connections."""
 
 
+class Source(Protocol):
+    """What a mirror needs of its database."""
+
+    client: KvorumClient
+    space: Subspace
+    codec: Codec
+
+
 class Feed:
     """See the module text."""
 
-    def __init__(self, db: AsyncDatabase, span: WatchRange, max_bytes: int) -> None:
+    def __init__(self, db: Source, span: WatchRange, max_bytes: int) -> None:
         self._db, self._span, self._max_bytes = db, span, max_bytes
         self.process = os.getpid()
         self.loop: asyncio.AbstractEventLoop | None = None
