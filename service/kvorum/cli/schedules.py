@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+import unicodedata
 from contextlib import asynccontextmanager
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Annotated
@@ -12,7 +13,7 @@ import typer
 from kvorum.cli.declare import command
 from kvorum.cli.output import fail, note, print_json, usage_error, write_bytes
 from kvorum.cli.program_keys import ProgramKeys
-from kvorum.cli.queues import BY_URL, summary
+from kvorum.cli.queues import BY_URL
 from kvorum.core.exit_codes import ExitCode
 from kvorum_client.tasks import ScheduleInfo, ScheduleNotFoundError, Tasks
 from kvorum_client.tasks._api.schedule_calls import LISTED_MAX
@@ -34,6 +35,11 @@ async def _opened(keys: ProgramKeys) -> AsyncIterator[Tasks]:
             fail(str(problem), ExitCode.NO_KEY)
         except (TypeError, ValueError) as problem:
             usage_error(str(problem))
+
+
+def _in_a_line(text: str) -> str:
+    """A listed name must work in the other commands, so only control characters and line breaks are escaped."""
+    return "".join(ascii(each)[1:-1] if unicodedata.category(each) in {"Cc", "Zl", "Zp"} else each for each in text)
 
 
 def _next(each: ScheduleInfo) -> str:
@@ -69,7 +75,7 @@ async def list_schedules(
         note("there are no such schedules at this URL")
     for each in () if keys.target.json else found:
         texts = each.name, "stored" if each.stored else "declared", each.task, each.queue, each.when, _next(each)
-        write_bytes(("\t".join(summary(str(text)) for text in texts) + "\n").encode("utf-8", "backslashreplace"))
+        write_bytes(("\t".join(_in_a_line(str(text)) for text in texts) + "\n").encode("utf-8", "backslashreplace"))
 
 
 @command("schedules pause", BY_URL)

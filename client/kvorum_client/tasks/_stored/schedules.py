@@ -6,13 +6,12 @@ import base64
 import json
 import logging
 import math
-import re
-from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias, cast
+from typing import TYPE_CHECKING, Any, Final, Protocol, cast
 
 from kvorum_client.recipes import jobs
-from kvorum_client.recipes.cron import CronLine
-from kvorum_client.tasks._stored import schema
+from kvorum_client.tasks._stored import schema, timeline
 from kvorum_client.tasks._stored.store import encode
+from kvorum_client.tasks._stored.timeline import State, Times
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -32,11 +31,11 @@ NEVER: Final = 4_102_444_800.0
 """The year 2100. It is the ``since`` of a paused schedule, which holds back workers of 0.4.0 too."""
 CALL_BYTES_MAX: Final = 8000
 """Of the arguments that are stored with a schedule."""
+SKEW_S: Final = 60.0
+"""A deleted schedule's last due time is kept so long, for a process with a slow clock that creates it again."""
+GONE_BACK: Final = "was run or changed by a process whose clock was ahead of this worker's, and now follows this clock"
 
-State: TypeAlias = dict[str, Any]
-"""A schedule as it is stored; docs/formats/tasks.md explains each field."""
-
-_COPIED: Final = ("task", "queue", "priority", "lane", "keep", "key", "meta")
+_COPIED: Final = ("task", "queue", "priority", "lane", "keep", "key", "meta", "context", "timeout")
 _SHIFTED: Final = ("due", "expires")
 
 log: Final = logging.getLogger("kvorum")
@@ -50,20 +49,9 @@ class _Task(Protocol):
     def job_for(self, args: Sequence[Any], kwargs: Mapping[str, Any], codec: Any) -> tuple[Record, bytes]: ...
 
 
-class Times:
-    """The due times of a cron line or an interval. An interval counts from 1970, so all workers agree on them."""
-
-    def __init__(self, when: str | float, timezone: str | tzinfo) -> None:
-        self._times = CronLine(when, timezone) if isinstance(when, str) else when
-        zone = re.sub(r" at 0x\w+", "", str(timezone))  # the same in every process
-        self.text = f"{when} {zone}" if isinstance(when, str) else f"every {when:g} s"
-
-    def after(self, time: float) -> float:
-        """The next due time; infinite if there is none."""
-        if isinstance(self._times, CronLine):
-            return next(self._times.after(time), math.inf)
-        passed = math.floor(time / self._times)
-        return next(due for more in (1, 2) if (due := (passed + more) * self._times) > time)
+def created(ended: float | None) -> State:
+    """The timeline of a new schedule, after a deleted one of its name that had this ``since``."""
+    return {"since": ended, "gaps": [[0, ended - SKEW_S, False]]} if ended else {"since": 0}
 
 
 def call_of(fields: Record, arguments: bytes) -> dict[str, Any]:
@@ -83,11 +71,14 @@ def job_of(call: dict[str, Any], now: float) -> tuple[Record, bytes]:
     return cast("Record", fields), base64.b64decode(call["arguments"])
 
 
-async def fire(store: Store, tr: Transaction, state: State, due: float, job: tuple[Record, bytes]) -> State:
+async def fire(
+    store: Store, tr: Transaction, state: State, times: Times, due: float, job: tuple[Record, bytes]
+) -> State:
     """Enqueue one job for all due times up to now, or note that the last job is in the way."""
-    new, now, wanted = dict(state), jobs.wall(), jobs.new_id()
+    now, wanted = job[0]["enqueued"], jobs.new_id()
+    new = timeline.fired(state, times, due, now)
     skipped = new.pop("skipped", None)
-    new |= {"since": max(now, due), "job": await store.put(tr, job[0] | {"id": wanted}, job[1])}
+    new["job"] = await store.put(tr, job[0] | {"id": wanted}, job[1])
     if new["job"] == wanted:
         return new | {"last_at": now}
     if not skipped or skipped["job"] != new["job"]:
@@ -133,7 +124,18 @@ class Schedule:
 
     def job(self, store: Store) -> tuple[Record, bytes]:
         """What `Store.put` needs; raises TypeError if the codec cannot write the arguments."""
-        return self.task.job_for(*self._call, store.codec)
+        fields, arguments = self.task.job_for(*self._call, store.codec)
+        fields.pop("trace", None)  # all jobs would share the trace of the worker's process
+        return fields, arguments
+
+    def _brought_to(self, now: float, old: State, ended: float | None) -> State:
+        """The stored state, by this worker's clock and rule."""
+        if not old:
+            return timeline.skipped_to(timeline.by_clock(created(ended), now), now)
+        if timeline.has_gone_back(old, new := timeline.by_clock(old, now)):
+            self._warn(GONE_BACK)
+        is_changed = old.get("when") not in self._times.spellings  # a changed rule counts from its deploy
+        return timeline.skipped_to(new, self._began) if is_changed and "paused" not in old else dict(new)
 
     async def tick(self, store: Store, tr: Transaction) -> float:
         """Enqueue one job if any due time has passed since the last one; returns when to do that again."""
@@ -147,16 +149,14 @@ class Schedule:
                 tr.delete(schema.DECLARED.key(store.space, self.name))
             return now + RECHECK_S
         old = json.loads(found or "{}")
-        new = {"since": max(now, json.loads(ended or "0"))} | old
-        if old.get("when") != self.when:  # a changed rule counts from its deploy
-            new["since"] = max(new["since"], self._began)
+        new = self._brought_to(now, old, json.loads(ended or "null"))
         if "skipped" in new and not await store.unfinished(tr, new["skipped"]["job"]):
             del new["skipped"]
         job, following = self.job(store), math.inf
         if "paused" not in new:
-            if (due := self._times.after(new["since"])) <= now:
-                new = await fire(store, tr, new, due, job)
-            if (following := self._times.after(new["since"])) == math.inf:
+            if (due := timeline.next_due(new, self._times)) <= now:
+                new = await fire(store, tr, new, self._times, due, job)
+            if (following := timeline.next_due(new, self._times)) == math.inf:
                 self._warn("will never run: its cron line has no next time")
         if (late := late_since(new)) is not None:
             self._warn(f"keeps being skipped, because its job {new['skipped']['job']} has not finished")

@@ -10,33 +10,41 @@ from __future__ import annotations
 import json
 import logging
 import math
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
+from kvorum_client import Transaction
+from kvorum_client.database import ConflictError
 from kvorum_client.recipes import jobs
-from kvorum_client.tasks._stored import schema
+from kvorum_client.tasks._stored import schema, timeline
 from kvorum_client.tasks._stored.schedules import (
     CALL_BYTES_MAX,
+    GONE_BACK,
     NEVER,
+    SKEW_S,
     SKIPS_LATE,
-    State,
-    Times,
+    created,
     fire,
     job_of,
     keys_of,
     late_since,
     write_declared,
 )
-from kvorum_client.tasks._stored.store import encode, schedule_info
+from kvorum_client.tasks._stored.store import encode, number, schedule_info
+from kvorum_client.tasks._stored.timeline import TOLERANCE_S, State, Times
+from kvorum_client.toolkit import monotonic
 
 if TYPE_CHECKING:
-    from kvorum_client import Transaction
     from kvorum_client.tasks._stored.records import Record, ScheduleInfo
     from kvorum_client.tasks._stored.store import Store
 
 BATCH: Final = 100
 """Schedules that one transaction fires."""
-SKEW_S: Final = 60.0
-"""A deleted schedule's last due time is kept so long, for a process with a slow clock that creates it again."""
+PARTS: Final = 10
+"""After a conflict, a batch is split into so many."""
+AGAIN_S: Final = 0.1
+"""The pause before a worker tries a schedule again that conflicts on its own."""
+SEARCH_SHARE: Final = 0.05
+"""While clocks disagree, a worker spends at most this share of its time on searching for schedules that are ahead."""
 RETRY_S: Final = 60.0
 """How often a worker tries the schedules that it could not run."""
 
@@ -54,6 +62,11 @@ def _entries(store: Store, name: str, state: State | None) -> set[bytes]:
     return {kind.key(store.space, queue, schema.microseconds(at), name) for kind, at in times.items() if at is not None}
 
 
+def _clock_key(store: Store, queue: str) -> bytes:
+    """It holds the latest time at which a stored schedule was planned, by the planner's clock."""
+    return schema.COUNT.key(store.space, queue, "clock")
+
+
 def _write(store: Store, tr: Transaction, name: str, old: State | None, new: State | None) -> None:
     """Replace a stored schedule; None is no schedule."""
     before, after = _entries(store, name, old), _entries(store, name, new)
@@ -65,11 +78,18 @@ def _write(store: Store, tr: Transaction, name: str, old: State | None, new: Sta
         tr.delete(schema.STORED.key(store.space, name))
     else:
         tr.set(schema.STORED.key(store.space, name), encode(new | {"next_at": late_since(new) or new["due"]}))
+        if new["due"] is not None:
+            tr.max(_clock_key(store, new["queue"]), schema.microseconds(jobs.wall()))
 
 
 def _planned(state: State, times: Times) -> State:
-    due = math.inf if "paused" in state else times.after(state["since"])
-    return state | {"due": None if due == math.inf else due}
+    due = math.inf if "paused" in state else timeline.next_due(state, times)
+    return state | {"when": times.text, "due": None if due == math.inf else due}
+
+
+def _from_now(state: State) -> State:
+    now = jobs.wall()
+    return timeline.skipped_to(timeline.by_clock(state, now), now)
 
 
 async def _read(store: Store, tr: Transaction, name: str) -> list[Any]:
@@ -96,9 +116,9 @@ async def put(store: Store, tr: Transaction, name: str, rule: list[Any], call: d
         raise ValueError(msg)
     await store.check_format(tr, mark=True)
     times, queue = Times(*rule), call["fields"]["queue"]
-    new = (old or {"since": ended or 0}) | {"task": call["fields"]["task"], "queue": queue, "call": call}
+    new = (old or created(ended)) | {"task": call["fields"]["task"], "queue": queue, "call": call}
     if new.get("rule") != rule:
-        new |= {"rule": rule, "when": times.text, "since": max(new["since"], jobs.wall())}
+        new = (new if "paused" in new else _from_now(new)) | {"rule": rule}
     if new != old:
         _write(store, tr, name, old, _planned(new, times))
         tr.add(schema.COUNT.key(store.space, queue, "waiting"), 0)  # so that `Store.queues` has it
@@ -110,7 +130,7 @@ async def pause(store: Store, tr: Transaction, name: str, *, paused: bool = True
     if paused == ("paused" in old):
         return
     new = {field: value for field, value in old.items() if field not in {"paused", "skipped"}}
-    new |= {"paused": old["since"], "since": NEVER} if paused else {"since": max(old["paused"], now)}
+    new = new | {"paused": old["since"], "since": NEVER} if paused else _from_now(new | {"since": old["paused"]})
     if is_stored:
         try:
             due = None if paused else _planned(new, Times(*new["rule"]))["due"]
@@ -122,13 +142,14 @@ async def pause(store: Store, tr: Transaction, name: str, *, paused: bool = True
         tr.set(schema.NUDGE.key(store.space, name), b"true", ttl_s=SKEW_S)
 
 
-async def run_now(store: Store, tr: Transaction, name: str) -> str:
+async def run_now(store: Store, tr: Transaction, name: str, caller: Record | None = None) -> str:
     """Enqueue a schedule's job beside its due times; returns its id, or that of the unfinished job in the way."""
     (old, is_stored), now, wanted = await _existing(store, tr, name), jobs.wall(), jobs.new_id()
     if not old.get("call"):
         msg = f"{name!r} cannot be run from here: its workers are of 0.4.0, or arguments exceed {CALL_BYTES_MAX} bytes"
         raise ValueError(msg)
     fields, arguments = job_of(old["call"], now)
+    fields |= caller or {}
     job = await store.put(tr, fields | {"id": wanted, "state": "waiting", "due": now}, arguments)
     if job == wanted:
         new = old | {"job": job, "last_at": now}
@@ -171,58 +192,130 @@ async def earliest(store: Store, tr: Transaction, queue: str) -> float | None:
     return min((store.parse(key).time for keys in heads for key in keys), default=None)
 
 
+def _beside(tr: Transaction) -> Transaction:
+    """Another transaction of the same client."""
+    return Transaction(tr._caller, timeout_s=None)  # noqa: SLF001 - of this package
+
+
+class _Search(NamedTuple):
+    """A pass through a queue's index, for the schedules that a clock has planned ahead."""
+
+    clock: bytes
+    began_at: float
+    begin: bytes
+
+
 class Runner:
     """
     Fires the stored schedules of one queue.
 
     A schedule that this worker cannot run stays in the index, where other workers and the metrics find it. This worker
-    reads on behind it.
+    reads on behind it. It does the same, briefly, for a schedule that others keep changing.
     """
 
     def __init__(self, store: Store, queue: str) -> None:
         self._store, self._queue = store, queue
         self._first, self._end = schema.DUE.range(store.space, queue)
         self._begin, self._retry_at = self._first, math.inf
-        self._logged_at = -math.inf
+        """The entries before ``_begin`` wait until that time, as `monotonic` counts."""
+        self._search: _Search | None = None
+        self._search_at = -math.inf
+        self._logged_at: dict[str, float] = {}
 
     async def tick(self, tr: Transaction) -> float:
-        """Fire up to `BATCH` schedules that are due; returns when to do that again."""
+        """Fire up to `BATCH` schedules that are due; returns when to do that again. ``tr`` only reads."""
         store, now = self._store, jobs.wall()
-        if self._retry_at <= now:
-            self._begin, self._retry_at = self._first, math.inf
+        search_at = await self._follow_clock(tr)
         head = await tr.snapshot.get_range(self._begin, self._end, limit=1)
         if (first := store.parse(head[0].key).time if head else math.inf) > now:
-            return min(first, self._retry_at)
+            if self._retry_at <= monotonic():
+                self._begin, self._retry_at = self._first, math.inf
+                return 0
+            return min(first, now + min(self._retry_at, search_at) - monotonic())
         await store.check_format(tr)
         end = schema.DUE.key(store.space, self._queue, schema.microseconds(now) + 1)
         keys = [key for key, _ in await tr.snapshot.get_range(self._begin, end, limit=BATCH)]
+        if (pause_s := await self._run(tr, keys)) < math.inf:
+            self._begin, self._retry_at = keys[-1] + b"\x00", min(self._retry_at, monotonic() + pause_s)
+        if self._retry_at + TOLERANCE_S <= monotonic():  # the worker never gets through the due schedules
+            self._begin, self._retry_at = self._first, math.inf
+        return 0
+
+    async def _follow_clock(self, tr: Transaction) -> float:
+        """
+        Plan the next `BATCH` schedules anew, if a clock was ahead; returns when to go on, as `monotonic` counts.
+
+        Such a schedule may stand anywhere in the index, so the search reads them all.
+        """
+        key = _clock_key(self._store, self._queue)
+        if self._search is None:
+            clock = await tr.snapshot.get(key) or b""
+            if number(clock) <= schema.microseconds(jobs.wall() + TOLERANCE_S):
+                return math.inf
+            if monotonic() < self._search_at:
+                return self._search_at
+            self._search = _Search(clock, monotonic(), self._first)
+        search = self._search
+        keys = [each for each, _ in await tr.snapshot.get_range(search.begin, self._end, limit=BATCH)]
+        if keys and await self._run(tr, keys) == AGAIN_S:
+            search = search._replace(clock=b"")  # so the key stays, and another search follows
+        if len(keys) == BATCH:
+            self._search = search._replace(begin=keys[-1] + b"\x00")
+            return monotonic()
+        clearing = _beside(tr)
+        clearing.compare_and_clear(key, search.clock)
+        await clearing.commit()
+        self._search, self._begin = None, self._first
+        self._search_at = monotonic() + max(TOLERANCE_S, (monotonic() - search.began_at) / SEARCH_SHARE)
+        return self._search_at
+
+    async def _run(self, reads: Transaction, keys: list[bytes]) -> float:
+        """Commit the schedules of these entries. Returns the pause for those that are left; infinite if none is."""
+        try:
+            tr = _beside(reads)
+            is_complete = await self._fire(tr, keys)
+            await tr.commit()
+        except ConflictError:
+            if len(keys) == 1:
+                return AGAIN_S
+            size = math.ceil(len(keys) / PARTS)
+            return min([await self._run(reads, keys[at : at + size]) for at in range(0, len(keys), size)])
+        return math.inf if is_complete else RETRY_S
+
+    async def _fire(self, tr: Transaction, keys: list[bytes]) -> bool:
+        """False if this worker cannot run one of the schedules."""
+        store, is_complete = self._store, True
         names = [store.parse(key).name for key in keys]
-        ready: list[tuple[str, State, Times, float, tuple[Record, bytes]]] = []
-        is_leading = True
-        stored = await tr.get_many(schema.STORED.key(store.space, name) for name in names)
-        for key, name, found in zip(keys, names, stored, strict=True):
+        found = await tr.get_many([*keys, *(schema.STORED.key(store.space, name) for name in names)])
+        ready: list[tuple[str, State, State, Times, tuple[Record, bytes]]] = []
+        now = jobs.wall()
+        for key, name, entry, stored in zip(keys, names, found, found[len(keys) :], strict=False):
             try:
-                if key in _entries(store, name, state := json.loads(found or "null")):
-                    times = Times(*state["rule"])
-                    ready.append((name, state, times, times.after(state["since"]), job_of(state["call"], now)))
-                else:  # an import has brought it
+                if key in _entries(store, name, old := json.loads(stored or "null")):
+                    new = _planned(timeline.by_clock(old, now), times := Times(*old["rule"]))
+                    if timeline.has_gone_back(old, new):
+                        self._log(logging.WARNING, f"the schedule %r {GONE_BACK}", name)
+                    if (new["due"] or math.inf) <= now + 1e-6:
+                        ready.append((name, old, new, times, job_of(old["call"], now)))
+                    elif new != old:
+                        _write(store, tr, name, old, new)
+                elif entry is not None:  # an import has brought it
                     tr.delete(key)
-                is_leading = False
             except (ImportError, ValueError, LookupError, TypeError, AttributeError, ArithmeticError) as problem:
-                self._complain(name, problem)
-                if is_leading:  # so it holds whether this transaction commits or not
-                    self._begin, self._retry_at = key + b"\x00", min(self._retry_at, now + RETRY_S)
+                text = "this worker cannot run the schedule %r, and leaves it to others: %r"
+                self._log(logging.ERROR, text, name, problem)
+                is_complete = False
         await store.read_keys(tr, [job[0] for *_, job in ready])
-        for name, old, times, due, job in ready:
-            new = await fire(store, tr, old, due, job) if due <= now + 1e-6 else old
+        for name, old, planned, times, job in ready:
+            new = await fire(store, tr, planned, times, planned["due"], job)
             if new.get("skipped", {}).get("count") == SKIPS_LATE:
                 log.warning(
                     "the schedule %r keeps being skipped, because its job %s has not finished", name, new["job"]
                 )
             _write(store, tr, name, old, _planned(new, times))
-        return 0
+        return is_complete
 
-    def _complain(self, name: str, problem: Exception) -> None:
-        if jobs.wall() >= self._logged_at + RETRY_S:
-            self._logged_at = jobs.wall()
-            log.error("this worker cannot run the schedule %r, and leaves it to others: %r", name, problem)
+    def _log(self, level: int, text: str, *arguments: object) -> None:
+        if monotonic() >= self._logged_at.get(text, -math.inf) + RETRY_S:
+            self._logged_at[text] = monotonic()
+            log.log(level, text, *arguments)

@@ -199,7 +199,7 @@ async def test_ten_thousand_cost_what_ten_do_and_fire_in_batches(kvorum_tasks, a
     of_ten = await cost()
     for first in range(0, 10_000, 2000):
         await app.connection.arun(client.run(lambda tr, first=first: put(tr, range(first, first + 2000))))
-    assert await cost() == of_ten == (due, {"requests": 1, "rows": 1})
+    assert await cost() == of_ten == (due, {"requests": 2, "rows": 1})
     assert await app.connection.arun(client.run(store.schedules)) == []  # for `tasks list` and the metrics
     assert [each.name for each in await app.alist_schedules(after="09997")] == ["09998", "09999"]
     clock.ahead += DAY
