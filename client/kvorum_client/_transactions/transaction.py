@@ -550,7 +550,13 @@ class Transaction:
         self._operations.append(operation(kind, key, operand, family, **ends))
 
     def set_versionstamped_key(
-        self, key_buffer: Data, value: Data, *, family: str | None = None, lease: int | None = None
+        self,
+        key_buffer: Data,
+        value: Data,
+        *,
+        family: str | None = None,
+        lease: int | None = None,
+        ttl_s: float | None = None,
     ) -> None:
         """Write under a key whose last 10 bytes become the versionstamp; see `generated_keys` after the commit."""
         self._must_be_open()
@@ -558,7 +564,7 @@ class Transaction:
         value = as_bytes("value", value)
         check_family(family)
         must_be_stampable(key_buffer)
-        ends = binding(lease, None)
+        ends = binding(lease, ttl_s)
         self._overlay.write_stamped_key(family_name(family), key_buffer)
         self._operations.append(operation("SET_VERSIONSTAMPED_KEY", key_buffer, value, family, **ends))
 

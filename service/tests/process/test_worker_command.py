@@ -183,6 +183,15 @@ def test_timeout_ends_a_call_into_c(site):
     assert site.call("pid")
 
 
+@pytest.mark.parametrize("task", ["late", "worker_tasks.agated"])
+def test_job_may_have_a_timeout_of_its_own(site, task):
+    """Whether its task has one or not."""
+    site.start()
+    job = site.app.tasks[task].using(queue=site.queue, timeout=0.3).enqueue("own")
+
+    assert "timeout of 0.3 s" in site.dead(job).error
+
+
 def test_cancel_of_an_async_task_spares_its_neighbours(site):
     """It may clean up. What it has started ends with the last job of that child."""
     site.start(command=PATIENT)

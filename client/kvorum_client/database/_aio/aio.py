@@ -208,14 +208,18 @@ class AsyncDatabase:
         ends = lifetime(ttl, lease, keep_ttl=keep_ttl)
         return await Swap(self.space, self.codec, key, expected, value, ends).alone(self.client)
 
-    async def set_versionstamped_key(self, start: Key, value: Any) -> Any:
+    async def set_versionstamped_key(self, start: Key, value: Any, *, ttl: Seconds | None = None) -> Any:
         """
         Write a new key, which is ``start`` and then a `Versionstamp`, and return it.
 
         Such keys are unique and sort in the order of their commits, and their writers never conflict.
         """
-        encoded = encode_value(self.codec, start, value)
-        return self.space.unpack(await self.client.set_versionstamped_key(to_be_stamped(self.space, start), encoded))
+        stem, encoded = to_be_stamped(self.space, start), encode_value(self.codec, start, value)
+        if ttl is None:
+            return self.space.unpack(await self.client.set_versionstamped_key(stem, encoded))
+        async with self.client.transaction() as transaction:
+            transaction.set_versionstamped_key(stem, encoded, ttl_s=ttl_of(ttl))
+        return self.space.unpack(transaction.generated_keys[0])
 
     async def delete(self, key: Key) -> None:
         """Remove a key; a missing one is no error."""

@@ -180,9 +180,10 @@ class AsyncTransaction(AsyncReadTransaction):
         ends = lifetime(ttl, lease)
         _set_all(self.client, encode_pairs(self.space, self.codec, pairs_of(pairs)), ends)
 
-    def set_versionstamped_key(self, start: Key, value: Any) -> None:
+    def set_versionstamped_key(self, start: Key, value: Any, *, ttl: Seconds | None = None) -> None:
         """Write a new key below ``start``; see `AsyncDatabase.set_versionstamped_key`. Only the commit decides it."""
-        self.client.set_versionstamped_key(to_be_stamped(self.space, start), encode_value(self.codec, start, value))
+        stem, encoded = to_be_stamped(self.space, start), encode_value(self.codec, start, value)
+        self.client.set_versionstamped_key(stem, encoded, ttl_s=None if ttl is None else ttl_of(ttl))
 
     def delete(self, key: Key) -> None:
         """Remove a key; a missing one is no error."""

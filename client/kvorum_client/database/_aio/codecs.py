@@ -105,7 +105,10 @@ class JsonCodec:
             raise TypeError(msg) from None
         except TypeError as error:
             pass_on(error)
-            msg = f"{error}: connect with values=cbor for more types, or with values=bytes to store bytes of your own"
+            msg = (
+                f"{error}: convert it first, as by str(...), list(...) or .hex(). "
+                "values=cbor has more types, but cannot read the values that are already stored as JSON"
+            )
             raise TypeError(msg) from None
         if type(value) is not str and _MAY_BE_NO_STRING.search(text):
             _check_dict_keys(value)

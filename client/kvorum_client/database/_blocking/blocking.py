@@ -162,9 +162,9 @@ class Database:
         swap = Swap(db.space, db.codec, key, expected, value, lifetime(ttl, lease, keep_ttl=keep_ttl))
         return self._run(swap.alone(db.client))
 
-    def set_versionstamped_key(self, start: Key, value: Any) -> Any:
+    def set_versionstamped_key(self, start: Key, value: Any, *, ttl: Seconds | None = None) -> Any:
         """Write a new key, which is ``start`` and then a `Versionstamp`, and return it. They sort as they commit."""
-        return self._run(self.db.set_versionstamped_key(start, value))
+        return self._run(self.db.set_versionstamped_key(start, value, ttl=ttl))
 
     def delete(self, key: Key) -> None:
         """Remove a key; a missing one is no error."""

@@ -138,9 +138,9 @@ class Transaction(ReadTransaction):
         """Write several keys; none of them if one cannot be encoded."""
         self.transaction.set_many(pairs, ttl=ttl, lease=lease)
 
-    def set_versionstamped_key(self, start: Key, value: Any) -> None:
+    def set_versionstamped_key(self, start: Key, value: Any, *, ttl: Seconds | None = None) -> None:
         """Write a new key below ``start``; see `Database.set_versionstamped_key`. Only the commit decides it."""
-        self.transaction.set_versionstamped_key(start, value)
+        self.transaction.set_versionstamped_key(start, value, ttl=ttl)
 
     def delete(self, key: Key) -> None:
         """Remove a key; a missing one is no error."""

@@ -21,12 +21,21 @@ from kvorum_client.recipes.queue import KEY_BYTES_MAX, must_be_name
 from kvorum_client.tasks._api.handles import JobHandle, TaskQueue
 from kvorum_client.tasks._api.hooks import Hooks, must_take, with_job
 from kvorum_client.tasks._api.schedule_calls import ScheduleCalls
-from kvorum_client.tasks._logging import failures
+from kvorum_client.tasks._logging import failures, scopes
 from kvorum_client.tasks._stored import joins, schema
 from kvorum_client.tasks._stored.records import KEEP_S, Options, current
 from kvorum_client.tasks._stored.schedules import Schedule
 from kvorum_client.tasks._stored.store import COMMON, Store
-from kvorum_client.toolkit import KEY_TTL, check_url, current_task, encode_value, monotonic, must_be_awaited, seconds_of
+from kvorum_client.toolkit import (
+    KEY_TTL,
+    check_url,
+    codec_named,
+    current_task,
+    encode_value,
+    monotonic,
+    must_be_awaited,
+    seconds_of,
+)
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine, Iterable, Mapping, Sequence
@@ -44,6 +53,8 @@ F = TypeVar("F", bound="Callable[..., Any]")
 
 PRIORITY_MAX: Final = 100
 LIMIT_MAX: Final = 1000
+_STORED: Final = ("queue", "priority", "key", "meta", "timeout")
+_PLAIN_CODECS: Final = {type(codec_named(name)): name for name in ("str", "bytes")}
 
 log: Final = logging.getLogger("kvorum")
 
@@ -91,6 +102,7 @@ class Task(Generic[P, R]):
         meta: Mapping[str, Any] | None = None,
         after: Iterable[JobHandle[Any] | str] | None = None,
         expires: Seconds | datetime | None = None,
+        timeout: Seconds | None = None,
     ) -> Self:
         """
         The same task, with options for the jobs that are enqueued through it.
@@ -106,6 +118,7 @@ class Task(Generic[P, R]):
             meta: A little JSON for `JobInfo.meta`.
             after: Jobs, or their ids, that must be done first. The task finds `JobInfo.results` in `current_job`.
             expires: Seconds after the enqueue, or a datetime with a time zone, by which it must have begun.
+            timeout: Instead of the task's.
         """
         if isinstance(at, datetime) and at.utcoffset() is None:
             msg = f"at needs a time zone, as in datetime.now(UTC); {at} has none"
@@ -123,6 +136,9 @@ class Task(Generic[P, R]):
             "queue": None if queue is None else must_be_name(queue),
             "after": None if after is None else _ids(after),
             "expires": None if expires is None else _expiry(expires),
+            "timeout": options_of(timeout=timeout, soft_timeout=self.options.soft_timeout).timeout
+            if timeout is not None
+            else None,
             "meta": None if meta is None else json.loads(_short("meta", json.dumps(dict(meta)).encode())),
         }
         other = copy.copy(self)
@@ -135,10 +151,13 @@ class Task(Generic[P, R]):
     def job_for(self, args: Sequence[Any], kwargs: Mapping[str, Any], codec: Any) -> tuple[Record, bytes]:
         """The fields and the stored arguments of a new job; raises TypeError if the function cannot take these."""
         self.check(args, kwargs)
+        if name := _PLAIN_CODECS.get(type(codec)):
+            msg = f"jobs cannot be stored as values={name}: give Tasks the same URL without that option"
+            raise TypeError(msg + f", and read your own keys through app.db.with_codec({name!r})")
         using: dict[str, Any] = {"queue": self.options.queue, "priority": self.options.priority, **self._using}
         now = jobs.wall()
         due = max(using.get("at", 0), now + using.get("delay", 0))
-        fields = cast("Record", {name: using[name] for name in ("queue", "priority", "key", "meta") if name in using})
+        fields = cast("Record", {name: using[name] for name in _STORED if name in using})
         fields |= {"task": self.name, "state": "delayed" if due > now else "waiting", "enqueued": now, "due": due}
         fields |= {"lane": self.name if self.options.limit else COMMON, "keep": self.options.keep}
         if using.get("after"):
@@ -148,8 +167,8 @@ class Task(Generic[P, R]):
             fields["lane"] = self.name + joins.LANE
         if "key" in fields and (caller := current.get()) is not None:
             fields["behind"] = caller.id
-        fields |= self.app._hooks.capture()  # noqa: SLF001 - of this module
-        return fields | _trace(), encode_value(codec, self.name, [list(args), dict(kwargs)])
+        fields |= self.app._caller()  # noqa: SLF001 - of this module
+        return fields, encode_value(codec, self.name, [list(args), dict(kwargs)])
 
     def check(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
         """Raise TypeError if the function cannot take these arguments."""
@@ -262,8 +281,7 @@ class Tasks(ScheduleCalls):
         """Each attempt runs inside of what these give, the first outermost; they see what the task raises."""
         self.resolve: Callable[[str], Task[..., Any] | None] = lambda _: None
         """Asked for a task that is not registered; None leaves its jobs to other workers."""
-        self.task: Decorator = self._task
-        """Makes a function a task, as ``@app.task`` or ``@app.task(attempts=3)``; see docs/tasks/define.md."""
+        self.task = self._task  # a framework overrides it
         self._hooks = Hooks(self.tasks)
         self._store: tuple[AsyncDatabase, Store] | None = None
         self._scheduled: dict[str, object] = {}
@@ -283,7 +301,27 @@ class Tasks(ScheduleCalls):
             known = self._store = db, Store(db.space, db.codec, self._hooks.stamp)
         return known[1]
 
+    def _caller(self) -> Record:
+        """The context and the trace that a new job takes along."""
+        return self._hooks.capture() | scopes.present_trace()
+
     def _task(self, function: Any = None, /, *, name: str | None = None, **options: Any) -> Any:
+        """
+        Make a function a task, as ``@app.task`` or ``@app.task(attempts=3)``.
+
+        Args:
+            function: A plain or an async one. If its first parameter is ``tr``, it commits with the job's end.
+            name: By default the function's module and name.
+            **options: These, with times in seconds:
+
+                - ``queue="default"``, and ``priority=0`` from -100 to 100
+                - ``attempts=5``, and ``backoff=1`` before the second attempt
+                - ``final``: exception classes that are not retried
+                - ``timeout`` stops an attempt, and ``soft_timeout`` raises inside of it
+                - ``limit``: how many of its jobs may run at once, on all workers
+                - ``expires``: the time within which a job must begin
+                - ``keep=86400``: how long a result stays
+        """
         rules = options_of(**options)
         if function is None:
             return functools.partial(self._task, name=name, **options)
@@ -294,6 +332,8 @@ class Tasks(ScheduleCalls):
             raise ValueError(msg)
         self.tasks[task.name] = task
         return task
+
+    task: Decorator = cast("Any", _task)
 
     def on_process_start(self, hook: F) -> F:
         """A decorator: call this in each process that runs jobs, before its first job."""
@@ -531,13 +571,3 @@ def _short(name: str, packed: bytes) -> bytes:
         msg = f"a job's {name} may have {KEY_BYTES_MAX} bytes, not {len(packed)}"
         raise ValueError(msg)
     return packed
-
-
-def _trace() -> Record:
-    """The present trace context, if the program uses OpenTelemetry."""
-    carrier: dict[str, str] = {}
-    if "opentelemetry.trace" in sys.modules:
-        from opentelemetry import propagate  # noqa: PLC0415 - an extra
-
-        propagate.inject(carrier)
-    return {"trace": carrier} if carrier else {}

@@ -12,7 +12,8 @@ from kvorum_client.recipes import jobs
 from kvorum_client.recipes.checks import must_be
 from kvorum_client.recipes.queue import must_be_name
 from kvorum_client.tasks._stored import stored_schedules
-from kvorum_client.tasks._stored.schedules import CALL_BYTES_MAX, Times, call_of
+from kvorum_client.tasks._stored.schedules import CALL_BYTES_MAX, call_of
+from kvorum_client.tasks._stored.timeline import Times
 from kvorum_client.toolkit import must_be_awaited
 
 if TYPE_CHECKING:
@@ -21,7 +22,7 @@ if TYPE_CHECKING:
 
     from kvorum_client.backends.connection import Connection
     from kvorum_client.tasks._api.handles import JobHandle
-    from kvorum_client.tasks._stored.records import ScheduleInfo
+    from kvorum_client.tasks._stored.records import Record, ScheduleInfo
     from kvorum_client.tasks._stored.schedules import Schedule, _Task
     from kvorum_client.tasks._stored.store import Store
     from kvorum_client.toolkit import Seconds
@@ -41,6 +42,7 @@ class ScheduleCalls:
 
         @property
         def store(self) -> Store: ...
+        def _caller(self) -> Record: ...
         def job(self, job_id: str) -> JobHandle[Any]: ...
         async def check_database(self, tr: AsyncTransaction) -> None: ...
         def _rule_of(self, name: str, task: Any, **given: Any) -> tuple[Any, str | float] | None: ...
@@ -96,11 +98,11 @@ class ScheduleCalls:
 
     def run_schedule(self, name: str, *, tr: Transaction | None = None) -> JobHandle[Any]:
         """Enqueue a schedule's job now, also during a pause. Without ``overlap``, it may give an unfinished one."""
-        return self._now(partial(self._run_schedule, name=_name(name)), tr)
+        return self._now(partial(self._run_schedule, name=_name(name), caller=self._caller()), tr)
 
     def arun_schedule(self, name: str, *, tr: AsyncTransaction | None = None) -> Coroutine[Any, Any, JobHandle[Any]]:
         """See `run_schedule`."""
-        return self._later("arun_schedule", partial(self._run_schedule, name=_name(name)), tr)
+        return self._later("arun_schedule", partial(self._run_schedule, name=_name(name), caller=self._caller()), tr)
 
     def delete_schedule(self, name: str, *, tr: Transaction | None = None) -> bool:
         """Remove a schedule, but not its jobs; returns whether there was one."""
@@ -122,8 +124,8 @@ class ScheduleCalls:
         """See `list_schedules`."""
         return self._later("alist_schedules", _listing(prefix, after, limit), tr)
 
-    async def _run_schedule(self, store: Store, tr: Any, name: str) -> JobHandle[Any]:
-        return self.job(await stored_schedules.run_now(store, tr, name))
+    async def _run_schedule(self, store: Store, tr: Any, name: str, caller: Record) -> JobHandle[Any]:
+        return self.job(await stored_schedules.run_now(store, tr, name, caller))
 
     def _setting(
         self, name: str, task: Any, cron: Any, every: Any, args: Any, kwargs: Any, timezone: Any, *, overlap: bool

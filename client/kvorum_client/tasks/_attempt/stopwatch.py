@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextvars import ContextVar
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final, Literal, TypeAlias
 
 from kvorum_client.tasks._stored.records import Outcome
@@ -11,7 +12,7 @@ from kvorum_client.toolkit import monotonic
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from kvorum_client.tasks._stored.records import Options
+    from kvorum_client.tasks._stored.records import Options, Record
 
 Mark: TypeAlias = Literal["start", "stop", "wait", "resume"]
 """An attempt says when its task is called, when only the commit is left, and when a read of ``tr`` begins and ends."""
@@ -58,6 +59,12 @@ class Stopwatch:
         if self._end is not None and self._reads and self._end > self._waiting_since + SLOW_S:
             return None
         return self._end
+
+
+def options_for(options: Options, record: Record) -> Options:
+    """The rules of a task, with a job's own timeout."""
+    seconds = record.get("timeout")
+    return replace(options, timeout=seconds) if isinstance(seconds, int | float) and seconds > 0 else options
 
 
 def timed_out(options: Options) -> Outcome:

@@ -154,7 +154,7 @@ class _Child:
     def _run_blocking(self, number: int, claim: Claim) -> None:
         self._reports.begin(claim)
         self._note[0] = number
-        with scopes.sentry_scope(claim.record), scopes.span(claim.record):
+        with scopes.sentry_scope(claim.record, timed=True), scopes.span(claim.record):
             try:
                 outcome = run_job(self._app, claim, partial(self._failed, claim))
             except (Exception, KeyboardInterrupt) as problem:  # noqa: BLE001 - it costs an attempt
@@ -199,7 +199,7 @@ class _Child:
             self._reports.tell(number, "late")
             return None
         self._reports.begin(claim)
-        with scopes.sentry_scope(claim.record), scopes.span(claim.record):
+        with scopes.sentry_scope(claim.record, timed=True), scopes.span(claim.record):
             try:
                 return await arun_job(
                     self._app, claim, db, partial(self._failed, claim), lambda: number in self._cancelled

@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvorum_client.recipes import jobs
 from kvorum_client.tasks._attempt import stacks
-from kvorum_client.tasks._attempt.stopwatch import SLOW_S, Stopwatch, timed_out
+from kvorum_client.tasks._attempt.stopwatch import SLOW_S, Stopwatch, options_for, timed_out
 from kvorum_client.tasks._processes import forker
 from kvorum_client.tasks._processes.child import ASYNC, BLOCKING, PING, Messages, shared_clock
 from kvorum_client.tasks._stored import errors
@@ -291,7 +291,8 @@ class Children:
         """See `Executor.run`. An attempt whose child ends through no known fault of its own begins again."""
         record, began = claim.record, monotonic()
         task = self._app.find(record["task"])
-        options, kind = task.options if task else Options(), ASYNC if task and task.is_async else BLOCKING
+        options = options_for(task.options if task else Options(), record)
+        kind = ASYNC if task and task.is_async else BLOCKING
         lost: _Child | None = None
         while True:
             if kind == BLOCKING:

@@ -41,7 +41,8 @@ class Reports:
         number, task = claim.record["claim"], self._app.tasks.get(claim.record["task"])
         with contextlib.suppress(Exception):  # the attempt looks again, and fails
             task = task or self._app.find(claim.record["task"])
-        stopwatch.report.set(partial(self.tell, number) if task and task.options.timeout else None)
+        timeout = task and stopwatch.options_for(task.options, claim.record).timeout
+        stopwatch.report.set(partial(self.tell, number) if timeout else None)
         progress.announce.set(partial(self.tell, number, "progress"))
         if task and task.options.limit:
             self._started[number] = Started()

@@ -119,3 +119,11 @@ def test_jobs_and_stats_have_a_json_form(app, kvorum_tasks):
     assert json.loads(json.dumps(shown, allow_nan=False)) == shown
     assert shown["result"] == {"1": "aGk=", "at": odd["at"].isoformat(), "id": str(odd["id"]), "far": "inf", "a": 2}
     assert (shown["arguments"], shown["starts"], app.queue().stats().to_dict()["done"]) == ([["a"], {"b": 2}], 1, 1)
+
+
+def test_advice_on_a_codec_for_strings_works(app):
+    """The program's own keys stay readable."""
+    (strings := app.db.with_codec("str")).set("name", "Ana")
+    with pytest.raises(TypeError, match=r"without that option.*app.db.with_codec\('str'\)"):
+        kvorum.Tasks(strings).named("mail").enqueue("Ana")
+    assert (app.named("mail").enqueue("Ana").info().state, app.db.with_codec("str").get("name")) == ("waiting", "Ana")
