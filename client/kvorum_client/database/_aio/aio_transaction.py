@@ -254,9 +254,11 @@ class AsyncTransaction(AsyncReadTransaction):
 
 def _set_all(transaction: ClientTransaction, pairs: list[tuple[bytes, bytes]], ends: dict[str, Any]) -> None:
     """Write encoded pairs; ``ends`` is what `lifetime` gives."""
-    write = partial(transaction.set, **ends) if ends else transaction._set_plain  # noqa: SLF001 - of this package
     for packed, encoded in pairs:
-        write(packed, encoded)
+        if ends:
+            transaction.set(packed, encoded, **ends)
+        else:
+            transaction._set_plain(packed, encoded)  # noqa: SLF001 - of this package
 
 
 async def _add_at_once(client: KvorumClient, space: Subspace, codec: Codec, key: Key, amount: int) -> bool:
