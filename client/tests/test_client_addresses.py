@@ -15,6 +15,7 @@ import kvorum_idl
 from kvorum_client import KvorumClient, Tls, Token, UnavailableError
 from kvorum_client._connections import connection
 from kvorum_client._connections.dialling import connect_tcp
+from kvorum_client._connections.dials import Lateness
 from kvorum_client._connections.tls import connect_tls
 from tests.support.waiting import eventually
 
@@ -115,6 +116,31 @@ async def test_slow_node_gets_only_three_further_dials(nodes):
         await asyncio.sleep(0.85)
         assert len(dials) == 1 + 3
         await writes
+
+
+async def test_pool_grows_late_after_a_slow_handshake(nodes):
+    """Further handshakes would add to the load that has made the first one slow."""
+
+    async def slow_tls(factory, host, port):
+        await asyncio.sleep(0.2)
+        transport, opened = await connect_tcp(factory, host, port)
+        opened.refusal = lambda _: None  # as `connect_tls` marks it
+        return transport, opened
+
+    async with KvorumClient([nodes[0].endpoint], connector=slow_tls) as client:
+        began = now()
+        while len(nodes[0].connections) < 3:
+            await asyncio.gather(asyncio.sleep(0.2), *(client.set(b"k", b"v") for _ in range(5)))
+        assert now() - began > 4
+
+
+async def test_late_timers_add_patience_for_a_while(idle_time):
+    """A program without processor time would otherwise take every node for silent."""
+    lateness = Lateness()
+    assert lateness.note(now()) == 0
+    assert lateness.note(now() - 0.1) > 0.5
+    await asyncio.sleep(4)
+    assert lateness.note(now()) < 0.01
 
 
 async def test_slow_handshake_outlasts_its_callers(nodes):

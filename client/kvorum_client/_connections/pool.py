@@ -107,7 +107,6 @@ class NodePool:
     replies = 0
     """Calls that were answered since the monitor took the count."""
     _handshake_s = 0.0
-    """How long the latest dial with TLS took."""
     _paced_until = 0.0
     _opening = False
     """Whether the first connection for calls is being dialled."""
@@ -182,6 +181,11 @@ class NodePool:
     def rest_s(self) -> float:
         """Seconds until it makes sense to dial again; zero or less if it does now."""
         return self.rest_until - asyncio.get_running_loop().time()
+
+    @property
+    def handshake_s(self) -> float:
+        """How long the latest dial with TLS took; zero if that is long ago."""
+        return self._handshake_s if asyncio.get_running_loop().time() < self._paced_until else 0.0
 
     @property
     def has_failed(self) -> bool:
@@ -387,7 +391,7 @@ class NodePool:
         if only_node and self.heard_at > -math.inf:
             return False
         gap_s = REACHED_REDIAL_S if any(dial.has_reached(only_node=only_node) for dial in dials) else REDIAL_S
-        gap_s = max(gap_s, min(4 * self._handshake_s, REACHED_REDIAL_S)) + self._lateness.delay_s
+        gap_s = max(gap_s, min(4 * self.handshake_s, REACHED_REDIAL_S)) + self._lateness.delay_s
         return waited_s >= len(dials) * gap_s and sum(not each.task.done() for each in self._redials) < REDIALS_MAX
 
     async def _await_dials(self, dials: list[Dial], begun: float, deadline: Deadline) -> Dial | None:
@@ -403,7 +407,7 @@ class NodePool:
             return ended
         if self._given_up_at > begun or left_s < 0.001:
             raise TimeoutError
-        if self._is_trusted() and due > begun + delay_s + 2 * self._handshake_s:
+        if self._is_trusted() and due > begun + delay_s + 2 * self.handshake_s:
             self._on_silence()
         return None
 

@@ -152,7 +152,7 @@ class Topology:
         self._usual_s = 0.0
         """How long the fastest address takes to answer. A distant client must wait that much longer for every node."""
         self.own_delay_s = 0.0
-        """How much longer answers take because the client's own event loop is late."""
+        """How much longer answers take because the client's own event loop is late, or its handshakes are slow."""
         self._term = 0
         """The latest in which a leader has said that it leads."""
         self._hint: str | None = None

@@ -265,7 +265,8 @@ class LeaderTracker:
     def _step(self) -> None:
         """Give the core the latest facts, and do what it chooses."""
         if self._timer is not None:
-            self.topology.own_delay_s = self._lateness.note(self._timer.when())
+            handshake_s = max(pool.handshake_s for pool in self.pools.values())  # a question may need one
+            self.topology.own_delay_s = self._lateness.note(self._timer.when()) + 2 * handshake_s
             self._timer.cancel()
             self._timer = None
         if self._closed:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import gc
+import select
 import socket
 import ssl
 from datetime import UTC, datetime, timedelta
@@ -93,6 +94,23 @@ def test_one_port_speaks_plain_and_tls(serve, authority: trustme.CA) -> None:
             assert (await plain.call(get(b"k"))).value == value
             assert (await secure.call(get(b"k"))).value == value
             assert [connection.secured is not None for connection in server._connections] == [False, True]
+
+    serve(story)
+
+
+def test_client_that_has_left_costs_no_handshake(serve, authority: trustme.CA) -> None:
+    """Its handshake would count as failed."""
+
+    async def story(server, endpoint: str) -> None:
+        hello = ssl.MemoryBIO()
+        with contextlib.suppress(ssl.SSLWantReadError):
+            trusting(authority).wrap_bio(ssl.MemoryBIO(), hello, server_hostname="localhost").do_handshake()
+        with socket.create_connection(("127.0.0.1", server.port)) as left:
+            left.sendall(hello.read())
+        async with await Connection.open(endpoint, trusting(authority)) as good:
+            await good.call(ping(b"1"))
+        await eventually(lambda: not server.tls._openings)
+        assert server.tls.counts == {"ok": 1, "failed": int(not hasattr(select, "POLLRDHUP")), "refused": 0}
 
     serve(story)
 
