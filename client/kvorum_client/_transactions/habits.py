@@ -13,7 +13,7 @@ FUNCTIONS_MAX: Final = 1000
 """Functions that one client remembers; then it begins anew."""
 
 DOUBT_RUNS: Final = 8
-"""After a run whose reads no commit has checked, this many runs begin with a quorum round."""
+"""After a run with a conflict or an unchecked read, this many runs begin with a quorum round."""
 
 
 @dataclass(slots=True)
@@ -21,7 +21,7 @@ class Habit:
     """Guesses about one function. A wrong guess only costs time, so threads share this without a lock."""
 
     doubt: int = 1
-    """Runs that must have all their reads checked by a commit, before the next run is expected to."""
+    """How many more plain runs it takes until the first read skips the quorum round."""
     hot: Read | None = None
     """What it last contended for with a crowd."""
     crowd: int = 0
@@ -29,9 +29,9 @@ class Habit:
     rests_until: float = 0.0
     """Before this time, it leaves `hot` to the others."""
 
-    def note_run(self, *, checked: bool) -> None:
-        """A run that has read something is over; ``checked``: its commit has checked all those reads."""
-        self.doubt = max(self.doubt - 1, 0) if checked else DOUBT_RUNS
+    def note_run(self, *, is_plain: bool) -> None:
+        """A run that has read something is over. It is plain if its first attempt committed, and checked all reads."""
+        self.doubt = max(self.doubt - 1, 0) if is_plain else DOUBT_RUNS
 
 
 class Habits:

@@ -638,7 +638,9 @@ class Transaction:
         """Remember how the function's last attempt has ended."""
         if self._contender is not None and self._read_version is not None:
             has_committed = self.committed_version is not None
-            self._contender.habit.note_run(checked=has_committed and not self._has_unchecked_reads)
+            # On a contended key, a quicker first read would let the winner win again and again.
+            is_plain = has_committed and not (self._has_unchecked_reads or self._contender.conflicts)
+            self._contender.habit.note_run(is_plain=is_plain)
             if has_committed:
                 self._contender.won(self._first_reads)
 

@@ -409,6 +409,7 @@ class AsyncDatabase:
         """
 
         async def attempt(transaction: ClientTransaction) -> T:
+            transaction._runs(body, may_skip_quorum=True)  # noqa: SLF001 - of this package
             writes: list[Any] = []
             tr = AsyncTransaction(transaction, self.space, self.codec, writes=writes)
             running: Any = body(tr)
