@@ -65,16 +65,14 @@ class Flood:
         await db.client.revoke_lease(lease)
 
     async def _program(self, number: int) -> None:
-        """Begins its writes at a steady pace, whether or not the earlier ones have ended."""
+        """Begins its writes at random times, whether or not the earlier ones have ended."""
         world = self._world
         async with open_database(world, f"flooding program {number}") as db:
-            writes = []
-            while world.now() < self._end:
-                await asyncio.sleep(world.chance.uniform(0.5, 1.5) * PROGRAMS / (2 * CAPACITY))
-                writes.append(asyncio.ensure_future(self._write(db)))
-            await asyncio.gather(*writes)
+            count = round(2 * CAPACITY * FLOOD_S / PROGRAMS)
+            await asyncio.gather(*(self._write(db, world.chance.uniform(0, FLOOD_S)) for _ in range(count)))
 
-    async def _write(self, db: AsyncDatabase) -> None:
+    async def _write(self, db: AsyncDatabase, after_s: float) -> None:
+        await asyncio.sleep(after_s)
         try:
             await db.run(_count_and_write)
         except OverloadedError:

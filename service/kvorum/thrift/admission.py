@@ -17,14 +17,48 @@ from kvorum.consensus.proposals import OLD_RIGHTS, OLD_RIGHTS_S
 from kvorum.core.codec import IDENTIFIED, IDENTITY_BYTES, OPCODE_COMMIT
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.limits import WAITING_PROPOSAL_BYTES_MAX
-from kvorum.thrift.heavy_clients import HeavyClients
 from kvorum.thrift.window import Window
 
 if TYPE_CHECKING:
-    import structlog
+    from collections.abc import Callable
+    from typing import Protocol
 
-    from kvorum.thrift.adapter.call import WriteCall
-    from kvorum.thrift.adapter.edge import Edge
+    from kvorum.core.ports import PendingWrite
+    from kvorum.thrift.heavy_clients import HeavyClients
+
+    class Writer(Protocol):
+        """What this needs of a connection."""
+
+        flow: Flow
+        address: str
+        proofs: tuple[str, ...]
+        running: int
+        closed: bool
+        half_closed: bool
+
+        def abort(self) -> None:
+            """Close without answering."""
+
+    class Write(PendingWrite, Protocol):
+        """What this needs of `adapter.call.WriteCall`."""
+
+        received: float
+        deadline: float
+        reply: bytes | None
+        work: int
+        entered: float
+        load: int
+
+        @property
+        def connection(self) -> Writer:
+            """Where it came."""
+
+        def fail(self, refusal: Refusal) -> None:
+            """Answer with failure."""
+
+        def drop(self) -> None:
+            """Count that the client is gone."""
+
 
 OPERATION_BYTES: Final = 500
 """The work of a write is one, and one more for each operation of a commit and for so many bytes."""
@@ -60,7 +94,7 @@ class Flow:
     __slots__ = ("backs_off", "has_turn", "served", "waiting")
 
     def __init__(self) -> None:
-        self.waiting: deque[tuple[WriteCall, bytes]] = deque()
+        self.waiting: deque[tuple[Write, bytes]] = deque()
         self.served = 0.0
         """The virtual time up to which the connection has had its share."""
         self.has_turn = False
@@ -71,10 +105,21 @@ class Flow:
 class Admission:
     """Start-time fair queuing. The virtual time is the work that a connection has had if it has always waited."""
 
-    def __init__(self, edge: Edge, logger: structlog.typing.FilteringBoundLogger) -> None:
-        self._edge = edge
+    def __init__(
+        self,
+        propose: Callable[[bytes, PendingWrite, float, float], None],
+        heavy_clients: HeavyClients,
+        leader_wait_s: float,
+        *,
+        clock: Callable[[], float],
+        wall: Callable[[], float],
+        later: Callable[[float, Callable[[], None]], object],
+    ) -> None:
+        self._propose = propose
+        self._leader_wait_s = leader_wait_s
+        self._clock, self._wall, self._later = clock, wall, later
         self.window = Window()
-        self.heavy_clients = HeavyClients(edge.access.user_of, logger)
+        self.heavy_clients = heavy_clients
         self._load = self._light_load = self._waiting_bytes = 0
         self._turns: list[tuple[float, int, Flow]] = []
         self._arrivals = count()
@@ -83,7 +128,7 @@ class Admission:
         self._progress_at = self.rights_changed_at = -inf
         self.waiting_count = self.shed_total = 0
 
-    def write(self, body: bytes, call: WriteCall) -> None:
+    def write(self, body: bytes, call: Write) -> None:
         """Pass a write on to routing, now or in its turn, or refuse it."""
         call.work = work = 1 + len(body) // OPERATION_BYTES
         if (count_at := _COUNT_AT.get(body[0])) is not None:
@@ -93,40 +138,40 @@ class Admission:
         if is_light and self._light_load < LIGHT_LOAD_MAX:
             self._light_load += work
             call.load = 0
-            self._edge.routing.write(body, call, call.received, call.deadline)
+            self._propose(body, call, call.received, call.deadline)
         elif not self._turns and self._load < self.window.size:
-            self._enter(body, call, self._edge.clock())
+            self._enter(body, call, self._clock())
         elif self._waiting_bytes < WAITING_BYTES_MAX or is_light:
             self._queue(body, call)
         else:
             self._refuse(call, _OVERLOADED)
 
-    def decided(self, call: WriteCall, index: int) -> None:
+    def decided(self, call: Write, index: int) -> None:
         """Routing has answered a write; ``index`` is 0 unless the write was applied."""
         if not call.load:
             self._light_load -= call.work
             if self._load and index:
-                self.window.note_latency(self._edge.clock() - call.received)
+                self.window.note_latency(self._clock() - call.received)
             return
         if index:
-            self._progress_at = now = self._edge.clock()
-            self.window.probe(now, self._edge.wall(), self._load)
+            self._progress_at = now = self._clock()
+            self.window.probe(now, self._wall(), self._load)
             self.window.note(call.entered, now, call.load)
         self._load -= call.work
         if self._turns and not self._is_booked:
             self._is_booked = True
-            self._edge.later(0.0, self._admit)
+            self._later(0.0, self._admit)
 
-    def _enter(self, body: bytes, call: WriteCall, now: float) -> None:
+    def _enter(self, body: bytes, call: Write, now: float) -> None:
         call.load = self._load = self._load + call.work
         call.entered = now
-        self._edge.routing.write(body, call, self._leaderless_since(call), call.deadline)
+        self._propose(body, call, self._leaderless_since(call), call.deadline)
 
-    def _leaderless_since(self, call: WriteCall) -> float:
+    def _leaderless_since(self, call: Write) -> float:
         """A wait here counts as a wait for a leader only while nothing is decided."""
         return max(call.received, self._progress_at - OLD_RIGHTS_S)
 
-    def _queue(self, body: bytes, call: WriteCall) -> None:
+    def _queue(self, body: bytes, call: Write) -> None:
         connection = call.connection
         flow = connection.flow
         flow.waiting.append((call, body))
@@ -137,7 +182,7 @@ class Admission:
             self._line_up(flow)
         if not self._is_looking:
             self._is_looking = True
-            self._edge.later(LOOK_S, self._look)
+            self._later(LOOK_S, self._look)
 
     def _line_up(self, flow: Flow) -> None:
         flow.has_turn = True
@@ -146,7 +191,7 @@ class Admission:
     def _admit(self) -> None:
         """Fill the window. A turn takes several small writes, so that their replies leave together."""
         self._is_booked = False
-        turns, now = self._turns, self._edge.clock()
+        turns, now = self._turns, self._clock()
         while turns and self._load < self.window.size:
             start, _, flow = heapq.heappop(turns)
             work = 0
@@ -163,7 +208,7 @@ class Admission:
         if not turns:
             self._virtual_time = self._served_max
 
-    def _take(self, flow: Flow) -> tuple[WriteCall, bytes]:
+    def _take(self, flow: Flow) -> tuple[Write, bytes]:
         call, body = flow.waiting.popleft()
         self.waiting_count -= 1
         self._waiting_bytes -= len(body) + CALL_BYTES
@@ -185,11 +230,11 @@ class Admission:
             self._take(flow)
         return False
 
-    def _too_late(self, call: WriteCall, now: float) -> Refusal | None:
+    def _too_late(self, call: Write, now: float) -> Refusal | None:
         received = call.received
         if received <= self.rights_changed_at and now - received >= OLD_RIGHTS_S:
             return OLD_RIGHTS
-        if now - self._leaderless_since(call) >= self._edge.settings.leader_wait_s:
+        if now - self._leaderless_since(call) >= self._leader_wait_s:
             return _NO_LEADER
         if now - received >= DEADLINE_SHARE * (call.deadline - received):
             return _OVERLOADED if self._progress_at > (received + now) / 2 else _NO_LEADER
@@ -197,7 +242,7 @@ class Admission:
 
     def _look(self) -> None:
         """Shed what has waited too long. A wait in which nothing is decided is an outage, and no overload."""
-        now = self._edge.clock()
+        now = self._clock()
         impatient_before = self._progress_at - max(PATIENCE_S, 2 * self.window.base_s)
         for _, _, flow in self._turns:
             while self._has_live_write(flow, now) and flow.backs_off and flow.waiting[0][0].received < impatient_before:
@@ -207,10 +252,10 @@ class Admission:
         heapq.heapify(self._turns)
         self._is_looking = bool(self._turns)
         if self._is_looking:
-            self._edge.later(LOOK_S, self._look)
+            self._later(LOOK_S, self._look)
 
-    def _refuse(self, call: WriteCall, refusal: Refusal) -> None:
+    def _refuse(self, call: Write, refusal: Refusal) -> None:
         if refusal is _OVERLOADED:
             self.shed_total += 1
-            self.heavy_clients.warn(self._edge.clock())
+            self.heavy_clients.warn(self._clock())
         call.fail(refusal)

@@ -13,6 +13,7 @@ from kvorum.thrift.admission import Admission
 from kvorum.thrift.budget import STRANGERS_BYTES_MAX, Backlog, Budget, backlog_bytes_max
 from kvorum.thrift.diagnostics import RecentAverage
 from kvorum.thrift.faults import FaultInjector
+from kvorum.thrift.heavy_clients import HeavyClients
 from kvorum.thrift.intake import Intake
 from kvorum.thrift.protocol import codec
 from kvorum.thrift.rules import UNKNOWN_METHOD, Method
@@ -80,7 +81,14 @@ class Edge:
         self.methods = {name: Method(name) for name in codec.METHODS}
         self.unknown_method = Method(UNKNOWN_METHOD)
         self.access = Access()
-        self.admission = Admission(self, logger)
+        self.admission = Admission(
+            routing.write,
+            HeavyClients(self.access.user_of, logger),
+            settings.leader_wait_s,
+            clock=clock,
+            wall=wall,
+            later=self.call_later,
+        )
         self.service_accounts: ServiceAccounts | None = None
         """Checks tokens of Kubernetes; None: they prove nothing."""
         self.overview: Callable[[bool], str] | None = None

@@ -62,6 +62,7 @@ def play(programs):
 
 @pytest.mark.parametrize(("count", "recovery_s"), [(1, 4), (10, 4), (100, 4), (1000, 10)])
 def test_at_twice_the_capacity_half_is_in_time_and_recovery_is_quick(count, recovery_s):
+    """Programs begin writes at a fixed rate, as web servers do."""
     steps = (2 * CAPACITY / count, 20), (CAPACITY / 2 / count, 41)
     cluster = play(lambda cluster: [cluster.offer(steps) for _ in range(count)])
 
@@ -72,6 +73,7 @@ def test_at_twice_the_capacity_half_is_in_time_and_recovery_is_quick(count, reco
 
 @pytest.mark.parametrize(("at_once", "each"), [(2000, 1), (500, 10), (100, 40)])
 def test_batch_program_only_slows_down(at_once, each):
+    """No write starves, and the cluster stays busy."""
     throttle = Throttle(Random(1))
 
     async def work(cluster):
@@ -85,10 +87,12 @@ def test_batch_program_only_slows_down(at_once, each):
 
 
 def test_long_timeout_lets_a_flood_wait():
+    """The timeout is how a program says that it has time."""
     assert not play(lambda cluster: [cluster.offer([(2 * CAPACITY, 8)], timeout_s=300)]).failed
 
 
 def test_cancelled_writes_give_their_turns_back():
+    """The other writes succeed, and the throttle ends by itself."""
     throttle = Throttle(Random(1))
 
     async def story(cluster):

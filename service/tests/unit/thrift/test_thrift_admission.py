@@ -56,6 +56,7 @@ async def codes(line):
 
 
 async def test_connections_take_turns_and_keep_their_order(edge, writer):
+    """A connection with many writes gets no more than one with few."""
     await writer("abcde")
     await writer("XY")
     await decide(edge, 7)
@@ -64,6 +65,7 @@ async def test_connections_take_turns_and_keep_their_order(edge, writer):
 
 
 async def test_light_write_passes_other_connections_but_not_its_own(edge, writer):
+    """The order of a connection holds for small writes too."""
     bulk = await writer("ab")
     await writer("c", b"v", line=bulk)
     await writer("X", b"v")
@@ -74,6 +76,7 @@ async def test_light_write_passes_other_connections_but_not_its_own(edge, writer
 
 
 async def test_new_connections_do_not_starve_an_old_one(edge, writer):
+    """Each of them is owed a turn at once."""
     await writer("abc")
     for _ in range(8):
         await writer("X")
@@ -84,6 +87,7 @@ async def test_new_connections_do_not_starve_an_old_one(edge, writer):
 
 @pytest.mark.parametrize(("backs_off", "last"), [(True, "OVERLOADED"), (None, None)])
 async def test_only_a_client_that_backs_off_is_refused_early(edge, writer, backs_off, last):
+    """The predecessor's clients never retry, so their writes wait."""
     line = await writer("abc", backs_off=backs_off)
     await decide(edge, 3, after_s=1)
 
@@ -92,6 +96,7 @@ async def test_only_a_client_that_backs_off_is_refused_early(edge, writer, backs
 
 
 async def test_any_write_is_refused_before_its_outcome_would_be_unknown(edge, writer):
+    """The metrics count the refusal, and name the client for a minute."""
     line = await writer("abcd")
     await decide(edge, 3, after_s=3)
 
@@ -104,6 +109,7 @@ async def test_any_write_is_refused_before_its_outcome_would_be_unknown(edge, wr
 
 
 async def test_outage_is_no_overload(edge, writer):
+    """The client must look for another node, and not slow down."""
     await writer("a")
     line = await writer("b", backs_off=True)
     for expected in ([], ["UNAVAILABLE"]):
@@ -126,6 +132,7 @@ async def test_writes_of_a_caller_who_has_left_are_dropped(edge, writer, backs_o
 
 
 async def test_write_does_not_outlast_a_change_of_rights(edge, writer):
+    """It was allowed by the former rights."""
     line = await writer("ab")
     edge.server.edge.admission.rights_changed_at = edge.now
     await decide(edge, 2, after_s=0.3)
@@ -134,6 +141,7 @@ async def test_write_does_not_outlast_a_change_of_rights(edge, writer):
 
 
 async def test_refusal_by_routing_makes_room_too(edge, writer):
+    """Otherwise an outage would close the window for good."""
     await writer("ab")
     edge.routing.writes.pop()[1].decided(0, Refusal(ErrorCode.TIMEOUT, "late"))
     await settle()
@@ -142,6 +150,7 @@ async def test_refusal_by_routing_makes_room_too(edge, writer):
 
 
 async def test_memory_of_waiting_writes_is_bounded(edge, writer, monkeypatch):
+    """Beyond the bound, the refusal comes at once."""
     monkeypatch.setattr(admission, "WAITING_BYTES_MAX", len(LARGE))
     await writer("ab")
 
@@ -170,6 +179,7 @@ def saturate(delay_at, nodes):
 @pytest.mark.parametrize("nodes", [1, 3])
 @pytest.mark.parametrize(("before_s", "delay_s"), [(0.001, 0.001), (0.001, 0.05), (0.001, 0.2), (0.2, 0.001)])
 def test_window_keeps_the_processor_busy_and_the_queue_short(before_s, delay_s, nodes):
+    """With any delay of disks or links, also after the delay has changed."""
     use, latency_s = saturate(lambda now: before_s if now < 10 else delay_s, nodes)
 
     assert use > 0.9
