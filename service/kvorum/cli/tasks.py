@@ -232,9 +232,20 @@ async def retry(
     if bool(ids) == (dead is not None):
         usage_error("give the ids of jobs, or --dead QUEUE")
     async with _opened(keys, dead) as app:
-        ids = ids or [info.id async for info in _listed(app, dead or "", "dead")]
-        missed = [each for each in ids if not await app.job(each).aretry()]
-    return _report(keys, "retried", len(ids), missed, "dead, cancelled or delayed, and whose key no other job has")
+        ids = ids or sorted([info.id async for info in _listed(app, dead or "", "dead")])  # predecessors are older
+        count, refused = await _requeue(app, ids)
+    return _report(keys, "retried", count, [f"job {each!r} was not retried: {why}" for each, why in refused.items()])
+
+
+async def _requeue(app: Tasks, ids: list[str]) -> tuple[int, dict[str, str]]:
+    """How many jobs were retried, and why the others were not. A follower may stand before its predecessor."""
+    count = 0
+    while True:
+        reasons = [await _run(app, app.store.requeue, job_id=each) for each in ids]
+        refused = {each: why for each, why in zip(ids, reasons, strict=True) if why}
+        if None not in reasons:
+            return count, refused
+        count, ids = count + reasons.count(None), [*refused]
 
 
 @command("tasks cancel", BY_URL)
@@ -242,14 +253,15 @@ async def cancel(keys: ProgramKeys, ids: Annotated[list[str], typer.Argument(hel
     """Cancel jobs, including running jobs. The exit code is 3 if a job does not exist or has finished."""
     async with _opened(keys) as app:
         missed = [each for each in ids if not await app.job(each).acancel()]
-    return _report(keys, "cancelled", len(ids), missed, "unfinished")
+    notes = [f"there is no job {each!r} that is unfinished" for each in missed]
+    return _report(keys, "cancelled", len(ids) - len(missed), notes)
 
 
-def _report(keys: ProgramKeys, done: str, asked: int, missed: list[str], wanted: str) -> int:
-    for each in missed:
-        note(f"there is no job {each!r} that is {wanted}")
-    keys.target.print(f"{asked - len(missed)} {done}", {done: asked - len(missed)})
-    return ExitCode.NO_KEY if missed else ExitCode.DONE
+def _report(keys: ProgramKeys, done: str, count: int, notes: list[str]) -> int:
+    for each in notes:
+        note(each)
+    keys.target.print(f"{count} {done}", {done: count})
+    return ExitCode.NO_KEY if notes else ExitCode.DONE
 
 
 @command("tasks pause", BY_URL)
@@ -269,14 +281,22 @@ async def resume(keys: ProgramKeys, name: Name) -> None:
 
 
 @command("tasks purge", BY_URL)
-async def purge(keys: ProgramKeys, name: Name, state: State) -> None:
+async def purge(
+    keys: ProgramKeys,
+    name: Name,
+    state: State,
+    more: Annotated[list[str] | None, typer.Argument(help="Further states.")] = None,
+) -> None:
     """
-    Delete all jobs of a queue that are in one state. Running jobs cannot be purged.
+    Delete all jobs of a queue that are in the given states. Running jobs cannot be purged.
+
+    To empty a queue, give both waiting and delayed. Followers are then deleted together with their predecessors.
 
     The command also works when the store has reached its quota.
     """
     async with _opened(keys, name) as app:
-        count = await app.queue(name).apurge(_checked(state, tuple(each for each in STATES if each != "running")))
+        known = tuple(each for each in STATES if each != "running")
+        count = await app.queue(name).apurge(*(_checked(each, known) for each in (state, *(more or ()))))
     keys.target.print(f"{count} deleted", {"purged": count})
 
 

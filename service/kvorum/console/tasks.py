@@ -171,7 +171,7 @@ async def workers(question: Question, store: Store, tr: Transaction) -> dict[str
 
 
 async def _discard(store: Store, tr: Transaction, job_id: str) -> bool:
-    record = await store.record(tr, job_id)
+    record = await store.movable(tr, job_id)
     if record is None or record["state"] != "dead":
         return False
     store.move(tr, [(record, None)])

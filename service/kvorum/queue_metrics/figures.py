@@ -122,6 +122,11 @@ class Figures:
                 with self._readable():
                     stats = await store.stats(tr, name)
                     self._queue(labels | {"queue": name}, stats._asdict() | {"workers": workers[name]})
+                    expired = number(await tr.get(schema.COUNT.key(store.space, name, "expired")))
+                    self.samples += [
+                        ("kvorum_queue_cancelled_total", labels | {"queue": name}, float(stats.cancelled)),
+                        ("kvorum_queue_expired_total", labels | {"queue": name}, float(expired)),
+                    ]
             yield
         async for name in self._names(schema.DUE.key(store.space), lambda key: store.parse(key).queue):
             # One series for all, since there may be thousands.

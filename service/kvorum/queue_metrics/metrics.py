@@ -40,6 +40,12 @@ DECLARED: Final[dict[str, tuple[Literal["gauge", "counter"], tuple[str, ...], st
         "Jobs that are `waiting`, `delayed`, `running` or `dead`.",
     ),
     "kvorum_queue_finished_total": ("counter", _OF_QUEUE, "Jobs that have succeeded since the queue was created."),
+    "kvorum_queue_cancelled_total": (
+        "counter",
+        _OF_QUEUE,
+        "Jobs of tasks that were cancelled: by a call, by their expiry, or with a predecessor.",
+    ),
+    "kvorum_queue_expired_total": ("counter", _OF_QUEUE, "Jobs of tasks that have expired before they began."),
     "kvorum_queue_oldest_job_age_seconds": (
         "gauge",
         _OF_QUEUE,

@@ -78,6 +78,8 @@ async def test_every_node_counts_jobs_and_goes_on_without_the_leader(make_cluste
                 page = await scrape(node, is_whole)
                 for name in ("kvorum_queue_workers", "kvorum_queue_finished_total"):
                     assert page.by(name, "kind") == {"tasks": 1, "queue": 1}
+                for name, count in (("kvorum_queue_cancelled_total", 1), ("kvorum_queue_expired_total", 0)):
+                    assert page.by(name, "kind") == {"tasks": count}
                 assert 0 < page.by(AGE, "queue")["parcels"] <= time.time() - began
                 assert began <= page.by("kvorum_schedule_last_run_timestamp_seconds", "schedule")["yearly"]
                 assert page.by("kvorum_schedule_next_run_timestamp_seconds", "schedule")["mail"] > began

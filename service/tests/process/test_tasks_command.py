@@ -46,6 +46,26 @@ async def test_jobs_are_listed_shown_and_changed(tmp_path):
         assert await run("delete", "mail") == "deleted\n"
 
 
+def test_workflow_is_retried_and_purged_with_one_command_each(tmp_path, kvorum_tasks):
+    """A damaged job in the same queue is listed with its fault."""
+    url = f"file:{tmp_path}/data"
+    with kvorum.connect(url) as db:
+        app = kvorum.Tasks(db)
+        step = app.task(name="step", attempts=1)(lambda: 1 / 0)
+        follower = step.using(after=[step.enqueue()]).enqueue()
+        kvorum_tasks.run(app)
+
+        def run(*arguments):
+            return harness.kvorum("tasks", *arguments, "--url", url)
+
+        assert "was not retried: it waits for a job that is dead" in run("retry", follower.id).stderr
+        assert run("retry", "--dead", "default").stdout == "2 retried\n"
+        db.set(("kvorum.tasks", "job", step.enqueue().id), [])
+        assert "its record is damaged" in run("jobs", "default", "waiting").stdout
+        assert run("purge", "default", "waiting", "delayed").stdout == "3 deleted\n"
+        assert kvorum_tasks.run(app) == []
+
+
 def test_names_send_no_codes_to_the_terminal(tmp_path):
     """Neither as text nor as JSON, which still holds the name itself."""
     url, name = f"file:{tmp_path}/data", "a\x1b[2J\x9b31m\nz"

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeVar, cast
 
 from kvorum_client._toolkit import Outage
 from kvorum_client.database import KvorumError
+from kvorum_client.recipes import jobs
 from kvorum_client.tasks._api import waiters
 from kvorum_client.tasks._stored import purging, totals
 from kvorum_client.tasks._stored.records import FINISHED, JobInfo, JobNotFoundError, current
@@ -26,6 +27,8 @@ T = TypeVar("T")
 
 FRESH_S: Final = 0.1
 """So soon after its enqueue, a job's result is awaited without a read. Later, a watch would have much to catch up."""
+EXPIRY_S: Final = 0.5
+"""So long after a job's expiry, a waiter stops relying on a worker to cancel the job."""
 
 
 class JobFailedError(KvorumError):
@@ -88,11 +91,19 @@ class JobHandle(Generic[R]):
             record = await waiters.end_of(client, store, self.id, enqueued[1], is_behind=True)
             if record is not None and record["state"] == "done" and record.get("result") is not True:
                 return JobInfo(record, store.codec, None, inline(record, "result"))
+        return await self._read_and_wait()
+
+    async def _read_and_wait(self) -> JobInfo:
+        client, store = self._app.connection.db.client, self._app.store
         while True:
             tr = client.transaction()
             if (info := self._found(await store.info(tr, self.id))).state in FINISHED:
                 return info
-            record = await waiters.end_of(client, store, self.id, await tr.get_read_version())
+            record, version = None, await tr.get_read_version()
+            left_s = -1 if info.expires_at is None else info.expires_at + EXPIRY_S - jobs.wall()
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(left_s if left_s > 0 else None):
+                    record = await waiters.end_of(client, store, self.id, version)
             if record is not None and record.get("result") is not True:
                 return JobInfo(record, store.codec, None, inline(record, "result"))
 

@@ -8,14 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-import json
 import math
 import weakref
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client import WatchRange
-from kvorum_client.tasks._stored import schema
+from kvorum_client.tasks._stored import damage, schema
 from kvorum_client.tasks._stored.records import FINISHED
 from kvorum_client.toolkit import WATCH_RANGES_MAX, WATCH_WAIT_S, monotonic
 
@@ -98,17 +97,21 @@ class _SharedWatch:
 
     def _tell(self, asked: dict[bytes, list[_Waiter]], events: list[Any], version: int) -> None:
         for event in events:
-            is_clear = event.type == "clear"
-            if not (told := [*self.waiters] if is_clear else asked.get(event.key)):
-                continue
-            record = None if is_clear or event.value is None else json.loads(event.value)
-            for waiter in told if record is None or record["state"] in FINISHED else ():
-                if event.version > waiter.version and not waiter.end.done():
-                    del self.waiters[waiter]
-                    waiter.end.set_result(None if waiter.is_behind and event is not events[-1] else record)
+            if event.type == "clear":
+                self._end([*self.waiters], event.version, None, is_last=False)
+            elif told := asked.get(event.key):
+                record = None if event.value is None else damage.load(event.value)
+                if record is None or record["state"] in FINISHED:
+                    self._end(told, event.version, record, is_last=event is events[-1])
         for waiters in asked.values():
             for waiter in waiters:
                 waiter.version, waiter.is_behind = max(waiter.version, version), False
+
+    def _end(self, told: list[_Waiter], version: int, record: Record | None, *, is_last: bool) -> None:
+        for waiter in told:
+            if version > waiter.version and not waiter.end.done():
+                del self.waiters[waiter]
+                waiter.end.set_result(None if waiter.is_behind and not is_last else record)
 
 
 def _covering(keys: list[bytes]) -> list[WatchRange]:

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 import math
 from functools import partial
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client import WatchRange
+from kvorum_client import KvorumError, WatchRange
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.taker import CLOCK_S
+from kvorum_client.tasks._logging.drops import log_drops
 from kvorum_client.tasks._logging.failures import log_failure
 from kvorum_client.tasks._stored import joins, schema, steps
 from kvorum_client.tasks._stored.stored_schedules import Runner
+from kvorum_client.tasks._stored.survey import Survey
 from kvorum_client.toolkit import WATCH_WAIT_S, monotonic
 
 if TYPE_CHECKING:
@@ -30,6 +33,8 @@ SWEEPS_APART_S: Final = 10.0
 """A sweep takes a dozen requests, so those of many queues take turns."""
 DEPUTY_S: Final = 0.5
 """A worker does a chore so much later than the worker ahead, and finds nothing to do unless that one hangs."""
+
+log: Final = logging.getLogger("kvorum")
 
 
 class Chores:
@@ -48,6 +53,7 @@ class Chores:
         self._chores |= {("schedule", each.name): partial(each.tick, store) for each in schedules or ()}
         self._chores |= {("due", queue): Runner(store, queue).tick for queue in queues if self._indexes}
         self._chores["review", ""] = lambda tr: joins.review(store, tr, jobs.wall())
+        self._chores["survey", ""] = Survey(store).tick
         self._chores |= {("sweep", queue): partial(self._sweep, queue) for queue in queues}
         self._due = dict.fromkeys(self._chores, math.inf)
         """By the wall clock. All become due when the worker comes to the front of its crew."""
@@ -76,6 +82,24 @@ class Chores:
             self._due[name] = due
             self._changed.set()
 
+    async def _do(self, name: tuple[str, str]) -> float:
+        async def chore(tr: Transaction) -> tuple[float, list[Record]]:
+            return await self._chores[name](tr), self._store.dropped.pop(tr, [])
+
+        try:
+            due, dropped = await self._client.run(chore)
+        except KvorumError:
+            raise
+        except (ValueError, LookupError, TypeError, AttributeError, ArithmeticError):
+            log.exception(
+                "the chore %r has met a value that it cannot read, and waits a minute", " ".join(name).strip()
+            )
+            return jobs.wall() + CLOCK_S
+        log_drops(dropped)
+        for record in self._lapsed or ():
+            log_failure(record, steps.LAPSED)
+        return due
+
     def _make_all_due(self) -> None:
         for name in self._due:
             turn = self._queues.index(name[1]) if name[0] == "sweep" else 0
@@ -86,13 +110,11 @@ class Chores:
         before, self._clock_offset = self._clock_offset, jobs.wall() - monotonic()
         if self._clock_offset < before - 1:  # the wall clock was set back
             self._make_all_due()
-        for name, chore in self._chores.items():
+        for name in self._chores:
             if self._due[name] + self._late_s <= jobs.wall():
                 self._due[name], due = math.inf, jobs.wall() + 1  # one that fails lets the others have their turn
                 try:
-                    due = await self._client.run(chore)
-                    for record in self._lapsed or ():
-                        log_failure(record, steps.LAPSED)
+                    due = await self._do(name)
                 finally:
                     self._lapsed = None
                     self._bring_forward(name, due)
@@ -161,9 +183,12 @@ class Chores:
         now = jobs.wall()
         if key.kind is schema.DELAYED:
             self._bring_forward(("delayed", key.queue), max(key.time, now))
-        elif key.kind is schema.DUE:
-            self._bring_forward(("due", key.queue), max(key.time, now))
+        elif key.kind is schema.DUE:  # soon in any case, because the writer's clock may be ahead
+            self._bring_forward(("due", key.queue), min(max(key.time, now), now + 5))
         elif key.kind is schema.NUDGE:
             self._bring_forward(("schedule", key.name), now)
-        elif key.kind is schema.REVIEW:
-            self._bring_forward(("review", ""), max(key.time, now))
+        elif key.kind is schema.REVIEW and key.time == joins.NEVER:
+            self._bring_forward(("survey", ""), now + 1)
+        elif key.kind is schema.REVIEW:  # new followers are listed together, at whole multiples of their first pause
+            pause_s = -key.time % joins.REVIEW_S[0] if key.get("why") == "again" else 0
+            self._bring_forward(("review", ""), max(key.time + pause_s, now))

@@ -24,8 +24,9 @@ from kvorum_client.database import (
 )
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.queue import must_be_name
-from kvorum_client.tasks._attempt.running import RESULT_BYTES_MAX, arun_job, failure
+from kvorum_client.tasks._attempt.running import arun_job, failure
 from kvorum_client.tasks._attempt.stopwatch import Stopwatch, report, timed_out
+from kvorum_client.tasks._logging.drops import log_drops
 from kvorum_client.tasks._logging.failures import log_failure
 from kvorum_client.tasks._parent.chores import Chores
 from kvorum_client.tasks._parent.crew import Crew, Place
@@ -43,7 +44,8 @@ if TYPE_CHECKING:
     from kvorum_client.database import AsyncDatabase
     from kvorum_client.tasks._api.app import Tasks
     from kvorum_client.tasks._attempt.stopwatch import Mark
-    from kvorum_client.tasks._stored.records import Leftovers
+    from kvorum_client.tasks._stored.records import Leftovers, Record
+    from kvorum_client.tasks._stored.schedules import Schedule
 
 QUICK_S: Final = 0.02
 """A worker claims ahead while its jobs take less."""
@@ -104,6 +106,13 @@ class LoopExecutor:
         return timed_out(task.options)
 
 
+def _code_of(app: Tasks, schedules: list[Schedule] | None) -> object:
+    """The parts of a program that decide which jobs and chores its workers take."""
+    tasks = sorted((name, task.is_async, task.options.limit) for name, task in app.tasks.items())
+    hooks = sorted(app._hooks.failures)  # noqa: SLF001 - of this package
+    return tasks, hooks, schedules and sorted((each.name, each.when) for each in schedules)
+
+
 class Engine:
     """
     One worker. Make it, and use it, on the loop of ``db``.
@@ -139,6 +148,7 @@ class Engine:
         self._app, self._client, self._executor, self._ttl = app, db.client, executor, ttl_of(ttl, LEASE_TTL)
         self._store = Store(db.space, db.codec, app._hooks.stamp)  # noqa: SLF001 - of this package
         self._about = {"name": holder_name(), "queues": self.queues, "slots": executor.slots, "started_at": jobs.wall()}
+        self._about["async_slots"] = async_slots
         self._blocking = Slots(executor.slots, executor.slots)
         self._async = Slots(async_slots, executor.slots) if async_slots else self._blocking
         kinds = [self._async if task.is_async else self._blocking for task in app.tasks.values()]
@@ -146,13 +156,7 @@ class Engine:
         """The slots for which the program may have tasks."""
         self._line = Line(db.client, self._store, self.queues, self._rules, self._kinds)
         ours = [each for each in app.schedules.values() if each.queue in self.queues] if schedules else None
-        abilities = (
-            sorted(self.queues),
-            sorted((name, task.is_async, task.options.limit) for name, task in app.tasks.items()),
-            sorted(app._hooks.failures),  # noqa: SLF001 - of this package
-            ours and sorted((each.name, each.when) for each in ours),
-            bool(async_slots),
-        )
+        abilities = sorted(self.queues), bool(async_slots), _code_of(app, ours)
         self._crew = Crew(db.client, self._store.space, abilities, self.id)
         self._places = {self._async: self._crew.idle["async"], self._blocking: self._crew.idle["blocking"]}
         self._chores = Chores(db.client, self._store, self._crew, self.queues, ours)
@@ -264,6 +268,10 @@ class Engine:
         while True:
             try:
                 await step()
+            except TooLargeError:  # the cluster's limits are lower than usual
+                if not self._store.batch_bytes:
+                    raise
+                self._store.batch_bytes //= 2
             except KvorumError as problem:
                 if not (outage.waits_out(problem) or isinstance(problem, LeaseNotFoundError)):
                     raise
@@ -424,19 +432,19 @@ class Engine:
             raise
         self._crew.changed.set()
 
-    async def _commit_claim(self) -> None:
-        store, tr = self._store, self._client.transaction()
-        chosen = [each for each in await self._line.choose(tr) if await joins.admits(store, tr, each[0])]
-        results = [await joins.results(store, tr, record) for record, _ in chosen]
+    async def _write_claims(self, tr: Transaction, chosen: list[tuple[Record, Rules]]) -> list[Claim]:
+        """The claims lack their version."""
+        store = self._store
         free = {slots: slots.free for slots in self._kinds}
-        moves, arguments = [], []
+        moves, claims = [], []
         for record, (options, slots) in chosen:
             self._claims += 1
             free[slots] -= 1
             moves.append(
                 (record, running := steps.claimed(record, options, self.id, self._claims, ahead=free[slots] < 0))
             )
-            arguments.append(await store.attached(tr, record, "arguments") or b"")
+            arguments = await store.attached(tr, record, "arguments") or b""
+            claims.append(Claim(running, arguments, 0, results=await joins.results(store, tr, record)))
             if options.limit:
                 tr.set(steps.slot_key(store, running), b"true")
         if moves:
@@ -444,16 +452,24 @@ class Engine:
             store.move(tr, moves)
             tr.add_read_conflict_key(schema.WORKER.key(store.space, self.id))
             tr.set(schema.CLAIMING.key(store.space, self.id), b"true", lease=self._lease.id)  # needs the lease
+        return claims
+
+    async def _commit_claim(self) -> None:
+        store, tr = self._store, self._client.transaction()
+        chosen = [each for each in await self._line.choose(tr) if await joins.admits(store, tr, each[0])]
+        claims = await self._write_claims(tr, chosen)
+        size = tr.size()[1] // max(len(claims), 1)
         version = await tr.commit()
         if tr.committed_version is not None:
             self._line.raced(won=True)
         now = monotonic()
-        for (_, rules), (_, running), stored, given in zip(chosen, moves, arguments, results, strict=True):
-            held = self._held[running["claim"]] = Held(Claim(running, stored, version, results=given), *rules, now)
+        for (_, rules), claim in zip(chosen, claims, strict=True):
+            held = self._held[claim.record["claim"]] = Held(claim._replace(version=version), *rules, now, size)
             held.slots.spare.append(held)
-        for slots in free:
+        for slots in self._kinds:
             self._start(slots)
-        if any(slots.spare for slots in free):
+        log_drops(store.dropped.pop(tr, ()))
+        if any(slots.spare for slots in self._kinds):
             asyncio.get_running_loop().call_later(AHEAD_S, self._return_spare, now)
 
     def _return_spare(self, claimed_by: float) -> None:
@@ -523,22 +539,9 @@ class Engine:
         while not self._ended:
             self._has_ends.clear()
             await self._has_ends.wait()
-        batch, size = list[Held](), 0
-        for held in self._ended[:PAGE]:
-            if size < RESULT_BYTES_MAX and held.outcome is not None:
-                batch.append(held)
-                size += len(held.outcome.result)
-        first = batch[0]
-        # A cluster that was restored since the claim has other versions.
-        is_recent = monotonic() < first.claimed_at + 1 and all(h.claim.version == first.claim.version for h in batch)
-        try:
-            await self._commit_ends(batch, first.claim.version if is_recent else None)
-        except TooLargeError as problem:  # the cluster's limits may be lower than that of a result
-            largest = max(batch, key=lambda held: len(held.outcome.result) if held.outcome else 0)
-            if not (largest.outcome and largest.outcome.result):
-                raise
-            largest.outcome = log_failure(largest.claim.record, failure(problem, final=True))
-            return
+        batch = self._next_ends()
+        while not await self._try_ends(batch):
+            batch = batch[: (len(batch) + 1) // 2]
         del self._ended[: len(batch)]
         for held in [*filter(self._is_last, batch)]:
             del self._held[held.claim.record["claim"]]
@@ -546,6 +549,29 @@ class Engine:
                 self._unchecked.set()  # a restore may have undone the job's end while only its slot was held
         self._wake()
         self._idle.set()
+
+    def _next_ends(self) -> list[Held]:
+        batch, size = list[Held](), 0
+        for held in self._ended[:PAGE]:
+            if size <= self._store.batch_bytes and held.outcome is not None:
+                batch.append(held)
+                size += held.size + len(held.outcome.result)
+        return batch
+
+    async def _try_ends(self, batch: list[Held]) -> bool:
+        """False if the batch is too large. A single job then fails, since its result exceeds the cluster's limit."""
+        first = batch[0]
+        # A cluster that was restored since the claim has other versions.
+        is_recent = monotonic() < first.claimed_at + 1 and all(h.claim.version == first.claim.version for h in batch)
+        try:
+            await self._commit_ends(batch, first.claim.version if is_recent else None)
+        except TooLargeError as problem:
+            if len(batch) == 1:
+                if not (first.outcome and first.outcome.result):
+                    raise
+                first.outcome = log_failure(first.claim.record, failure(problem, final=True))
+            return False
+        return True
 
     def _is_last(self, held: Held) -> bool:
         """False if the second end of `_linger` follows."""

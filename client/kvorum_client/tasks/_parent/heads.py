@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Final
+from typing import TYPE_CHECKING, Final, TypeAlias
 
 from kvorum_client import FutureVersionError, TransactionTooOldError
 from kvorum_client.tasks._stored import schema
 from kvorum_client.tasks._stored.joins import LANE
+from kvorum_client.tasks._stored.store import NO_LANE
 from kvorum_client.toolkit import changes_since
 
 if TYPE_CHECKING:
@@ -24,13 +25,17 @@ EVENTS_PER_READ: Final = 32
 READS_AFTER_FLOOD: Final = 8
 """After too many changes, so many claims don't ask for them."""
 
+Entry: TypeAlias = tuple[bytes, bytes, bytes]
+"""The rank of a waiting job, its stored copy, and the part of its key before the rank."""
+
 
 class Lane:
     """The first jobs of one lane, by their rank: the part of their key that orders them across lanes."""
 
     def __init__(self, store: Store, queue: str, name: str) -> None:
         self.name, self._span = name, schema.WAITING.range(store.space, queue, name)
-        self._stem = len(schema.WAITING.key(store.space, queue, name))
+        self.prefix = b"" if name == NO_LANE else schema.WAITING.key(store.space, queue, name)
+        self._stem = len(self.prefix)
         self.jobs: dict[bytes, bytes] = {}
         self.last: bytes | None = None
         """The rank up to which `jobs` is complete; None if it is the whole lane."""
@@ -130,6 +135,12 @@ class Heads:
         parsed = self._store.parse(key)
         if parsed.kind is schema.SLOT:
             return self._apply_slot(parsed.task, key, value)
+        if not (isinstance(parsed.get("lane"), str) or (parsed.kind is schema.PAUSE and not parsed.surplus)):
+            self.forget()  # the next read finds the foreign key
+            return None
+        return self._apply_entry(parsed, key, value)
+
+    def _apply_entry(self, parsed: schema.Key, key: bytes, value: bytes | None) -> str | None:
         queue = parsed.queue
         if parsed.kind is schema.PAUSE:
             self._lanes[queue] = None
@@ -166,11 +177,11 @@ class Heads:
         self._slots = slots
 
 
-async def first(tr: Transaction, lanes: dict[Lane, int], count: int) -> tuple[list[tuple[bytes, bytes]], bool]:
-    """The ranks and records of the first jobs, with at most so many of each lane; and whether more may follow."""
+async def first(tr: Transaction, lanes: dict[Lane, int], count: int) -> tuple[list[Entry], bool]:
+    """The entries of the first jobs, with at most so many of each lane; and whether more may follow."""
 
-    def merged() -> list[tuple[bytes, bytes]]:
-        return sorted([job for lane, most in lanes.items() for job in sorted(lane.jobs.items())[:most]])
+    def merged() -> list[Entry]:
+        return sorted([(*job, lane.prefix) for lane, most in lanes.items() for job in sorted(lane.jobs.items())[:most]])
 
     found = merged()
     short = [

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import math
 import random
 from typing import TYPE_CHECKING, Any, Final
@@ -11,9 +10,10 @@ from kvorum_client import WatchRange
 from kvorum_client.recipes import jobs
 from kvorum_client.tasks._parent.crew import GLANCE_S, RANK_MAX
 from kvorum_client.tasks._parent.heads import WINDOW_MAX, Heads, first
-from kvorum_client.tasks._stored import schema
+from kvorum_client.tasks._stored import damage, joins, schema, steps
+from kvorum_client.tasks._stored.entries import copy_in
 from kvorum_client.tasks._stored.joins import LANE
-from kvorum_client.tasks._stored.store import COMMON, PAGE
+from kvorum_client.tasks._stored.store import COMMON, NO_LANE, PAGE
 from kvorum_client.toolkit import WATCH_WAIT_S, monotonic
 
 if TYPE_CHECKING:
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
     from kvorum_client import KvorumClient, Transaction, Watch
     from kvorum_client.tasks._parent.crew import Place
-    from kvorum_client.tasks._parent.heads import Lane
+    from kvorum_client.tasks._parent.heads import Entry, Lane
     from kvorum_client.tasks._parent.slots import Rules, Slots
     from kvorum_client.tasks._stored.records import Record
     from kvorum_client.tasks._stored.store import Store
@@ -37,8 +37,57 @@ STALE_S: Final = 1.0
 def _in_the_way(ready: dict[Slots, list[tuple[Record, Rules]]], left: set[Slots], chosen: set[str]) -> list[Record]:
     """The jobs of slow, full kinds that would stay in the common lanes."""
     full = [slots for slots in left if slots.free <= slots.wanted and slots.is_slow]
-    records = [record for slots in full for record, _ in ready[slots]]
+    records = [record for slots in full for record, _ in ready[slots] if damage.is_name(record["task"])]
     return [record for record in records if record["lane"] == COMMON and record["id"] not in chosen]
+
+
+class _View:
+    """What one claim sees at the heads of the lanes."""
+
+    def __init__(self, store: Store) -> None:
+        self._store = store
+        self.jobs: list[Record] = []
+        self.ranks: dict[str, bytes] = {}
+        self.expired: list[Record] = []
+        self.odd: list[tuple[bytes, bytes]] = []
+        """Entries that are damaged or misfiled."""
+        self.horizons: dict[Slots | None, bytes] = {}
+        """The last rank in sight, if more jobs follow: in the own lanes of a kind, or for None in the common ones."""
+
+    def add(self, kind: Slots | None, entries: list[Entry], *, has_more: bool) -> None:
+        """Take in the first entries of a group of lanes, as many bytes as a transaction may move."""
+        room = self._store.batch_bytes // 2
+        for rank, value, prefix in entries:
+            record = copy_in(self._store, prefix + rank, value)
+            if record is None or record["id"] in self.ranks:
+                self.odd.append((prefix + rank, value))
+            else:
+                self.ranks[record["id"]] = rank
+                (self.expired if joins.is_expired(record) else self.jobs).append(record)
+            if (room := room - len(value)) <= 0:
+                self.horizons[kind] = rank
+                return
+        if has_more:
+            self.horizons[kind] = entries[-1][0]
+
+    def check(self, lane: Lane) -> None:
+        """Look at a lane that is not for this worker. If its first job is damaged, it may be for no worker at all."""
+        for rank, value in sorted(lane.jobs.items()):
+            if copy_in(self._store, lane.prefix + rank, value) is not None:
+                return
+            self.odd.append((lane.prefix + rank, value))
+
+    def next_of(
+        self, slots: Slots, candidates: list[tuple[Record, Rules]], *, is_clearing: bool
+    ) -> list[tuple[Record, Rules]]:
+        """
+        The candidates that overtake no job which is out of sight.
+
+        A backlog of the other kind in the common lanes does not count, since it would leave these slots idle.
+        """
+        is_common = is_clearing or any(record["lane"] == COMMON for record, _ in candidates)
+        last = min(self.horizons.get(kind, b"\xff") for kind in (slots, None if is_common else slots))
+        return [each for each in candidates if self.ranks[each[0]["id"]] <= last]
 
 
 class Line:
@@ -64,7 +113,7 @@ class Line:
         self._is_current = False
         """The watch has just brought the heads up to date."""
         self._is_clearing = False
-        """The last claim has moved jobs aside, and more may follow."""
+        """The last claim has moved jobs aside or dropped them, and more may follow."""
         self._seen: set[Slots] = set()
         """Kinds of which the last claim has found jobs. The free slots of the other don't lengthen the next read."""
         self._dry: set[Slots] = set()
@@ -94,13 +143,33 @@ class Line:
         self._dry = set()
         lanes = await self._heads.update(tr, limit, is_current=is_current)
         self._looked_at = monotonic()
-        found, has_more = await self._first(tr, lanes, limit)
-        ready, aside = await self._sort(tr, found)
+        view = await self._first(tr, lanes, limit)
+        if view.odd:
+            self._is_clearing = True
+            await steps.refile(self._store, tr, view.odd)
+            self._heads.forget()
+            return []
+        ready, aside = await self._sort(tr, view.jobs)
+        chosen = self._select(view, ready, aside)
+        self._depend(tr, chosen, aside[:PAGE])
+        await steps.set_aside(self._store, tr, aside[:PAGE])
+        if expired := self._store.batch(view.expired):
+            self._is_clearing, self._dry = True, set()
+            for record in expired:
+                tr.add_read_conflict_key(self._store.entry(record))
+            await self._store.drop_all(tr, expired, joins.EXPIRED)
+        return chosen
+
+    def _select(
+        self, view: _View, ready: dict[Slots, list[tuple[Record, Rules]]], aside: list[Record]
+    ) -> list[tuple[Record, Rules]]:
+        """Pick the jobs of each kind, add those in the way to ``aside``, and plan the next claim."""
+        has_more = view.horizons
         self._seen = {*ready}
         chosen: list[tuple[Record, Rules]] = []
         left: set[Slots] = set()
         for slots, candidates in ready.items():
-            picked = self._pick(slots, candidates)
+            picked = self._pick(slots, view.next_of(slots, candidates, is_clearing=bool(aside)))
             chosen += picked
             if len(candidates) > len(picked) or slots in has_more:
                 left.add(slots)
@@ -110,7 +179,6 @@ class Line:
                 aside += _in_the_way(ready, left, {record["id"] for record, _ in chosen})
             left = ({*self._kinds} - hungry) | {*ready}
         self._plan(left, len(aside), is_cut_short=None in has_more)
-        self._depend(tr, chosen, aside[:PAGE])
         return chosen
 
     def _window(self) -> int:
@@ -127,22 +195,22 @@ class Line:
         self.backlog = left
         self.is_moving = not all(slots.is_stalled for slots in left)
 
-    async def _first(self, tr: Transaction, lanes: list[Lane], limit: int) -> tuple[list[Record], set[Slots | None]]:
-        """The first jobs of the common lanes, and those of each kind's own; and which of these have more."""
-        groups: dict[Slots | None, dict[Lane, int]] = {}
+    async def _first(self, tr: Transaction, lanes: list[Lane], limit: int) -> _View:
+        """The first jobs of the common lanes, and those of each kind's own."""
+        view, groups = _View(self._store), dict["Slots | None", dict["Lane", int]]()
         for lane in lanes:
             if lane.name == COMMON:
                 groups.setdefault(None, {})[lane] = limit
-            elif (rules := self._rules(task := lane.name.removesuffix(LANE))) and (
-                free := await self._free(tr, task, rules)
-            ) > 0:
-                groups.setdefault(rules.slots, {})[lane] = int(min(free, limit))
-        found, has_more = list[tuple[bytes, bytes]](), set["Slots | None"]()
+            elif lane.name == NO_LANE or (rules := self._rules(task := lane.name.removesuffix(LANE))) is None:
+                view.check(lane)
+            elif (free := await self._free(tr, task, rules)) > 0:
+                may_drop = self._is_clearing and lane.name.endswith(LANE)  # an expired job needs no slot of the limit
+                groups.setdefault(rules.slots, {})[lane] = limit if may_drop else int(min(free, limit))
         for kind, group in groups.items():
-            some, more = await first(tr, group, limit)
-            found += some
-            has_more |= {kind} if more else set()
-        return [json.loads(value) for _, value in sorted(found)], has_more
+            entries, has_more = await first(tr, group, limit)
+            view.add(kind, entries, has_more=has_more)
+        view.jobs.sort(key=lambda record: view.ranks[record["id"]])
+        return view
 
     async def _sort(
         self, tr: Transaction, found: list[Record]
@@ -191,7 +259,6 @@ class Line:
             tr.add_read_conflict_key(store.pause_key(queue))
         for task in {record["task"] for record, rules in chosen if rules.options.limit}:
             tr.add_read_conflict_range(*schema.SLOT.range(store.space, task))
-        store.move(tr, [(record, record | {"lane": record["task"]}) for record in aside])
 
     def raced(self, *, won: bool) -> None:
         """Hear whether the claim has committed."""
@@ -242,7 +309,12 @@ class Line:
             return True
         if (lane := self._heads.apply(event.key, event.value)) is None:
             return not self._heads.is_whole
-        task = json.loads(event.value or b"")["task"] if lane == COMMON else lane.removesuffix(LANE)
+        if event.value is None:  # a slot of this task is free
+            return self._is_wanted(lane, lane)
+        record = copy_in(self._store, event.key, event.value)
+        return record is None or self._is_wanted(record["task"], lane)
+
+    def _is_wanted(self, task: str, lane: str) -> bool:
         if (rules := self._rules(task)) is None or (self._heads.taken(task) or 0) >= (rules.options.limit or math.inf):
             return lane == COMMON
         self._dry.discard(rules.slots)

@@ -100,6 +100,8 @@ class Held:
     options: Options
     slots: Slots
     claimed_at: float
+    size: int = 0
+    """Its share of the bytes that its claim has written."""
     began: float = 0
     task: asyncio.Task[Outcome] | None = None
     outcome: Outcome | None = None

@@ -9,12 +9,12 @@ as ``followed``. So the last end always knows that it is the last, and other end
 from __future__ import annotations
 
 import asyncio
-import json
 import math
+from collections import Counter
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kvorum_client.recipes import jobs
-from kvorum_client.tasks._stored import schema
+from kvorum_client.tasks._stored import damage, schema
 from kvorum_client.tasks._stored.records import FINISHED, RESULTS_BYTES_MAX, UNFINISHED, JobNotFoundError, Record
 
 if TYPE_CHECKING:
@@ -38,7 +38,7 @@ FULL: Final = (5000, 4 * 1024 * 1024)
 LARGE_READ: Final = 32
 """Large results that one request reads."""
 REVIEW_S: Final = (5.0, 600.0)
-"""The shortest and the longest time between two reviews of a follower."""
+"""The shortest and the longest time between two checks of a follower."""
 EXPIRED: Final = "it expired before it began"
 
 
@@ -62,6 +62,18 @@ class Store(Protocol):
     async def drop(self, tr: Transaction, record: Record, why: str | None = None) -> None:
         """Cancel a job."""
 
+    async def drop_all(self, tr: Transaction, records: list[Record], why: str | None) -> list[Record]:
+        """Cancel jobs."""
+
+    def batch(self, records: list[Record]) -> list[Record]:
+        """As many jobs as one transaction may move."""
+
+    async def movable(self, tr: Transaction, job_id: str) -> Record | None:
+        """A job, with its real entry."""
+
+    async def bury(self, tr: Transaction, record: Record) -> None:
+        """Make a dead letter of a damaged job."""
+
 
 def review_at(store: Store, tr: Transaction, job_id: str, time: float = 0, why: str = "once") -> None:
     """Have a worker look at a job, by default now."""
@@ -70,7 +82,45 @@ def review_at(store: Store, tr: Transaction, job_id: str, time: float = 0, why: 
 
 def is_expired(record: Record, *, claimed: bool = False) -> bool:
     """Whether it is too late for the first attempt."""
-    return "expires" in record and record["attempts"] == claimed and record["expires"] <= jobs.wall()
+    if "expires" not in record or "damaged" in record or record["attempts"] != claimed:
+        return False
+    return (claimed or record["state"] in {"waiting", "delayed"}) and record["expires"] <= jobs.wall()
+
+
+def _expiry_key(store: Store, record: Record) -> bytes:
+    return schema.REVIEW.key(store.space, schema.microseconds(record["expires"]), record["id"], "expires")
+
+
+def prolonged(store: Store, tr: Transaction, record: Record, expires: float | None) -> Record:
+    """A job that expires no earlier than at this time; None is never."""
+    if "expires" not in record or record["attempts"] or (expires is not None and expires <= record["expires"]):
+        return record
+    tr.delete(_expiry_key(store, record))
+    new = record.copy()
+    del new["expires"]
+    if expires is not None:
+        new["expires"] = expires
+        review_at(store, tr, new["id"], expires, "expires")
+    return new
+
+
+def count_expired(store: Store, tr: Transaction, records: list[Record]) -> None:
+    """Add jobs to their queues' totals of expired ones. They need no review any more."""
+    for record in records:
+        tr.delete(_expiry_key(store, record))
+    for queue, count in Counter(record["queue"] for record in records).items():
+        tr.add(schema.COUNT.key(store.space, queue, "expired"), count)
+
+
+def is_held(record: Record) -> bool:
+    """Whether a job waits for its predecessors."""
+    return "held" in record and record["state"] in UNFINISHED
+
+
+def is_stuck(follower: Record) -> bool:
+    """Whether a follower is so damaged that no end of a predecessor can release it."""
+    is_unmarked = follower["state"] == "delayed" and follower["due"] == NEVER and "held" not in follower
+    return is_unmarked or ("damaged" in follower and follower["state"] in {"waiting", "delayed"})
 
 
 def held(record: Record) -> Record:
@@ -78,10 +128,14 @@ def held(record: Record) -> Record:
     return record | {"state": "delayed", "due": NEVER, "held": record.get("held", record["due"])}
 
 
-async def _read(store: Store, tr: Transaction, ids: Sequence[str]) -> dict[str, Record | None]:
+async def read(store: Store, tr: Transaction, ids: Sequence[str]) -> dict[str, Record | None]:
     """Jobs by their ids, without depending on them."""
     found = await tr.snapshot.get_many(schema.JOB.key(store.space, each) for each in ids)
-    return {each: json.loads(stored or "null") for each, stored in zip(ids, found, strict=True)}
+    return {each: _loaded(each, stored) for each, stored in zip(ids, found, strict=True)}
+
+
+def _loaded(job_id: str, stored: bytes | None) -> Record | None:
+    return None if stored is None else damage.load(stored, id=job_id)
 
 
 async def _awaited(store: Store, tr: Transaction, job_id: str) -> list[str]:
@@ -90,7 +144,7 @@ async def _awaited(store: Store, tr: Transaction, job_id: str) -> list[str]:
 
 async def waits_for(store: Store, tr: Transaction, info: JobInfo) -> list[dict[str, str | None]]:
     """The id, task and state of each predecessor that is not done; the last two are None for one that is gone."""
-    found = await _read(store, tr, await _awaited(store, tr, info.id)) if info.after else {}
+    found = await read(store, tr, await _awaited(store, tr, info.id)) if info.after else {}
     return [
         {"id": each, "task": job["task"] if job else None, "state": job["state"] if job else None}
         for each, job in found.items()
@@ -100,7 +154,7 @@ async def waits_for(store: Store, tr: Transaction, info: JobInfo) -> list[dict[s
 
 async def predecessors(store: Store, tr: Transaction, record: Record) -> dict[str, Record | None]:
     """Those of a new job; raises JobNotFoundError."""
-    found = await _read(store, tr, record["after"])
+    found = await read(store, tr, record["after"])
     if missing := [each for each, job in found.items() if job is None]:
         msg = f"there is no job {missing[0]!r} to wait for: its keep is over, it was purged, or it has not committed"
         raise JobNotFoundError(msg)
@@ -118,8 +172,12 @@ async def link(store: Store, tr: Transaction, follower: Record, found: dict[str,
 
 async def retry(store: Store, tr: Transaction, job_id: str) -> dict[str, Record | None] | None:
     """The predecessors that a follower would wait for again; None if one of them has failed or is gone."""
-    found = await _read(store, tr, await _awaited(store, tr, job_id))
-    return None if any(job is None or job["state"] in {"dead", "cancelled"} for job in found.values()) else found
+    found = await read(store, tr, await _awaited(store, tr, job_id))
+    return (
+        None
+        if any(job is None or job["state"] in {"dead", "cancelled"} or is_expired(job) for job in found.values())
+        else found
+    )
 
 
 async def _settle(
@@ -128,26 +186,41 @@ async def _settle(
     """Take in the state of some predecessors, and release the follower if it has nothing left to wait for."""
     tr.add_read_conflict_key(schema.JOB.key(store.space, follower["id"]))
     await _take_results(store, tr, follower, found)
-    if "held" not in follower or follower["state"] in FINISHED:
+    _mark(store, tr, follower["id"], _to_mark(found, is_new=is_new))  # also for a failed follower, which may be retried
+    if is_stuck(follower):
+        await _bury(store, tr, follower["id"])
+        return
+    if not is_held(follower):
         return
     for each, job in found.items():
         if job is None or job["state"] in {"dead", "cancelled"}:
             await _fail(store, tr, follower, each, job)
             return
-    _mark(store, tr, follower["id"], _to_mark(found, is_new=is_new))
     await _check_witness(store, tr, follower, found)
 
 
+async def _bury(store: Store, tr: Transaction, job_id: str) -> None:
+    """A follower whose only fault was the name of its list is filed again instead."""
+    if (job := await store.movable(tr, job_id)) is not None and is_stuck(job):
+        job.setdefault("damaged", "its record is damaged: it lacks the field 'held'")
+        await store.bury(tr, job)
+    elif job is not None:
+        store.move(tr, [(job, job.copy())])
+        review_at(store, tr, job_id)
+
+
 def _to_mark(found: dict[str, Record | None], *, is_new: bool) -> list[Record]:
-    unfinished = [job for _, job in sorted(found.items()) if job is not None and job["state"] in UNFINISHED]
-    return [job for job in unfinished if is_new or "followed" not in job]
+    """Dead and cancelled jobs are among them, since a retry may still give them a result."""
+    sound = [job for _, job in sorted(found.items()) if job is not None and "damaged" not in job]
+    return [job for job in sound if job["state"] != "done" and (is_new or "followed" not in job)]
 
 
 async def _take_results(store: Store, tr: Transaction, follower: Record, found: dict[str, Record | None]) -> None:
     """Copy the results of the predecessors that are done. The follower no longer awaits those."""
     job_id = follower["id"]
     done = [job for job in found.values() if job is not None and job["state"] == "done"]
-    for each, result in (await _copies(store, tr, done, RESULTS_BYTES_MAX // len(follower["after"]))).items():
+    share = RESULTS_BYTES_MAX // max(len(follower.get("after", ())), len(done), 1)
+    for each, result in (await _copies(store, tr, done, share)).items():
         tr.set(schema.COPY.key(store.space, job_id, each), result)
         tr.delete(schema.AWAITED.key(store.space, job_id, each))
         tr.delete(schema.FOLLOWER.key(store.space, each, job_id))
@@ -169,9 +242,9 @@ async def _check_witness(store: Store, tr: Transaction, follower: Record, found:
     if not last:
         _release(store, tr, follower)
     elif (witness := store.parse(last[0]).id) not in found:
-        job = (await _read(store, tr, [witness]))[witness]
+        job = (await read(store, tr, [witness]))[witness]
         if job is None or job["state"] in FINISHED or "followed" not in job:
-            await _settle(store, tr, follower, await _read(store, tr, await _awaited(store, tr, follower["id"])))
+            await _settle(store, tr, follower, await read(store, tr, await _awaited(store, tr, follower["id"])))
 
 
 async def _copies(store: Store, tr: Transaction, done: list[Record], share: int) -> dict[str, bytes]:
@@ -191,17 +264,18 @@ async def _copies(store: Store, tr: Transaction, done: list[Record], share: int)
 
 def _mark(store: Store, tr: Transaction, follower: str, unmarked: list[Record]) -> None:
     """Have the ends of these jobs look for followers. A new entry makes a claim or an end under way look again."""
-    others = 0
+    others = size = 0
     for job in reversed(unmarked):
         key = schema.JOB.key(store.space, job["id"])
         is_own = tr.written(key)[0]
         others += not is_own
-        if is_own or others <= MARKS:
+        if is_own or (others <= MARKS and size < damage.RECORD_BYTES_MAX):
             if not is_own:
                 tr.add_read_conflict_key(key)
+                size += damage.weight(job)
             if "followed" not in job:
                 store.write(tr, job | {"followed": True})
-    if others > MARKS:
+    if others > MARKS or size >= damage.RECORD_BYTES_MAX:
         review_at(store, tr, follower)
 
 
@@ -214,15 +288,22 @@ def _release(store: Store, tr: Transaction, follower: Record, broken: str | None
     store.move(tr, [(follower, new | {"state": "delayed" if due > now or "behind" in new else "waiting", "due": due})])
 
 
-async def tell(store: Store, tr: Transaction, ends: dict[str, Record | None]) -> None:
-    """Tell the followers of jobs that have finished or are gone. `review` tells those that don't fit the commit."""
+async def _news(
+    store: Store, tr: Transaction, ends: dict[str, Record | None]
+) -> tuple[dict[str, dict[str, Record | None]], set[str]]:
+    """The ends that concern each follower; and the jobs that may have further followers."""
     reads = [tr.get_keys(*schema.FOLLOWER.range(store.space, each), limit=FOLLOWERS + 1) for each in ends]
     links = await asyncio.gather(*reads) if len(reads) > 1 else [await reads[0]]  # a blocking task has no loop
     news: dict[str, dict[str, Record | None]] = {}
     for told in (store.parse(key) for keys in links for key in keys):
         news.setdefault(told.follower, {})[told.id] = ends[told.id]
-    followers = await _read(store, tr, sorted(news))
-    later = {each for each, keys in zip(ends, links, strict=True) if len(keys) > FOLLOWERS}
+    return news, {each for each, keys in zip(ends, links, strict=True) if len(keys) > FOLLOWERS}
+
+
+async def tell(store: Store, tr: Transaction, ends: dict[str, Record | None]) -> None:
+    """Tell the followers of jobs that have finished or are gone. `review` tells those that don't fit the commit."""
+    news, later = await _news(store, tr, ends)
+    followers = await read(store, tr, sorted(news))
     for job_id, found in news.items():
         if _is_full(tr):
             later |= {*found}
@@ -240,10 +321,10 @@ def _is_full(tr: Transaction) -> bool:
     return writes > FULL[0] or size > FULL[1]
 
 
-def _latest(store: Store, tr: Transaction, job_id: str, read: Record | None) -> Record | None:
+def _latest(store: Store, tr: Transaction, job_id: str, before: Record | None) -> Record | None:
     """A job that this transaction may have changed since it was read."""
     is_written, stored = tr.written(schema.JOB.key(store.space, job_id))
-    return json.loads(stored or "null") if is_written else read
+    return _loaded(job_id, stored) if is_written else before
 
 
 async def admits(store: Store, tr: Transaction, record: Record) -> bool:
@@ -268,44 +349,66 @@ async def results(store: Store, tr: Transaction, record: Record) -> tuple[bytes,
 
 
 async def review(store: Store, tr: Transaction, now: float) -> float:
-    """Expire jobs, pass failures on, catch up with what 0.4.0 has done, and clear up; returns when more is due."""
-    entries = await tr.snapshot.get_range(*schema.REVIEW.range(store.space), limit=1)
-    if entries and store.parse(entries[0].key).why == "expires":  # many of these share a commit
-        entries = await tr.snapshot.get_range(*schema.REVIEW.range(store.space), limit=FOLLOWERS)
-    due = [key for key, _ in entries if store.parse(key).time <= now]
-    due = due[: next((n + 1 for n, key in enumerate(due) if store.parse(key).why != "expires"), None)]
-    found = await _read(store, tr, [store.parse(key).id for key in due])
-    for key in due:
-        asked = store.parse(key)
-        tr.add_read_conflict_key(key)
-        tr.delete(key)
-        job = _latest(store, tr, asked.id, found[asked.id])
-        if asked.why != "expires":
-            await _look(store, tr, asked.id, job, again=asked.why == "again")
-            return 0  # it may have filled the commit
-        if job is not None and job["state"] in {"waiting", "delayed"} and is_expired(job):
-            tr.add_read_conflict_key(schema.JOB.key(store.space, asked.id))
-            await store.drop(tr, job, EXPIRED)
-    return 0 if due else min((store.parse(key).time for key, _ in entries), default=math.inf)
+    """Expire jobs, pass failures on, and list followers for the `Survey`; returns when more is due."""
+    begin, end = schema.REVIEW.range(store.space)
+    if not (head := await tr.snapshot.get_range(begin, end, limit=1)):
+        return math.inf
+    if (first := store.parse(head[0].key)).time > now:
+        return first.time
+    if _is_routine(first):
+        keys = [key for key, _ in await tr.snapshot.get_range(begin, end, limit=FOLLOWERS)]
+        await _review_many(
+            store, tr, [key for key in keys if _is_routine(each := store.parse(key)) and each.time <= now]
+        )
+    else:  # it may fill the commit
+        tr.add_read_conflict_key(head[0].key)
+        tr.delete(head[0].key)
+        if damage.is_name(first.get("id")):
+            await _look(store, tr, first.id)
+    return 0
 
 
-async def _look(store: Store, tr: Transaction, job_id: str, job: Record | None, *, again: bool) -> None:
-    if job is not None and job["state"] in UNFINISHED:
-        if "held" in job:
-            await _settle(store, tr, job, await _read(store, tr, await _awaited(store, tr, job_id)))
-    elif not again:
+def _is_routine(asked: schema.Key) -> bool:
+    return asked.get("why") in {"expires", "again"} and damage.is_name(asked.id)
+
+
+async def _review_many(store: Store, tr: Transaction, keys: list[bytes]) -> None:
+    asked = {key: store.parse(key) for key in keys}
+    later = await _expire(store, tr, [each.id for each in asked.values() if each.why == "expires"])
+    for key, each in asked.items():
+        if each.id not in later:
+            tr.add_read_conflict_key(key)
+            tr.delete(key)
+            if each.why == "again":
+                review_at(store, tr, each.id, NEVER, "again")
+
+
+async def _expire(store: Store, tr: Transaction, ids: list[str]) -> set[str]:
+    """Cancel those of these jobs that have expired; returns the ids of those that don't fit the commit."""
+    expired = [job for job in (await read(store, tr, ids)).values() if job is not None and is_expired(job)]
+    for job in (batch := store.batch(expired)):
+        tr.add_read_conflict_key(schema.JOB.key(store.space, job["id"]))
+    await store.drop_all(tr, batch, EXPIRED)
+    return {job["id"] for job in expired[len(batch) :]}
+
+
+async def _look(store: Store, tr: Transaction, job_id: str) -> None:
+    """Bring a job up to date with its predecessors, and its followers with its end."""
+    job = (await read(store, tr, [job_id]))[job_id]
+    if job is not None and job["state"] != "done" and ("after" in job or is_stuck(job)):
+        await _settle(store, tr, job, await read(store, tr, await _awaited(store, tr, job_id)))
+    if job is None or job["state"] in FINISHED:
         await tell(store, tr, {job_id: job})
-    if again and (job is None or job["state"] == "done"):
-        await _clear(store, tr, job_id)
-    elif again and job is not None:
-        review_again(store, tr, job)
 
 
-async def _clear(store: Store, tr: Transaction, job_id: str) -> None:
-    for key in await tr.get_keys(*schema.JOIN.range(store.space, job_id)):
+async def clear(store: Store, tr: Transaction, job_id: str) -> int:
+    """Delete what a follower has of its predecessors; returns how many they were."""
+    keys = await tr.get_keys(*schema.JOIN.range(store.space, job_id))
+    for key in keys:
         tr.delete(key)
         if (parsed := store.parse(key)).kind is schema.AWAITED:
             tr.delete(schema.FOLLOWER.key(store.space, parsed.id, job_id))
+    return len(keys)
 
 
 async def clear_next(store: Store, tr: Transaction, begin: bytes) -> bytes | None:
@@ -314,13 +417,11 @@ async def clear_next(store: Store, tr: Transaction, begin: bytes) -> bytes | Non
     if not (keys := await tr.get_keys(max(first, begin), end, limit=1)):
         return None
     job_id = store.parse(keys[0]).follower
-    if (job := (await _read(store, tr, [job_id]))[job_id]) is None or job["state"] == "done":
-        await _clear(store, tr, job_id)
+    if (job := (await read(store, tr, [job_id]))[job_id]) is None or job["state"] == "done":
+        await clear(store, tr, job_id)
     return schema.JOIN.range(store.space, job_id)[1]
 
 
 def review_again(store: Store, tr: Transaction, follower: Record) -> None:
-    """A follower has one such review ahead until it is done or gone. The older it is, the rarer they are."""
-    now = jobs.wall()
-    pause_s = min(max(now - follower["enqueued"], REVIEW_S[0]), REVIEW_S[1])
-    review_at(store, tr, follower["id"], now + pause_s, "again")
+    """Have workers check a new follower from time to time, until it is done or gone."""
+    review_at(store, tr, follower["id"], jobs.wall() + REVIEW_S[0], "again")

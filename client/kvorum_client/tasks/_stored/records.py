@@ -78,6 +78,15 @@ class Record(TypedDict, total=False):
     suspect: bool
     alone: bool
 
+    # From `damage.load`.
+    damaged: str
+
+
+class Misfiled(dict[str, Any]):
+    """A record that was found under another entry than its fields name. A changed copy of it is a plain record."""
+
+    entry: bytes
+
 
 Stack: TypeAlias = tuple[tuple[str, int, str], ...]
 """The file, line and function of each frame, the outermost first."""

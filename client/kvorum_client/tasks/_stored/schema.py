@@ -7,9 +7,9 @@ The keys of tasks (docs/formats/tasks.md). No other module spells a key, or read
 from __future__ import annotations
 
 from operator import itemgetter
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, cast
 
-from kvorum_client.tasks._stored.records import FINISHED
+from kvorum_client.tasks._stored.records import FINISHED, STATES, Misfiled
 from kvorum_client.tuples import pack, unpack
 
 if TYPE_CHECKING:
@@ -42,8 +42,16 @@ class Key:
 
     @property
     def time(self) -> float:
-        """In seconds since 1970."""
-        return self.time_us / 1e6
+        """In seconds since 1970; 0 if a foreign key has no such time."""
+        time_us = self.get("time_us")
+        return time_us / 1e6 if isinstance(time_us, int | float) and abs(time_us) < 1e30 else 0
+
+    def get(self, field: str) -> object:
+        """A field of a key that may be foreign; None if the key lacks it."""
+        try:
+            return getattr(self, field, None)
+        except IndexError:
+            return None
 
 
 class Kind:
@@ -124,11 +132,27 @@ class Keys:
         end = key.find(0, begin) + 1
         if (kinds := _KINDS.get(key[begin:end])) is None:
             return UNKNOWN.record()
-        parts = unpack(key, end)
+        try:
+            parts = unpack(key, end)
+        except ValueError:
+            return UNKNOWN.record()
         return (kinds.get(parts[1:3]) or kinds.get(parts[1:2]) or kinds[()]).record(parts)
+
+    def lane_of(self, key: bytes) -> str | None:
+        """The lane of a waiting entry; None if a foreign key has none."""
+        return lane if isinstance(lane := self.parse(key).get("lane"), str) else None
+
+    def list_of(self, key: bytes) -> tuple[str, str]:
+        """The queue and the state of an entry, whatever follows them in its key."""
+        begin = len(ENTRY.key(self.space))
+        end = begin + key[begin:].replace(b"\x00\xff", b"..").index(0) + 1  # a text escapes its zero bytes
+        queue = str(unpack(key[:end], begin)[0])
+        return queue, next(state for state in STATES if key.startswith(pack((state,)), end))
 
     def entry(self, record: Record) -> bytes:
         """A job's key in the list of its state."""
+        if isinstance(found := cast("object", record), Misfiled):
+            return found.entry
         state, queue = record["state"], record["queue"]
         if state == "running":
             return RUNNING.key(self.space, queue, record["worker"], record["claim"])

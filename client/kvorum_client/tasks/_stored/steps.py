@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import json
 import math
 import zlib
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.tracebacks import ERROR_CHARACTERS
-from kvorum_client.tasks._stored import errors, joins, schema
-from kvorum_client.tasks._stored.records import FINISHED, Options, Outcome, Record
+from kvorum_client.tasks._stored import damage, errors, joins, schema
+from kvorum_client.tasks._stored.records import FINISHED, KEEP_S, Options, Outcome, Record
 from kvorum_client.tasks._stored.store import DEAD_S, PAGE, Store, encode
 from kvorum_client.toolkit import KEY_TTL
 
@@ -59,6 +58,8 @@ def ended(store: Store, tr: Transaction, record: Record, outcome: Outcome) -> Re
         record = store.set_progress(tr, record, outcome.progress)
     if outcome.kind == "done":
         done: Record = {"state": "done", "finished": now, "run_us": outcome.run_us}
+        if "followed" in record and "attempts_before" in record:  # followers that have failed with it hear of it later
+            done["keep"] = max(record["keep"], KEEP_S)
         return store.attach(tr, record, "result", outcome.result) | done
     if outcome.kind == "returned":
         if outcome.error:
@@ -79,7 +80,7 @@ async def amend(store: Store, tr: Transaction, record: Record, fields: Record) -
     entry, stored = await tr.get_many([store.entry(record), key := schema.JOB.key(store.space, record["id"])])
     if entry is None or stored is None:
         return False
-    if (amended := encode(json.loads(stored) | fields)) != stored:
+    if (amended := encode(damage.load(stored) | fields)) != stored:
         tr.set(key, amended)
     return True
 
@@ -87,17 +88,27 @@ async def amend(store: Store, tr: Transaction, record: Record, fields: Record) -
 async def end(store: Store, tr: Transaction, ends: list[tuple[Record, Outcome]], version: int | None = None) -> None:
     """End the attempts that still hold their jobs. The ``version`` of their common claim spares a read."""
     ends = [(record, outcome) for record, outcome in ends if outcome.kind != "committed"]
-    keys = [store.entry(record) for record, _ in ends]
-    if version is None or any("followed" in record for record, _ in ends):
-        found = zip(ends, await tr.get_many(keys), strict=True)
-        ends = [(record | json.loads(entry), outcome) for (record, outcome), entry in found if entry is not None]
-    else:
-        tr.set_read_version(version)
-        for key in keys:
-            tr.add_read_conflict_key(key)
+    ends = await _still_held(store, tr, ends, version)
     store.move(tr, moves := [(record, ended(store, tr, record, outcome)) for record, outcome in ends])
     if followed := [new for _, new in moves if "followed" in new and new["state"] == "done"]:
         await joins.tell(store, tr, {each["id"]: each for each in followed})
+
+
+async def _still_held(
+    store: Store, tr: Transaction, ends: list[tuple[Record, Outcome]], version: int | None
+) -> list[tuple[Record, Outcome]]:
+    keys = [store.entry(record) for record, _ in ends]
+    if version is None or any("followed" in record for record, _ in ends):
+        found = zip(ends, await tr.get_many(keys), strict=True)
+        return [(record | _mark_in(entry), outcome) for (record, outcome), entry in found if entry is not None]
+    tr.set_read_version(version)
+    for key in keys:
+        tr.add_read_conflict_key(key)
+    return ends
+
+
+def _mark_in(entry: bytes) -> Record:
+    return {"followed": True} if "followed" in (damage.parsed(entry, dict) or ()) else {}
 
 
 def end_with(store: Store, tr: Transaction, record: Record, outcome: Outcome) -> bool:
@@ -111,7 +122,7 @@ def end_with(store: Store, tr: Transaction, record: Record, outcome: Outcome) ->
     store.move(tr, [(record, done := ended(store, tr, record, outcome))])
 
     async def look(required: bytes, entry: bytes) -> None:
-        if required == key and (is_followed or "followed" in json.loads(entry)):
+        if required == key and (is_followed or _mark_in(entry)):
             await joins.tell(store, tr, {done["id"]: done})
 
     tr.on_required = look
@@ -141,8 +152,37 @@ async def lost(store: Store, tr: Transaction, records: list[Record]) -> set[int]
     entries = await tr.get_many(store.entry(record) for record in records)
     gone = [record for record, entry in zip(records, entries, strict=True) if entry is None]
     found = await tr.get_many(schema.JOB.key(store.space, record["id"]) for record in gone)
-    ends = {(now["worker"], now["claim"]) for each in found if each and (now := json.loads(each))["state"] == "done"}
+    ends = {
+        (now.get("worker"), now.get("claim")) for now in map(damage.load, filter(None, found)) if now["state"] == "done"
+    }
     return {record["claim"] for record in gone if (record["worker"], record["claim"]) not in ends}
+
+
+async def _batch(store: Store, tr: Transaction, entries: list[KeyValue]) -> tuple[list[Record], bool]:
+    """The jobs of the first entries, as many as one transaction may move; and whether there are more."""
+    records = await store.records(tr, entries[:PAGE])
+    batch = store.batch(records)
+    return batch, len(entries) > PAGE or len(batch) < len(records)
+
+
+async def refile(store: Store, tr: Transaction, entries: list[tuple[bytes, bytes]]) -> None:
+    """Clear away waiting entries that cannot be claimed. Sound jobs get proper entries, and the others are buried."""
+    for record in store.batch(await store.records(tr, entries[:PAGE])):
+        if "damaged" in record:
+            await store.bury(tr, record)
+        else:
+            store.move(tr, [(record, record.copy())])
+
+
+async def set_aside(store: Store, tr: Transaction, records: list[Record]) -> None:
+    """Move waiting jobs from the common lane to those of their tasks. The caller depends on their entries."""
+    for record in records:
+        if damage.is_name(record["task"]):
+            store.move(tr, [(record, record | {"lane": record["task"]})])
+        else:
+            await store.bury(
+                tr, record | {"damaged": "a worker could not run it, and its task's name is too long for a lane"}
+            )
 
 
 async def put_back(
@@ -151,16 +191,17 @@ async def put_back(
     """Undo a worker's claims that it does not know of, and depend on no other; True if there are more."""
     entries, slots = await held_by(store, tr, worker, queues)
     strays = [pair for pair in entries if is_stray(store.parse(pair.key).claim)]
-    store.move(tr, [(each, ended(store, tr, each, RETURNED)) for each in await store.records(tr, strays[:PAGE])])
+    records, has_more = await _batch(store, tr, strays)
+    store.move(tr, [(each, ended(store, tr, each, RETURNED)) for each in records])
     for key in slots:
         if is_stray(store.parse(key).claim):
             tr.delete(key)
-    return len(strays) > PAGE
+    return has_more
 
 
 async def dismiss(store: Store, tr: Transaction, worker: str, queues: Iterable[str], *, died: bool) -> list[Record]:
     """
-    Remove a worker, and put its jobs back; if it has more than `PAGE`, only so many of those.
+    Remove a worker, and put its jobs back; if they exceed one batch, only put that batch back.
 
     A job that it had claimed ahead may not have begun, and keeps its attempt. But it may have killed the worker, so it
     is never claimed ahead again. Returns the jobs that have lost an attempt.
@@ -170,33 +211,37 @@ async def dismiss(store: Store, tr: Transaction, worker: str, queues: Iterable[s
     for queue in queues:
         tr.add_read_conflict_range(*schema.RUNNING.range(store.space, queue, worker))
     entries, slots = await held_by(store, tr, worker, queues)
-    moves = []
-    for record in await store.records(tr, entries[:PAGE]):
-        new = ended(store, tr, record, (ORPHANED if record["ahead"] else LAPSED) if died else RETURNED)
-        moves.append((record, new | {"suspect": True} if died else new))
+    records, has_more = await _batch(store, tr, entries)
+    moves = [(each, _orphaned(store, tr, each) if died else ended(store, tr, each, RETURNED)) for each in records]
     store.move(tr, moves)
-    if len(entries) <= PAGE:
+    if not has_more:
         for key in (*slots, *(kind.key(store.space, worker) for kind in (schema.WORKER, schema.ALIVE, schema.CHECK))):
             tr.delete(key)
     return [old for old, new in moves if new["attempts"] == old["attempts"]]
+
+
+def _orphaned(store: Store, tr: Transaction, record: Record) -> Record:
+    if "damaged" in record:  # the next claim buries it
+        return record | {"state": "waiting"}
+    return ended(store, tr, record, ORPHANED if record["ahead"] else LAPSED) | {"suspect": True}
 
 
 async def reap(store: Store, tr: Transaction) -> list[Record] | None:
     """Dismiss a dead worker; returns None if there is none, and else what `dismiss` does."""
     for worker in await store.workers(tr):
         if not worker.alive:
-            return await dismiss(store, tr, worker.id, worker.queues, died=True)
+            return await dismiss(store, tr, worker.id, worker.queues or await store.queues(tr), died=True)
     return None
 
 
 async def promote(store: Store, tr: Transaction, queue: str, now: float) -> float:
     """Line up delayed jobs that are due; returns when the next one is."""
     entries = await tr.snapshot.get_range(*schema.DELAYED.range(store.space, queue), limit=PAGE + 1)
-    dues: list[float] = [*(store.parse(key).time for key, _ in entries), math.inf]
-    count = sum(due <= now for due in dues[:PAGE])
-    moves = [(each, await store.when_due(tr, each)) for each in await store.records(tr, entries[:count])]
-    store.move(tr, moves)
-    return min([dues[count], *(new["due"] for _, new in moves if new["state"] == "delayed")])
+    dues = [store.parse(key).time for key, _ in entries]
+    records, has_more = await _batch(store, tr, [pair for pair, due in zip(entries, dues, strict=True) if due <= now])
+    store.move(tr, moves := [(each, await store.when_due(tr, each)) for each in records])
+    later = [due for due in dues if due > now] + [new["due"] for _, new in moves if new["state"] == "delayed"]
+    return now if has_more else min(later, default=math.inf)
 
 
 async def sweep(store: Store, tr: Transaction, queue: str) -> bool:
@@ -207,7 +252,8 @@ async def sweep(store: Store, tr: Transaction, queue: str) -> bool:
     old = [
         record
         for record in await store.records(tr, entries)
-        if record["finished"] + (DEAD_S if record["state"] == "dead" else record["keep"] + 60) < jobs.wall()
+        if store.parse(store.entry(record)).time + (DEAD_S if record["state"] == "dead" else record["keep"] + 60)
+        < jobs.wall()
     ]
-    store.move(tr, [(record, None) for record in old])
+    store.move(tr, [(record, None) for record in store.batch(old)])
     return bool(old)

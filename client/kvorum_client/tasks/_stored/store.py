@@ -11,10 +11,12 @@ import json
 import math
 from collections import Counter
 from typing import TYPE_CHECKING, Any, Final, cast
+from weakref import WeakKeyDictionary
 
 from kvorum_client.database import KvorumError
 from kvorum_client.recipes import jobs
-from kvorum_client.tasks._stored import errors, joins, schema, tally
+from kvorum_client.tasks._stored import damage, errors, joins, schema, tally
+from kvorum_client.tasks._stored.entries import is_filed, jobs_of, search
 from kvorum_client.tasks._stored.records import (
     FINISHED,
     KEEP_S,
@@ -38,12 +40,16 @@ TASKS: Final = schema.TASKS
 FORMAT: Final = 1
 PAGE: Final = 200
 """Jobs that one transaction moves."""
+BATCH_BYTES: Final = 1024 * 1024
+"""A transaction moves no further job after jobs of this `damage.weight`."""
 DEAD_S: Final = 30 * 86_400.0
 """How long a dead letter stays."""
 COUNTED: Final = (*UNFINISHED, "dead")
 """States whose count falls when a job leaves; the others count all that ever came."""
 COMMON: Final = ""
 """The lane of jobs that any worker may take. Each task has another, for jobs that would block this one."""
+NO_LANE: Final = "\0"
+"""Stands for the lane of foreign entries that name none."""
 BEHIND_S: Final = (0.02, 5.0)
 """The shortest and the longest time after which a successor asks again whether its predecessor has finished."""
 LISTED_BYTES_MAX: Final = 64 * 1024 * 1024
@@ -58,6 +64,10 @@ class Store(schema.Keys):
         self._stamp = stamp
         self.codec = codec
         self._format_known = False
+        self.batch_bytes = BATCH_BYTES
+        """A worker lowers it if the cluster's limits are lower than usual."""
+        self.dropped: WeakKeyDictionary[Transaction, list[Record]] = WeakKeyDictionary()
+        """The jobs that each transaction ends without an attempt. A worker logs them after the commit."""
 
     async def check_format(self, tr: Transaction, *, mark: bool = False) -> None:
         """Refuse the tasks of a later release; with ``mark``, say how these are stored."""
@@ -165,18 +175,37 @@ class Store(schema.Keys):
     async def record(self, tr: Transaction, job_id: str) -> Record | None:
         """A job as it is stored."""
         await self.check_format(tr)
-        return cast("Record | None", json.loads(await tr.get(schema.JOB.key(self.space, job_id)) or "null"))
+        stored = await tr.get(schema.JOB.key(self.space, job_id))
+        return None if stored is None else damage.load(stored, id=job_id)
 
-    async def records(self, tr: Transaction, entries: list[KeyValue], *, tidy: bool = True) -> list[Record]:
-        """The jobs of a list's entries. With ``tidy``, entries whose job is gone or in another list are deleted."""
-        found = await tr.get_many(schema.JOB.key(self.space, json.loads(value)["id"]) for _, value in entries)
-        records = []
-        for (key, _), stored in zip(entries, found, strict=True):
-            if stored is not None and self.entry(record := json.loads(stored)) == key:
-                records.append(record)
+    async def movable(self, tr: Transaction, job_id: str) -> Record | None:
+        """A job for `move`, which then deletes the job's real entry, even if the record names another."""
+        record = await self.record(tr, job_id)
+        if record is None or await is_filed(self, tr, record):
+            return record
+        queues = dict.fromkeys([record["queue"], *await self.queues(tr)])
+        spans = [self.listed(queue, state) for queue in queues for state in COUNTED]
+        return await search(self, tr, job_id, spans) or record
+
+    async def records(
+        self, tr: Transaction, entries: Sequence[tuple[bytes, bytes]], *, tidy: bool = True
+    ) -> list[Record]:
+        """The jobs of a list's entries, each once. With ``tidy``, entries that are left over are deleted."""
+        records: dict[str, Record] = {}
+        for (key, _), record in zip(entries, await jobs_of(self, tr, entries), strict=True):
+            if record is not None and record["id"] not in records:
+                records[record["id"]] = record
             elif tidy:
                 tr.delete(key)
-        return records
+        return [*records.values()]
+
+    def batch(self, records: list[Record]) -> list[Record]:
+        """The first of these jobs, as many as one transaction may move."""
+        size = 0
+        for count, record in enumerate(records[:PAGE], 1):
+            if (size := size + damage.weight(record)) >= self.batch_bytes:
+                return records[:count]
+        return records[:PAGE]
 
     async def lanes(self, tr: Transaction, queue: str, limit: int) -> dict[str, list[KeyValue]] | None:
         """The first jobs of each lane, with one read for each long one; None while the queue is paused."""
@@ -187,8 +216,11 @@ class Store(schema.Keys):
                 return None
             fresh: dict[str, list[KeyValue]] = {}
             for pair in page:
-                fresh.setdefault(self.parse(pair.key).lane, []).append(pair)
+                lane = self.lane_of(pair.key)
+                fresh.setdefault(NO_LANE if lane is None else lane, []).append(pair)
             lanes |= fresh
+            if NO_LANE in fresh:  # the caller clears these away first
+                return {NO_LANE: fresh[NO_LANE]}
             if len(page) < limit:
                 return lanes
             # A lane that the page has cut short is read again from its start.
@@ -209,11 +241,7 @@ class Store(schema.Keys):
         if "key" in record:
             holder = await self._holder(tr, record)
             if holder is not None and holder["id"] != caller:
-                for each in (holder, await self._predecessor(tr, holder)):
-                    if each is not None and await self._is_stranded(tr, each, record):
-                        tr.add_read_conflict_key(schema.JOB.key(self.space, each["id"]))
-                        lane = each["lane"] if each["lane"].endswith(joins.LANE) else record["lane"]
-                        self.move(tr, [(each, each | {"queue": record["queue"], "lane": lane})])
+                await self._stand_for(tr, holder, record)
                 return holder["id"]
             if holder is not None:
                 record |= {"state": "delayed", "behind": holder["id"]}
@@ -227,6 +255,17 @@ class Store(schema.Keys):
             await joins.link(self, tr, record, before)
         return record["id"]
 
+    async def _stand_for(self, tr: Transaction, holder: Record, wanted: Record) -> None:
+        """Have the holder of a key stand for a new job: in a queue with workers, and until that job would expire."""
+        for old in filter(None, (holder, await self._predecessor(tr, holder))):
+            new = joins.prolonged(self, tr, old, wanted.get("expires")) if old is holder else old
+            if await self._is_stranded(tr, old, wanted):
+                lane = old["lane"] if old["lane"].endswith(joins.LANE) else wanted["lane"]
+                new = new | {"queue": wanted["queue"], "lane": lane}
+            if new is not old:
+                tr.add_read_conflict_key(schema.JOB.key(self.space, old["id"]))
+                self.move(tr, [(old, new)])
+
     async def read_keys(self, tr: Transaction, records: list[Record]) -> None:
         """Read the keys of many new jobs at once, so that `put` needs no request for those that are free."""
         keys = [self._unique(record) for record in records if "key" in record]
@@ -236,12 +275,18 @@ class Store(schema.Keys):
 
     async def unfinished(self, tr: Transaction, job_id: str | None) -> Record | None:
         """A job, unless it has finished or is gone. The transaction does not depend on it."""
-        record = job_id and json.loads(await tr.snapshot.get(schema.JOB.key(self.space, job_id)) or "null")
-        return cast("Record", record) if record and record["state"] in UNFINISHED else None
+        stored = await tr.snapshot.get(schema.JOB.key(self.space, job_id)) if job_id else None
+        record = None if stored is None else damage.load(stored, id=job_id or "")
+        return record if record and record["state"] in UNFINISHED else None
 
     async def _holder(self, tr: Transaction, record: Record) -> Record | None:
         """The job that has the key of a record. An import may have brought a key without its job."""
-        return await self.unfinished(tr, json.loads(await tr.get(self._unique(record)) or "null"))
+        holder = await self.unfinished(tr, damage.parsed(await tr.get(self._unique(record)), str))
+        if holder is None or not joins.is_expired(holder):
+            return holder
+        tr.add_read_conflict_key(schema.JOB.key(self.space, holder["id"]))
+        await self.drop(tr, holder, joins.EXPIRED)
+        return await self._holder(tr, record)  # a successor hands its key back
 
     async def _predecessor(self, tr: Transaction, record: Record) -> Record | None:
         """The unfinished job that holds this one back."""
@@ -251,7 +296,7 @@ class Store(schema.Keys):
         """After successors were cancelled or deleted, their unfinished predecessors have the keys again."""
         ids = [each["behind"] for each in removed if "behind" in each and each["state"] == "delayed"]
         for stored in await tr.get_many(schema.JOB.key(self.space, each) for each in ids):
-            if stored and (record := json.loads(stored))["state"] in UNFINISHED and "key" in record:
+            if stored and (record := damage.load(stored))["state"] in UNFINISHED and "key" in record:
                 tr.set(self._unique(record), encode(record["id"]))
 
     async def _is_stranded(self, tr: Transaction, holder: Record, wanted: Record) -> bool:
@@ -273,9 +318,10 @@ class Store(schema.Keys):
     # --- operators ---
 
     async def info(self, tr: Transaction, job_id: str) -> JobInfo | None:
-        """A job with its arguments and its result; None if there is none, or it has expired."""
+        """A job with its arguments and its result; None if there is none."""
         if (record := await self.record(tr, job_id)) is None:
             return None
+        record = _shown(record)
         info = JobInfo(record, self.codec, *[await self.attached(tr, record, each) for each in ("arguments", "result")])
         await self.add_progress(tr, [(record, info)])
         return info
@@ -294,11 +340,18 @@ class Store(schema.Keys):
         if infos := [info for record, info in found if "progress" in record]:
             stored = await tr.get_many(schema.PARTS["progress"].key(self.space, info.id) for info in infos)
             for info, each in zip(infos, stored, strict=True):
-                info.progress = json.loads(each or "null")
+                info.progress = damage.parsed(each)
+
+    async def _present(self, tr: Transaction, job_id: str) -> Record | None:
+        """A `movable` job. If it has expired, it is cancelled first."""
+        record = await self.movable(tr, job_id)
+        if record is None or not joins.is_expired(record):
+            return record
+        return (await self.drop_all(tr, [record], joins.EXPIRED))[0]
 
     async def cancel(self, tr: Transaction, job_id: str) -> bool:
         """End a job that is not finished; returns whether it was such a one. Its worker is told to stop it."""
-        record = await self.record(tr, job_id)
+        record = await self._present(tr, job_id)
         if record is None or record["state"] in FINISHED:
             return False
         await self.drop(tr, record)
@@ -308,49 +361,84 @@ class Store(schema.Keys):
 
     async def drop(self, tr: Transaction, record: Record, why: str | None = None) -> None:
         """Cancel an unfinished job. With a reason, the hooks for failures hear of it."""
-        new = record | {"state": "cancelled", "finished": jobs.wall()}
+        await self.drop_all(tr, [record], why)
+
+    async def drop_all(self, tr: Transaction, records: list[Record], why: str | None) -> list[Record]:
+        """`drop` a `batch` of jobs; returns what has become of them."""
+        dropped = [each | {"state": "cancelled", "finished": jobs.wall()} for each in records]
         if why is not None:
-            new |= errors.dropped(record, why)
-            if not (self._stamp and self._stamp(new)) and "on_failure" not in new:  # enqueued by its name
-                new["on_failure"] = json.loads(
-                    await tr.snapshot.get(schema.HOOKS.key(self.space, new["queue"])) or "[]"
-                )
-        if "followed" in new or (why is not None and new.get("on_failure")):  # followers and hooks hear of it later
-            new["keep"] = max(new["keep"], KEEP_S)
-        self.move(tr, [(record, new)])
-        if why is not None:
+            await self._explain(tr, dropped, why)
+        for new in dropped:
+            if "followed" in new or (why and new.get("on_failure")):  # followers and hooks hear of it later
+                new["keep"] = max(new["keep"], KEEP_S)
+        self.move(tr, [*zip(records, dropped, strict=True)])
+        for new in dropped if why else ():
             self._enqueue_hooks(tr, new)
+        await self._hand_back_keys(tr, records)
+        return dropped
+
+    async def bury(self, tr: Transaction, record: Record) -> None:
+        """Make a dead letter of a damaged job."""
+        dead = record | {"state": "dead", "finished": jobs.wall()}
+        await self._explain(tr, [dead], dead.pop("damaged"))
+        self.move(tr, [(record, dead)])
         await self._hand_back_keys(tr, [record])
+
+    async def _explain(self, tr: Transaction, ended: list[Record], why: str) -> None:
+        """Give jobs that end without an attempt their reason and their hooks, and note them for log and metrics."""
+        hooks: dict[str, Any] = {}
+        for new in ended:
+            new.update(errors.dropped(new, why))
+            if not (self._stamp and self._stamp(new)) and "on_failure" not in new:  # enqueued by its name
+                if (queue := new["queue"]) not in hooks:
+                    hooks[queue] = damage.parsed(await tr.snapshot.get(schema.HOOKS.key(self.space, queue)))
+                new["on_failure"] = hooks[queue] if damage.is_names(hooks[queue]) else []
+        self.dropped.setdefault(tr, []).extend(ended)
+        if why == joins.EXPIRED:
+            joins.count_expired(self, tr, ended)
 
     async def retry(self, tr: Transaction, job_id: str) -> bool:
         """Line up a dead or cancelled job with all its attempts, or a delayed one now; not if another has its key."""
-        old = await self.record(tr, job_id)
-        if old is None or old["state"] not in {"dead", "cancelled", "delayed"}:
-            return False
-        if await self.unfinished(tr, old.get("behind")) is not None:
-            return False
+        return await self.requeue(tr, job_id) is None
+
+    async def requeue(self, tr: Transaction, job_id: str) -> str | None:
+        """Like `retry`, but returns why the job stays as it is, or None."""
+        if (old := await self._present(tr, job_id)) is None:
+            return "it does not exist"
+        if obstacle := await self._obstacle(tr, old):
+            return obstacle
         new, before = old | {"state": "waiting", "due": jobs.wall()}, None
         if "held" in old or "broken" in old:
-            if old["state"] == "delayed" or (before := await joins.retry(self, tr, job_id)) is None:
-                return False
+            if (before := await joins.retry(self, tr, job_id)) is None:
+                return "it waits for a job that is dead, cancelled or gone"
             new = joins.held(new) | {"held": jobs.wall()}
             new.pop("broken", None)
         if old["state"] in FINISHED:
-            new.pop("expires", None)
-            if new.pop("dropped", None) == new.get("failures", 0):
-                del new["error"], new["error_type"]
-            if "key" in new:
-                if await self._holder(tr, new) is not None:
-                    return False
-                tr.set(self._unique(new), encode(job_id))
             self._revive(tr, new)
         self.move(tr, [(old, new)])
         if before is not None:
             await joins.link(self, tr, new, before)
-        return True
+        return None
+
+    async def _obstacle(self, tr: Transaction, record: Record) -> str | None:
+        state = record["state"]
+        if state not in {"dead", "cancelled", "delayed"}:
+            return f"it is {state}"
+        if await self.unfinished(tr, record.get("behind")) is not None:
+            return f"job {record['behind']} has its key"
+        if state == "delayed":
+            return "it waits for other jobs" if "held" in record or "broken" in record else None
+        holder = await self._holder(tr, record) if "key" in record else None
+        return None if holder is None else f"job {holder['id']} has its key"
 
     def _revive(self, tr: Transaction, record: Record) -> None:
-        """Give a finished job all its attempts again, and take the TTL off its keys."""
+        """Give a finished job all its attempts and its key again, and take the TTL off its keys."""
+        record.pop("expires", None)
+        if record.pop("dropped", None) == record.get("failures", 0):
+            record.pop("error", None)
+            record.pop("error_type", None)
+        if "key" in record:
+            tr.set(self._unique(record), encode(record["id"]))
         record["attempts_before"] = record.get("attempts_before", 0) + record["attempts"]
         record["attempts"] = 0
         del record["finished"]
@@ -434,7 +522,7 @@ class Store(schema.Keys):
             last = stem + bytes.fromhex(after)
             begin, end = (begin, min(last, end)) if reverse else (max(last + b"\x00", begin), end)
         entries = await tr.get_range(begin, max(begin, end), limit=limit, reverse=reverse)
-        found = await self.records(tr, entries, tidy=False)
+        found = [*map(_shown, await self.records(tr, entries, tidy=False))]
         infos = [JobInfo(each, self.codec, inline(each, "arguments"), inline(each, "result")) for each in found]
         await self.add_progress(tr, zip(found, infos, strict=True))
         return infos, entries[-1].key.removeprefix(stem).hex() if entries and len(entries) == limit else None
@@ -468,15 +556,19 @@ class Store(schema.Keys):
         await self.check_format(tr)
         counters = [schema.COUNT.key(self.space, queue, name) for name in TaskQueueStats._fields[:-2]]
         *counts, paused = await tr.get_many([*counters, self.pause_key(queue)])
+        found: list[Any] = [*map(number, counts), paused is not None, await self._oldest_due(tr, queue)]
+        return TaskQueueStats(*found)
+
+    async def _oldest_due(self, tr: Transaction, queue: str) -> float | None:
         (begin, end), dues = self.listed(queue, "waiting"), list[float]()
         while len(dues) < PAGE and (keys := await tr.get_keys(begin, end, limit=1 if len(dues) < 2 else PAGE)):
             ranked = [self.parse(key) for key in keys]  # a longer page takes many short lanes at once
-            dues += {(each.lane, each.negated_priority): each.time for each in reversed(ranked)}.values()
-            begin = schema.WAITING.range(self.space, queue, ranked[-1].lane, ranked[-1].negated_priority)[1]
+            ranks = [(each.get("lane"), each.get("negated_priority")) for each in ranked]
+            dues += {rank: each.time for rank, each in zip(ranks[::-1], ranked[::-1], strict=True)}.values()
+            begin = max(schema.WAITING.range(self.space, queue, *ranks[-1])[1], keys[-1] + b"\x00")
         for key, _ in await tr.get_range(*schema.DELAYED.range(self.space, queue), limit=1):
             dues += [due for due in [self.parse(key).time] if due <= jobs.wall()]
-        found: list[Any] = [*map(number, counts), paused is not None, min(dues, default=None)]
-        return TaskQueueStats(*found)
+        return min(dues, default=None)
 
     async def workers(self, tr: Transaction) -> list[WorkerInfo]:
         """All that have not left, oldest first. An import may have brought a sign of life without its lease."""
@@ -486,16 +578,28 @@ class Store(schema.Keys):
         ]
         found = {key.worker: value for key, value in pairs if key.kind is schema.WORKER and not key.surplus}
         left = await tr.ttl_many([schema.ALIVE.key(self.space, name) for name in found]) if found else []
-        return [
-            WorkerInfo(name, *fields(found[name], WorkerInfo._fields[1:-1]), ttl not in {None, math.inf})  # type: ignore[call-arg]
-            for name, ttl in zip(found, left, strict=True)
-        ]
+        return [_worker_info(name, found[name], ttl) for name, ttl in zip(found, left, strict=True)]
 
     async def schedules(self, tr: Transaction) -> list[ScheduleInfo]:
         """The declared ones that a worker has run, by name."""
         await self.check_format(tr)
         found = await tr.get_range(*schema.DECLARED.range(self.space))
         return [schedule_info(self.parse(key).name, value) for key, value in found]
+
+
+def _shown(record: Record) -> Record:
+    """An expired job counts as cancelled before a worker has stored that."""
+    if not joins.is_expired(record):
+        return record
+    return record | errors.dropped(record, joins.EXPIRED) | {"state": "cancelled", "finished": record["expires"]}
+
+
+def _worker_info(worker: str, stored: bytes, ttl: float | None) -> WorkerInfo:
+    about: Any = damage.parsed(stored, dict) or {}
+    name, queues, slots, started_at = map(about.get, WorkerInfo._fields[1:-1])
+    return WorkerInfo(
+        worker, name, queues if damage.is_names(queues) else [], slots, started_at, ttl not in {None, math.inf}
+    )
 
 
 def schedule_info(name: str, stored: bytes) -> ScheduleInfo:

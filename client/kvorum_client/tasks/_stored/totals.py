@@ -7,11 +7,10 @@ Unfinished jobs and dead letters are counted by reading their lists, so that no 
 
 from __future__ import annotations
 
-import json
 from collections import Counter, defaultdict
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client.tasks._stored import schema
+from kvorum_client.tasks._stored import damage, schema
 from kvorum_client.tasks._stored.tally import name_of
 
 if TYPE_CHECKING:
@@ -51,7 +50,7 @@ async def count(
     found = await tr.snapshot.get_range(begin, end, limit=limit + 1)
     entries = found[:limit]
     if state == "waiting":
-        records = [json.loads(value) for _, value in entries]
+        records = [damage.load(value) for _, value in entries]
     else:
         records = await store.records(tr, entries, tidy=False)
     rest = entries[-1].key.removeprefix(stem) if len(found) > limit else None

@@ -1,0 +1,77 @@
+"""An expired job counts as cancelled, whether or not a worker has looked."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+
+import pytest
+
+import kvorum
+from kvorum_client.tasks._stored import schema
+from kvorum_client.tasks._stored.store import number
+from tests.unit.tasks import programs, test_task_requests
+from tests.unit.tasks.programs import DAY, simulated
+from tests.unit.tasks.workflows import Program
+
+clock, sent = programs.clock, test_task_requests.sent
+
+
+@simulated
+async def test_expired_job_is_cancelled_without_a_worker(site):
+    program = Program(site, "a", expires=1)
+    retried, cancelled, keyed = [await program.plain.using(key=each).aenqueue(each) for each in ("retried", "c", "k")]
+    with pytest.raises(kvorum.JobFailedError, match="expired"):
+        await keyed.aresult(5)
+
+    assert (await keyed.ainfo()).state == "cancelled"
+    assert not await cancelled.acancel()
+    assert await retried.aretry()
+    fresh = await program.plain.using(key="k", expires=60).aenqueue("fresh")
+    await program.work()
+    assert await fresh.aresult(5) == "fresh"
+    assert program.begun == ["retried", "fresh"]
+
+
+@pytest.mark.parametrize(("expires", "state"), [(None, "done"), (60, "done"), (2, "cancelled")])
+@simulated
+async def test_holder_of_a_key_lasts_as_long_as_the_job_that_it_keeps_out(site, expires, state):
+    program = Program(site, "a")
+    holder = await program.plain.using(key="k", expires=1).aenqueue(1)
+    assert (await program.plain.using(key="k", expires=expires).aenqueue(1)).id == holder.id
+    await asyncio.sleep(3)
+    await program.work()
+    await asyncio.sleep(1)
+
+    assert [job.id for job in await program.queue.ajobs(state)] == [holder.id]
+
+
+@pytest.mark.parametrize("expiring", ["low", "high"])
+@simulated
+async def test_lanes_keep_the_order_of_priorities(site, expiring):
+    """The worker claims further ahead with each quick job, also while it reads."""
+    program = Program(site, "a")
+    for name, priority, count in (("low", -1, 30), ("high", 1, 200)):
+        task = program.nap.using(priority=priority, expires=DAY if name == expiring else None)
+        await program.fill([name] * count, task)
+    await program.work(slots=8)
+    await site.until(lambda: "low" in program.begun, 60)
+
+    assert program.begun.index("low") == 200
+
+
+@pytest.mark.parametrize("limit", [None, 1])
+@simulated
+async def test_expired_backlog_takes_few_commits_and_leaves_a_trace(site, sent, caplog, limit):
+    program = Program(site, "a", limit=limit)
+    await program.fill(range(450), program.plain.using(expires=0.1))
+    fresh = await program.plain.using(expires=DAY).aenqueue("fresh")
+    await asyncio.sleep(1)
+    sent.clear()
+    await program.work()
+
+    assert await fresh.aresult(10) == "fresh"
+    await asyncio.sleep(1)
+    assert sent["atomicCommit"] <= 15
+    assert sum(int(each or 1) for each in re.findall(r"(\d+) jobs of plain expired|it expired", caplog.text)) == 450
+    assert number(await program.db.client.get(schema.COUNT.key(program.app.store.space, "default", "expired"))) == 450
