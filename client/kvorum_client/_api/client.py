@@ -67,7 +67,7 @@ class KvorumClient(Reads, Inquiries):
         attempt_timeout_s: Longest wait for a node that sends nothing, where the call may be repeated elsewhere.
         connect_timeout_s: Longest wait for a connection.
         consistency: Read level for get, get_range, scan and get_read_version; None leaves it to the node.
-        connections_max: Connections to one node; renewals have one more, and so has each watch.
+        connections_max: Connections to one node; renewals may have one more, and watches two.
         in_flight_max: Calls on one connection whose reply has not come yet.
         request_bytes_max: Largest request that is sent; a larger one is a `TooLargeError` at once. Nodes hang up on
             requests above their ``[limits] max_message_bytes``, so give the same number here.

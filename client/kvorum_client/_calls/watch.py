@@ -14,9 +14,8 @@ from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any, Final, Self
 
 from kvorum_client._base.arguments import end_of_prefix as end_of_prefix  # noqa: PLC0414 - 0.5.0 had it here
-from kvorum_client._base.retry import Deadline, Retry, error_of, rule_of
+from kvorum_client._base.retry import Backoff, Deadline, Retry, error_of, rule_of
 from kvorum_client._connections.wire import struct_type
-from kvorum_client._topology.placement import PAUSE
 from kvorum_client.errors import (
     CertificateRefusedError,
     ClientClosedError,
@@ -49,6 +48,8 @@ SLACK_S: Final = 2.0
 
 EVENTS_MAX: Final = 10_000
 """Events asked for at once; the server's size limit may cut earlier."""
+
+_PAUSE: Final = Backoff(first_s=0.02, longest_s=1.0)
 
 
 def watch_request(
@@ -275,11 +276,11 @@ class Watch:
                     if self._begun and failures > known and not warned and isinstance(cause, CertificateRefusedError):
                         warned = True  # unlike an outage, this does not end by itself
                         logging.getLogger("kvorum").warning("a watch waits: %s", cause)
-                    avoid.add(problem.endpoint or self.endpoint)
+                    avoid.add(self.endpoint)
                     if caller.nodes.all_tried(avoid):
                         avoid.clear()
                     if failures > 1:
-                        await asyncio.sleep(PAUSE.pause(failures - 1, caller.random))
+                        await asyncio.sleep(_PAUSE.pause(failures - 1, caller.random))
                 else:
                     self._begun = True
                     return reply
@@ -289,10 +290,7 @@ class Watch:
         """Wait for the answer to the call under way, or make one, perhaps on a new connection; None if closed."""
         if self._reply is None:
             if self._connection is None or self._connection.retired:
-                self._connection = await self._caller.nodes.placements[self._at_leader].connection(
-                    lambda: self._dial(avoid)
-                )
-                self.endpoint = self._connection.endpoint
+                await self._connect(avoid)
                 if self._closed:
                     self.hang_up()
                     return None
@@ -311,6 +309,15 @@ class Watch:
         if answer.success:
             return answer
         raise self._refusal(answer.error_code or "INTERNAL", answer.error)
+
+    async def _connect(self, avoid: set[str]) -> None:
+        placement = self._caller.nodes.placements[self._at_leader]
+        try:
+            self._connection = await placement.connection(lambda: self._dial(avoid))
+        except KvorumError as problem:  # the dial may have been another watch's
+            self.endpoint = problem.endpoint or self.endpoint
+            raise
+        self.endpoint = self._connection.endpoint
 
     async def _dial(self, avoid: set[str]) -> WatchConnection:
         nodes, deadline = self._caller.nodes, Deadline(self._caller.settings.connect_timeout_s)

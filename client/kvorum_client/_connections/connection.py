@@ -228,13 +228,7 @@ class Connection(asyncio.Protocol):
             TooLargeError: It needs more than ``bytes_max`` bytes, for which a node hangs up; nothing was sent.
         """
         assert self._transport is not None, "call before the connection stands"
-        if self._token is not None and message is not None:
-            self._log_in(now)
-        size = len(message or b"")
-        if size > bytes_max:
-            raise too_large(size, bytes_max)
-        if size > LARGE_BYTES and not self._calls:
-            self._call_own(_PING, {})  # only the first in line gets time to upload: not on a connection that is dead
+        size = 0 if message is None else self._prepare(len(message), bytes_max, now)
         reply: asyncio.Future[Any] = self._loop.create_future()
         self._calls.append(_Call(method, sequence, reply, now, size, patience_s, latest, movable, telling))
         self.in_flight += 1
@@ -245,6 +239,19 @@ class Connection(asyncio.Protocol):
         elif message is not None and not self._transport.is_closing():  # else asyncio prints a warning for each call
             self._transport.write(message)
         return reply
+
+    def _prepare(self, size: int, bytes_max: int, now: float) -> int:
+        """Send what must stand before a request of this size; gives the size."""
+        if self._token is not None:
+            token = self._token.current()
+            if token != self._shown or (self.stranger and now >= self._show_again_at):
+                self._show(self._token, token)
+        if size > bytes_max:
+            text = f"the request needs {size:,} bytes, and nodes take at most {bytes_max:,}; split it"
+            raise TooLargeError(text)
+        if size > LARGE_BYTES and not self._calls:
+            self._call_own(_PING, {})  # only the first in line gets time to upload: not on a connection that is dead
+        return size
 
     def _wake_at(self, due: float) -> None:
         """Look at the calls when the next one is due, and until then `LOOKS` times in every `look_s`."""
@@ -290,13 +297,6 @@ class Connection(asyncio.Protocol):
             if call.movable:
                 call.latest = -math.inf
         self._look()
-
-    def _log_in(self, now: float) -> None:
-        """Show the token, if the node does not know the present one."""
-        if self._token is not None:
-            token = self._token.current()
-            if token != self._shown or (self.stranger and now >= self._show_again_at):
-                self._show(self._token, token)
 
     def _show(self, source: Token, token: str) -> None:
         """Say who we are, in front of the next call; the node takes one after the other."""
@@ -436,11 +436,6 @@ class Connection(asyncio.Protocol):
                 text = f"the connection to {self._endpoint} was lost during {call.method.name}: {exc or 'closed'}"
                 call.reply.set_exception(self.failure or ConnectionLostError(text, endpoint=self._endpoint))
         self._on_lost(self)
-
-
-def too_large(size: int, bytes_max: int) -> TooLargeError:
-    """The error of a request that is not sent, because a node would hang up."""
-    return TooLargeError(f"the request needs {size:,} bytes, and nodes take at most {bytes_max:,}; split it")
 
 
 def look_at(reply: asyncio.Future[Any]) -> None:

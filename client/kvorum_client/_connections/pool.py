@@ -108,6 +108,7 @@ class NodePool:
     """Calls that were answered since the monitor took the count."""
     _handshake_s = 0.0
     _paced_until = 0.0
+    _given_up_at = -math.inf
     _opening = False
     """Whether the first connection for calls is being dialled."""
     _open_failure: KvorumError | None = None
@@ -164,7 +165,6 @@ class NodePool:
         """When it answered last, on the loop's clock."""
         self.latency_s = 0.0
         """How long it takes to answer, averaged over the latest calls; 0 before the first, so that it is tried."""
-        self._given_up_at = -math.inf
         self._redials: list[Dial] = []
         self._lateness = Lateness()
         self._left = LeftDials()
@@ -227,42 +227,52 @@ class NodePool:
             ClientClosedError: The pool was closed.
         """
         while True:
-            if self._closed:
-                text = "the client is closed"
-                raise ClientClosedError(text)
-            if self._forgotten:
-                text = f"{self.endpoint} is no member of the cluster any more"
-                raise UnavailableError(text, endpoint=self.endpoint)
-            usable, best, least = 0, None, self._in_flight_max
-            for connection in self._connections:
-                if not connection.retired:
-                    usable += 1
-                    if connection.in_flight < least and not connection.paused and not connection.lent:
-                        best, least = connection, connection.in_flight
-            if (best is None or (idle and least)) and self.lines.recall():
-                continue
-            if best is not None:
-                if least and usable + self._dialling < self._connections_max:
-                    self._grow(paced=not idle or usable > 1)
-                    if idle and self._growth is not None:
-                        idle = False
-                        await asyncio.wait((self._growth,), timeout=deadline.remaining / 2)
-                        continue
+            best = self._least_loaded()
+            if best is not None and not best.in_flight:
                 return best
-            if usable:
-                self._grow()
-                await self._wait_for_change(deadline)
-            else:
-                await self.open(deadline)
+            if (best is None or idle) and self.lines.recall():
+                continue
+            if best is None:
+                await self._await_room(deadline)
+                continue
+            self._grow(urgent=idle)
+            if not idle or self._growth is None:
+                return best
+            idle = False
+            await asyncio.wait((self._growth,), timeout=deadline.remaining / 2)
+
+    def _least_loaded(self) -> Connection | None:
+        """The best connection with room; raises if the pool takes no more calls."""
+        if self._closed:
+            text = "the client is closed"
+            raise ClientClosedError(text)
+        if self._forgotten:
+            text = f"{self.endpoint} is no member of the cluster any more"
+            raise UnavailableError(text, endpoint=self.endpoint)
+        best, least = None, self._in_flight_max
+        for connection in self._connections:
+            if connection.in_flight < least and not (connection.retired or connection.paused or connection.lent):
+                best, least = connection, connection.in_flight
+        return best
+
+    async def _await_room(self, deadline: Deadline) -> None:
+        if self.connections:
+            self._grow()
+            await self._wait_for_change(deadline)
+        else:
+            await self.open(deadline)
+
+    def _lacks_connection(self) -> bool:
+        return not self.connections and not self._closed
 
     async def open(self, deadline: Deadline) -> bool:
         """Dial the first connection for calls, or wait for that dial; whether the node has answered its greeting."""
         earlier = self._open_failure
-        while self._opening and not self.connections and not self._closed:
+        while self._opening and self._lacks_connection():
             await self._wait_for_change(deadline)
             if self._open_failure is not earlier and self._open_failure is not None:
                 raise copy.copy(self._open_failure)
-        if not self.connections and not self._closed:
+        if self._lacks_connection():
             self._opening = True
             try:
                 self._share(await self._dial(deadline))
@@ -293,16 +303,17 @@ class NodePool:
         nothing but renewals. Only at a node that refuses it do renewals queue among the other calls.
         """
         attempt = Deadline(min(deadline.remaining, deadline.attempt_s))
-        if self._reserved is None or self._reserved.retired:
+        if self._open_reserved() is None:
             if self._idle() is None or self.connections > 2:
                 self._begin_to_reserve(attempt.begun)
             while (idle := self._idle()) is None and self._reserving is not None and not self._reserve_after:
                 await self._wait_for_change(attempt)
             if idle is not None:
                 return idle
-        if self._reserved is None or self._reserved.retired:
-            return await self.acquire(attempt)
-        return self._reserved
+        return self._open_reserved() or await self.acquire(attempt)
+
+    def _open_reserved(self) -> Connection | None:
+        return None if self._reserved is None or self._reserved.retired else self._reserved
 
     def _idle(self) -> Connection | None:
         self.lines.recall()
@@ -475,10 +486,12 @@ class NodePool:
         self._connections.append(connection)
         return connection
 
-    def _grow(self, *, paced: bool = True) -> None:
+    def _grow(self, *, urgent: bool = False) -> None:
         """Open one more connection beside the calls, if there may be one and that has not failed lately."""
-        now, has_room = asyncio.get_running_loop().time(), self.connections + self._dialling < self._connections_max
-        if self._growth is None and now >= max(self._grow_after, self._paced_until if paced else 0) and has_room:
+        if self._growth is not None or (count := self.connections) + self._dialling >= self._connections_max:
+            return
+        paced_until = 0.0 if urgent and count == 1 else self._paced_until
+        if asyncio.get_running_loop().time() >= max(self._grow_after, paced_until):
             self._growth = asyncio.create_task(self._open_another(), name=f"kvorum client connects to {self.endpoint}")
 
     async def _open_another(self) -> None:

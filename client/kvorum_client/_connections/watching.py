@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum_client._connections.connection import REQUEST_BYTES_MAX, Connection, ConnectionLostError, look_at, too_large
+from kvorum_client._connections.connection import REQUEST_BYTES_MAX, Connection, ConnectionLostError, look_at
 from kvorum_client._connections.wire import Method
 from kvorum_client.errors import ProtocolViolationError
 
@@ -74,9 +74,7 @@ class WatchConnection(Connection):
         assert self._transport is not None
         watch_id = self._abandoned.popitem()[1] if self._abandoned else sequence
         message = _WATCH.encode(_WATCH.request({**fields, "watch_id": watch_id}), sequence)
-        if len(message) > REQUEST_BYTES_MAX:
-            raise too_large(len(message), REQUEST_BYTES_MAX)
-        self._log_in(now)
+        self._prepare(len(message), REQUEST_BYTES_MAX, now)
         if not self._replies:
             self._used_at = now
         reply = self._replies[sequence] = self._loop.create_future()

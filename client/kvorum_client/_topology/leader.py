@@ -265,8 +265,7 @@ class LeaderTracker:
     def _step(self) -> None:
         """Give the core the latest facts, and do what it chooses."""
         if self._timer is not None:
-            handshake_s = max(pool.handshake_s for pool in self.pools.values())  # a question may need one
-            self.topology.own_delay_s = self._lateness.note(self._timer.when()) + 2 * handshake_s
+            self._note_own_delay(self._timer.when())
             self._timer.cancel()
             self._timer = None
         if self._closed:
@@ -282,6 +281,10 @@ class LeaderTracker:
             self._leave(pool, now)
         self._wake_by(topology.wake_at(now, watched))
         self._announce()
+
+    def _note_own_delay(self, due: float) -> None:
+        handshake_s = max(pool.handshake_s for pool in self.pools.values())  # a question may need a handshake
+        self.topology.own_delay_s = self._lateness.note(due) + 2 * handshake_s
 
     def _probe(self, watches: list[WatchConnection], now: float) -> set[int]:
         """Send the probes that are due on the shared connections of watches; gives the nodes that have one."""

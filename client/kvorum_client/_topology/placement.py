@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from kvorum_client._connections.watching import WatchConnection
 
 PAUSE: Final = Backoff(first_s=0.02, longest_s=1.0)
-"""Between the attempts of one watch, and between the dials of all."""
+"""Between dials that follow each other closely."""
 
 
 class Placement:

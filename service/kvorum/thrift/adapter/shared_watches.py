@@ -10,13 +10,13 @@ from __future__ import annotations
 from itertools import islice
 from typing import TYPE_CHECKING, Final
 
+from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.security.accounts import Right
-from kvorum.thrift.adapter.watch import CROWDED, WatchCall
+from kvorum.thrift.adapter.watch import WatchCall
 
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from kvorum.core.errors import Refusal
     from kvorum.security.rights import Rights
 
 REPLY_BYTES_MAX: Final = 1024 * 1024
@@ -31,6 +31,8 @@ GATHER_STEPS: Final = 32
 CALL_BYTES: Final = 1000
 RANGE_BYTES: Final = 200
 """Memory of a call, and of each of its ranges beside the keys."""
+
+_FULL: Final = Refusal(ErrorCode.OVERLOADED, "this node has as many watches as it has memory for; use another node")
 
 
 class SharedWatches:
@@ -54,7 +56,7 @@ class SharedWatches:
         call = _SharedCall(asked, self)
         refusal, self._next_refusal = self._next_refusal, None
         if refusal is not None or not asked.connection.edge.watchers.shared_memory.take(call.weight):
-            asked.fail(refusal or CROWDED)
+            asked.fail(refusal or _FULL)
             return
         asked.reply = b""
         asked.connection.running -= 1

@@ -38,7 +38,7 @@ STEP_BYTES: Final = 256 * 1024
 STEP_EVENTS: Final = 64
 """The same in events, most of which need a look into the store: half a millisecond."""
 
-CROWDED: Final = Refusal(
+_CROWDED: Final = Refusal(
     ErrorCode.OVERLOADED, "this node watches as many ranges as it has memory for; watch fewer, or at another node"
 )
 
@@ -183,7 +183,7 @@ class WatchCall(ReadCall, method="watch"):
         if self.selection is None:
             self.selection = watchers.selections.make(self.wanted, state.feed)
             if self.selection is None:
-                self.fail(CROWDED)
+                self.fail(_CROWDED)
                 return
         asked = (self.selection, self.position, self.limit, state.applied_index)
         if watchers.answer is not None and watchers.answer.asked == asked:
@@ -247,15 +247,16 @@ class WatchCall(ReadCall, method="watch"):
                 return
             if self.size >= step_size or count % STEP_EVENTS == 0:
                 step_size = self.size + STEP_BYTES
-                if self.size >= SMALL_REPLY_BYTES and not self.reserved:
-                    yield from self._reserve()
+                yield from self._reserve()
                 yield 0
                 if self.reply is not None or self._is_gone():
                     return
         self.whole = len(events)
 
     def _reserve(self) -> Iterator[float]:
-        """Take memory for a whole reply, which exists twice for a moment; without any, answer what is complete."""
+        """Take memory for a large reply, which exists twice for a moment; without any, answer what is complete."""
+        if self.size < SMALL_REPLY_BYTES or self.reserved:
+            return
         edge = self.connection.edge
         size = 2 * self.bytes_max
         while self.reply is None and not edge.backlog.reserve(size):
