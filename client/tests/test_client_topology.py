@@ -262,3 +262,14 @@ def test_nothing_is_asked_without_a_call_or_a_watch():
 def test_watch_that_wants_the_leader_moves_to_each_leader_once(placed_for, node_id, moves):
     """A leader that has refused it is not asked again and again."""
     assert calm().misses_leader(placed_for, node_id) == moves
+
+
+@pytest.mark.parametrize(("now", "is_lost", "looks"), [(10, False, False), (10, True, True), (12, False, True)])
+def test_silence_of_an_overloaded_cluster_is_borne_for_a_while(now, is_lost, looks):
+    """A broken connection still begins a round at once."""
+    topology = calm(statuses=[said(n, cluster_version=FENCES) for n in range(3)])
+    topology.busy_until = 12
+    if is_lost:
+        topology.refused(A)
+
+    assert topology.look(now, troubled=True) == looks

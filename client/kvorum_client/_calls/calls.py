@@ -200,7 +200,7 @@ class Caller:
         self.join_in_doubt = False
         """Whether the fate of a lock request that was given up is still unknown. A long outage must not add more."""
         self._starts = Starts()
-        self._throttle = Throttle(random)
+        self._throttle = Throttle(random, self.nodes.note_busy)
         self._fence = Fence(self._write_unseen, self.nodes, self._fault)
         self._waiting = None if on_wait is None else Waiting(self.nodes.look, on_wait)
         self.diagnose: Callable[[], str | None] = lambda: None

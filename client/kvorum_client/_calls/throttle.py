@@ -32,6 +32,9 @@ REST: Final = Backoff(first_s=0.25, longest_s=2.0)
 QUIET_S: Final = 5.0
 """The throttle ends after this time without a refusal, and a flood after this time without a failed write."""
 
+BUSY_S: Final = 2.0
+"""How long an overloaded cluster may be silent after a refusal, or after a write that was sent alone."""
+
 LAST_TRY_S: Final = 1.0
 """A write with less time left is not sent: its outcome would probably be unknown."""
 
@@ -58,7 +61,9 @@ class _Held(NamedTuple):
 class Throttle:
     """One for each client."""
 
-    def __init__(self, random: Random) -> None:
+    def __init__(self, random: Random, on_busy: Callable[[float], None] = lambda _: None) -> None:
+        """``on_busy`` is told until when a silence of the cluster is no sign of a sickness."""
+        self._on_busy = on_busy
         self._random = random
         self._under_way = 0
         self.refusal: OverloadedError | None = None
@@ -96,6 +101,7 @@ class Throttle:
         """A write is refused. The writes that were under way together count as one."""
         loop = asyncio.get_running_loop()
         self.refusal, self._refused_at = refusal, loop.time()
+        self._on_busy(self._refused_at + BUSY_S)
         self._timer = self._timer or loop.call_later(LOOK_S, self._look)
         if sent >= self._cut_at:
             self._cut_at = self._refused_at
@@ -118,6 +124,8 @@ class Throttle:
         timer = deadline.loop.call_at(deadline.at - least_s, _decline, turn)
         try:
             if await turn:
+                if self._under_way == 1:
+                    self._on_busy(deadline.loop.time() + BUSY_S)
                 return
         except asyncio.CancelledError:
             if not turn.cancelled() and turn.result():

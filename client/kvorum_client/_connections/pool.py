@@ -486,6 +486,10 @@ class NodePool:
         self._connections.append(connection)
         return connection
 
+    def pace_growth(self, until: float) -> None:
+        """Let the open connections do until this time."""
+        self._paced_until = max(self._paced_until, until)
+
     def _grow(self, *, urgent: bool = False) -> None:
         """Open one more connection beside the calls, if there may be one and that has not failed lately."""
         if self._growth is not None or (count := self.connections) + self._dialling >= self._connections_max:

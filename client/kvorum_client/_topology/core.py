@@ -167,6 +167,8 @@ class Topology:
         """How many were answered since `_counted_at`."""
         self._spared_at = -math.inf
         """When an idle program last went without a round."""
+        self.busy_until = -math.inf
+        """Until then, overload explains a silence. A round would only add questions and handshakes to the load."""
 
     # --- facts ------------------------------------------------------------------------------------------------------
 
@@ -257,7 +259,7 @@ class Topology:
     def keep_up(self, now: float) -> bool:
         """A round is due. Begin it, unless the program is idle and all is well; whether anything has changed."""
         is_idle = now >= self._works_until and now < self._round_at + IDLE_REFRESH_S
-        if is_idle and self._is_all_well(now):
+        if (is_idle or now < self.busy_until) and self._is_all_well(now):
             self._spared_at = now
             return True
         return self.look(now, troubled=False)
@@ -270,7 +272,7 @@ class Topology:
     def look(self, now: float, *, troubled: bool) -> bool:
         """Begin a round, unless the last one is too recent; whether one has begun."""
         gap_s = LOOK_S if troubled and self._settled and self._troubled else max(self.interval_s, self._pause_s(now))
-        if now < self._round_at + gap_s:
+        if now < self._round_at + gap_s or (now < self.busy_until and self._is_all_well(now)):
             return False
         self._begin_round(now, troubled=troubled)
         return True

@@ -145,6 +145,12 @@ class LeaderTracker:
         if self.topology.look(asyncio.get_running_loop().time(), troubled=True):
             self.reconsider()
 
+    def note_busy(self, until: float) -> None:
+        """The cluster is overloaded: until this time, bear its silence and open no further connections for calls."""
+        self.topology.busy_until = until
+        for pool in self.pools.values():
+            pool.pace_growth(until)
+
     def keep_up(self) -> None:
         """Ask who leads and who the members are, if the last answer is old; nobody waits for it."""
         now = asyncio.get_running_loop().time()

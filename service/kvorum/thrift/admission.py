@@ -70,8 +70,8 @@ LIGHT_WORK: Final = 16
 LIGHT_LOAD_MAX: Final = 256
 """A write of little work that is alone on its connection is *light*. So much light work passes beside the window."""
 
-PATIENCE_S: Final = 0.25
-"""A client that backs off is refused after this wait. Its calls count as unanswered after twice as long."""
+PATIENCE_S: Final = 0.2
+"""A client that backs off is refused after this wait. Its calls count as unanswered after half a second."""
 
 DEADLINE_SHARE: Final = 0.8
 """Any write is refused after this share of its time. Later it would enter the log only to end as unknown."""

@@ -10,12 +10,16 @@ from __future__ import annotations
 from math import inf
 from typing import Final
 
-SIZE_MIN: Final = 512
-"""In operations: some 10 ms of large commits, and enough small writes for full groups."""
+SIZE_MIN: Final = 128
+FIRST_SIZE: Final = 512
+"""In operations: the least size, and the size before anything is measured."""
 
-GAIN: Final = 3
-QUEUE_S_MAX: Final = 0.25
-"""A write may take this many times the base latency, but no more than this much longer."""
+GAIN: Final = 2.5
+"""A write may take this many times the base latency. Waiting for the sync before its own already takes twice that."""
+
+QUEUE_S_MIN: Final = 0.02
+QUEUE_S_MAX: Final = 0.5
+"""Bounds of the time beyond the base latency."""
 
 PROBE_S: Final = 3.0
 """
@@ -29,7 +33,7 @@ class Window:
     """See the module text."""
 
     def __init__(self) -> None:
-        self.size: float = SIZE_MIN
+        self.size: float = FIRST_SIZE
         self.base_s = 0.0
         self._least_s = inf
         self._period = self._probed_at = -inf
@@ -40,7 +44,7 @@ class Window:
         """Shrink, if a new period has begun. ``load`` is the work in the log."""
         if wall // PROBE_S != self._period:
             self._period, self._probed_at, self._least_s = wall // PROBE_S, now, inf
-            self.size = load / (GAIN + 1) if load >= SIZE_MIN else SIZE_MIN
+            self.size = max(SIZE_MIN, load / (GAIN + 1)) if load >= SIZE_MIN else FIRST_SIZE
             self._is_draining = True
 
     def note(self, entered: float, now: float, load: int) -> None:
@@ -53,7 +57,8 @@ class Window:
             return
         self.note_latency(latency_s)
         self.base_s = self._least_s
-        fitting = load * min(GAIN * self.base_s, self.base_s + QUEUE_S_MAX) / latency_s
+        queue_s = min(max(QUEUE_S_MIN, (GAIN - 1) * self.base_s), QUEUE_S_MAX)
+        fitting = load * (self.base_s + queue_s) / latency_s
         self.size = max(SIZE_MIN, max(self.size, fitting) if fitting >= load else min(self.size, fitting))
 
     def note_latency(self, latency_s: float) -> None:

@@ -10,7 +10,7 @@ from kvorum.thrift import admission, window
 from kvorum.thrift.metrics import edge_metrics
 from kvorum.thrift.rules import CLIENT_GONE
 
-LARGE = bytes(window.SIZE_MIN * admission.OPERATION_BYTES)
+LARGE = bytes(window.FIRST_SIZE * admission.OPERATION_BYTES)
 """One such value fills the window."""
 
 
@@ -183,4 +183,4 @@ def test_window_keeps_the_processor_busy_and_the_queue_short(before_s, delay_s, 
     use, latency_s = saturate(lambda now: before_s if now < 10 else delay_s, nodes)
 
     assert use > 0.9
-    assert latency_s < 4 * delay_s + 0.07 * nodes
+    assert latency_s < 4 * delay_s + 0.03 * (nodes + 1)
