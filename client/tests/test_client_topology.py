@@ -232,6 +232,17 @@ def test_idle_program_goes_without_most_rounds(now, calls, cluster_version, asks
     assert topology.trusted_until == now + 5
 
 
+@pytest.mark.parametrize(("turn_at", "probe_at"), [(9.5, 10.3), (1, 13)])
+def test_waiter_that_has_just_had_its_turn_probes_soon(turn_at, probe_at):
+    """So a frozen leader delays a busy lock no longer than the election."""
+    topology = calm()
+    topology.changed(0, turn_at)
+    topology.heard(A, 0, 10)
+    topology.placed(0, 10)
+
+    assert topology.wake_at(10, [0]) == pytest.approx(probe_at)
+
+
 def test_given_address_that_has_failed_is_asked_once_more_without_a_call():
     """It may lead to another cluster now, while the members of the old one still answer."""
     topology = calm([SERVICE], [said(0, SERVICE)])

@@ -318,6 +318,7 @@ class Watch:
             self.endpoint = problem.endpoint or self.endpoint
             raise
         self.endpoint = self._connection.endpoint
+        self._caller.nodes.topology.placed(self._connection.node_id, self._loop.time())
 
     async def _dial(self, avoid: set[str]) -> WatchConnection:
         nodes, deadline = self._caller.nodes, Deadline(self._caller.settings.connect_timeout_s)

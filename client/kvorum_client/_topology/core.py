@@ -241,6 +241,11 @@ class Topology:
             node.lively_until = now + 2 * LIVELY_S
         self._changed_at = now
 
+    def placed(self, node_id: int | None, now: float) -> None:
+        """A watch begins to wait at a node. If a change came a moment ago, the program takes turns, as with a lock."""
+        if now < self._changed_at + PROBE_S and (node := self.nodes.get(node_id)):
+            node.lively_until = now + 2 * LIVELY_S
+
     def called(self, calls: int, now: float) -> None:
         """So many calls of the program were answered since the core was last told."""
         self._calls += calls
