@@ -45,3 +45,11 @@ def test_readme_has_the_limits_of_the_contract():
     assert not missing_in_readme(
         f"a key may have {key_kib:g} KiB, a value {value}, and a transaction {transaction} or {operations} writes"
     )
+
+
+def test_capacity_page_has_the_requests_of_the_chart():
+    """The page says which fleet the chart's default is for."""
+    (_, cpu, memory), *_ = rows("operations/capacity.md", "up to 100 programs")
+
+    values = (ROOT / "helm/kvorum/values.yaml").read_text(encoding="utf-8")
+    assert f"\nresources:\n  requests:\n    cpu: {cpu}\n    memory: {memory}\n" in values
