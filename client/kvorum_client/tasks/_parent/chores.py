@@ -189,6 +189,5 @@ class Chores:
             self._bring_forward(("schedule", key.name), now)
         elif key.kind is schema.REVIEW and key.time == joins.NEVER:
             self._bring_forward(("survey", ""), now + 1)
-        elif key.kind is schema.REVIEW:  # new followers are listed together, at whole multiples of their first pause
-            pause_s = -key.time % joins.REVIEW_S[0] if key.get("why") == "again" else 0
-            self._bring_forward(("review", ""), max(key.time + pause_s, now))
+        elif key.kind is schema.REVIEW:
+            self._bring_forward(("review", ""), max(key.time, now))

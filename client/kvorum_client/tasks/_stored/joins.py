@@ -355,11 +355,9 @@ async def review(store: Store, tr: Transaction, now: float) -> float:
         return math.inf
     if (first := store.parse(head[0].key)).time > now:
         return first.time
-    if _is_routine(first):
+    if _is_routine(first, now):
         keys = [key for key, _ in await tr.snapshot.get_range(begin, end, limit=FOLLOWERS)]
-        await _review_many(
-            store, tr, [key for key in keys if _is_routine(each := store.parse(key)) and each.time <= now]
-        )
+        await _review_many(store, tr, [key for key in keys if _is_routine(store.parse(key), now)])
     else:  # it may fill the commit
         tr.add_read_conflict_key(head[0].key)
         tr.delete(head[0].key)
@@ -368,8 +366,11 @@ async def review(store: Store, tr: Transaction, now: float) -> float:
     return 0
 
 
-def _is_routine(asked: schema.Key) -> bool:
-    return asked.get("why") in {"expires", "again"} and damage.is_name(asked.id)
+def _is_routine(asked: schema.Key, now: float) -> bool:
+    """Whether a review can share a commit now. New followers are listed ahead of their time, so that batches fill."""
+    if not damage.is_name(asked.get("id")):
+        return False
+    return asked.time < NEVER if asked.get("why") == "again" else asked.get("why") == "expires" and asked.time <= now
 
 
 async def _review_many(store: Store, tr: Transaction, keys: list[bytes]) -> None:
