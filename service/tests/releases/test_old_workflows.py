@@ -20,6 +20,8 @@ def test_old_workflows_show_what_they_showed_and_are_finished(release, tmp_path,
     with kvorum.connect(url) as db:
         app = orders.tasks_of(db)
         jobs = {name: app.job(job["id"]) for name, job in expected["jobs"].items()}
+        # Its time has run out since the release showed it.
+        expected["jobs"]["expired"] |= {"state": "cancelled", "error_message": "it expired before it began"}
         assert orders.contents(app) == expected
         assert jobs["packing"].info().progress == {"packed": 1, "of": 3}
         assert [each.error.split()[-1] for each in jobs["dead"].info().errors] == ["1", "2", "3"]

@@ -5,10 +5,13 @@ from __future__ import annotations
 import asyncio
 import functools
 import itertools
+from collections import Counter
 
 import pytest
 
 import kvorum
+from kvorum_client._connections.connection import Connection
+from kvorum_client._connections.watching import WatchConnection
 from kvorum_client.recipes import jobs
 from kvorum_client.tasks._parent import engine
 from kvorum_client.tasks._parent.engine import Engine, LoopExecutor
@@ -25,6 +28,21 @@ def clock(monkeypatch):
     monkeypatch.setattr(jobs, "new_id", lambda: f"{next(ids):08}")
     monkeypatch.setattr(jobs, "wall", made := Clock())
     return made
+
+
+@pytest.fixture
+def sent(monkeypatch):
+    """Requests by method, without renewals and questions about the nodes."""
+    counts, call, watch = Counter(), Connection.call, WatchConnection.watch
+
+    def counting(connection, method, *arguments, **options):
+        if method.name not in {"getStatus", "renewLease"}:
+            counts[method.name] += 1
+        return call(connection, method, *arguments, **options)
+
+    monkeypatch.setattr(Connection, "call", counting)
+    monkeypatch.setattr(WatchConnection, "watch", lambda *arguments: counts.update(["watch"]) or watch(*arguments))
+    return counts
 
 
 def simulated(story):

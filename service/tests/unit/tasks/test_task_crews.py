@@ -8,10 +8,10 @@ import pytest
 
 from kvorum_client.tasks._parent.crew import FRONT
 from kvorum_client.tasks._stored import schema
-from tests.unit.tasks import programs, test_task_requests
+from tests.unit.tasks import programs
 from tests.unit.tasks.programs import Program, simulated
 
-clock, sent = programs.clock, test_task_requests.sent
+clock, sent = programs.clock, programs.sent
 
 
 async def crew_of(site, count, roster="blocking", **options):
@@ -37,6 +37,7 @@ async def test_job_wakes_only_the_front_of_a_crew(site, sent, delay, slots, most
 
 @simulated
 async def test_each_job_finds_the_next_free_worker(site):
+    """A worker that is full passes its place on before anybody would glance."""
     workers, program = await crew_of(site, 12), Program(site, "a")
     for number in range(12):
         await program.nap.aenqueue(number, 60)
@@ -46,6 +47,7 @@ async def test_each_job_finds_the_next_free_worker(site):
 
 @simulated
 async def test_backlog_reaches_all_workers(site):
+    """Thirty resting workers need no more than a few rounds."""
     workers = await crew_of(site, 30)
     await Program(site, "a").fill(range(30), seconds=60)
     await site.until(lambda: all(each.inside for each in workers), 1.5)
@@ -53,6 +55,7 @@ async def test_backlog_reaches_all_workers(site):
 
 @simulated
 async def test_job_begins_while_the_whole_front_hangs(site):
+    """The fourth worker glances at the queue long before any lease ends."""
     for worker in (await crew_of(site, 6))[:FRONT]:
         site.cut(worker.name)
     assert await (await Program(site, "a").nap.aenqueue(1)).aresult(2) == 1
@@ -69,6 +72,7 @@ async def test_chores_pass_on_from_workers_that_hang(site, count, ttl, within_s)
 
 @simulated
 async def test_stopping_workers_hand_over_while_their_jobs_run_on(site):
+    """The fourth worker lines up a delayed job, although the first three still have their leases."""
     workers, program = await crew_of(site, FRONT + 1, "chores"), Program(site, "a")
     jobs = await program.fill(range(FRONT + 1), seconds=60)
     await site.until(lambda: all(each.inside for each in workers))
@@ -81,6 +85,7 @@ async def test_stopping_workers_hand_over_while_their_jobs_run_on(site):
 
 @simulated
 async def test_worker_with_another_task_relies_on_nobody(site):
+    """Its crew is its own, however many older workers are idle."""
     await crew_of(site, 12)
     newer = Program(site, "newer")
     task = newer.app.task(name="new")(newer._nap)

@@ -59,6 +59,7 @@ async def listed(program, states=STATES):
 @pytest.mark.parametrize("state", ["waiting", "delayed", "running", "held"])
 @simulated
 async def test_damaged_job_runs_once_or_ends_with_a_reason(site, state, seed):
+    """The worker lives, a sound job runs, and the counts end at zero."""
     program = Program(site, "a", attempts=1)
     harms, sound = await spoil(program, state, seed), await program.plain.aenqueue("sound")
     await program.work(slots=10)
@@ -80,6 +81,7 @@ async def test_damaged_job_runs_once_or_ends_with_a_reason(site, state, seed):
 @pytest.mark.parametrize("state", ["waiting", "delayed", "running", "held"])
 @simulated
 async def test_damaged_jobs_are_listed_and_cancelled(site, state):
+    """No worker is needed, and no entry stays behind to run later."""
     program = Program(site, "a")
     harms = await spoil(program, state, "cancel")
     found = await listed(program)
@@ -106,6 +108,7 @@ def test_any_value_of_any_field_leaves_a_record_that_loads_unchanged():
 @pytest.mark.parametrize("is_watching", [False, True])
 @simulated
 async def test_job_under_another_key_than_its_fields_name_runs_once(site, is_watching):
+    """The worker may meet the key in a read or in its watch."""
     program = Program(site, "a")
     store, ranks = program.app.store, [("", 0, 1), ("", 0, 1.5), ("", 7, "soon"), (None, 0, 1), (3,), ("other", 0, 1)]
 
@@ -137,6 +140,7 @@ async def enqueue_padded(program, value, size, **options):
 
 @simulated
 async def test_huge_job_becomes_a_dead_letter(site, caplog):
+    """The log says why, and the next job runs."""
     program = await Program(site, "a").work()
     job = await enqueue_padded(program, "huge", damage.RECORD_BYTES_MAX)
 

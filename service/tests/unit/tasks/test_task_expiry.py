@@ -10,15 +10,16 @@ import pytest
 import kvorum
 from kvorum_client.tasks._stored import schema
 from kvorum_client.tasks._stored.store import number
-from tests.unit.tasks import programs, test_task_requests
+from tests.unit.tasks import programs
 from tests.unit.tasks.programs import DAY, simulated
 from tests.unit.tasks.workflows import Program
 
-clock, sent = programs.clock, test_task_requests.sent
+clock, sent = programs.clock, programs.sent
 
 
 @simulated
 async def test_expired_job_is_cancelled_without_a_worker(site):
+    """Its handle ends, its key is free, and a retry requeues it."""
     program = Program(site, "a", expires=1)
     retried, cancelled, keyed = [await program.plain.using(key=each).aenqueue(each) for each in ("retried", "c", "k")]
     with pytest.raises(kvorum.JobFailedError, match="expired"):
@@ -36,6 +37,7 @@ async def test_expired_job_is_cancelled_without_a_worker(site):
 @pytest.mark.parametrize(("expires", "state"), [(None, "done"), (60, "done"), (2, "cancelled")])
 @simulated
 async def test_holder_of_a_key_lasts_as_long_as_the_job_that_it_keeps_out(site, expires, state):
+    """A request just before the holder's expiry is not lost."""
     program = Program(site, "a")
     holder = await program.plain.using(key="k", expires=1).aenqueue(1)
     assert (await program.plain.using(key="k", expires=expires).aenqueue(1)).id == holder.id
@@ -63,6 +65,7 @@ async def test_lanes_keep_the_order_of_priorities(site, expiring):
 @pytest.mark.parametrize("limit", [None, 1])
 @simulated
 async def test_expired_backlog_takes_few_commits_and_leaves_a_trace(site, sent, caplog, limit):
+    """The log and the queue's total have each job once."""
     program = Program(site, "a", limit=limit)
     await program.fill(range(450), program.plain.using(expires=0.1))
     fresh = await program.plain.using(expires=DAY).aenqueue("fresh")

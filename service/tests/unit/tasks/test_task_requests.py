@@ -3,34 +3,16 @@
 from __future__ import annotations
 
 import asyncio
-from collections import Counter
 
 import pytest
 
 import kvorum
-from kvorum_client._connections.connection import Connection
-from kvorum_client._connections.watching import WatchConnection
 from kvorum_client.tasks._api import handles
 from kvorum_client.tasks._parent import slots
 from tests.unit.tasks import programs
 from tests.unit.tasks.programs import Program, simulated
 
-clock = programs.clock
-
-
-@pytest.fixture
-def sent(monkeypatch):
-    """Requests by method, without renewals and questions about the nodes."""
-    counts, call, watch = Counter(), Connection.call, WatchConnection.watch
-
-    def counting(connection, method, *arguments, **options):
-        if method.name not in {"getStatus", "renewLease"}:
-            counts[method.name] += 1
-        return call(connection, method, *arguments, **options)
-
-    monkeypatch.setattr(Connection, "call", counting)
-    monkeypatch.setattr(WatchConnection, "watch", lambda *arguments: counts.update(["watch"]) or watch(*arguments))
-    return counts
+clock, sent = programs.clock, programs.sent
 
 
 @pytest.fixture

@@ -13,8 +13,10 @@ import weakref
 import pytest
 
 import kvorum
+from kvorum_client._connections import watching
 from kvorum_client._connections.pool import NodePool
 from kvorum_client.tasks._api import waiters
+from kvorum_client.toolkit import WATCH_WAIT_S
 from tests.unit.tasks import programs
 from tests.unit.tasks.programs import Program, simulated
 
@@ -59,7 +61,7 @@ async def test_waiters_come_and_go_on_a_few_connections(site, dialled):
     await program.queue.apurge()
     ends = await asyncio.wait_for(asyncio.gather(*waits), 5)
     assert (ends.count(kvorum.JobFailedError), ends.count(kvorum.JobNotFoundError)) == (23, 247)
-    await asyncio.sleep(waiters.LINGER_S + 1)
+    await asyncio.sleep(waiters.LINGER_S + watching.LINGER_S + WATCH_WAIT_S + 1)
     assert all(each.retired for each in dialled)
 
 

@@ -8,11 +8,11 @@ import pytest
 
 from kvorum_client.tasks._stored import joins, steps
 from kvorum_client.tasks._stored.records import Options, Outcome
-from tests.unit.tasks import programs, test_task_requests
+from tests.unit.tasks import programs
 from tests.unit.tasks.programs import DAY, simulated
 from tests.unit.tasks.workflows import Program
 
-clock, sent = programs.clock, test_task_requests.sent
+clock, sent = programs.clock, programs.sent
 
 
 @pytest.mark.parametrize("dies_after_s", [0, 1])
@@ -35,6 +35,7 @@ async def test_dead_follower_keeps_all_results(site, dies_after_s):
 
 @simulated
 async def test_follower_that_is_cancelled_before_a_worker_runs_keeps_all_results(site):
+    """It has more predecessors than its enqueue marks."""
     program, values = Program(site, "a", keep=1), [*range(2 * joins.MARKS + 5)]
     last = await program.gather.using(after=await program.fill(values, program.plain.using(delay=1))).aenqueue()
     await last.acancel()
