@@ -46,6 +46,7 @@ READS: Final[dict[str, Answer]] = {
     "search": keys.search,
     "key": keys.key,
     "count": keys.count,
+    "size": keys.size,
     "changes": history.changes,
     "history": history.earlier_values,
     "earlier": history.earlier_value,

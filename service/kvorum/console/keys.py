@@ -115,3 +115,15 @@ async def count(question: Question) -> dict[str, Any]:
         counted, position = await question.inspector.count(position, end, version, COUNTED_KEYS - total)
         total += counted
     return {"count": total, "more": position is not None}
+
+
+async def size(question: Question) -> dict[str, Any]:
+    """The bytes of the next keys and values of a folder, and where to go on. Nodes keep no sizes of ranges."""
+    spans = tree.within(await question.spans(question.folder().span, question.family), question.hex("from"))
+    for span in spans:
+        keys, has_more = await question.inspector.keys(*span, await question.version(), SEARCH_STEP_KEYS)
+        if pairs := [*zip(keys, await question.inspector.describe(keys), strict=False)]:
+            is_last = not has_more and len(pairs) == len(keys) and span == spans[-1]
+            total = sum(len(name) + len(found.value) for name, found in pairs if found.found)
+            return {"bytes": total, "next": None if is_last else (pairs[-1][0] + b"\0").hex()}
+    return {"bytes": 0, "next": None}

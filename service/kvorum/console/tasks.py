@@ -13,9 +13,9 @@ from kvorum.console.coordination import readable
 from kvorum.console.question import invalid
 from kvorum_client.database._aio.codecs import CODECS
 from kvorum_client.subspace import Subspace
-from kvorum_client.tasks._stored import joins, schema, tally, totals
+from kvorum_client.tasks._stored import damage, joins, schema, tally, totals
 from kvorum_client.tasks._stored.records import STATES
-from kvorum_client.tasks._stored.store import COUNTED, TASKS, Store
+from kvorum_client.tasks._stored.store import COUNTED, TASKS, Store, number
 from kvorum_client.tuples import unpack
 
 if TYPE_CHECKING:
@@ -49,7 +49,11 @@ def _in_transaction(step: Step) -> Callable[[Question], Awaitable[dict[str, Any]
         store = Store(Subspace(elements[:-1]), CODECS["bytes"])
         with readable():
             found = await question.client.run(partial(step, question, store), attempts=5)
-        return found | {"path": tree.path_of_folder(folder, question.home)[:-1], "now": time.time()}
+        path, home = (
+            tree.path_of_folder(folder, question.home)[:-1],
+            tree.path_of_folder(question.home, tree.Folder(b"")),
+        )
+        return found | {"path": path, "home": home, "now": time.time()}
 
     return answer
 
@@ -103,10 +107,13 @@ async def by_task(question: Question, store: Store, tr: Transaction) -> dict[str
     names = await store.queues(tr)
     if (queue := question.text("queue") or next(iter(names), None)) is None:
         return {"queue": None}
+    found = await totals.read(store, tr, queue)
+    done = number(await tr.get(schema.COUNT.key(store.space, queue, "done")))
     return {
+        "untallied": done - sum(figures["done"] for figures in found.values()),
         "queue": queue,
         "queues": sorted({*names[: totals.SCANNED], queue}),
-        "rows": [{"task": task} | figures for task, figures in (await totals.read(store, tr, queue)).items()],
+        "rows": [{"task": task} | figures for task, figures in found.items()],
         "lists": {state: await _count(store, tr, queue, state, b"") for state in COUNTED},
     }
 
@@ -154,6 +161,8 @@ async def job(question: Question, store: Store, tr: Transaction) -> dict[str, An
     names = [each.name for each in await store.workers(tr) if each.id == info.worker]
     errors = [(int(number), at and float(at), str(error)) for number, at, error in info.errors]
     more: dict[str, Any] = {"earlier": errors[:-1], "failures": errors[-1][0] if errors else 0}
+    more |= {"starts": info.starts, "interruptions": info.interruptions}
+    more["meta"] = json.dumps(info.meta, ensure_ascii=False, indent=2) if info.meta else None
     awaited = await joins.waits_for(store, tr, info)
     more |= {"waits_for": awaited[:JOBS_MAX], "awaited": len(awaited)}
     return {"job": _job(question, info, values.shown) | more, "worker": str(names[0]) if names else None}
@@ -164,9 +173,13 @@ async def workers(question: Question, store: Store, tr: Transaction) -> dict[str
     """A page of the workers, each with the number of jobs that it holds."""
     found, following = _page(question, await store.workers(tr), JOBS_MAX)
     rows = []
-    for each in found:
+    stored = await tr.get_many(schema.WORKER.key(store.space, each.id) for each in found)
+    for each, about in zip(found, stored, strict=True):
         spans = [schema.RUNNING.range(store.space, queue, each.id) for queue in each.queues[:QUEUES_MAX]]
-        rows.append(each._asdict() | {"running": sum([await tr.count(*span) for span in spans])})
+        running = sum([await tr.count(*span) for span in spans])
+        rows.append(
+            each._asdict() | {"running": running, "async_slots": (damage.parsed(about, dict) or {}).get("async_slots")}
+        )
     return {"rows": rows, "next": following}
 
 

@@ -81,7 +81,8 @@ export function byTaskView(fields, signal) {
         whole && "These four counts are not refreshed. ",
         open.length > 0 && !whole?.isBusy && [button("Count all", () => countAll(app, { queue, lists })), " "],
         whole && button(whole.isBusy ? "Stop" : "Refresh", set(() => (whole = null)))),
-      h("p.muted.foot", "Done, cancelled, failed attempts and run times are all-time figures. They leave out jobs that kvorum 0.4.0 finished."),
+      h("p.muted.foot", "Done, cancelled, failed attempts and run times are all-time figures.",
+        data.untallied > 0 && ` They leave out ${counted(data.untallied, "job")} that kvorum 0.4.0 finished.`),
     ];
   }, { queue: fields.queue }, 10);
 }

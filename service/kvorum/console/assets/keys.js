@@ -2,9 +2,9 @@
 
 import { h } from "./dom.js";
 import {
-  action, badge, bytes, card, confirm, count, counted, empty, field, heading, icon, lifetime, link, loaded, names, pager, preview, table,
+  action, badge, button, bytes, card, confirm, count, counted, empty, field, heading, icon, lifetime, link, loaded, names, pager, preview, table,
 } from "./parts.js";
-import { ask, follow, insist, notify, resource } from "./state.js";
+import { ask, follow, insist, notify, resource, state } from "./state.js";
 import { FORMS } from "./value.js";
 
 const CHANGES_SHOWN = 30;
@@ -32,14 +32,36 @@ export function keysView(fields, signal) {
     const heard = [...news.events, ...(news.missed ? [{ type: "missed" }] : [])];
     changes = [...heard.map((event) => ({ ...event, at: Date.now() })).reverse(), ...changes].slice(0, CHANGES_SHOWN);
   });
+  const sizes = new Map();
+  let isMeasuring = false;
+  const subspaces = () => page.data.rows.map((each) => each.path.at(-1).folder).filter(Boolean);
+  /** Read the listed subspaces in turns, so that a huge one holds up no other. */
+  async function measure() {
+    isMeasuring = true;
+    const left = subspaces().map((id) => [id, { bytes: 0 }]);
+    try {
+      while (left.length && !signal.aborted) {
+        const [id, sum] = left.shift();
+        const more = await ask("size", { folder: id, family, from: sum.next });
+        sizes.set(id, { bytes: sum.bytes + more.bytes, next: more.next });
+        if (more.next) left.push([id, sizes.get(id)]);
+        state.draw();
+      }
+    } catch (error) {
+      notify(error.text);
+    }
+    isMeasuring = false;
+    state.draw();
+  }
   const draw = (data) => [
     h("div.toolbar", breadcrumbs(data, family), searchForm(fields, !folder)),
     h("div.split", { class: text && "single" },
-      card(null, null, rows(page, fields, changes), pager("keys", fields, data.next, text && "Search on")),
+      card(null, null, rows(page, fields, changes, sizes), pager("keys", fields, data.next, text && "Search on")),
       !text && feed(changes, family, page.error)),
   ];
   const tools = () => page.data && [
     folder?.[0] === "t" && h("a.button", { href: link("queues", { folder }) }, "Queues in here"),
+    subspaces().length > 0 && button(isMeasuring ? "Measuring…" : "Measure sizes", measure, { disabled: isMeasuring }),
     action("New key", () => create(fields, page.data), { class: "primary" }),
     !text && page.data.path.length > 0 && action("Delete subspace", () => clear(fields, page.data.path), { class: "danger" }),
   ];
@@ -58,7 +80,7 @@ function searchForm({ folder, family, text }, isTop) {
     h("button", "Search"));
 }
 
-function rows(page, { family, text }, changes) {
+function rows(page, { family, text }, changes, sizes) {
   const { rows: found, searched, next } = page.data;
   const fresh = new Set(changes.filter((event) => Date.now() - event.at < FRESH_MS).map(({ path }) => path?.[0]?.key ?? path?.[0]?.folder));
   const scope = text && `Searched ${counted(searched, "key")}${next ? "; there are more." : ", to the end."}`;
@@ -73,7 +95,8 @@ function rows(page, { family, text }, changes) {
       cells: [
         h("a.entry", { href: linkTo(step, family) }, icon(step.key ? "keys" : "folder"), names(each.path),
           !step.key && h("span.unseen", " (subspace)")),
-        preview(each), lifetime(each, page), each.size !== undefined && bytes(each.size),
+        preview(each), lifetime(each, page),
+        sizes.has(id) ? bytes(sizes.get(id).bytes) + (sizes.get(id).next ? "+" : "") : each.size !== undefined && bytes(each.size),
       ],
     };
   };

@@ -20,7 +20,7 @@ const CHANGES = {
 };
 
 const capital = (word) => word[0].toUpperCase() + word.slice(1);
-const place = (path) => (path.length ? names(path) : "no subspace");
+const place = (path, home = []) => (home.length + path.length ? names([...home, ...path]) : "no subspace");
 const lastLine = (error) => error.trim().split("\n").at(-1);
 export const exact = (seconds) => (seconds < 1 ? `${Math.max(0, Math.round(seconds * 1000))} ms` : seconds < 10 ? `${rounded(seconds)} s` : duration(seconds));
 const attempts = (job) => (job.attempts_max === null ? job.attempts : `${job.attempts} of ${job.attempts_max}`);
@@ -73,15 +73,15 @@ export function section(view, request, fields, signal, draw, asked = { from: Num
   return {
     get main() { return list ?? search; },
     draw: () => [
-      heading("Tasks", list?.data ? ["In ", place(list.data.path), state.editing ? "." : ". Allow edits to retry, cancel or pause."] : "Functions that workers run.",
+      heading("Tasks", list?.data ? ["In ", place(list.data.path, list.data.home), state.editing ? "." : ". Allow edits to retry, cancel or pause."] : "Functions that workers run.",
         app && jobSearch(app)),
       search.data?.apps.length > 1 &&
-        h("ul.sections", { "aria-label": "Subspaces" }, search.data.apps.map((each) => tab(view, place(each.path), each.app === app, { app: each.app }))),
+        h("ul.sections", { "aria-label": "Subspaces" }, search.data.apps.map((each) => tab(view, place(each.path, list?.data?.home), each.app === app, { app: each.app }))),
       app && h("ul.sections", { "aria-label": "Lists" }, Object.entries(SECTIONS).map(([name, title]) => tab(name, title, name === view))),
       list
         ? loaded(list, (data) => card(null, null, draw(data, app, list), pager(view, { ...fields, app }, data.next)))
         : loaded(search, none),
-      search.data?.complete === false && h("p.muted", "Some subspaces were not searched. If one is missing, open it under Keys and choose Queues in here."),
+      !app && search.data?.complete === false && h("p.muted", "Some subspaces were not searched. If your tasks are in one, open it under Keys and choose Queues in here."),
     ],
   };
 }
@@ -126,7 +126,7 @@ export const workersView = (fields, signal) => section("workers", "workers", fie
       [h("strong", h("bdi", worker.name)), h("div.mono.muted", worker.id)],
       worker.alive ? badge("good dot", "alive") : badge("critical dot", "dead"),
       [worker.queues].flat().map((queue, index) => [index > 0 && ", ", h("a", { href: link("jobs", { app, queue, state: "running" }) }, h("bdi", queue))]),
-      count(worker.running), count(worker.slots), when(worker.started_at, now),
+      count(worker.running), worker.async_slots ? `${count(worker.slots)} + ${count(worker.async_slots)} async` : count(worker.slots), when(worker.started_at, now),
     ],
   });
   return rows.length
@@ -237,7 +237,8 @@ export function jobView({ app, id }, signal) {
       crumbs(app, path, h("a", { href: link("jobs", { app, queue: job.queue, state: job.state }) }, h("bdi.names", job.queue)), h("bdi.names", job.id)),
       card(h("bdi", job.task), badge(TONES[job.state] + " dot", job.state),
         h("dl.facts",
-          fact("Attempts", attempts(job)), fact("Priority", job.priority), fact("Enqueued", when(job.enqueued_at, now)),
+          fact("Attempts", attempts(job)), fact("Starts", job.starts > Number(job.attempts) && count(job.starts)),
+          fact("Priority", job.priority), fact("Enqueued", when(job.enqueued_at, now)),
           fact("Due", job.held && job.due_at < now ? `after ${counted(job.after, "job")}` : when(job.due_at, now)),
           fact("Expires", job.expires_at && job.started_at === null && job.finished_at === null && when(job.expires_at, now)), fact("Waited", hasRun && exact(job.started_at - job.due_at)),
           fact("Started", job.started_at && when(job.started_at, now)),
@@ -252,6 +253,9 @@ export function jobView({ app, id }, signal) {
             badge(TONES[each.state] ?? "critical", each.state ?? "gone"),
           ],
         })))),
+      job.meta && card("Meta", null, h("pre.value-box", { tabindex: 0, role: "group", "aria-label": "Meta" }, job.meta)),
+      job.interruptions.length > 0 && card("Interruptions", h("span.muted", "These starts used no attempt"),
+        table(["Reason.title", "Number.num", "When.num"], job.interruptions.map(([number, at, reason]) => ({ key: number, cells: [h("bdi", reason), count(number), when(at, now)] })))),
       job.progress && card("Progress", null, h("pre.value-box", { tabindex: 0, role: "group", "aria-label": "Progress" }, job.progress)),
       job.error && card("Last error", null, h("pre.value-box", { tabindex: 0, role: "group", "aria-label": "Last error" }, job.error)),
       job.earlier.length > 0 && card("Earlier errors", job.failures > job.earlier.length + 1 && h("span.muted", `of ${counted(job.failures, "failure")}`),

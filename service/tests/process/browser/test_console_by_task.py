@@ -22,7 +22,7 @@ def test_operator_goes_from_a_task_to_the_errors_of_its_job(ops, root):
 
     resize = app.task(name="images.resize")(lambda seconds: time.sleep(seconds) or seconds)
     rare = app.task(name="__proto__")(lambda: None)
-    flaky.enqueue()
+    flaky.using(meta={"title": MARKUP}).enqueue()
     done = resize.enqueue(0.11)
     EagerWorker().run(app)
     app.db.run(lambda tr: [resize.using(tr=tr).enqueue(0) for _ in range(1001)])
@@ -38,6 +38,7 @@ def test_operator_goes_from_a_task_to_the_errors_of_its_job(ops, root):
     expect(ops.cell("images.resize", "Waiting")).to_have_text("1,000+")
     expect(ops.cell("images.resize", "Done")).to_have_text("1")
     expect(ops.cell(MARKUP, "Failed attempts")).to_have_text("3")
+    expect(ops.main).not_to_contain_text("0.4.0")
     inspect("by-task")
     ops.button("Count all").click()
     expect(ops.cell("images.resize", "Waiting")).to_have_text("1,001")
@@ -53,6 +54,7 @@ def test_operator_goes_from_a_task_to_the_errors_of_its_job(ops, root):
     ops.follow("Tasks", "By task", "1 dead", MARKUP)
     expect(ops.main.get_by_role("group", name="Last error")).to_contain_text("call 3")
     expect(ops.main.get_by_role("group", name="Progress")).to_contain_text('{"step": ')
+    expect(ops.main.get_by_role("group", name="Meta")).to_contain_text('"title": ')
     ops.main.locator("summary", has_text="Failure 1").click()
     expect(ops.main.get_by_role("group", name="Failure 1")).to_contain_text("Traceback")
     inspect("job-with-errors", "call 2")
@@ -63,3 +65,13 @@ def test_operator_goes_from_a_task_to_the_errors_of_its_job(ops, root):
     ops.shows(follower.id)
     expect(ops.cell("__proto__", "State")).to_have_text("waiting")
     inspect("job-that-waits", "1 of 2 jobs not done")
+
+
+def test_operator_finds_the_large_subspace(ops, root):
+    """It has more keys than one request reads."""
+    (space := root / "sizes").set_many({("large", number): "x" * 2000 for number in range(600)} | {("small", 1): "x"})
+    ops.page.goto(f"{ops.address}#/keys?folder=t{space.db.space.prefix.hex()}")
+    ops.button("Measure sizes").click()
+    expect(ops.rows.first).to_contain_text("1.2 MiB")
+    expect(ops.rows.last).to_contain_text(" B")
+    ops.inspect("sizes")

@@ -118,3 +118,13 @@ async def test_count_stops_at_its_limit(page, db, monkeypatch) -> None:
     await db.set_many({(name, number): 1 for name, many in (("a", 10), ("b", 11)) for number in range(many)})
     assert await page.ask("count", folder=folder("a")) == {"count": 10, "more": False}
     assert await page.ask("count", folder=folder("b")) == {"count": 10, "more": True}
+
+
+async def test_size_of_a_subspace_is_read_in_steps(page, db, monkeypatch) -> None:
+    """It counts keys and values, and nothing of a neighbour."""
+    monkeypatch.setattr("kvorum.console.keys.SEARCH_STEP_KEYS", 4)
+    await db.set_many({(name, number): "x" * 98 for name in "ab" for number in range(1, 11)})
+    steps = [await page.ask("size", folder=folder("a"))]
+    while steps[-1]["next"]:
+        steps.append(await page.ask("size", folder=folder("a"), **{"from": steps[-1]["next"]}))
+    assert [step["bytes"] for step in steps] == [4 * 105, 4 * 105, 2 * 105]
