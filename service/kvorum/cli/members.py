@@ -13,13 +13,13 @@ import typer
 from kvorum.admin.client import NO_CLUSTER, AdminError
 from kvorum.cli.declare import command
 from kvorum.cli.http_ports import end
-from kvorum.cli.nodes import Asked, newest_view, without_leader
+from kvorum.cli.nodes import Asked, ask, newest_view, without_leader
 from kvorum.cli.output import console, fail, print_json, read_endpoint, read_endpoints, say_waiting, show_behind
 from kvorum.cli.target import Target, cluster, timeout_option
 from kvorum.core.exit_codes import ExitCode
 
 if TYPE_CHECKING:
-    from collections.abc import Mapping, Sequence
+    from collections.abc import Callable, Mapping, Sequence
 
 ANSWER_MARGIN_S: Final = 5.0
 """Added to the command's timeout when waiting for a node, so that the node's own answer is shown."""
@@ -125,7 +125,7 @@ def replace_member(
 @command("leader show", _QUICK)
 def show_leader(target: Target) -> int:
     """Show the leader, as known to the first node that answers. The exit code is 4 if no leader is known."""
-    document = _members(target)
+    document = _members(target, otherwise=_leader_by_client_ports)
     leader, term = document.get("leader_id"), document.get("term")
     endpoint = document.get("leader_endpoint")
     if target.json:
@@ -149,11 +149,23 @@ def move_leader(
     _done(target, _change(target, "/admin/leader/move", {} if node_id is None else {"node_id": node_id}))
 
 
-def _members(target: Target) -> dict[str, Any]:
+def _leader_by_client_ports(target: Target) -> dict[str, Any] | None:
+    view = newest_view(asyncio.run(ask(target, read_endpoints(target.endpoints))).values())
+    if view is None:
+        return None
+    endpoints = {member.node_id: member.kv_endpoint for member in view.members}
+    endpoint = None if view.leader_id is None else endpoints.get(view.leader_id)
+    return {"leader_id": view.leader_id, "leader_endpoint": endpoint, "term": view.term}
+
+
+def _members(target: Target, otherwise: Callable[[Target], dict[str, Any] | None] = lambda _: None) -> dict[str, Any]:
     read_endpoints(target.endpoints)  # wrong ones are refused also beside --http-endpoints
     try:
         return target.admin(target.timeout + ANSWER_MARGIN_S).get("/admin/members")
     except AdminError as problem:
+        may_be_elsewhere = target.http_endpoints is None and problem.code in NO_CLUSTER  # the HTTP ports were guessed
+        if may_be_elsewhere and (found := otherwise(target)):
+            return found
         end(problem, change=False)
 
 

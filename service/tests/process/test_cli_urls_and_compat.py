@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import socket
 
 import pytest
 from typer.testing import CliRunner
@@ -90,3 +91,14 @@ def test_checks_of_the_first_release_are_there(node):
     names = {"member", "leader", "caught_up", "complete", "disk_space", "log_writable", "serving"}
     assert names <= node.page()["checks"].keys()
     assert "[+]complete ok" in node.http("/readyz?verbose")[1]
+
+
+def test_leader_is_shown_although_the_http_port_is_not_the_usual_one(node, monkeypatch):
+    """The client port knows the leader too. An HTTP port that was named must answer."""
+    usual = run("leader", "show", "-e", node.endpoint).stdout
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        wrong = f"127.0.0.1:{closed.getsockname()[1]}"
+        monkeypatch.setattr("kvorum.cli.http_ports.http_endpoint", lambda _: wrong)
+        assert run("leader", "show", "-e", node.endpoint).stdout == usual != ""
+        assert run("leader", "show", "-e", node.endpoint, "--http-endpoints", wrong).exit_code == 4
