@@ -53,13 +53,15 @@ BUGS: Final = (
 )
 
 _MODEL: Final = ("process/test_task_model.py::test_tasks_do_what_their_model_says",)
+_MEETING: Final = ("process/test_task_model.py::test_features_meet_as_their_model_says",)
+_REAL: Final = "only the model with real workers draws these features"
 
 MODEL_BUGS: Final = (
     Bug(
         "crash charged to bystanders",
         0,
         "Every job of a child that has crashed loses an attempt.",
-        (Edit(f"{_TASKS}._processes.children:_Child.is_ended_by", (("self.given == 1", "self.given >= 1"),)),),
+        (Edit(f"{_TASKS}._processes.link:Link.is_ended_by", (("self.given == 1", "self.given >= 1"),)),),
         tests=_MODEL,
         reason="simulated workers have no processes",
     ),
@@ -70,5 +72,67 @@ MODEL_BUGS: Final = (
         (Edit(f"{_TASKS}._stored.store:Store.put", ((' and holder["id"] != caller', ""),)),),
         tests=_MODEL,
         reason="simulated jobs have no keys",
+    ),
+    Bug(
+        "arrival kills a busy job",
+        0,
+        "A child is killed because a new job cannot begin there.",
+        (
+            Edit(
+                f"{_TASKS}._processes.children:Children._for_async",
+                (("not each.moved", "not each.moved or self._kill(each)"),),
+            ),
+        ),
+        tests=_MEETING,
+        reason=_REAL,
+    ),
+    Bug(
+        "deploy leaves no trace",
+        0,
+        "A job that goes back after it has begun records nothing.",
+        (Edit(f"{_TASKS}._stored.steps:ended", (("if outcome.error:", "if False:"),)),),
+        tests=_MEETING,
+        reason=_REAL,
+    ),
+    Bug(
+        "stop becomes a result",
+        0,
+        "An async task that catches its worker's stop ends its job.",
+        (Edit(f"{_TASKS}._attempt.running:_unless_stopped", (("if is_stopped():", "if False:"),)),),
+        tests=_MEETING,
+        reason=_REAL,
+    ),
+    Bug(
+        "long report fails its job",
+        0,
+        "An unfit progress report raises inside the task.",
+        (Edit(f"{_TASKS}._attempt.progress:report_progress", (("progress.skip(problem)", "raise"),)),),
+        tests=_MEETING,
+        reason=_REAL,
+    ),
+    Bug(
+        "expired job holds its key",
+        0,
+        "An enqueue returns a job that will never run.",
+        (Edit(f"{_TASKS}._stored.store:Store._holder", (("not joins.is_expired(holder)", "True"),)),),
+        tests=_MEETING,
+        reason=_REAL,
+    ),
+    Bug(
+        "expiring job goes first",
+        0,
+        "Jobs with an expiry overtake higher priorities.",
+        (
+            Edit(
+                f"{_TASKS}._parent.line:Line._first",
+                (
+                    ('record: view.ranks[record["id"]]', 'record: "expires" not in record'),
+                    ("group, limit)", "group, PAGE)"),
+                ),
+            ),
+            Edit(f"{_TASKS}._parent.line:_View.next_of", ((" <= last", ""),)),
+        ),
+        tests=_MEETING,
+        reason=_REAL,
     ),
 )

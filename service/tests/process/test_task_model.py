@@ -3,17 +3,21 @@ The public API of tasks against a model, with real workers whose tasks also cras
 
 A seed chooses the calls of each round. They are made while the queue is paused, so the model knows their answers. Then
 the workers run the jobs in any order. Whatever shares a child with a bad job must end as if it had run alone.
+
+In `Meeting` each job draws all its features, while workers are absent, have wrong clocks and are stopped.
 """
 
 from __future__ import annotations
 
 import itertools
+import math
 import os
 import random
 import runpy
 from collections import Counter
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -152,6 +156,8 @@ class Model:
         for job in self.jobs:
             info = job.handle.info()
             assert (info.state, info.attempts) == (job.state, job.attempts), f"a {job.task} was charged: {info.error}"
+            # A child may end between the start of a job and the first line of its task.
+            assert job.task != "bystander" or info.starts >= self.lines("runs").count(job.name), "a start is missing"
             assert info.result == (job.name if job.state == "done" else None)
             assert job.state != "dead" or job.error in info.error
         effects = {key[1]: count for key, count in self.app.db.items("effect")}
@@ -160,17 +166,131 @@ class Model:
         assert self.queue.stats().dead == sum(job.state == "dead" for job in self.jobs)
 
 
-def examine(folder, seed, *, workers, rounds):
-    """The workers have the seeded bugs that this process has."""
+@dataclass
+class Drawn:
+    name: str
+    task: str
+    gate: str
+    key: str | None = None
+    priority: int = 0
+    expires: float = math.inf
+    """Seconds from the enqueue; less than 0 if it has expired already."""
+    after: tuple = ()
+    handle: kvorum.JobHandle = None
+
+    def is_dropped(self, clock_error_s):
+        return self.expires < clock_error_s or any(each.is_dropped(clock_error_s) for each in self.after)
+
+
+class Meeting(Model):
+    def draw(self):
+        pick = self.chance.choice
+        soft = pick((None, None, None, 600, 600, 0.5))
+        return Drawn(
+            next(self.names),
+            f"{pick(('drawn', 'adrawn'))} {pick((None, None, 1))} {soft}",
+            gate="never" if soft == 0.5 else pick((".", "gate")),
+            key=pick((None, "a")),
+            priority=pick((-1, 0, 1)),
+            expires=pick((math.inf, math.inf, math.inf, -60, 3600, 86_400, 86_400)),
+            after=self.chance.sample(self.jobs, min(pick((0, 0, 0, 1, 2)), len(self.jobs))),
+        )
+
+    def put(self, job):
+        same = (each for each in self.jobs if job.key and (each.task, each.key) == (job.task, job.key))
+        # Only a worker tells some followers of an expiry, so the model asks for their state.
+        holder = next((each for each in same if each.expires > 0 and each.handle.info().state not in FINISHED), None)
+        expires = datetime.fromtimestamp(1, UTC) if job.expires < 0 else job.expires if job.expires < math.inf else None
+        options = {"key": job.key, "priority": job.priority, "after": [each.handle for each in job.after]}
+        job.handle = self.app.tasks[job.task].using(expires=expires, **options).enqueue(job.name, job.gate)
+        if holder:
+            assert job.handle.id == holder.handle.id, "a key was not honoured"
+            holder.expires = max(holder.expires, job.expires)
+        else:
+            assert job.handle.id not in {each.handle.id for each in self.jobs}, "an expired job has kept its key"
+            self.jobs.append(job)
+
+    def arrive_beside_a_hog(self):
+        hog = self.app.tasks["hog"].enqueue("hog", "hog gate")
+        until(lambda: "hog" in self.lines("runs"))
+        self.app.tasks["hog"].enqueue("arrival", ".").result(WAIT_S)
+        (self.folder / "hog gate").touch()
+        hog.result(WAIT_S)
+        assert self.lines("runs").count("hog") == hog.info().starts == 1, "an arrival has restarted a job"
+
+    def stop(self, worker):
+        """Once each running job stands at its gate, so that the real starts are certain."""
+        self.queue.pause()
+        calls = lambda: [job.arguments[0] for job in self.queue.jobs("running")]  # noqa: E731 - asked again and again
+        until(lambda: all(gate == "gate" and name in self.lines("runs") for name, gate in calls()))
+        worker.terminate()
+        assert worker.wait(WAIT_S) == 0
+        self.queue.resume()
+        for job in self.jobs:
+            info = job.handle.info()
+            assert info.state != "dead", f"a report or a soft timeout has failed a job: {info.error}"
+            assert job.gate != "gate" or info.state != "done", "a stop was taken for a result"
+        self.compare_starts()
+
+    def compare_starts(self):
+        real = Counter(self.lines("runs"))
+        assert [job.handle.info().starts for job in self.jobs] == [real[job.name] for job in self.jobs], "wrong starts"
+
+    def meet(self, start):
+        """No worker runs at first. Then one with a wrong clock is stopped, and one with a right clock does the rest."""
+        for task in ("adrawn", "drawn"):
+            self.put(Drawn(f"stopped-{task}", f"{task} None 600", "gate", priority=2, expires=86_400))
+        for _ in range(60):
+            self.put(self.draw())
+        error_s = self.chance.choice((-2, 7200))
+        dropped = [job for job in self.jobs if job.is_dropped(error_s)]
+        worker = start("-c", "1", "--grace", "0", CLOCK_ERROR_S=str(error_s))
+        until(lambda: {"stopped-adrawn", "stopped-drawn"} <= {*self.lines("runs")})
+        self.arrive_beside_a_hog()
+        until(lambda: all(job.handle.info().state in FINISHED for job in dropped))
+        self.stop(worker)
+        self.put(Drawn("minor", "drawn None None", ".", priority=-1, expires=86_400))
+        self.put(Drawn("urgent", "drawn None None", ".", priority=1))
+        (self.folder / "gate").touch()
+        start("-c", "1", CLOCK_ERROR_S="0")
+        until(lambda: not any(self.queue.stats()[:3]))
+        self.compare_ends(dropped)
+
+    def compare_ends(self, dropped):
+        for job in self.jobs:
+            result = [job.name, "early" if job.gate == "never" else "whole", [each.name for each in job.after]]
+            info, wanted = job.handle.info(), ("cancelled", 0, None) if job in dropped else ("done", 1, result)
+            assert (info.state, info.attempts, info.result) == wanted
+            assert self.app.db.get(("effect", job.name), 0) == info.attempts
+        self.compare_starts()
+        in_line = {job.name: job.priority for job in self.jobs if job.task.startswith("drawn None") and not job.after}
+        priorities = [in_line[name] for name in self.lines("runs") if name in in_line]
+        assert priorities == sorted(priorities, reverse=True), "a job has jumped the queue"
+
+
+@contextmanager
+def program(folder):
+    """Gives the app, and a function that starts a worker with the seeded bugs that this process has."""
     bugs = [bug.name for bug in MODEL_BUGS if bug.edits[0].function().__code__.co_filename.startswith("<bug")]
     url = f"file:{folder}/data"
     (folder / PROGRAM.name).symlink_to(PROGRAM)
-    how = {"env": os.environ | {"KVORUM_URL": url, "MODEL_BUGS": ",".join(bugs)}, "cwd": folder}
+    environment = os.environ | {"KVORUM_URL": url, "MODEL_BUGS": ",".join(bugs)}
+
+    def start(*options, **variables):
+        command = [*KVORUM, "worker", "model_tasks:app", "--lease", "600", *options]
+        worker = undo.enter_context(spawn(command, env=environment | variables, cwd=folder))
+        undo.callback(worker.kill)
+        return worker
+
     with kvorum.connect(url) as db, ExitStack() as undo:
-        model = Model(runpy.run_path(str(PROGRAM), {"db": db}, "model_tasks")["app"], folder, seed)
+        yield runpy.run_path(str(PROGRAM), {"db": db}, "model_tasks")["app"], start
+
+
+def examine(folder, seed, *, workers, rounds):
+    with program(folder) as (app, start):
+        model = Model(app, folder, seed)
         for number in range(workers):
-            command = [*KVORUM, "worker", "model_tasks:app", "-c", "2", "--lease", "600"]
-            undo.callback(undo.enter_context(spawn(command, **how)).kill)
+            start("-c", "2")
             if number == 0:
                 model.crash_beside_bystanders("gate")
         for number in range(rounds):
@@ -185,10 +305,34 @@ def test_tasks_do_what_their_model_says(tmp_path, seed):
 
 @pytest.mark.parametrize(
     ("bug", "finding"),
-    [*zip(MODEL_BUGS, ("bystander was charged", "effects are missing"), strict=True)],
+    [*zip(MODEL_BUGS[:2], ("bystander was charged", "effects are missing"), strict=True)],
     ids=["crash", "key"],
 )
 def test_model_notices_a_bug_of_tasks(tmp_path, bug, finding):
     """Soon, and for the right reason."""
     with bug.seeded(), pytest.raises(AssertionError, match=finding):
         examine(tmp_path, 0, workers=1, rounds=1)
+
+
+@pytest.mark.parametrize("seed", range(int(os.environ.get("TASK_MODEL_SEEDS", "1"))))
+def test_features_meet_as_their_model_says(tmp_path, seed):
+    """TASK_MODEL_SEEDS asks for more seeds."""
+    with program(tmp_path) as (app, start):
+        Meeting(app, tmp_path, seed).meet(start)
+
+
+FINDINGS = {
+    "arrival kills a busy job": "an arrival has restarted",
+    "deploy leaves no trace": "wrong starts",
+    "stop becomes a result": "taken for a result",
+    "long report fails its job": "a report or a soft timeout",
+    "expired job holds its key": "has kept its key",
+    "expiring job goes first": "jumped the queue",
+}
+
+
+@pytest.mark.parametrize("bug", MODEL_BUGS[2:], ids=lambda bug: bug.name)
+def test_model_notices_a_bug_where_features_meet(tmp_path, bug):
+    """For the right reason."""
+    with bug.seeded(), program(tmp_path) as (app, start), pytest.raises(AssertionError, match=FINDINGS[bug.name]):
+        Meeting(app, tmp_path, 0).meet(start)

@@ -239,7 +239,7 @@ def test_crash_among_async_jobs_is_charged_to_its_cause(site):
 
 def test_no_other_job_gets_a_job_killed_that_blocks_its_loop(site):
     """A new job moves to another child. The timeout and the cancel of a neighbour wait for the loop."""
-    site.start(command=kvorum_with("kvorum_client.tasks._processes.children", BLOCKED_S=4, BEGIN_S=0.5))
+    site.start(command=kvorum_with("kvorum_client.tasks._processes.children", BLOCKED_S=4))
     cancelled, _ = site.enqueue("agated", "cancelled"), site.told("cancelled")
     hog, _ = site.enqueue("ahogging", "hog"), site.told("hog.ready")
     hasty, pids = site.enqueue("ahasty"), site.told("hog")
@@ -257,7 +257,7 @@ def test_no_other_job_gets_a_job_killed_that_blocks_its_loop(site):
 
 def test_blocked_loops_get_a_bounded_number_of_children(site):
     """A job that waits for a loop has not begun, so a stop leaves no interruption on it."""
-    impatient = kvorum_with("kvorum_client.tasks._processes.children", BEGIN_S=0.1)
+    impatient = kvorum_with("kvorum_client.tasks._processes.link", BEGIN_S=0.1)
     worker = site.start("-c", "1", "--grace", "0.5", command=impatient)
     jobs = [(site.enqueue("ablocking", name), site.told(name))[0] for name in "ab"] + [site.enqueue("ablocking", "c")]
     until(lambda: jobs[-1].info().state == "running")

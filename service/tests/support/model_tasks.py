@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import fcntl
+import itertools
 import os
 import sys
 import threading
@@ -10,12 +11,19 @@ import time
 from pathlib import Path
 
 import kvorum
-from kvorum_client.tasks._processes import children
+from kvorum_client.recipes import jobs
+from kvorum_client.tasks._parent import engine, slots
+from kvorum_client.tasks._processes import children, link
 
 app = kvorum.Tasks(globals().get("db"))
 
 if "MODEL_BUGS" in os.environ:  # a worker
     vars(children).update(CANCEL_S=0.5, SUSPECT_S=0.5)
+    link.BEGIN_S = 0.5
+    if "CLOCK_ERROR_S" in os.environ:
+        jobs.wall = lambda: time.time() + float(os.environ["CLOCK_ERROR_S"])
+        children.CANCEL_S = engine.LEAVE_S = 60
+        slots.AHEAD_MAX = 0  # a job that was claimed ahead may go back, and be overtaken
     seeded = contextlib.ExitStack()
     if os.environ["MODEL_BUGS"]:
         sys.path.append(str(Path(__file__).resolve().parents[2]))
@@ -95,3 +103,42 @@ async def leave(name):
 def spawn(name):
     threading.Thread(target=hold, args=[name, "spawned"]).start()
     return name
+
+
+@app.task(name="hog", attempts=1)
+async def hog(name, gate):
+    note("runs", name)
+    while not Path(gate).exists():
+        time.sleep(0.02)
+
+
+def drawn(tr, name, gate):
+    """It waits for its gate or its soft timeout, and says which has come."""
+    try:
+        note("runs", name)
+        tr.add(("effect", name))
+        while not Path(gate).exists():
+            time.sleep(0.02)
+    except kvorum.SoftTimeoutError:
+        return report(name, "early")
+    return report(name, "whole")
+
+
+async def adrawn(tr, name, gate):
+    try:
+        note("runs", name)
+        tr.add(("effect", name))
+        while not Path(gate).exists():
+            await asyncio.sleep(0.02)
+    except asyncio.CancelledError:
+        return report(name, "early")
+    return report(name, "whole")
+
+
+def report(name, how):
+    kvorum.report_progress(name * 1000)
+    return [name, how, [each[0] for each in kvorum.current_job().results]]
+
+
+for function, limit, soft in itertools.product((drawn, adrawn), (None, 1), (None, 0.5, 600)):
+    app.task(function, name=f"{function.__name__} {limit} {soft}", attempts=1, limit=limit, soft_timeout=soft)

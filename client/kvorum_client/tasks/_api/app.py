@@ -120,29 +120,21 @@ class Task(Generic[P, R]):
             expires: Seconds after the enqueue, or a datetime with a time zone, by which it must have begun.
             timeout: Instead of the task's.
         """
-        if isinstance(at, datetime) and at.utcoffset() is None:
-            msg = f"at needs a time zone, as in datetime.now(UTC); {at} has none"
-            raise ValueError(msg)
-        if not isinstance(at, datetime | Real | None):
-            msg = f"at must be a datetime with a time zone, or seconds since 1970, not {type(at).__name__}"
-            raise TypeError(msg + "; datetime.fromisoformat reads text" * isinstance(at, str))
-        at = at.timestamp() if isinstance(at, datetime) else at
-        given = {
-            "tr": tr,
-            "delay": None if delay is None else _seconds("delay", max(seconds_of("delay", delay), 0)),
-            "at": None if at is None else _seconds("at", at, most=jobs.wall() + KEY_TTL[1]),
-            "key": None if key is None else _short("key", Subspace().pack(key)).hex(),
-            "priority": None if priority is None else _whole("priority", priority, -PRIORITY_MAX, PRIORITY_MAX),
-            "queue": None if queue is None else must_be_name(queue),
-            "after": None if after is None else _ids(after),
-            "expires": None if expires is None else _expiry(expires),
-            "timeout": options_of(timeout=timeout, soft_timeout=self.options.soft_timeout).timeout
-            if timeout is not None
-            else None,
-            "meta": None if meta is None else json.loads(_short("meta", json.dumps(dict(meta)).encode())),
+        given: dict[str, tuple[Any, Callable[[Any], object]]] = {
+            "tr": (tr, lambda tr: tr),
+            "at": (at, _moment),
+            "delay": (delay, lambda delay: _seconds("delay", max(seconds_of("delay", delay), 0))),
+            "key": (key, lambda key: _short("key", Subspace().pack(key)).hex()),
+            "priority": (priority, lambda priority: _whole("priority", priority, -PRIORITY_MAX, PRIORITY_MAX)),
+            "queue": (queue, must_be_name),
+            "after": (after, _ids),
+            "expires": (expires, _expiry),
+            "timeout": (timeout, lambda own: options_of(timeout=own, soft_timeout=self.options.soft_timeout).timeout),
+            "meta": (meta, lambda meta: json.loads(_short("meta", json.dumps(dict(meta)).encode()))),
         }
+        checked = {name: check(value) for name, (value, check) in given.items() if value is not None}
         other = copy.copy(self)
-        other._using = using = self._using | {name: each for name, each in given.items() if each is not None}  # noqa: SLF001 - a copy
+        other._using = using = self._using | checked  # noqa: SLF001 - a copy
         if "delay" in using and "at" in using:
             msg = "give delay or at, not both"
             raise ValueError(msg)
@@ -151,9 +143,7 @@ class Task(Generic[P, R]):
     def job_for(self, args: Sequence[Any], kwargs: Mapping[str, Any], codec: Any) -> tuple[Record, bytes]:
         """The fields and the stored arguments of a new job; raises TypeError if the function cannot take these."""
         self.check(args, kwargs)
-        if name := _PLAIN_CODECS.get(type(codec)):
-            msg = f"jobs cannot be stored as values={name}: give Tasks the same URL without that option"
-            raise TypeError(msg + f", and read your own keys through app.db.with_codec({name!r})")
+        _must_hold_jobs(codec)
         using: dict[str, Any] = {"queue": self.options.queue, "priority": self.options.priority, **self._using}
         now = jobs.wall()
         due = max(using.get("at", 0), now + using.get("delay", 0))
@@ -189,7 +179,8 @@ class Task(Generic[P, R]):
         if tr is None:
             job_id, own = await client.run(put)
             handle: JobHandle[R] = JobHandle(self.app, job_id)
-            if own.committed_version and job[0].keys().isdisjoint(("key", "after")):  # so it is new, and unfinished
+            is_plain = job[0].keys().isdisjoint(("key", "after", "expires"))  # so it is new, and unfinished
+            if own.committed_version and is_plain:
                 handle._enqueued = store, own.committed_version, monotonic()  # noqa: SLF001 - of this package
             return handle
         if not client.owns(tr.client):
@@ -543,6 +534,22 @@ def _seconds(name: str, given: Any, least: float = 0, most: float = KEY_TTL[1]) 
         msg = f"{name} must be from {least:g} s to ten years, not {given!r}"
         raise ValueError(msg)
     return seconds
+
+
+def _must_hold_jobs(codec: Any) -> None:
+    if name := _PLAIN_CODECS.get(type(codec)):
+        msg = f"jobs cannot be stored as values={name}: give Tasks the same URL without that option"
+        raise TypeError(msg + f", and read your own keys through app.db.with_codec({name!r})")
+
+
+def _moment(at: object) -> float:
+    if isinstance(at, datetime) and at.utcoffset() is None:
+        msg = f"at needs a time zone, as in datetime.now(UTC); {at} has none"
+        raise ValueError(msg)
+    if not isinstance(at, datetime | Real):
+        msg = f"at must be a datetime with a time zone, or seconds since 1970, not {type(at).__name__}"
+        raise TypeError(msg + "; datetime.fromisoformat reads text" * isinstance(at, str))
+    return _seconds("at", at.timestamp() if isinstance(at, datetime) else at, most=jobs.wall() + KEY_TTL[1])
 
 
 def _ids(after: Any) -> list[str]:

@@ -29,8 +29,8 @@ APART_S: Final = 0.5
 """The time between two writes."""
 
 present: Final[ContextVar[Progress | None]] = ContextVar("the progress of a job", default=None)
-announce: Final[ContextVar[Callable[[], None] | None]] = ContextVar("tells that a job has progress", default=None)
-"""A child sets it: its parent needs to know, to end the job after a crash."""
+announce: Final[ContextVar[Callable[[Record], None] | None]] = ContextVar("tells of a job's new fields", default=None)
+"""A child sets it: its parent ends the job from a copy of the record, also after a crash."""
 
 log: Final = logging.getLogger("kvorum")
 
@@ -52,6 +52,13 @@ def report_progress(value: Any) -> None:
     else:
         if progress is not None:
             progress.report(stored)
+
+
+def note(record: Record, fields: Record) -> None:
+    """Add fields to a running job, for whichever process stores its end."""
+    record.update(fields)
+    if (tell := announce.get()) is not None:
+        tell(fields)
 
 
 def _encoded(value: Any) -> bytes:
@@ -87,9 +94,7 @@ class Progress:
         """From any thread."""
         self.latest = stored
         if self._first.acquire(blocking=False) and not self._is_over and os.getpid() == self._pid:
-            self._record["progress"] = True
-            if (tell := announce.get()) is not None:
-                tell()
+            note(self._record, {"progress": True})
             self._loop = self._loop or Bridge(self._app.db).thread.loop
             self._loop.call_soon_threadsafe(self._begin, context=Context())
 

@@ -21,7 +21,7 @@ from kvorum_client.recipes.tracebacks import describe
 from kvorum_client.tasks._api.handles import JobFailedError
 from kvorum_client.tasks._attempt import progress, stopwatch
 from kvorum_client.tasks._attempt.soft_timeout import SoftTimeout
-from kvorum_client.tasks._stored import joins, steps
+from kvorum_client.tasks._stored import errors, joins, steps
 from kvorum_client.tasks._stored.records import JobInfo, Outcome, current
 from kvorum_client.tasks._stored.store import Store
 from kvorum_client.toolkit import Bridge, encode_value, seconds_of, sleep
@@ -169,13 +169,16 @@ class _Attempt:
         record, entry = self._claim.record, self._store.entry(self._claim.record)
         lost = JobLostError(f"job {record['id']} was cancelled, or went back to the queue; nothing was written")
 
-        tries = itertools.count(self._claim.is_repeated)
+        tries, calls = itertools.count(self._claim.is_repeated), itertools.count()
 
         async def body(tr: AsyncTransaction) -> Outcome:
             tr.client.on_failure = partial(self._wait_out, Outage(self._db.client))
             tr.client.on_read = self._on_read if self._soft else self._report
             if next(tries) and await tr.client.stored(entry) is None:
                 raise lost
+            if next(calls):
+                reason = "its transaction had to begin again, as after a conflict"
+                progress.note(record, errors.interrupted(record, reason, jobs.wall()))
             self._mark("start")
             self._called_at = self._clock()
             try:

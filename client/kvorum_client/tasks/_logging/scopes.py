@@ -121,8 +121,8 @@ def tell_sentry(problem: BaseException) -> None:
         with sentry.new_scope() as scope:
             scope.add_event_processor(_as_unhandled)
             sentry.capture_exception(problem)
-    elif hasattr(sentry := sys.modules.get("sentry_sdk"), "capture_exception"):  # version 1
-        sentry.capture_exception(problem)
+    elif capture := getattr(sys.modules.get("sentry_sdk"), "capture_exception", None):  # version 1
+        capture(problem)
 
 
 def flush_sentry() -> None:

@@ -25,7 +25,7 @@ from kvorum_client.database import (
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.queue import must_be_name
 from kvorum_client.tasks._attempt.running import arun_job, failure
-from kvorum_client.tasks._attempt.stopwatch import Stopwatch, report, timed_out
+from kvorum_client.tasks._attempt.stopwatch import Stopwatch, options_for, report, timed_out
 from kvorum_client.tasks._logging.drops import log_drops
 from kvorum_client.tasks._logging.failures import log_failure
 from kvorum_client.tasks._parent.chores import Chores
@@ -88,9 +88,10 @@ class LoopExecutor:
 
     async def _run(self, claim: Claim) -> Outcome:
         task = self._app.find(claim.record["task"])
-        if task is None or task.options.timeout is None:
+        options = None if task is None else options_for(task.options, claim.record)
+        if options is None or options.timeout is None:
             return await arun_job(self._app, claim, self._db)
-        stopwatch, timeout = Stopwatch(task.options.timeout), asyncio.timeout(None)
+        stopwatch, timeout = Stopwatch(options.timeout), asyncio.timeout(None)
 
         def hear(mark: Mark) -> None:
             stopwatch.mark(mark)
@@ -103,7 +104,7 @@ class LoopExecutor:
                 outcome = await arun_job(self._app, claim, self._db)
             if outcome.kind != "failed" or not timeout.expired():
                 return outcome
-        return timed_out(task.options)
+        return timed_out(options)
 
 
 def _code_of(app: Tasks, schedules: list[Schedule] | None) -> object:

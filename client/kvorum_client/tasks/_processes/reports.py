@@ -43,7 +43,7 @@ class Reports:
             task = task or self._app.find(claim.record["task"])
         timeout = task and stopwatch.options_for(task.options, claim.record).timeout
         stopwatch.report.set(partial(self.tell, number) if timeout else None)
-        progress.announce.set(partial(self.tell, number, "progress"))
+        progress.announce.set(partial(self.tell, number))
         if task and task.options.limit:
             self._started[number] = Started()
 

@@ -48,6 +48,7 @@ class Record(TypedDict, total=False):
     on_failure: list[str]
     after: list[str]
     expires: float
+    timeout: float
 
     # From joins.
     held: float

@@ -156,16 +156,24 @@ class Schedule:
         if "paused" not in new:
             if (due := timeline.next_due(new, self._times)) <= now:
                 new = await fire(store, tr, new, self._times, due, job)
-            if (following := timeline.next_due(new, self._times)) == math.inf:
-                self._warn("will never run: its cron line has no next time")
-        if (late := late_since(new)) is not None:
-            self._warn(f"keeps being skipped, because its job {new['skipped']['job']} has not finished")
-        new |= {"task": self.task.name, "queue": self.queue, "when": self.when}
-        new["next_at"] = late or (None if following == math.inf else following)
-        new["call"] = call_of(*job) if len(job[1]) <= CALL_BYTES_MAX else None
-        if new != old:
+            following = timeline.next_due(new, self._times)
+        if (new := self._described(new, job, following)) != old:
             write_declared(store, tr, self.name, new, following)
         return min(following, now + RECHECK_S)
+
+    def _described(self, state: State, job: tuple[Record, bytes], following: float) -> State:
+        """With the fields for processes that lack the program's code. Warns if the schedule does not run."""
+        if following == math.inf and "paused" not in state:
+            self._warn("will never run: its cron line has no next time")
+        if (late := late_since(state)) is not None:
+            self._warn(f"keeps being skipped, because its job {state['skipped']['job']} has not finished")
+        return state | {
+            "task": self.task.name,
+            "queue": self.queue,
+            "when": self.when,
+            "next_at": late or (None if following == math.inf else following),
+            "call": call_of(*job) if len(job[1]) <= CALL_BYTES_MAX else None,
+        }
 
     def _warn(self, text: str) -> None:
         if text != self._warned_of:

@@ -197,6 +197,16 @@ def _beside(tr: Transaction) -> Transaction:
     return Transaction(tr._caller, timeout_s=None)  # noqa: SLF001 - of this package
 
 
+class _Due(NamedTuple):
+    """A schedule that is about to fire."""
+
+    name: str
+    stored: State
+    planned: State
+    times: Times
+    job: tuple[Record, bytes]
+
+
 class _Search(NamedTuple):
     """A pass through a queue's index, for the schedules that a clock has planned ahead."""
 
@@ -287,25 +297,35 @@ class Runner:
         store, is_complete = self._store, True
         names = [store.parse(key).name for key in keys]
         found = await tr.get_many([*keys, *(schema.STORED.key(store.space, name) for name in names)])
-        ready: list[tuple[str, State, State, Times, tuple[Record, bytes]]] = []
-        now = jobs.wall()
+        ready: list[_Due] = []
         for key, name, entry, stored in zip(keys, names, found, found[len(keys) :], strict=False):
             try:
                 if key in _entries(store, name, old := json.loads(stored or "null")):
-                    new = _planned(timeline.by_clock(old, now), times := Times(*old["rule"]))
-                    if timeline.has_gone_back(old, new):
-                        self._log(logging.WARNING, f"the schedule %r {GONE_BACK}", name)
-                    if (new["due"] or math.inf) <= now + 1e-6:
-                        ready.append((name, old, new, times, job_of(old["call"], now)))
-                    elif new != old:
-                        _write(store, tr, name, old, new)
+                    ready += self._plan(tr, name, old)
                 elif entry is not None:  # an import has brought it
                     tr.delete(key)
             except (ImportError, ValueError, LookupError, TypeError, AttributeError, ArithmeticError) as problem:
                 text = "this worker cannot run the schedule %r, and leaves it to others: %r"
                 self._log(logging.ERROR, text, name, problem)
                 is_complete = False
-        await store.read_keys(tr, [job[0] for *_, job in ready])
+        await self._enqueue(tr, ready)
+        return is_complete
+
+    def _plan(self, tr: Transaction, name: str, old: State) -> list[_Due]:
+        """Plan a schedule by this worker's clock; returns it if it is due."""
+        now, times = jobs.wall(), Times(*old["rule"])
+        new = _planned(timeline.by_clock(old, now), times)
+        if timeline.has_gone_back(old, new):
+            self._log(logging.WARNING, f"the schedule %r {GONE_BACK}", name)
+        if (new["due"] or math.inf) <= now + 1e-6:
+            return [_Due(name, old, new, times, job_of(old["call"], now))]
+        if new != old:
+            _write(self._store, tr, name, old, new)
+        return []
+
+    async def _enqueue(self, tr: Transaction, ready: list[_Due]) -> None:
+        store = self._store
+        await store.read_keys(tr, [each.job[0] for each in ready])
         for name, old, planned, times, job in ready:
             new = await fire(store, tr, planned, times, planned["due"], job)
             if new.get("skipped", {}).get("count") == SKIPS_LATE:
@@ -313,7 +333,6 @@ class Runner:
                     "the schedule %r keeps being skipped, because its job %s has not finished", name, new["job"]
                 )
             _write(store, tr, name, old, _planned(new, times))
-        return is_complete
 
     def _log(self, level: int, text: str, *arguments: object) -> None:
         if monotonic() >= self._logged_at.get(text, -math.inf) + RETRY_S:

@@ -88,7 +88,9 @@ def by_clock(state: State, now: float) -> State:
     if found == present or "paused" in state:
         return state
     if found.end == math.inf:
-        return {field: value for field, value in state.items() if field != "gap"}
+        state = dict(state)
+        del state["gap"]
+        return state
     state = _replaced(state, found, found._replace(is_owed=False)) | {"gap": found.end}
     return state if found.is_owed or found.end > present.end else skipped_to(state, now)
 

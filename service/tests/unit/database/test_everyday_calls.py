@@ -319,6 +319,13 @@ def test_versionstamped_keys_sort_as_they_were_written(db, once):
     assert db.get(db.set_versionstamped_key((), "alone")) == "alone"
 
 
+def test_versionstamped_key_takes_a_ttl(db, once):
+    """Alone, and in a transaction."""
+    first = once(lambda: db.set_versionstamped_key("log", 0, ttl=600))
+    db.run(lambda tr: tr.set_versionstamped_key("log", 1, ttl=600))
+    assert [(key == first, 0 < db.ttl(key) <= 601) for key in db.keys("log")] == [(True, True), (False, True)]
+
+
 @pytest.mark.parametrize("read", [lambda reads: reads.get(("a", 1)), lambda reads: reads.items("a")[0][1]])
 @pytest.mark.parametrize(("snapshot", "seen"), [(True, [1]), (False, [1, 2])])
 def test_snapshot_reads_do_not_conflict(db, read, snapshot, seen):

@@ -58,6 +58,19 @@ async def test_task_that_catches_its_timeout_has_failed(site):
         await (await program.app.task(stubborn, name="hard", timeout=1, attempts=1).aenqueue()).aresult(30)
 
 
+def test_call_after_a_conflict_is_a_start(app, kvorum_tasks):
+    """It uses no attempt."""
+
+    @app.task
+    def collide(tr):
+        if tr.get("seen") is None:
+            app.db.set("seen", True)
+
+    collide.enqueue()
+    [info] = kvorum_tasks.run(app)
+    assert (info.attempts, info.starts, "conflict" in info.interruptions[0].reason) == (1, 2, True)
+
+
 def test_soft_timeout_waits_for_a_blocking_enqueue(app, kvorum_tasks, monkeypatch):
     """The time is up between the job's record and its count."""
     count = Store._count
