@@ -90,7 +90,7 @@ class Attempts:
     async def _is_void(self, problem: BaseException) -> bool:
         """Whether the attempt has raised this after outdated reads. Then another begins, however late it is."""
         assert self._transaction is not None, "an attempt was begun"
-        if is_interrupt(problem) or not await self._transaction._was_outdated():  # noqa: SLF001 - of this package
+        if is_interrupt(problem) or not await self._transaction._was_outdated(problem):  # noqa: SLF001 - of this package
             return False
         self._contender.conflicts += 1
         return True

@@ -672,7 +672,7 @@ class Transaction:
             return False
         return reply is not None and not reply.events and reply.resume_version >= version
 
-    async def _was_outdated(self) -> bool:
+    async def _was_outdated(self, problem: BaseException) -> bool:
         """After an error: whether it may be due to reads that were outdated, and nothing was written."""
         failure = self._failure
         if self.committed_version is not None or (failure is not None and not failure.outcome_known):
@@ -680,6 +680,9 @@ class Transaction:
         if failure is None or not failure.transient:
             with contextlib.suppress(ConflictError):
                 await self._confirm()
+        elif not (isinstance(problem, KvorumError) and problem.transient):
+            # The function has caught the failure, and may have judged by its earlier reads.
+            self._is_outdated |= self._is_unconfirmed
         return self._is_outdated
 
     # --- the end ------------------------------------------------------------------------------------------------------

@@ -141,3 +141,20 @@ async def test_unconfirmed_read_gives_no_result_without_a_quorum(site, ending):
     site.world.network.partition(*([node] for node in site.world.node_ids))
     with pytest.raises(kvorum.UnavailableError):
         await run(db, ending)
+
+
+@pytest.mark.parametrize("ending", [raises, raises_ours])
+@simulated
+async def test_error_after_a_caught_outage_rests_on_no_outdated_read(site, ending):
+    """The function does without its second read, and judges by the first."""
+    db, _ = await used_to_commit(site)
+    await depose(site, ["key"])
+
+    async def after_an_outage(tr, value):
+        site.cut("A")
+        with pytest.raises(kvorum.UnavailableError):
+            await tr.get("other")
+        site.cut("A", "heal")
+        await ending(tr, value)
+
+    assert await run(db, after_an_outage) == ("new", ["old", "new"])
