@@ -760,18 +760,24 @@ class Connection(asyncio.Protocol):
         self.refresh_rights()
 
     def refresh_rights(self) -> None:
-        """Look up anew what the client may do; if it is less than before, reads under way are not answered."""
+        """Look up anew what the client may do; if it is less than before, refuse its reads and waiting writes."""
         access = self.edge.access
         before, self.rights = self.rights, access.rights_of(access.user_of(*self.proofs))
         if self.rights is not before:
             self._choose_backlog()
         if self.rights is None or self.rights is before or (before is not None and self.rights.covers(before)):
             return
+        self._refuse_undone(self.rights)
+
+    def _refuse_undone(self, rights: Rights) -> None:
+        """Refuse the calls that the former rights have allowed, except writes that may be in the log."""
+        for write, _ in self.flow.waiting:
+            write.fail(_RIGHTS_CHANGED)
         for call in tuple(islice(self._calls, len(self._calls) - len(self._waiting))):
             if call.reply is None and call.method.order == Order.READ:
                 call.fail(_RIGHTS_CHANGED)
         if self._watches is not None:
-            self._watches.check(self.rights, _RIGHTS_CHANGED)
+            self._watches.check(rights, _RIGHTS_CHANGED)
 
     @property
     def is_stranger(self) -> bool:
@@ -805,7 +811,8 @@ class Connection(asyncio.Protocol):
         """Whether another request may be taken before some are answered."""
         return (
             len(self._calls) < calls_max
-            and (len(self.flow.waiting) < calls_max // 8 or self.flow.backs_off)
+            # Writes that were answered stay in the flow for a moment, and no flush follows when they leave.
+            and (min(len(self.flow.waiting), self.running) < calls_max // 8 or self.flow.backs_off)
             and self._weight <= LARGE_CALLS_BYTES_MAX
             and self._calls_bytes <= READ_AHEAD_BYTES
         )

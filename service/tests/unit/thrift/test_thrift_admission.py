@@ -6,9 +6,11 @@ import heapq
 import pytest
 
 from kvorum.core.errors import ErrorCode, Refusal
+from kvorum.security.accounts import Account, Grant
 from kvorum.thrift import admission, window
 from kvorum.thrift.metrics import edge_metrics
 from kvorum.thrift.rules import CLIENT_GONE
+from tests.support.edge_calls import close
 
 LARGE = bytes(window.FIRST_SIZE * admission.OPERATION_BYTES)
 """One such value fills the window."""
@@ -138,6 +140,33 @@ async def test_write_does_not_outlast_a_change_of_rights(edge, writer):
     await decide(edge, 2, after_s=0.3)
 
     assert await codes(line) == [None, "UNAVAILABLE"]
+
+
+@pytest.mark.parametrize(("right", "code"), [("read", "UNAVAILABLE"), ("write", None)])
+async def test_waiting_write_ends_as_soon_as_its_client_loses_rights(edge, writer, right, code):
+    """A node that catches up may apply a revocation that is older than the write."""
+    close(edge, anonymous=Account(grants=(Grant("write", None, b"a", b"c"),)))
+    line = await writer("ab")
+    close(edge, anonymous=Account(grants=(Grant(right, None, b"a", b"z"),)))
+    await decide(edge, 2)
+
+    assert await codes(line) == [None, code]
+    assert proposed(edge) == ("a" if code else "ab")
+
+
+async def test_connection_is_read_on_after_its_waiting_writes_were_sent_away(edge, writer, wire):
+    """A client of 0.5.0 has sent more writes than a node reads ahead, and the node steps aside."""
+    await writer("a")
+    line = await writer("")
+    fields = {"key": b"k", "value": b"v", "deadline_ms": 5000, "client_id": bytes(range(16))}
+    line.send(b"".join(wire.message("setKey", number, request_id=number, **fields) for number in range(1, 201)))
+    await settle()
+    edge.server.step_aside(lambda: Refusal(ErrorCode.UNAVAILABLE, "slow"))
+    await settle()
+    await decide(edge, 3)
+
+    assert [reply.seqid for reply in await line.replies()] == [*range(1, 201)]
+    assert line.transport.reading
 
 
 async def test_refusal_by_routing_makes_room_too(edge, writer):
