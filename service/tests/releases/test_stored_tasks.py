@@ -50,7 +50,8 @@ def without_additions(stored):
     """A value without the fields that came after 0.4.0, whose workers keep them unread."""
     if not stored.startswith('{"'):
         return stored
-    kept = {name: value for name, value in json.loads(stored).items() if name not in {"call", "failed", "run_us"}}
+    added = {"call", "failed", "run_us", "gaps"}
+    kept = {name: value for name, value in json.loads(stored).items() if name not in added}
     return json.dumps(kept, separators=(",", ":"))
 
 

@@ -272,7 +272,6 @@ class Tasks(ScheduleCalls):
         """Each attempt runs inside of what these give, the first outermost; they see what the task raises."""
         self.resolve: Callable[[str], Task[..., Any] | None] = lambda _: None
         """Asked for a task that is not registered; None leaves its jobs to other workers."""
-        self.task = self._task  # a framework overrides it
         self._hooks = Hooks(self.tasks)
         self._store: tuple[AsyncDatabase, Store] | None = None
         self._scheduled: dict[str, object] = {}
@@ -324,7 +323,10 @@ class Tasks(ScheduleCalls):
         self.tasks[task.name] = task
         return task
 
-    task: Decorator = cast("Any", _task)
+    @functools.cached_property
+    def task(self) -> Decorator:
+        """Makes a task, as ``@app.task`` or ``@app.task(attempts=3)``. ``help(app.task)`` has the options."""
+        return self._task
 
     def on_process_start(self, hook: F) -> F:
         """A decorator: call this in each process that runs jobs, before its first job."""
