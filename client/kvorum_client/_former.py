@@ -33,6 +33,9 @@ _MOVES: Final = (  # the former package, the room, and the modules that moved
     (".tasks", ".tasks._attempt", "progress running soft_timeout stacks stopwatch"),
     (".tasks", ".tasks._parent", "chores engine heads line slots"),
     (".tasks", ".tasks._processes", "child children forker inherited leftovers program reports spawn"),
+    # Newer modules with public classes. Their pickles and logs must not record a room either.
+    (".database", ".database._aio", "mirror mirror_snapshot"),
+    (".database", ".database._blocking", "blocking_mirror"),
 )
 PRESENT_PATH: Final = {
     f"kvorum_client{package}.{name}": f"kvorum_client{room}.{name}"

@@ -51,8 +51,9 @@ print(info.task, stats.waiting, change.value, *(f"{type(each).__module__}.{type(
 def test_every_module_of_the_release_gives_every_name_that_it_had(order):
     """In a new interpreter, so that some former paths are imported before their module is loaded, and some after."""
     paths = order(path for path in NAMES if not path.startswith(NEED_A_FRAMEWORK))
+    of_classes = {each.__module__ for name in kvorum.__all__ if inspect.isclass(each := getattr(kvorum, name))}
 
-    assert PRESENT_PATH.keys() < set(paths)
+    assert PRESENT_PATH.keys() - of_classes < set(paths)
     output([*TODAY.python, "-c", IMPORT_ALL, *(" ".join([path, *NAMES[path]]) for path in paths)])
 
 

@@ -9,7 +9,7 @@ import os
 import weakref
 from collections.abc import Mapping
 from time import monotonic
-from typing import TYPE_CHECKING, Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, NoReturn, Self
 
 from kvorum_client.database._aio.mirror_feed import Feed, Source
 from kvorum_client.database._aio.mirror_snapshot import MISSING, MirrorSnapshot
@@ -93,6 +93,15 @@ class BaseMirror(Mapping[Any, Any]):
     def __len__(self) -> int:
         return len(self.snapshot())
 
+    def __repr__(self) -> str:
+        state = self._feed.state  # not `snapshot`, which may raise, or wait after a fork
+        summary = state if isinstance(state, Exception) else f"version={state.version}, keys={len(state)}"
+        return f"<{type(self).__name__}: {summary}>"
+
+    def __reduce__(self) -> NoReturn:
+        msg = "a mirror cannot be copied or pickled: use dict(mirror.snapshot())"
+        raise TypeError(msg)
+
     def keys(self) -> KeysView[Any]:
         """The keys of the present version, in order."""
         return self.snapshot().keys()
@@ -115,6 +124,8 @@ class BaseMirror(Mapping[Any, Any]):
 
 class AsyncMirror(BaseMirror):
     """The read-only mapping that `AsyncDatabase.mirror` gives. ``await`` or ``async with`` loads it."""
+
+    __hash__ = object.__hash__  # `asyncio.gather` and `as_completed` hash what they await
 
     def __await__(self) -> Generator[Any, None, Self]:
         return self.__aenter__().__await__()

@@ -64,6 +64,12 @@ class MirrorSnapshot(Mapping[Any, Any]):
     def __len__(self) -> int:
         return self._count
 
+    def __repr__(self) -> str:
+        return f"<MirrorSnapshot: version={self.version}, keys={len(self)}>"
+
+    def __getstate__(self) -> dict[str, Any]:
+        return vars(self) | {"_cache": {}}  # a copy of `MISSING` would pass for a value
+
     def _decode(self, key: Key, name: bytes) -> tuple[Any, Callable[[], Any] | None]:
         """Cache a value that nobody can change, or else the quickest way to a copy of it."""
         stored = self._stored(self._space.pack(key))

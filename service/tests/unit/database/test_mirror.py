@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import copy
 import itertools
+import pickle
 import random
 import time
 import uuid
@@ -255,3 +257,45 @@ def test_thread_iterates_over_whole_commits(db):
             assert values == values[:1] * 20
     writing.result()
     until(lambda: (20, 0) in mirror)
+
+
+@simulated
+async def test_mirrors_load_together(site):
+    """Mirrors with equal contents stay apart."""
+    db = site.connect("reader")
+    first, second = await asyncio.gather(db.mirror("a"), db.mirror("b"))
+    again = await asyncio.gather(first, second)
+
+    assert first == second == {}
+    assert again[0] is first
+    assert again[1] is second
+
+
+def test_repr_shows_the_state_but_no_data(db):
+    """Error reporters log it, also for a closed mirror."""
+    db.set("password", "secret")
+    with db.mirror() as mirror:
+        snapshot = mirror.snapshot()
+        assert repr(mirror).endswith(", keys=1>")
+
+    assert repr(snapshot) == f"<MirrorSnapshot: version={snapshot.version}, keys=1>"
+    assert "closed" in repr(mirror)
+
+
+@pytest.mark.parametrize("duplicate", [copy.copy, copy.deepcopy, pickle.dumps])
+def test_copy_is_refused_with_advice(db, duplicate):
+    """A shallow copy would keep changing, and would close with the original."""
+    with pytest.raises(TypeError, match="snapshot"):
+        duplicate(db.mirror())
+
+
+@pytest.mark.parametrize("duplicate", [copy.deepcopy, lambda each: pickle.loads(pickle.dumps(each))])
+def test_copy_of_a_snapshot_reads_like_the_original(db, duplicate):
+    """As when a snapshot goes to a process pool, after reads have filled its cache."""
+    db.set("list", [1])
+    snapshot = db.mirror().snapshot()
+    assert (snapshot["list"], snapshot.get("absent")) == ([1], None)
+
+    twin = duplicate(snapshot)
+
+    assert (twin["list"], twin.get("absent"), twin.version) == ([1], None, snapshot.version)
