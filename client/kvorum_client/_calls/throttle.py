@@ -30,7 +30,11 @@ REST: Final = Backoff(first_s=0.25, longest_s=2.0)
 """The pause after a refusal, when only one write was under way."""
 
 QUIET_S: Final = 5.0
-"""The throttle ends after this time without a refusal, and a flood after this time without a failed write."""
+"""
+After this time without a refusal, each look doubles the limit, and the throttle ends once no write waits.
+
+A flood ends after this time without a failed write.
+"""
 
 BUSY_S: Final = 2.0
 """How long an overloaded cluster may be silent after a refusal, or after a write that was sent alone."""
@@ -154,8 +158,11 @@ class Throttle:
         loop = asyncio.get_running_loop()
         now = loop.time()
         if now - self._refused_at >= QUIET_S:
-            self.end()
-            return
+            self._limit *= 2
+            self._release()
+            if not self._held:
+                self.end()
+                return
         self._timer = loop.call_later(LOOK_S, self._look)
         self._held = deque(held for held in self._held if not held.turn.done())
         self._note_growth(len(self._held) + self._under_way)

@@ -106,3 +106,24 @@ def test_cancelled_writes_give_their_turns_back():
 
     assert not play(lambda cluster: [story(cluster)]).failed
     assert (throttle._under_way, throttle.refusal) == (0, None)
+
+
+@pytest.mark.parametrize("write_s", [0.5, 2, 20])
+def test_backlog_is_not_sent_at_once_when_refusals_stop(write_s):
+    """Slow writes raise the limit slowly. Sent together, they would time out unread, with an unknown outcome."""
+    throttle, under_way = Throttle(Random(1)), []
+
+    async def attempt():
+        under_way.append(throttle._under_way)
+        if throttle._under_way > 20:
+            await asyncio.sleep(0.25)
+            raise OverloadedError(CODE, code=CODE)
+        await asyncio.sleep(write_s)
+
+    async def story(cluster):
+        throttle.refused(OverloadedError(CODE, code=CODE), cluster.time())
+        await asyncio.gather(*(throttle.send(attempt, Deadline(3000)) for _ in range(100)))
+
+    play(lambda cluster: [story(cluster)])
+
+    assert 20 < max(under_way) < 45
