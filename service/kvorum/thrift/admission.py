@@ -82,9 +82,7 @@ CALL_BYTES: Final = 512
 
 LOOK_S: Final = 0.05
 
-_OVERLOADED: Final = Refusal(
-    ErrorCode.OVERLOADED, "more writes come than the cluster can take; nothing was done, slow down and retry"
-)
+_OVERLOADED: Final = Refusal(ErrorCode.OVERLOADED, "more writes come than the cluster can take; slow down")
 _NO_LEADER: Final = Refusal(ErrorCode.UNAVAILABLE, "no leader with a quorum took the write in time")
 
 

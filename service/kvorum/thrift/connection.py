@@ -271,7 +271,7 @@ class Connection(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:  # noqa: ARG002 - a reset is a way to leave
         """Forget everything that was not begun; what was proposed is decided without us."""
-        if (self._partial or self._rest) and not self._draining:
+        if self._partial and not self._draining:
             self._host.malformed(self, Malformed.CUT_SHORT)
         self.closed = self.marked = True
         for call in self._waiting:

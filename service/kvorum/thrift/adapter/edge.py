@@ -81,14 +81,7 @@ class Edge:
         self.methods = {name: Method(name) for name in codec.METHODS}
         self.unknown_method = Method(UNKNOWN_METHOD)
         self.access = Access()
-        self.admission = Admission(
-            routing.write,
-            HeavyClients(self.access.user_of, logger),
-            settings.leader_wait_s,
-            clock=clock,
-            wall=wall,
-            later=self.call_later,
-        )
+        self.admission = self._new_admission(logger)
         self.service_accounts: ServiceAccounts | None = None
         """Checks tokens of Kubernetes; None: they prove nothing."""
         self.overview: Callable[[bool], str] | None = None
@@ -102,6 +95,13 @@ class Edge:
         self.recent = RecentAverage(clock, self.methods)
         self.watchers = Watchers(routing, state, scheduler, clock, on_defect)
         """Those who wait for changes."""
+
+    def _new_admission(self, logger: structlog.typing.FilteringBoundLogger) -> Admission:
+        heavy_clients = HeavyClients(self.access.user_of, logger)
+        wait_s = self.settings.leader_wait_s
+        return Admission(
+            self.routing.write, heavy_clients, wait_s, clock=self.clock, wall=self.wall, later=self.call_later
+        )
 
     def call_later(self, pause_s: float, call: Callable[[], None]) -> None:
         """For those that are made before the server starts."""
