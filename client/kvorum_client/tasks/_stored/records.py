@@ -189,6 +189,11 @@ class Interruption(NamedTuple):
     reason: str
 
 
+def attempts_begun(record: Record) -> int:
+    """Also those before a retry by hand. The attempt of a ``broken`` follower calls no task, and is left out."""
+    return record.get("attempts_before", 0) + (0 if "broken" in record else record["attempts"])
+
+
 def failed_attempts(record: Record) -> list[FailedAttempt]:
     """The failures that a job has kept, oldest first."""
     found = [FailedAttempt(*each[:3]) for each in record.get("earlier", ())]
@@ -291,7 +296,7 @@ class JobInfo:
     def starts(self) -> int:
         """How often it has begun: all attempts, also those before a retry by hand, and all interruptions."""
         interrupted = max((each.number for each in self.interruptions), default=0)
-        return self._record.get("attempts_before", 0) + self.attempts + interrupted
+        return attempts_begun(self._record) + interrupted
 
     @property
     def run_s(self) -> float | None:

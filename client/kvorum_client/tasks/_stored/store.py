@@ -15,6 +15,7 @@ from weakref import WeakKeyDictionary
 
 from kvorum_client.database import KvorumError
 from kvorum_client.recipes import jobs
+from kvorum_client.recipes.queue import KEY_BYTES_MAX
 from kvorum_client.tasks._stored import damage, errors, joins, schema, tally
 from kvorum_client.tasks._stored.entries import is_filed, jobs_of, search
 from kvorum_client.tasks._stored.records import (
@@ -27,6 +28,7 @@ from kvorum_client.tasks._stored.records import (
     ScheduleInfo,
     TaskQueueStats,
     WorkerInfo,
+    attempts_begun,
 )
 from kvorum_client.toolkit import KEY_TTL, encode_value
 
@@ -173,9 +175,9 @@ class Store(schema.Keys):
         return inline(record, part)
 
     async def record(self, tr: Transaction, job_id: str) -> Record | None:
-        """A job as it is stored."""
+        """A job as it is stored. An id from a request may be too long for a key."""
         await self.check_format(tr)
-        stored = await tr.get(schema.JOB.key(self.space, job_id))
+        stored = await tr.get(schema.JOB.key(self.space, job_id)) if len(job_id) <= KEY_BYTES_MAX else None
         return None if stored is None else damage.load(stored, id=job_id)
 
     async def movable(self, tr: Transaction, job_id: str) -> Record | None:
@@ -412,7 +414,6 @@ class Store(schema.Keys):
             if (before := await joins.retry(self, tr, job_id)) is None:
                 return "it waits for a job that is dead, cancelled or gone"
             new = joins.held(new) | {"held": jobs.wall()}
-            new.pop("broken", None)
         if old["state"] in FINISHED:
             self._revive(tr, new)
         self.move(tr, [(old, new)])
@@ -439,8 +440,9 @@ class Store(schema.Keys):
             record.pop("error_type", None)
         if "key" in record:
             tr.set(self._unique(record), encode(record["id"]))
-        record["attempts_before"] = record.get("attempts_before", 0) + record["attempts"]
+        record["attempts_before"] = attempts_begun(record)
         record["attempts"] = 0
+        record.pop("broken", None)
         del record["finished"]
         if record.pop("progress", None):
             tr.delete(schema.PARTS["progress"].key(self.space, record["id"]))

@@ -140,3 +140,25 @@ def test_advice_on_a_codec_for_strings_works(app):
     with pytest.raises(TypeError, match=r"without that option.*app.db.with_codec\('str'\)"):
         kvorum.Tasks(strings).named("mail").enqueue("Ana")
     assert (app.named("mail").enqueue("Ana").info().state, app.db.with_codec("str").get("name")) == ("waiting", "Ana")
+
+
+def test_repaired_follower_has_its_first_start(app, kvorum_tasks):
+    """A task that refuses a second start must not refuse because its predecessor had failed."""
+    first = app.task(name="first", attempts=1)(lambda: 1 / app.db.get("divisor")).enqueue()
+    follower = app.task(name="once")(lambda: kvorum.current_job().starts).using(after=[first]).enqueue()
+    for divisor in (0, 1):
+        kvorum_tasks.run(app)
+        assert (follower.info().state, follower.info().starts) == ("dead", 0)
+        app.db.set("divisor", divisor)
+        assert (first.retry(), follower.retry()) == (True, True)
+    kvorum_tasks.run(app)
+    assert (first.info().starts, follower.result(0)) == (3, 1)
+
+
+def test_overlong_id_names_no_job(app):
+    """A view passes on whatever id a browser sends, and answers JobNotFoundError with 404."""
+    job = app.job("a" * 20_000)
+    for call in (job.info, job.result):
+        with pytest.raises(kvorum.JobNotFoundError):
+            call()
+    assert (job.cancel(), job.retry()) == (False, False)
