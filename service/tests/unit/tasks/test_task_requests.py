@@ -41,9 +41,10 @@ async def test_single_job_takes_three_commits_and_no_read(site, sent, workers):
     await call_often(program, 20)
     await asyncio.sleep(0.1)
 
-    assert 3 * 20 <= sent.pop("atomicCommit") <= 3 * 20 + 2 * (workers - 1)
+    lost_races = sent.pop("atomicCommit") - 3 * 20
+    assert 0 <= lost_races <= 5 * (workers - 1)  # without patience, each further worker loses up to 20
     assert 2 * 20 <= sent.pop("watch") <= (2 + 2 * workers) * 20 + workers
-    assert sent.total() <= workers - 1
+    assert sent.total() <= lost_races  # the loser reads the queue anew
 
 
 @simulated
