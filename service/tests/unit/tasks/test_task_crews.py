@@ -106,3 +106,39 @@ async def test_imported_places_hold_nobody_up(site):
 
     assert await (await program.nap.using(delay=0.2).aenqueue(1)).aresult(1) == 1
     assert len(await program.db.client.get_range(*schema.PLACE.range(store.space))) == 1
+
+
+@simulated
+async def test_resumed_queue_reaches_resting_workers(site):
+    """Delayed jobs became due during the pause."""
+    workers, program = await crew_of(site, 8), Program(site, "a")
+    await program.queue.apause()
+    await program.fill(range(8), program.nap.using(delay=0.2), seconds=60)
+    await asyncio.sleep(1)
+    await program.queue.aresume()
+    await site.until(lambda: all(each.inside for each in workers), 1)
+
+
+@simulated
+async def test_limit_stays_filled_by_a_crew(site):
+    """The limit exceeds the front. A stopping worker's share goes to another."""
+    workers = [await Program(site, f"w{n}", limit=5).work(ttl=60) for n in range(12)]
+    await asyncio.sleep(1)
+    await workers[0].fill(range(15), seconds=60)
+    await site.until(lambda: sum(len(each.inside) for each in workers) == 5, 1)
+    others = [each for each in workers if not each.inside]
+    for worker in workers:
+        if worker.inside:
+            worker.engine.stop(0)
+    await site.until(lambda: sum(len(each.inside) for each in others) == 5, 1)
+
+
+@simulated
+async def test_full_workers_do_the_chores_for_an_idle_one(site):
+    """Only the last worker has room for the delayed job, and that worker does no chores."""
+    workers, program = await crew_of(site, 6, "chores"), Program(site, "a")
+    jobs = await program.fill(range(6), seconds=60)
+    await site.until(lambda: all(each.inside for each in workers))
+    await jobs[workers[-1].inside[0]].acancel()
+
+    assert await (await program.nap.using(delay=0.3).aenqueue("late")).aresult(0.8) == "late"
