@@ -69,6 +69,10 @@ async def list_schedules(
     if 0 < limit < len(found):
         note(f"there are more schedules than these {limit:,}: --limit 0 shows all")
         del found[limit:]
+    _print_list(keys, found)
+
+
+def _print_list(keys: ProgramKeys, found: list[ScheduleInfo]) -> None:
     if keys.target.json:
         print_json([each._asdict() for each in found])
     elif not found:
