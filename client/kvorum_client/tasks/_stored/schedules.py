@@ -134,7 +134,7 @@ class Schedule:
             return timeline.skipped_to(timeline.by_clock(created(ended), now), now)
         if timeline.has_gone_back(old, new := timeline.by_clock(old, now)):
             self._warn(GONE_BACK)
-        is_changed = old.get("when") not in self._times.spellings  # a changed rule counts from its deploy
+        is_changed = old.get("when") != self._times.declared  # a changed rule counts from its deploy
         return timeline.skipped_to(new, self._began) if is_changed and "paused" not in old else dict(new)
 
     async def tick(self, store: Store, tr: Transaction) -> float:
@@ -170,7 +170,7 @@ class Schedule:
         return state | {
             "task": self.task.name,
             "queue": self.queue,
-            "when": self.when,
+            "when": self._times.declared,
             "next_at": late or (None if following == math.inf else following),
             "call": call_of(*job) if len(job[1]) <= CALL_BYTES_MAX else None,
         }

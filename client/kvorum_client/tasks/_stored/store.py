@@ -16,7 +16,7 @@ from weakref import WeakKeyDictionary
 from kvorum_client.database import KvorumError
 from kvorum_client.recipes import jobs
 from kvorum_client.recipes.queue import KEY_BYTES_MAX
-from kvorum_client.tasks._stored import damage, errors, joins, schema, tally
+from kvorum_client.tasks._stored import damage, errors, joins, schema, tally, timeline
 from kvorum_client.tasks._stored.entries import is_filed, jobs_of, search
 from kvorum_client.tasks._stored.records import (
     FINISHED,
@@ -607,7 +607,7 @@ def _worker_info(worker: str, stored: bytes, ttl: float | None) -> WorkerInfo:
 def schedule_info(name: str, stored: bytes) -> ScheduleInfo:
     """A worker of 0.4.0 gives a paused schedule a next time."""
     task, queue, when, last_at, next_at, job, paused, rule = fields(stored, (*ScheduleInfo._fields[1:-1], "rule"))
-    is_paused = paused is not None
+    is_paused, when = paused is not None, timeline.readable(when)
     return ScheduleInfo(name, task, queue, when, last_at, None if is_paused else next_at, job, is_paused, bool(rule))
 
 

@@ -33,12 +33,10 @@ class Times:
     def __init__(self, when: str | float, timezone: str | tzinfo) -> None:
         self._times = CronLine(when, timezone) if isinstance(when, str) else when
         zone = re.sub(r" at 0x\w+", "", str(timezone))  # the same in every process
-        self.text = f"{when} {zone}" if isinstance(when, str) else f"every {when:g} s"
-        self.spellings = {self.text}
-        """Releases up to 0.5.0 wrote a long interval with an exponent."""
+        self.text = self.declared = f"{when} {zone}" if isinstance(when, str) else f"every {when:g} s"
+        """Workers of every release compare the ``declared`` text with the stored one, to notice a changed rule."""
         if not isinstance(when, str) and "e+" in self.text:
             self.text = f"every {when:.0f} s"
-            self.spellings.add(self.text)
 
     def after(self, time: float) -> float:
         """The next due time; infinite if there is none."""
@@ -53,6 +51,12 @@ class Times:
             middle = (following + end) / 2
             due, end = (later, end) if (later := self.after(middle)) <= end else (following, middle)
         return due
+
+
+def readable(when: Any) -> Any:
+    """The stored text of a rule, with a long interval written out."""
+    found = re.fullmatch(r"every (\d(?:\.\d+)?e\+\d+) s", str(when))
+    return f"every {float(found[1]):.0f} s" if found else when
 
 
 class Gap(NamedTuple):

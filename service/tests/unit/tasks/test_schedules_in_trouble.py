@@ -7,7 +7,7 @@ import random
 
 import pytest
 
-from kvorum_client.tasks._stored import schedules, stored_schedules, timeline
+from kvorum_client.tasks._stored import schedules, schema, stored_schedules, timeline
 from tests.unit.tasks import programs
 from tests.unit.tasks.programs import DAY, Program, simulated
 
@@ -123,4 +123,16 @@ async def test_jobs_of_a_schedule_have_the_context_of_their_caller(site, clock):
     await program.work()
     await asyncio.sleep(5)
     assert [job.context["tenant"] for job in await program.queue.ajobs("done")] == ["setter", "runner"]
+    assert (await program.app.alist_schedules())[0].when == "every 1209600 s"
+
+
+@simulated
+async def test_long_interval_is_stored_as_older_workers_spell_it(site):
+    """They take another text for a changed rule, and then drop a run that was due before their start."""
+    program = Program(site, "a")
+    program.app.schedule("s", program.nap, args=[0], every=14 * DAY)
+    await program.work()
+    await asyncio.sleep(1)
+    stored = await program.db.client.get(schema.DECLARED.key(program.app.store.space, "s"))
+    assert json.loads(stored)["when"] == "every 1.2096e+06 s"
     assert (await program.app.alist_schedules())[0].when == "every 1209600 s"
