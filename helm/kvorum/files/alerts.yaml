@@ -153,7 +153,7 @@ groups:
           summary: kvorum gets more writes than it can take
           description: >-
             {{ $labels.namespace }}/{{ $labels.job }} refuses {{ $value | humanize }} writes per second.
-            {{- range printf "topk(1, kvorum_admission_client_share{namespace=%q, job=%q} and on (namespace, job, pod) rate(kvorum_admission_shed_total[2m]) > 0)" $labels.namespace $labels.job | query }}
+            {{- range printf "topk(1, kvorum_admission_client_share{namespace=%q, job=%q, address!='others'} and on (namespace, job, pod) rate(kvorum_admission_shed_total[2m]) > 0)" $labels.namespace $labels.job | query }}
             The heaviest client is {{ .Labels.address }}, with {{ .Value | humanizePercentage }} of the waiting work.{{ end }}
           runbook_url: docs/operations/runbooks.md#kvorumoverloaded
 

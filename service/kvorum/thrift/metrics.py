@@ -85,11 +85,13 @@ def _admission(server: ThriftServer) -> Iterable[Metric]:
     admission = server.edge.admission
     yield gauge("kvorum_admission_waiting_writes", "Writes that wait for room in the log.", admission.waiting_count)
     yield counter("kvorum_admission_shed_total", "Writes that were refused for overload.", admission.shed_total)
+    shares = {address: share for address, _, share in admission.heavy_clients.shares(server.edge.clock())}
+    shares["others"] = max(0.0, 1 - sum(shares.values())) if shares else 0.0
     yield Metric(
         "kvorum_admission_client_share",
         "gauge",
-        "Share of the recently waiting work that came from the client at `address`. Only the ten largest are shown.",
-        [({"address": address}, share) for address, _, share in admission.heavy_clients.shares(server.edge.clock())],
+        "Share of the recently waiting work by the `address` of its client: the ten largest, and `others`.",
+        [({"address": address}, share) for address, share in shares.items()],
     )
 
 

@@ -106,7 +106,7 @@ async def test_any_write_is_refused_before_its_outcome_would_be_unknown(edge, wr
     samples = {metric.name: metric.samples for metric in edge_metrics(edge.server)}
     assert samples["kvorum_admission_shed_total"] == [({}, 1)]
     assert samples["kvorum_admission_waiting_writes"] == [({}, 0)]
-    assert samples["kvorum_admission_client_share"] == [({"address": "192.0.2.1"}, 1)]
+    assert samples["kvorum_admission_client_share"] == [({"address": "192.0.2.1"}, 1), ({"address": "others"}, 0)]
     assert edge.server.edge.admission.heavy_clients.shares(edge.now + 60) == []
 
 
