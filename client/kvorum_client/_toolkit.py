@@ -2,7 +2,19 @@
 
 from __future__ import annotations
 
+from contextvars import ContextVar
+from typing import Any
+
 from kvorum_client._base.outage import PAUSE_S, PAUSE_S_MAX, Outage, outlasted
 from kvorum_client._former import keep_former_paths
+from kvorum_client._transactions.transaction import Transaction
 
-__all__ = ["PAUSE_S", "PAUSE_S_MAX", "Outage", "keep_former_paths", "outlasted"]
+__all__ = ["PAUSE_S", "PAUSE_S_MAX", "Outage", "around_write", "keep_former_paths", "outlasted", "transaction_beside"]
+
+around_write: ContextVar[Any] = ContextVar("wraps each write that takes several steps", default=None)
+"""A task with a soft timeout sets it."""
+
+
+def transaction_beside(tr: Transaction) -> Transaction:
+    """Another transaction of the same client."""
+    return Transaction(tr._caller, timeout_s=None)  # noqa: SLF001 - of this package

@@ -9,10 +9,9 @@ await the calls of a database and its transactions, `sleep`, and a `Bridge.handl
 from __future__ import annotations
 
 import asyncio
-from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
-from kvorum_client import _former
+from kvorum_client import _former, _toolkit
 from kvorum_client._api.inspection import Inspector
 from kvorum_client._base.inline import here, next_of, on_loop, the_loop
 from kvorum_client._base.interrupts import is_interrupt
@@ -101,12 +100,9 @@ async def changes_since(client: KvorumClient, ranges: Sequence[tuple[bytes, byte
     return await Inspector(client).changes(ranges, version, limit)
 
 
-_around_write: ContextVar[Any] = ContextVar("wraps each write that takes several steps", default=None)
-
-
 def must_be_awaited(tr: AsyncTransaction, name: str, write: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
     """Return a coroutine that writes; `AsyncDatabase.run` refuses to commit without it, and calls it ``name``."""
-    if tr.client.on_read is not None and (around := _around_write.get()) is not None:  # a task with a soft timeout
+    if tr.client.on_read is not None and (around := _toolkit.around_write.get()) is not None:
         write = around(write)
     cast("Any", write).__name__ = name
     tr._writes.append(write)  # noqa: SLF001 - of this package

@@ -131,7 +131,7 @@ def test_codecs_refuse_what_they_cannot_keep() -> None:
     """At the call, with the way out."""
     for name, value, cause in (
         ("json", None, "delete the key"),
-        ("json", b"x", "values=bytes"),
+        ("json", b"x", "convert it first"),
         ("str", 1, "values are strings"),
         ("bytes", "x", "values are bytes"),
     ):

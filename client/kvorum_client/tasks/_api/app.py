@@ -157,7 +157,7 @@ class Task(Generic[P, R]):
             fields["lane"] = self.name + joins.LANE
         if "key" in fields and (caller := current.get()) is not None:
             fields["behind"] = caller.id
-        fields |= self.app._caller()  # noqa: SLF001 - of this module
+        fields |= self.app._carried()  # noqa: SLF001 - of this module
         return fields, encode_value(codec, self.name, [list(args), dict(kwargs)])
 
     def check(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
@@ -291,7 +291,7 @@ class Tasks(ScheduleCalls):
             known = self._store = db, Store(db.space, db.codec, self._hooks.stamp)
         return known[1]
 
-    def _caller(self) -> Record:
+    def _carried(self) -> Record:
         """The context and the trace that a new job takes along."""
         return self._hooks.capture() | scopes.present_trace()
 

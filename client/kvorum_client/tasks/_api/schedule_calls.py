@@ -42,7 +42,7 @@ class ScheduleCalls:
 
         @property
         def store(self) -> Store: ...
-        def _caller(self) -> Record: ...
+        def _carried(self) -> Record: ...
         def job(self, job_id: str) -> JobHandle[Any]: ...
         async def check_database(self, tr: AsyncTransaction) -> None: ...
         def _rule_of(self, name: str, task: Any, **given: Any) -> tuple[Any, str | float] | None: ...
@@ -98,11 +98,11 @@ class ScheduleCalls:
 
     def run_schedule(self, name: str, *, tr: Transaction | None = None) -> JobHandle[Any]:
         """Enqueue a schedule's job now, also during a pause. Without ``overlap``, it may give an unfinished one."""
-        return self._now(partial(self._run_schedule, name=_name(name), caller=self._caller()), tr)
+        return self._now(partial(self._run_schedule, name=_name(name), caller=self._carried()), tr)
 
     def arun_schedule(self, name: str, *, tr: AsyncTransaction | None = None) -> Coroutine[Any, Any, JobHandle[Any]]:
         """See `run_schedule`."""
-        return self._later("arun_schedule", partial(self._run_schedule, name=_name(name), caller=self._caller()), tr)
+        return self._later("arun_schedule", partial(self._run_schedule, name=_name(name), caller=self._carried()), tr)
 
     def delete_schedule(self, name: str, *, tr: Transaction | None = None) -> bool:
         """Remove a schedule, but not its jobs; returns whether there was one."""

@@ -12,9 +12,10 @@ import traceback
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any, Final
 
+from kvorum_client._toolkit import around_write
 from kvorum_client.database import ReadTransaction
 from kvorum_client.tasks._attempt.stopwatch import SLOW_S, Stopwatch
-from kvorum_client.toolkit import _around_write, monotonic
+from kvorum_client.toolkit import monotonic
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Coroutine
@@ -152,7 +153,7 @@ class SoftTimeout(Stopwatch):
         self.mark("start")
         self._is_armed, self._is_due, self._job.soft_timed_out = True, False, False
         timer = loop.call_later(self.seconds, watch)
-        token, wrapping = _present.set(self), _around_write.set(self._whole)
+        token, wrapping = _present.set(self), around_write.set(self._whole)
         _on_loop.add(self)
         try:
             async with timeout:
@@ -167,4 +168,4 @@ class SoftTimeout(Stopwatch):
             _on_loop.discard(self)
             with contextlib.suppress(ValueError):  # closed by the garbage collector
                 _present.reset(token)
-                _around_write.reset(wrapping)
+                around_write.reset(wrapping)

@@ -12,7 +12,7 @@ import logging
 import math
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
-from kvorum_client import Transaction
+from kvorum_client._toolkit import transaction_beside
 from kvorum_client.database import ConflictError
 from kvorum_client.recipes import jobs
 from kvorum_client.tasks._stored import schema, timeline
@@ -34,6 +34,7 @@ from kvorum_client.tasks._stored.timeline import TOLERANCE_S, State, Times
 from kvorum_client.toolkit import monotonic
 
 if TYPE_CHECKING:
+    from kvorum_client import Transaction
     from kvorum_client.tasks._stored.records import Record, ScheduleInfo
     from kvorum_client.tasks._stored.store import Store
 
@@ -192,11 +193,6 @@ async def earliest(store: Store, tr: Transaction, queue: str) -> float | None:
     return min((store.parse(key).time for keys in heads for key in keys), default=None)
 
 
-def _beside(tr: Transaction) -> Transaction:
-    """Another transaction of the same client."""
-    return Transaction(tr._caller, timeout_s=None)  # noqa: SLF001 - of this package
-
-
 class _Due(NamedTuple):
     """A schedule that is about to fire."""
 
@@ -272,7 +268,7 @@ class Runner:
         if len(keys) == BATCH:
             self._search = search._replace(begin=keys[-1] + b"\x00")
             return monotonic()
-        clearing = _beside(tr)
+        clearing = transaction_beside(tr)
         clearing.compare_and_clear(key, search.clock)
         await clearing.commit()
         self._search, self._begin = None, self._first
@@ -282,7 +278,7 @@ class Runner:
     async def _run(self, reads: Transaction, keys: list[bytes]) -> float:
         """Commit the schedules of these entries. Returns the pause for those that are left; infinite if none is."""
         try:
-            tr = _beside(reads)
+            tr = transaction_beside(reads)
             is_complete = await self._fire(tr, keys)
             await tr.commit()
         except ConflictError:
