@@ -192,15 +192,28 @@ class TaskWorkers:
             self._world.violated(self._too_many)
         self._schedules.judge(reference)
         self._joins.judge(reference)
+        space = SPACE / "kvorum.tasks"
+        ends = self._last_records(reference)
+        if lost := self._accepted - ends.keys():
+            self._world.violated(f"jobs {lost} were acknowledged, and are not in the log")
+        self._judge_effects(reference, ends)
+        if left := [key for key, value in reference.final().items() if value and key.startswith(space.pack("slot"))]:
+            self._world.violated(f"the slots {left} were never given back")
+
+    def _last_records(self, reference: Reference) -> dict[str, Any]:
+        """A finished job never changes, except that a follower may mark a cancelled one."""
         space, ends = SPACE / "kvorum.tasks", dict[str, Any]()
         for _, _, stored in sorted(reference.changes(*space.range("job"), 0, NEVER)):
             if stored is not None:
                 record = CODEC.decode(stored)
-                if (before := ends.get(record["id"])) and before["state"] in {"done", "cancelled"}:
+                before = ends.get(record["id"], {"state": None})
+                is_marked = before != record == before | {"followed": True}
+                if before["state"] == "done" or (before["state"] == "cancelled" and not is_marked):
                     self._world.violated(f"job {record['id']} was {before['state']}, and then {record['state']}")
                 ends[record["id"]] = record
-        if lost := self._accepted - ends.keys():
-            self._world.violated(f"jobs {lost} were acknowledged, and are not in the log")
+        return ends
+
+    def _judge_effects(self, reference: Reference, ends: dict[str, Any]) -> None:
         for name, record in ends.items():
             state, effects = record["state"], len(versions(reference, ("effect", name)))
             effects += state == "done" and record["task"] == "plain part"  # it has no `tr`
@@ -209,5 +222,3 @@ class TaskWorkers:
             info = JobInfo(record, CODEC, inline(record, "arguments"), inline(record, "result"))
             if state == "done" and info.result != -info.arguments[0][0]:
                 self._world.violated(f"job {name} has a wrong result")
-        if left := [key for key, value in reference.final().items() if value and key.startswith(space.pack("slot"))]:
-            self._world.violated(f"the slots {left} were never given back")
