@@ -181,6 +181,7 @@ async def test_large_ranges_are_made_a_few_at_a_time(edge, wire, request) -> Non
     lines = [edge.line() for _ in range(30)]
     request.addfinalizer(gc.enable)
     gc.disable()
+    of_other_tests = [found for found in gc.get_objects() if type(found) is RangeCall]
     for line in lines:
         line.send(wire.message("getRange"))
     most = 0
@@ -192,7 +193,7 @@ async def test_large_ranges_are_made_a_few_at_a_time(edge, wire, request) -> Non
     assert 1 <= most <= 4
     assert 0 == backlog.budget.used
     # Megabytes must not wait for the garbage collector.
-    assert not [found for found in gc.get_objects() if type(found) is RangeCall]
+    assert not [found for found in gc.get_objects() if type(found) is RangeCall and found not in of_other_tests]
     assert {100} == {len((await line.replies(1))[0].response.key_values) for line in lines}
 
 
