@@ -14,13 +14,13 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the tests build earlier releases from the history
-      - uses: actions/setup-python@v6
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.11"
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - run: .ci/run
@@ -29,13 +29,13 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: ${{ github.ref_type == 'tag' && 360 || 60 }}
     steps:
-      - uses: actions/checkout@v5
+      - uses: actions/checkout@v7
         with:
           fetch-depth: 0 # the upgrade scenarios build earlier releases from the history
-      - uses: actions/setup-python@v6
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.11"
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
       - uses: helm/kind-action@v1
@@ -52,7 +52,7 @@ jobs:
           # Scenarios that cut the network or stop the API server need a command that this job doesn't have.
           E2E: --allowed-skips='KVORUM_E2E_FAULTS|pods share nodes|no worker has' ${{ github.ref_type != 'tag' && '-m smoke' || '' }}
           KVORUM_E2E_ARTIFACTS: ${{ runner.temp }}/e2e
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: failure() || cancelled()
         with:
           name: scenarios
@@ -64,11 +64,11 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
-      - uses: actions/checkout@v5
-      - uses: actions/setup-python@v6
+      - uses: actions/checkout@v7
+      - uses: actions/setup-python@v7
         with:
           python-version: "3.11"
-      - uses: azure/setup-helm@v4
+      - uses: azure/setup-helm@v5
       - name: Build wheel, chart and image; their version must be the tag's
         run: |
           version=${GITHUB_REF_NAME#v}
@@ -78,7 +78,7 @@ jobs:
           docker build --tag "kvorum:$version" .
           docker run --rm "kvorum:$version" version | grep --fixed-strings --word-regexp "$version"
           docker save --output "dist/kvorum-$version-image.tar" "kvorum:$version"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: kvorum-${{ github.ref_name }}
           path: dist
