@@ -32,6 +32,7 @@ def get(path: str) -> Any:
     url = f"https://{f'[{host}]' if ':' in host else host}:{os.environ['KUBERNETES_SERVICE_PORT']}{path}"
     request = urllib.request.Request(url, headers={"Authorization": f"Bearer {(ACCOUNT / 'token').read_text()}"})
     context = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # older clusters' CAs lack extensions that Python 3.13 demands
     try:
         with urllib.request.urlopen(request, timeout=20, context=context) as answer:  # noqa: S310 - https
             return json.load(answer)

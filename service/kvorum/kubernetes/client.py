@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import ssl
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from enum import StrEnum
@@ -126,15 +127,19 @@ class Client:
                 config.load_incluster_config(found)  # type: ignore[no-untyped-call]
             else:
                 config.load_kube_config(str(self._kubeconfig), None, found, persist_config=False)  # type: ignore[no-untyped-call]
+            context = _tls_context(found.ssl_ca_cert)
         except (config.ConfigException, OSError) as error:
             msg = f"{error}; mount the service account's token, or set [discovery] api = false"
             raise Failure(Reason.CONFIGURATION, msg) from error
         self._troubles = (ApiException, HTTPError, config.ConfigException, OSError)
+        context.check_hostname = bool(found.verify_ssl)  # only a kubeconfig can turn this off
+        context.hostname_checks_common_name = False
         self._client = ApiClient(found)
+        self._client.rest_client.pool_manager.connection_pool_kw["ssl_context"] = context
 
     def _request(self, method: str, path: str, body: Mapping[str, Any] | None = None) -> dict[str, Any]:
         """JSON in, JSON out. The client reads the token again when it is due, and tries nothing twice."""
-        from urllib3 import Timeout  # noqa: PLC0415  # loaded by `_connect`
+        from urllib3 import Timeout, exceptions  # noqa: PLC0415  # loaded by `_connect`
 
         configuration = self._client.configuration
         try:
@@ -150,6 +155,8 @@ class Client:
             content = response.read(BODY_BYTES_MAX, decode_content=True)
             response.release_conn()
         except self._troubles as error:
+            if isinstance(error, exceptions.SSLError):
+                self._client = None  # the CA may have been replaced, and a TLS context never forgets a CA
             raise Failure(Reason.UNREACHABLE, str(error)) from error
         if not 200 <= response.status < 300:
             raise Failure(_reason(response.status), f"HTTP {response.status}: {_message(content)}")
@@ -167,6 +174,18 @@ class Client:
             if failure.reason != Reason.MISSING:
                 raise
             return None
+
+
+def _tls_context(ca_file: str | None = None) -> ssl.SSLContext:
+    """
+    Verifies a server's chain and name, against `ca_file` or else the system's CAs.
+
+    Since 3.13, Python also demands keyUsage and key identifiers. The CAs of older clusters lack these extensions, and
+    kubectl accepts such CAs.
+    """
+    context = ssl.create_default_context(cafile=ca_file)
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    return context
 
 
 def _message(content: bytes) -> str:

@@ -7,7 +7,7 @@ import json
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum.kubernetes.client import BODY_BYTES_MAX, READ_S, Failure
+from kvorum.kubernetes.client import BODY_BYTES_MAX, READ_S, Failure, _tls_context
 from kvorum.kubernetes.credentials import Follower
 
 if TYPE_CHECKING:
@@ -65,9 +65,9 @@ def _read_source(source: str) -> list[Any]:
     from urllib import request  # noqa: PLC0415
 
     opener = request.OpenerDirector()
+    opener.add_handler(request.HTTPSHandler(context=_tls_context()))
     for handler in (
         request.ProxyHandler,
-        request.HTTPSHandler,
         request.UnknownHandler,
         request.HTTPRedirectHandler,
         request.HTTPDefaultErrorHandler,

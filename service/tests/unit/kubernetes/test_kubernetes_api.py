@@ -7,6 +7,7 @@ import sys
 from dataclasses import replace
 
 import pytest
+import trustme
 from kubernetes.config import incluster_config
 
 from kvorum.config.pod import Pod
@@ -312,6 +313,8 @@ async def test_api_uses_the_pods_service_account(server, tmp_path, monkeypatch) 
     assert isinstance(await api.read_statefulset(), Failure)
     assert server.requests == []
 
+    authority.write_bytes(trustme.CA().cert_pem.bytes())
+    api._connect()
     configuration = api._client.configuration
     assert configuration.host == f"https://127.0.0.1:{server.port}"
     assert configuration.ssl_ca_cert == str(authority)
