@@ -83,6 +83,11 @@ SITUATIONS = {
         | {"kvorum_node_aside": (1, 0, 0)},
         {"Sick nodes": "orange: k-0: disk stepped aside; red: k-2: cpu not aside"},
     ),
+    "a new read level rolls out": (
+        {'kvorum_read_consistency_info level="leader"': (1, 1, None)}
+        | {'kvorum_read_consistency_info level="local"': (None, None, 1)},
+        {"Read consistency": "blue: leader 2; blue: local 1"},
+    ),
     "left open": ({"kvorum_access_closed": 0}, {"Access": "red: open, should be closed"}),
     "meant to be open": ({"kvorum_access_closed": 0, "kvorum_access_closed_wanted": 0}, {"Access": "orange: open"}),
     "a node joins": ({"kvorum_access_closed": (1, 1, 0)}, {"Access": "green: closed"}),

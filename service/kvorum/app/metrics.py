@@ -35,6 +35,12 @@ def identity_metrics(consensus: Consensus, incarnation: Incarnation) -> Iterable
     yield Metric("kvorum_node_info", "gauge", "Always 1; the labels say which node this is.", [(labels, 1)])
 
 
+def read_metrics(level: str) -> Iterable[Metric]:
+    """The setting ``reads.consistency_level``."""
+    text = "Always 1; the label is the consistency of reads that don't choose a level."
+    yield Metric("kvorum_read_consistency_info", "gauge", text, [({"level": level}, 1)])
+
+
 def log_metrics(log: SegmentedLog) -> Iterable[Metric]:
     """The consensus log on disk."""
     figures = log.statistics()

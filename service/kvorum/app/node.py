@@ -31,6 +31,7 @@ from kvorum.app.metrics import (
     lease_metrics,
     link_metrics,
     log_metrics,
+    read_metrics,
     store_metrics,
     volume_metrics,
 )
@@ -453,6 +454,7 @@ class Node:
         return render(
             [
                 lambda: identity_metrics(self.consensus, self.directory.incarnation),
+                lambda: read_metrics(self.settings.reads.consistency_level),
                 self.pauses.metrics,
                 lambda: consensus_metrics(self.consensus),
                 self.cluster.metrics,
@@ -479,6 +481,7 @@ class Node:
             "cluster_version": self.consensus.standing.cluster_version,
             "algorithm": self.settings.consensus.algorithm,
             "engine": self.directory.engine,
+            "read_consistency": self.settings.reads.consistency_level,
             **({"warning": self._warning} if self._warning else {}),
             "incarnation": f"{self.directory.incarnation:016x}",
             "role": report.role,

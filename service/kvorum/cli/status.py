@@ -17,6 +17,7 @@ from kvorum.cli.status_pages import (
     cluster_version,
     different_clusters,
     is_full,
+    read_consistency,
     read_pages,
     reasons,
 )
@@ -49,6 +50,7 @@ _FROM_PAGES: Final = (
     "engine",
     "last_backup",
     "membership",
+    "read_consistency",
     "restored_from",
     "waits_for",
     "refused_by",
@@ -118,7 +120,8 @@ def _can_write(leader: NodeStatus, page: Mapping[str, Any]) -> bool:
 def _print_text(nodes: Sequence[Node], leader: NodeStatus | None, pages: Pages, problem: str | None) -> None:
     _print_table(nodes, pages)
     versions = cluster_version(pages, None if leader is None else leader.endpoint)
-    for line in () if like_first_release() else [*versions, *access_lines(*access(pages)), *backup_lines(pages)]:
+    facts = [*versions, *read_consistency(pages), *access_lines(*access(pages)), *backup_lines(pages)]
+    for line in () if like_first_release() else facts:
         console().print(line, markup=False, soft_wrap=True)
     _print_reasons(nodes, leader, pages)
     for line in _sick_lines(nodes):

@@ -110,6 +110,16 @@ def cluster_version(pages: Mapping[str, Mapping[str, Any]], leader: str | None) 
     return [f"cluster version {version}", *lines, *running]
 
 
+def read_consistency(pages: Mapping[str, Mapping[str, Any]]) -> list[str]:
+    """The default level of reads. It is named for each node if the nodes differ, or an earlier release doesn't tell."""
+    levels = {page["node_id"]: page.get("read_consistency") for page in pages.values()}
+    distinct = set(levels.values())
+    if not any(distinct):
+        return []
+    by_node = ", ".join(f"{level or 'unknown'} on node {node}" for node, level in sorted(levels.items()))
+    return [f"read consistency {by_node if len(distinct) > 1 else distinct.pop()}"]
+
+
 def access(pages: Mapping[str, Mapping[str, Any]]) -> tuple[bool | None, list[str]]:
     """Whether the cluster is closed, as the node says that has applied most, and what is not as it was asked for."""
     telling = sorted((page for page in pages.values() if "access" in page), key=lambda page: -page["applied_index"])
