@@ -25,11 +25,11 @@ image:
   # -- Names of Secrets with the registry's credentials, as in - name: my-secret.
   pullSecrets: []
 
-# -- Number of pods at installation. Later: kubectl scale, or this value with scaling.mode=values. Use an odd number.
-replicaCount: 3
+# -- Number of pods. Use an odd number. null: an installation gets 3 pods, and an upgrade keeps the pods that run.
+replicaCount: null
 
 scaling:
-  # -- live: helm upgrade keeps the number that the StatefulSet has; values: it sets replicaCount.
+  # -- live: an upgrade scales only if replicaCount has changed, so kubectl scale lasts; values: every upgrade sets replicaCount.
   mode: live
   # -- A pod that is scaled away leaves the cluster under SIGTERM, before it ends.
   autoLeave: true

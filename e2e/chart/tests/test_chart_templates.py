@@ -137,11 +137,11 @@ def test_chart_value_without_description_is_found():
 
 @needs_helm
 def test_chart_pod_template_does_not_depend_on_the_number_of_pods():
-    """One and five pods: the StatefulSet, configuration included, differs in `replicas` alone."""
+    """One and five pods: the StatefulSet, configuration included, differs only in `replicas` and its record."""
     one, five = (template(f"replicaCount={count}", *EVERYTHING, flags=STATEFULSET) for count in (1, 5))
 
     assert one != five
-    assert one.replace("  replicas: 1\n", "  replicas: 5\n", 1) == five
+    assert one.replace("  replicas: 1\n", "  replicas: 5\n", 1).replace('count: "1"', 'count: "5"', 1) == five
     assert "kvorum.io/config: |" in one
 
 

@@ -78,8 +78,9 @@ class Running:
 
     def __init__(self, states: str = "RRR", *, step: str = "require", template: str = "earlier") -> None:
         config = "" if step == "none" else f'[tls]\npeers = "{step}"\n'
+        annotations = {"kvorum.io/pod-template": template, "kvorum.io/replica-count": "3"}
         self.statefulset = {
-            "metadata": {"name": "kvorum", "generation": 7, "annotations": {"kvorum.io/pod-template": template}},
+            "metadata": {"name": "kvorum", "generation": 7, "annotations": annotations},
             "spec": {
                 "replicas": len(states),
                 "template": {"metadata": {"annotations": {"kvorum.io/config": config}}},
@@ -203,6 +204,70 @@ def test_chart_keeps_the_running_tls_step(step, value, tmp_path):
 def test_chart_does_not_stay_without_tls_if_a_value_asks_for_it(value, tmp_path):
     """It refuses, and names the steps."""
     assert "one step at a time" in Running(step="none").refusal_of_helm(tmp_path, value)
+
+
+# --- the number of pods ----------------------------------------------------------------------------------------------
+
+
+def scaled(states: str, record: str, history: str = "Apply") -> Running:
+    """``history`` is Helm's operation, Apply in Helm 4 and Update in Helm 3, and who has scaled since."""
+    running = Running(states)
+    operation, *others = history.split()
+    owners = [("helm", operation, "f:serviceName"), *((other, "Update", "f:replicas") for other in others)]
+    running.statefulset["metadata"]["annotations"]["kvorum.io/replica-count"] = record
+    running.statefulset["metadata"]["managedFields"] = [
+        {"manager": name, "operation": how, "fieldsV1": {"f:spec": {field: {}}}} for name, how, field in owners
+    ]
+    return running
+
+
+def test_chart_has_three_pods_by_default():
+    """Templates in the values see that count too."""
+    objects = render(file='extraObjects: [{kind: Count, count: "is {{ .Values.replicaCount }}"}]')
+
+    assert of("StatefulSet", objects)[0]["spec"]["replicas"] == 3
+    assert of("Count", objects)[0]["count"] == "is 3"
+
+
+@pytest.mark.parametrize(
+    ("before", "history", "value", "after"),
+    [
+        ((3, "3"), "Apply", "replicaCount=5", (5, "5")),
+        ((5, "5"), "Apply", "replicaCount=3", (3, "3")),
+        ((3, "3"), "Apply", "replicaCount=0", (0, "0")),
+        ((5, "5"), "Apply", "", (5, "5")),
+        ((5, "5"), "Apply", "scaling.mode=values", (5, "5")),
+        ((5, "3"), "Apply kubectl", "replicaCount=3", (5, "3")),
+        ((5, "3"), "Apply kubectl", "replicaCount=5", (5, "5")),
+        ((5, "3"), "Apply kubectl", "replicaCount=3,scaling.mode=values", (3, "3")),
+        ((5, "3"), "Update kubectl", "replicaCount=7", (7, "7")),
+        ((3, ""), "Apply", "replicaCount=5", (5, "5")),  # 0.5.0 kept no record
+        ((5, ""), "Apply", "replicaCount=3", (5, "3")),
+        ((0, ""), "Apply", "replicaCount=3", (0, "3")),
+        ((1, ""), "Update kubectl", "replicaCount=3", (1, "3")),
+        ((5, ""), "Update kubectl", "", (5, "")),
+    ],
+)
+def test_chart_scales_only_for_a_changed_count(before, history, value, after, tmp_path):
+    """``before`` and ``after`` are the number of pods and the recorded count."""
+    running = scaled("R" * before[0], before[1], history)
+
+    (found,) = of("StatefulSet", render(value, chart=running.chart(tmp_path)))
+
+    assert (found["spec"]["replicas"], found["metadata"]["annotations"]["kvorum.io/replica-count"]) == after
+
+
+@pytest.mark.parametrize(
+    ("states", "history", "value", "said"),
+    [
+        ("RRRRR", "Apply kubectl", "", "kubectl -n data scale statefulset kvorum --replicas=3"),
+        ("RRRRR", "Apply", "scaling.useApi=false", "would stay members"),
+        ("DRRRR", "Apply", "", "Not Ready: kvorum-0."),  # five pods could spare a second one for the rollout
+    ],
+)
+def test_chart_refuses_a_count_that_would_conflict_or_cost_the_quorum(states, history, value, said, tmp_path):
+    """Helm fails while it renders, and so has changed nothing."""
+    assert said in scaled(states, "5", history).refusal_of_helm(tmp_path, "replicaCount=3", value)
 
 
 # --- other tools -----------------------------------------------------------------------------------------------------

@@ -12,6 +12,7 @@ from added-values.yaml. Older values are left alone: where one is missing, someb
 {{- end -}}
 {{- include "kvorum.fill" (list .Values $added) -}}
 {{- include "kvorum.keepTlsStep" . -}}
+{{- include "kvorum.scaling.plan" . -}}
 {{- end -}}
 
 {{/*

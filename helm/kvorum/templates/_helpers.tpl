@@ -56,18 +56,6 @@ annotations:
 {{- end }}
 {{- end -}}
 
-{{/* Number of pods: the current one, unless there is none yet or the values decide. */}}
-{{- define "kvorum.replicas" -}}
-{{- $replicas := .Values.replicaCount -}}
-{{- if eq .Values.scaling.mode "live" -}}
-{{- $live := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "kvorum.fullname" .) -}}
-{{- if $live -}}
-{{- $replicas = $live.spec.replicas -}}
-{{- end -}}
-{{- end -}}
-{{- int $replicas -}}
-{{- end -}}
-
 {{/* The Secret with the certificate, its key and the CA. */}}
 {{- define "kvorum.tlsSecret" -}}
 {{- .Values.tls.secretName | default (printf "%s-tls" (include "kvorum.fullname" .)) -}}

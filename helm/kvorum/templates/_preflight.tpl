@@ -57,16 +57,17 @@ quorum: >-
 
 {{/*
 A rollout goes downwards and waits for each pod, but it does not look at the pods below the one that it stops:
-(list $ STATEFULSET). A cluster that has no quorum has none to lose, and may need the upgrade for its repair.
+(list $ STATEFULSET REPLICAS). A cluster that has no quorum has none to lose, and may need the upgrade for its repair.
 */}}
 {{- define "kvorum.preflight.quorum" -}}
 {{- $root := index . 0 -}}
 {{- $live := index . 1 -}}
 {{- $changed := ne (dig "metadata" "annotations" "kvorum.io/pod-template" "" $live) (include "kvorum.podTemplateHash" $root) -}}
-{{- $spare := div (sub $live.spec.replicas 1) 2 -}}
+{{- $replicas := index . 2 | int -}}
+{{- $spare := div (sub $replicas 1) 2 -}}
 {{- $down := list -}}
 {{- $below := list -}}
-{{- range until (int $live.spec.replicas) -}}
+{{- range until $replicas -}}
 {{- $ordinal := add . (dig "spec" "ordinals" "start" 0 $live) -}}
 {{- $name := printf "%s-%d" $live.metadata.name $ordinal -}}
 {{- $pod := lookup "v1" "Pod" $root.Release.Namespace $name -}}

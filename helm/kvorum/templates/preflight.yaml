@@ -2,7 +2,11 @@
 {{- include "kvorum.preflight.tls" . }}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "kvorum.fullname" .) }}
 {{- include "kvorum.preflight.storage" (list $ .) }}
-{{- include "kvorum.preflight.quorum" (list $ .) }}
+{{- include "kvorum.preflight.quorum" (list $ . .spec.replicas) }}
+{{- if lt $.Values.scaling.plan.replicas (int .spec.replicas) }}
+{{- include "kvorum.preflight.quorum" (list $ . $.Values.scaling.plan.replicas) }}
+{{- end }}
+{{- include "kvorum.preflight.scaling" (list $ .) }}
 {{- end }}
 {{- if and .Values.upgrade.hook .Values.rbac.create .Values.scaling.useApi }}
 {{- /* The first pod with the new image. If that can't be pulled, no server is touched, and Helm's error has this name. */}}

@@ -8,10 +8,11 @@
 {{- if and .Values.metrics.serviceMonitor.enabled .Values.metrics.podMonitor.enabled }}
 {{- fail "metrics.serviceMonitor.enabled and metrics.podMonitor.enabled would scrape every pod twice: choose one" }}
 {{- end }}
+{{- $annotations := dict "kvorum.io/pod-template" (include "kvorum.podTemplateHash" .) "kvorum.io/replica-count" .Values.scaling.plan.record }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  {{- include "kvorum.metadata" (list . (include "kvorum.fullname" .) (dict "app.kubernetes.io/component" "server") (dict "kvorum.io/pod-template" (include "kvorum.podTemplateHash" .)) "") | nindent 2 }}
+  {{- include "kvorum.metadata" (list . (include "kvorum.fullname" .) (dict "app.kubernetes.io/component" "server") $annotations "") | nindent 2 }}
 spec:
   replicas: {{ include "kvorum.replicas" . }}
   serviceName: {{ include "kvorum.headless" . }}

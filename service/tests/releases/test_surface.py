@@ -29,6 +29,8 @@ async def test_surface_of_every_release_is_kept(tmp_path) -> None:
     facts = [(release.name, name, fact) for release in RELEASES for name, fact in pinned(release).items()]
 
     today = await surface_of(TODAY, tmp_path, {name for _, name, _ in facts})
+    # The templates supply this default, to tell an omitted count from a given one. test_chart_upgrades.py renders it.
+    today["chart replicaCount"] = today["chart replicaCount"].replace("null", "3")
 
     broken = [(release, name, fact) for release, name, fact in facts if not keeps(fact, today.get(name))]
     taken = {(FIRST.name, name) for name in TAKEN}
