@@ -284,7 +284,7 @@ async def resume(keys: ProgramKeys, name: Name) -> None:
 async def purge(
     keys: ProgramKeys,
     name: Name,
-    state: State,
+    state: Annotated[str, typer.Argument(help="One of waiting, delayed, done, dead, cancelled.")],
     more: Annotated[list[str] | None, typer.Argument(help="Further states.")] = None,
 ) -> None:
     """

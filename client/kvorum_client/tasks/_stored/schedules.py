@@ -81,9 +81,24 @@ async def fire(
     new["job"] = await store.put(tr, job[0] | {"id": wanted}, job[1])
     if new["job"] == wanted:
         return new | {"last_at": now}
-    if not skipped or skipped["job"] != new["job"]:
+    await _set_back(store, tr, new["job"], now)
+    if not skipped or skipped["job"] != new["job"] or skipped["first_at"] > due:
         skipped = {"job": new["job"], "first_at": due, "count": 0}
     return new | {"skipped": skipped | {"count": skipped["count"] + 1}}
+
+
+async def _set_back(store: Store, tr: Transaction, job_id: str, now: float) -> None:
+    """Count a job's delay or back-off from now, if a clock that was ahead has begun it."""
+    old = await store.unfinished(tr, job_id)
+    if old is None or old["state"] == "running" or "damaged" in old or "held" in old:
+        return
+    failures, failed_at = old.get("failed", (0, None))
+    if (ahead_s := (failed_at or old["enqueued"]) - now) > timeline.TOLERANCE_S:
+        new = old | {"due": old["due"] - ahead_s, "enqueued": min(old["enqueued"], now)}
+        if failed_at:
+            new["failed"] = (failures, now)
+        tr.add_read_conflict_key(schema.JOB.key(store.space, job_id))
+        store.move(tr, [(old, new)])
 
 
 def late_since(state: State) -> float | None:

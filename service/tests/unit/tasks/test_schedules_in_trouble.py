@@ -61,6 +61,47 @@ async def test_schedules_go_on_when_their_workers_clock_is_right_again(site, clo
     assert (sorted(program.begun), caplog.text.count("whose clock was ahead")) == (sorted("abcd" * 2), 2)
 
 
+@pytest.mark.parametrize("fails", [False, True])
+@simulated
+async def test_job_that_a_wrong_clock_has_delayed_stops_no_schedule(site, clock, fails):
+    """The clock is corrected during the job's delay, or during its back-off."""
+    clock.set(START)
+    program, done = Program(site, "a"), []
+
+    @program.app.task(name="report", backoff=20)
+    async def report(name):
+        assert not fails
+        done.append(name)
+
+    task = report if fails else report.using(delay=15)
+    program.app.schedule("declared", task, args=["declared"], every=20)
+    await program.app.aset_schedule("stored", task, args=["stored"], every=20)
+    await program.work()
+    await asyncio.sleep(3)
+    clock.ahead += DAY
+    while (await program.queue.astats()).delayed < 2:
+        await asyncio.sleep(0.5)
+    clock.ahead -= DAY
+    fails = False
+    done.clear()
+    await asyncio.sleep(100)
+    assert min(done.count("declared"), done.count("stored")) >= 2
+
+
+@simulated
+async def test_blocked_schedule_is_late_by_the_right_clock(site, clock):
+    """A clock that was ahead has skipped its first due times."""
+    clock.set(START)
+    program = await Program(site, "a").work()
+    await program.queue.apause()
+    await program.app.aset_schedule("s", program.nap, args=["s"], every=5)
+    clock.ahead += DAY
+    await asyncio.sleep(25)
+    clock.ahead -= DAY
+    await asyncio.sleep(25)
+    assert (await program.app.alist_schedules())[0].next_at < clock()
+
+
 @pytest.mark.parametrize("how", ["change", "resume", "replace"])
 @simulated
 async def test_editor_whose_clock_is_ahead_stops_no_schedule(site, clock, how):
