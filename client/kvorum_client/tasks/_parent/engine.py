@@ -49,6 +49,8 @@ if TYPE_CHECKING:
 
 QUICK_S: Final = 0.02
 """A worker claims ahead while its jobs take less."""
+GATHER_S: Final = 0.02
+"""While jobs are claimed ahead, their ends wait so long to share a commit. A commit costs more than a quick job."""
 MARGIN: Final = 0.1
 """The share of the lease's time that a job with a limit has for stopping, before its slot may be another's."""
 LEAVE_S: Final = 5.0
@@ -540,6 +542,8 @@ class Engine:
         while not self._ended:
             self._has_ends.clear()
             await self._has_ends.wait()
+        if self._expects_more_ends():
+            await asyncio.sleep(GATHER_S)
         batch = self._next_ends()
         while not await self._try_ends(batch):
             batch = batch[: (len(batch) + 1) // 2]
@@ -550,6 +554,11 @@ class Engine:
                 self._unchecked.set()  # a restore may have undone the job's end while only its slot was held
         self._wake()
         self._idle.set()
+
+    def _expects_more_ends(self) -> bool:
+        """Whether quick jobs are about to end too. A job with a limit does not wait, since another needs its slot."""
+        is_urgent = len(self._ended) >= PAGE // 2 or any(held.options.limit for held in self._ended)
+        return not is_urgent and any(slots.spare for slots in self._kinds)
 
     def _next_ends(self) -> list[Held]:
         batch, size = list[Held](), 0

@@ -105,8 +105,7 @@ class Children:
     async def _run_blocking(self, claim: Claim, options: Options) -> Outcome:
         while True:
             try:
-                async with asyncio.timeout(options.timeout and START_S):
-                    child = await self._for_blocking()
+                child = await self._for_blocking(options.timeout and START_S)
             except TimeoutError:
                 return timed_out(options)
             except asyncio.CancelledError:
@@ -280,7 +279,7 @@ class Children:
     def _for_one(self, kind: bytes) -> Link:
         return self._idle[kind].pop() if self._idle[kind] else self._fork(kind)
 
-    async def _for_blocking(self) -> Link:
+    async def _for_blocking(self, timeout_s: float | None) -> Link:
         """The first that is free: a new one may import for long. One that has died at its start is the job's too."""
         if self._idle[BLOCKING] or self.broken.done():
             return self._for_one(BLOCKING)
@@ -289,8 +288,9 @@ class Children:
             self._starting.add(child := self._fork(BLOCKING))
             child.ping().add_done_callback(lambda _: self._started(child))
         try:
-            return await asyncio.shield(wait)
-        except asyncio.CancelledError:
+            async with asyncio.timeout(timeout_s):
+                return await asyncio.shield(wait)
+        except (asyncio.CancelledError, TimeoutError):
             if wait.done():
                 self._release(wait.result())
             else:

@@ -150,8 +150,8 @@ class Store(schema.Keys):
         stored, ttl_s = encode(record), None if record["state"] in COUNTED else record["keep"]
         tr.set(schema.JOB.key(self.space, record["id"]), stored, ttl_s=ttl_s)
         is_next = record["state"] == "waiting"  # a claim then needs no second read
-        brief = {"id": record["id"], "followed": True} if "followed" in record else {"id": record["id"]}
-        tr.set(self.entry(record), stored if is_next else encode(brief), ttl_s=ttl_s)
+        brief = b'{"id":%s,"followed":true}' if "followed" in record else b'{"id":%s}'  # a text is quick to encode
+        tr.set(self.entry(record), stored if is_next else brief % encode(record["id"]), ttl_s=ttl_s)
         for key in self._large(record) if ttl_s else ():
             tr.expire(key, ttl_s)
 

@@ -8,7 +8,7 @@ import pytest
 
 import kvorum
 from kvorum_client.tasks._api import handles
-from kvorum_client.tasks._parent import slots
+from kvorum_client.tasks._parent import engine, slots
 from tests.unit.tasks import programs
 from tests.unit.tasks.programs import Program, simulated
 
@@ -45,6 +45,25 @@ async def test_single_job_takes_three_commits_and_no_read(site, sent, workers):
     assert 0 <= lost_races <= 5 * (workers - 1)  # without patience, each further worker loses up to 20
     assert 2 * 20 <= sent.pop("watch") <= (2 + 2 * workers) * 20 + workers
     assert sent.total() <= lost_races  # the loser reads the queue anew
+
+
+@simulated
+async def test_ends_of_a_backlog_wait_to_share_commits(site, sent, monkeypatch):
+    """Simulated commits are slow, so the wait is longer than usual."""
+    program, commits = Program(site, "a"), []
+
+    @program.app.task(name="quick")
+    async def quick(_number):
+        await asyncio.sleep(0.005)
+
+    await program.work()
+    for gather_s in (0, 0.2):
+        monkeypatch.setattr(engine, "GATHER_S", gather_s)
+        sent.clear()
+        await (await program.fill(range(100), quick))[-1].aresult(30)
+        commits.append(sent["atomicCommit"])
+
+    assert 2 * commits[1] < commits[0]
 
 
 @simulated
