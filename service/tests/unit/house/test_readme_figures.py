@@ -22,7 +22,7 @@ def test_readme_has_the_current_figures_of_speed():
     _, p99, cpu, _, peak, *_ = rows("performance.md", "2,000 overwrites")
     killed, frozen = rows("performance.md", "is killed")
     ratios = [row[-1].split()[0] for row in rows("performance.md", "tasks a second")]
-    rates, latencies = (" to ".join(sorted(pair, key=float)) for pair in (ratios[:2], ratios[2:4]))
+    rates, latencies = (" to ".join(sorted({*pair}, key=float)) for pair in (ratios[:2], ratios[2:4]))
 
     assert not missing_in_readme(
         f"sustain {peak[2]} writes a second",
