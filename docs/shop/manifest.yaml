@@ -25,6 +25,9 @@ spec:
     spec:
       serviceAccountName: web
       securityContext: {runAsNonRoot: true, seccompProfile: {type: RuntimeDefault}}
+      tolerations:  # leave a dead machine within a minute
+        - {key: node.kubernetes.io/not-ready, operator: Exists, effect: NoExecute, tolerationSeconds: 30}
+        - {key: node.kubernetes.io/unreachable, operator: Exists, effect: NoExecute, tolerationSeconds: 0}
       containers:
         - name: shop
           image: shop:dev

@@ -6,7 +6,10 @@ import json
 import tomllib
 from pathlib import PurePosixPath
 
+import yaml
+
 from cluster.programs import worker_examples
+from cluster.release import ROOT
 from cluster.rendering import needs_helm, render
 from kvorum_client._connections.tokens import POD_FILE
 from kvorum_client.database._aio.url import parse
@@ -34,3 +37,18 @@ def test_the_workers_of_the_page_fit_the_defaults_of_the_chart():
     assert page["ServiceAccount"]["metadata"] == {"name": pod["serviceAccountName"], "namespace": home}
     assert f"{home}/{pod['serviceAccountName']}" in user["service_accounts"]
     assert user["grants"] == [{"rights": ["read", "write"], "subspace": "/".join(address.path)}]
+
+
+def test_deployments_leave_a_dead_machine_and_the_servers_stay():
+    """The archiver leaves even if the chart's tolerations would keep it for ever."""
+    own = [{"operator": "Exists"}]
+    made = render(file=json.dumps({"tolerations": own, "backup": {"archive": {"enabled": True}}}))
+    chart = {each["kind"]: each for each in made}
+    *_, shop = yaml.safe_load_all((ROOT / "docs/shop/manifest.yaml").read_text(encoding="utf-8"))
+    brief = [
+        {"key": f"node.kubernetes.io/{key}", "operator": "Exists", "effect": "NoExecute", "tolerationSeconds": seconds}
+        for key, seconds in (("not-ready", 30), ("unreachable", 0))
+    ]
+
+    owners = chart["StatefulSet"], chart["Deployment"], worker_examples()["Deployment"], shop
+    assert [each["spec"]["template"]["spec"]["tolerations"] for each in owners] == [own, brief + own, brief, brief]

@@ -39,3 +39,16 @@ tolerations:
   {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- end -}}
+
+{{/*
+The same for a pod that leaves a dead machine without the usual five minutes of waiting. An unreachable machine has
+already been silent for most of a minute. Kubernetes uses the first toleration that fits a taint.
+*/}}
+{{- define "kvorum.movingPodSpec" -}}
+{{- $spec := include "kvorum.jobPodSpec" . | fromYaml -}}
+{{- $brief := list -}}
+{{- range $taint, $seconds := dict "unreachable" 0 "not-ready" 30 -}}
+{{- $brief = append $brief (dict "key" (print "node.kubernetes.io/" $taint) "operator" "Exists" "effect" "NoExecute" "tolerationSeconds" $seconds) -}}
+{{- end -}}
+{{- toYaml (set $spec "tolerations" (concat $brief ($spec.tolerations | default list))) -}}
+{{- end -}}

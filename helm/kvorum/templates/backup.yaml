@@ -93,7 +93,7 @@ persistentVolumeClaim:
 {{- end -}}
 serviceAccountName: {{ include "kvorum.backup.name" $root }}
 automountServiceAccountToken: false
-{{ include "kvorum.jobPodSpec" $root }}
+{{ include (ternary "kvorum.movingPodSpec" "kvorum.jobPodSpec" $archiver) $root }}
 containers:
   - name: {{ index . 1 }}
     {{- include "kvorum.container" $root | nindent 4 }}
