@@ -23,7 +23,8 @@ rules:
     resources: [configmaps]
     resourceNames: [{{ include "kvorum.genesis" . }}]
     verbs: [get, update]
-  # To check whether the pod of a silent member is gone. The names of future pods are not known, so none are listed here.
+  # To find the machine of each member, and to check whether the pod of a silent member is gone.
+  # The names of future pods are not known, so none are listed here.
   - apiGroups: [""]
     resources: [pods]
     verbs: [get]

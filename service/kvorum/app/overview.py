@@ -92,7 +92,6 @@ class Overview:
         if "restore" in status and "waits_for" in status:  # the rest names a file or a bucket
             status["waits_for"] = status["waits_for"].partition(": ")[0]
         of_backup = ("time_ms", "bytes", "duration_ms") if with_figures else ("time_ms",)
-        archive = status.get("archive")
         return {
             **{name: status[name] for name in _FROM_STATUS if name in status},
             **({**self._sizes(), "traffic": list(self._samples)} if with_figures else {}),
@@ -102,10 +101,15 @@ class Overview:
             "last_backup": backup and {name: backup.get(name) for name in of_backup},
             # The texts of failures name the bucket.
             "backup_failed": "backup_failure" in status,
-            "archive": archive and archive | {key: bool(archive.get(key)) for key in ("failure", "doubtful")},
+            "archive": _without_texts(status.get("archive")),
             "applied": {node: report.applied_index for node, report in self._consensus.contacts.reports.items()},
+            "placement": status.get("kubernetes", {}).get("placement", {}),
             "step_s": STEP_S,
         }
+
+
+def _without_texts(archive: dict[str, Any] | None) -> dict[str, Any] | None:
+    return archive and archive | {key: bool(archive.get(key)) for key in ("failure", "doubtful")}
 
 
 def _percentile_ms(bounds: Sequence[float], counts: Sequence[int], share: float) -> float | None:

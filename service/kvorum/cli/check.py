@@ -19,6 +19,7 @@ from kvorum.cli.output import print_json, say_waiting
 from kvorum.cli.status_pages import access_lines, must_be_one_cluster, read_pages
 from kvorum.cli.target import Target, cluster, timeout_option
 from kvorum.core.exit_codes import ExitCode
+from kvorum.observe._placement import describe_placement
 from kvorum.security.access import CHECK_PREFIX
 from kvorum_client import KvorumClient, KvorumError, UnavailableError
 
@@ -58,6 +59,21 @@ class Report:
             return head + "a learner, not checked"
         by = ", ".join(map(str, self.readers)) or "nobody else"
         return head + f"ok, written in {self.write_s * 1000:.0f} ms, read back by itself and through {by}"
+
+
+def _as_json(report: Report) -> dict[str, object]:
+    return {
+        "node_id": report.member.node_id,
+        "endpoint": report.member.kv_endpoint,
+        "voter": report.member.voter,
+        "read_through": report.readers,
+        "problems": report.problems,
+    }
+
+
+def _verdict(reports: list[Report], failed: int, flaws: list[str]) -> str:
+    verdict = f"NOT GOOD, {failed} failed" if failed else "NOT GOOD, see access" if flaws else "good"
+    return f"{verdict}: {sum(report.member.voter for report in reports)} voters of {len(reports)} members checked"
 
 
 async def find_view(asked: Asked, timeout_s: float) -> NodeStatus:
@@ -218,24 +234,14 @@ async def check(
     """
     asked = Asked(target)
     reports = await check_cluster(asked, target.timeout)
-    voters = [report for report in reports if report.member.voter]
     bad = [report for report in reports if report.problems]
     closed, flaws = await check_access(asked, target.timeout) if access else (None, [])
+    placement = status_pages.find_placement(await read_pages(await asked.find_nodes()))
     if target.json:
-        nodes = [
-            {
-                "node_id": report.member.node_id,
-                "endpoint": report.member.kv_endpoint,
-                "voter": report.member.voter,
-                "read_through": report.readers,
-                "problems": report.problems,
-            }
-            for report in reports
-        ]
-        more = {"access": {"closed": closed, "problems": flaws}} if access else {}
-        print_json({"ok": not bad and not flaws, "nodes": nodes, **more})
+        more: dict[str, object] = {"access": {"closed": closed, "problems": flaws}} if access else {}
+        more |= {"placement": placement} if placement else {}
+        print_json({"ok": not bad and not flaws, "nodes": list(map(_as_json, reports)), **more})
     else:
-        print(*(report.line() for report in reports), *access_lines(closed, flaws), sep="\n")
-        verdict = f"NOT GOOD, {len(bad)} failed" if bad else "NOT GOOD, see access" if flaws else "good"
-        print(f"{verdict}: {len(voters)} voters of {len(reports)} members checked")
+        print(*map(Report.line, reports), *access_lines(closed, flaws), *describe_placement(placement), sep="\n")
+        print(_verdict(reports, len(bad), flaws))
     return ExitCode.FAILED if bad or flaws else ExitCode.DONE

@@ -16,6 +16,7 @@ from kvorum.cli.status_pages import (
     access_lines,
     cluster_version,
     different_clusters,
+    find_placement,
     is_full,
     read_consistency,
     read_pages,
@@ -25,6 +26,7 @@ from kvorum.cli.target import Target, cluster
 from kvorum.config.compat import like_first_release
 from kvorum.core.exit_codes import ExitCode
 from kvorum.core.status import Sickness
+from kvorum.observe._placement import describe_placement
 from kvorum.observe.sickness import describe_sickness
 from kvorum_client import NodeStatus
 
@@ -121,6 +123,7 @@ def _print_text(nodes: Sequence[Node], leader: NodeStatus | None, pages: Pages, 
     _print_table(nodes, pages)
     versions = cluster_version(pages, None if leader is None else leader.endpoint)
     facts = [*versions, *read_consistency(pages), *access_lines(*access(pages)), *backup_lines(pages)]
+    facts += describe_placement(find_placement(pages))
     for line in () if like_first_release() else facts:
         console().print(line, markup=False, soft_wrap=True)
     _print_reasons(nodes, leader, pages)
@@ -171,7 +174,8 @@ def _print_json(nodes: Sequence[Node], leader: NodeStatus | None, pages: Pages, 
             rows[-1] |= {} if member is None else {"sickness": member.sickness, "aside": member.aside}
         page = pages.get(node.endpoint, {})
         rows[-1] |= {name: page[name] for name in _FROM_PAGES if name in page}
-    print_json({"leader": None if leader is None else leader.endpoint, "problem": problem, "nodes": rows})
+    more = {"placement": placement} if (placement := find_placement(pages)) else {}
+    print_json({"leader": None if leader is None else leader.endpoint, "problem": problem, "nodes": rows, **more})
 
 
 def _print_table(nodes: Sequence[Node], pages: Pages) -> None:

@@ -8,12 +8,14 @@ from http.client import HTTPConnection, HTTPException
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.admin.client import CONNECT_TIMEOUT_S, HTTPS_ONLY, AdminError, NodeConnection
+from kvorum.observe._placement import best_informed
 from kvorum_client import KvorumError
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
     from kvorum.cli.nodes import Node
+    from kvorum.observe._placement import Placement
 
 PAGE_TIMEOUT_S: Final = 3.0
 
@@ -112,12 +114,17 @@ def cluster_version(pages: Mapping[str, Mapping[str, Any]], leader: str | None) 
 
 def read_consistency(pages: Mapping[str, Mapping[str, Any]]) -> list[str]:
     """The default level of reads. It is named for each node if the nodes differ, or an earlier release doesn't tell."""
-    levels = {page["node_id"]: page.get("read_consistency") for page in pages.values()}
-    distinct = set(levels.values())
+    distinct = {page.get("read_consistency") for page in pages.values()}
     if not any(distinct):
         return []
+    levels = {page["node_id"]: page.get("read_consistency") for page in pages.values()}
     by_node = ", ".join(f"{level or 'unknown'} on node {node}" for node, level in sorted(levels.items()))
     return [f"read consistency {by_node if len(distinct) > 1 else distinct.pop()}"]
+
+
+def find_placement(pages: Mapping[str, Mapping[str, Any]]) -> Placement:
+    """How the voters are spread over machines and zones. Only nodes on Kubernetes know that."""
+    return best_informed(page.get("kubernetes", {}).get("placement", {}) for page in pages.values())
 
 
 def access(pages: Mapping[str, Mapping[str, Any]]) -> tuple[bool | None, list[str]]:

@@ -123,6 +123,12 @@ def _members(consensus: Consensus, report: NodeReport) -> Iterable[Metric]:
     yield Metric(
         "kvorum_raft_members", "gauge", "Members of the cluster. `type` is `voter` or `learner`.", list(members)
     )
+    machine = consensus.standing.machine
+    yield gauge(
+        "kvorum_raft_configuration_index",
+        "Log index of the newest committed list of members. It rises with each change of the members.",
+        machine.configuration_at(machine.commit_index)[0] if machine else 0,
+    )
     yield gauge("kvorum_raft_quorum_size", "Voters that make a majority.", consensus.standing.members.quorum)
     reachable = consensus.status.voters_reachable()
     yield gauge(

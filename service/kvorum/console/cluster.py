@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvorum.console.problems import problems
 from kvorum.console.source import STRANGER, RefusedError
+from kvorum.observe._placement import best_informed
 from kvorum_client import KvorumError
 from kvorum_client._api.inspection import Inspector
 
@@ -22,6 +23,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable
 
     from kvorum.console.source import Source, Visitor
+    from kvorum.observe._placement import Placement
     from kvorum_client import KvorumClient, NodeStatus
     from kvorum_client.results import Member
 
@@ -153,28 +155,7 @@ class ClusterView:
         view: dict[str, Any] = {"embedded": self._source.is_embedded, "members": [], "traffic": [], "age_s": 0}
         view["name"] = self._source.name
         if self._best is not None:
-            status, overview, at = self._best
-            listed = {member.node_id for member in status.members}
-            self._answers = {node: answer for node, answer in self._answers.items() if node in listed | fresh}
-            view |= {name: overview.get(name) for name in (*_OF_THE_CLUSTER, "algorithm", "engine", "step_s")}
-            view |= {name: overview.get(name) for name in ("archive", "backup_failed")}
-            if self._best.withholds:  # without TLS, the token reaches no other machine
-                told = next((each.overview for each in self._answers.values() if "bytes" in each.overview), overview)
-                view |= {name: told.get(name) for name in ("bytes", "quota_bytes", "last_backup")}
-            view |= {
-                "age_s": 0 if fresh else time.monotonic() - at,
-                "cluster_id": status.cluster_id,
-                "cluster_version": status.cluster_version,
-                "leader": status.leader_id,
-                "term": status.term,
-                "commit_index": status.commit_index,
-                "members": [self._member(member, self._best, fresh) for member in status.members],
-                "formed": overview.get("checks", {}).get("complete", True),
-                "advice": self._best.advice,
-                "outsiders": [{"id": node, "advice": self._answers[node].advice} for node in sorted(fresh - listed)],
-                "traffic": self._traffic(),
-                "now_ms": time.time() * 1000,
-            }
+            view |= self._describe_cluster(self._best, fresh)
         login = bool(view.get("closed")) and self._source.has_login
         if self._source.has_login:
             is_hidden = login and not self._visitor.token
@@ -186,6 +167,38 @@ class ClusterView:
             view |= {"bytes": None, "quota_bytes": None, "last_backup": backup, "members": members, "traffic": []}
         view["figures_hidden"] = is_hidden
         return view | {"login": login, "silent": not fresh, "problems": problems(view, None if fresh else self._flaw)}
+
+    def _describe_cluster(self, best: Answer, fresh: set[int]) -> dict[str, Any]:
+        status, overview, at = best
+        listed = {member.node_id for member in status.members}
+        self._answers = {node: answer for node, answer in self._answers.items() if node in listed | fresh}
+        return self._figures(best) | {
+            "age_s": 0 if fresh else time.monotonic() - at,
+            "cluster_id": status.cluster_id,
+            "cluster_version": status.cluster_version,
+            "leader": status.leader_id,
+            "term": status.term,
+            "commit_index": status.commit_index,
+            "members": [self._member(member, best, fresh) for member in status.members],
+            "formed": overview.get("checks", {}).get("complete", True),
+            "advice": best.advice,
+            "outsiders": [{"id": node, "advice": self._answers[node].advice} for node in sorted(fresh - listed)],
+            "placement": self._placement(fresh),
+            "traffic": self._traffic(),
+            "now_ms": time.time() * 1000,
+        }
+
+    def _figures(self, best: Answer) -> dict[str, Any]:
+        overview = best.overview
+        names = (*_OF_THE_CLUSTER, "algorithm", "engine", "step_s", "archive", "backup_failed")
+        view = {name: overview.get(name) for name in names}
+        if best.withholds:  # without TLS, the token reaches no other machine
+            told = next((each.overview for each in self._answers.values() if "bytes" in each.overview), overview)
+            view |= {name: told.get(name) for name in ("bytes", "quota_bytes", "last_backup")}
+        return view
+
+    def _placement(self, fresh: set[int]) -> Placement:
+        return best_informed(self._answers[node].overview.get("placement", {}) for node in fresh)
 
     def _member(self, member: Member, best: Answer, fresh: set[int]) -> dict[str, Any]:
         """One row. A member that only the console cannot reach, as through a port-forward, is still in contact."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Any, Final, TypeAlias
 
 from kvorum.core.limits import LAG_MAX
+from kvorum.observe._placement import describe_risks
 from kvorum.observe.sickness import describe_sickness
 
 if TYPE_CHECKING:
@@ -50,6 +51,8 @@ def _of_quorum(view: dict[str, Any]) -> Iterator[Problem]:
         yield CRITICAL, "KvorumNoLeader", "No leader. Reads and writes wait until one is elected."
     elif up == needed > 1:
         yield WARNING, "KvorumNoFaultTolerance", "One more failure would cost the quorum."
+    for reason, text in describe_risks(view.get("placement", {})):
+        yield WARNING, f"Kvorum{reason}", text
 
 
 def _of_member(member: dict[str, Any], *, has_leader: bool) -> Iterator[Problem]:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any, Final
 from kvorum.core.life import CLUSTER_ID_BYTES, formed_by
 from kvorum.kubernetes.client import Client, Failure, Reason
 from kvorum.kubernetes.decision import GONE, Intent
+from kvorum.observe._placement import MACHINE, ZONE
 
 if TYPE_CHECKING:
     from collections.abc import Collection, Iterable, Mapping
@@ -19,6 +20,8 @@ CLUSTER_ID_KEY: Final = "cluster_id"
 MEMBERS_KEY: Final = "members"
 TERM_ANNOTATION: Final = "kvorum.io/leader-term"
 CLUSTER_ANNOTATION: Final = "kvorum.io/cluster-id"
+_ZONE_LABEL: Final = "topology.kubernetes.io/zone"
+"""Kubernetes 1.35 and later copy this label from the machine to the pod."""
 
 
 class KubernetesApi(Client):
@@ -37,6 +40,10 @@ class KubernetesApi(Client):
     async def read_pod_absent(self, name: str) -> bool | Failure:
         """Whether there is no pod of this name. A pod that is being deleted still exists."""
         return await self._call(lambda: self._find(self._path("pods", name)) is None)
+
+    async def read_pod_places(self, name: str) -> dict[str, str] | Failure:
+        """The machine and the zone of a pod, as far as the pod names them. A missing pod names neither."""
+        return await self._call(lambda: _places(self._find(self._path("pods", name)) or {}))
 
     async def claim_record(
         self,
@@ -125,6 +132,12 @@ class KubernetesApi(Client):
     async def emit_event(self, event: Mapping[str, Any]) -> dict[str, Any] | Failure:
         """Create an Event, for ``kubectl describe``."""
         return await self._call(lambda: self._request("POST", self._path("events"), event))
+
+
+def _places(pod: Mapping[str, Any]) -> dict[str, str]:
+    labels = dict(pod.get("metadata", {})).get("labels") or {}
+    found = {MACHINE: dict(pod.get("spec", {})).get("nodeName"), ZONE: dict(labels).get(_ZONE_LABEL)}
+    return {domain: str(name) for domain, name in found.items() if name}
 
 
 def _intent(document: Mapping[str, Any]) -> Intent:

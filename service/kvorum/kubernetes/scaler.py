@@ -21,6 +21,7 @@ from kvorum.cluster.changes import MEMBERS_MAX, Action, Change
 from kvorum.cluster.membership import CAUGHT_UP_ENTRIES
 from kvorum.core.cluster import Configuration
 from kvorum.core.errors import StartupError
+from kvorum.kubernetes._places import Places, placement_metrics
 from kvorum.kubernetes.client import Failure, Reason
 from kvorum.kubernetes.decision import (
     GONE,
@@ -79,6 +80,7 @@ PODS_MAX: Final = 8
 
 _SIZE: Final = "the size of the StatefulSet cannot be read"
 _POD: Final = "whether a pod is there cannot be read"
+_PLACE: Final = "the machine of a pod cannot be read"
 _SLICE: Final = "the leader's EndpointSlice cannot be written"
 _CHANGE: Final = "a change of the membership was not made"
 _RECORD: Final = "the genesis record cannot be read or written"
@@ -153,6 +155,7 @@ class Scaler:
         """
         self._cluster, self._consensus, self._directory = cluster, consensus, directory
         self._standing = consensus.standing
+        self._places = Places(self._pod, consensus, self.events, self._clock)
         self._fail = fail
         self._task = self._loop.create_task(self._run(), name="scaler")
         self._task.add_done_callback(self._ended)
@@ -213,6 +216,7 @@ class Scaler:
         if self._api is not None:
             if self._stopping_at is None:
                 await self._keep_records(self._api)
+                await self._look_at_places(self._api)
             self._sick_events.look(self._consensus.status.report(), self._clock())
             if self._intent is not None and not self._failures:  # Events wait while the API server is out of reach
                 await self.events.send(self._api, self._intent.uid)
@@ -248,6 +252,11 @@ class Scaler:
             for node_id in silent[:PODS_MAX]:
                 self._absent[node_id] = self._checked(_POD, await api.read_pod_absent(self._pod.name_of(node_id)))
         self._absences = watch_absences(self._absences, self._seats(), self._intent, self._clock()) if leads else {}
+
+    async def _look_at_places(self, api: KubernetesApi) -> None:
+        if not self._failures:
+            self._checked(_PLACE, await self._places.read(api))
+        self._places.report()
 
     def _checked(self, what: str, answer: T | Failure, next_step: str = "none: it is tried again") -> T | None:
         """
@@ -447,6 +456,7 @@ class Scaler:
             "reason": self._last.reason,
             "surplus_members": sorted(seat.node_id for seat in find_surplus(intent, self._seats())),
             "api": "off" if self._api is None else self._complaints.get(_SIZE, "ok"),
+            "placement": self._places.placement(),
             "complaints": [f"{what}: {reason}" for what, reason in self._complaints.items()],
         }
 
@@ -461,6 +471,7 @@ class Scaler:
         states = [({"state": str(state)}, float(state == self._last.state)) for state in ScaleState]
         yield Metric("kvorum_scale_state", "gauge", "1 for the current state of scaling.", list(states))
         yield gauge("kvorum_scale_surplus_members", "Members that are no longer wanted.", surplus)
+        yield from placement_metrics(status["placement"])
         counts = {} if self._api is None else self._api.errors
         errors = [({"reason": str(reason)}, float(counts.get(reason, 0))) for reason in Reason]
         yield Metric(

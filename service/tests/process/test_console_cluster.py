@@ -106,6 +106,7 @@ async def test_quota_that_is_reached(make_cluster) -> None:
         ({}, {"voter": False, "failed": ["member"]}, ["NoFaultTolerance", "LearnerStuck"]),
         ({}, {"failed": ["disk_space"]}, ["Alarm", "NoFaultTolerance"]),
         ({}, {"failed": ["member"]}, ["NoFaultTolerance", "NodeNotReady"]),
+        ({"placement": {"machine": {"voters": {"a": [0, 1]}, "critical": ["a"]}}}, {}, ["VotersShareMachine"]),
         ({}, {"lag": 5001}, ["ApplyLag"]),
     ):
         three = view | {"quota_bytes": 0, "traffic": [], "members": [member, member, member | of_member]} | change

@@ -61,6 +61,9 @@ class SimulatedApi:
     async def read_pod_absent(self, name):
         return await self._answer(lambda: int(name.rpartition("-")[2]) not in self._pods.present)
 
+    async def read_pod_places(self, name):
+        return await self._answer(lambda: {"machine": f"machine-of-{name}"})
+
     async def claim_record(self, _name, cluster_id, _recorder, **_):
         return await self._answer(lambda: self._pods.world.genesis.claim(cluster_id))
 

@@ -51,6 +51,9 @@ function tiles(view) {
   return h("dl.tiles",
     !view.embedded && tile("Leader", leader === null ? "None" : `Node ${leader}`, `term ${count(view.term)}`),
     !view.embedded && tile("Voters", `${up} of ${voters.length}`, `a quorum is ${Math.floor(voters.length / 2) + 1}`),
+    Object.entries(view.placement ?? {}).map(([domain, { voters: places, survives }]) =>
+      tile({ machine: "Machines", zone: "Zones" }[domain], count(Object.values(places).filter((ids) => ids.length).length),
+        Object.keys(places).length === 1 ? "the cluster stops with it" : `${survives || "none"} may fail`)),
     tile("Store", bytes(view.bytes), quota ? [share, `of ${bytes(quota)}`] : view.bytes != null && "without the log", stale),
     !view.embedded && tile("Access", { true: "Closed", false: "Open" }[view.closed] ?? "–",
       { true: "permissions are enforced", false: "no login needed" }[view.closed], stale),

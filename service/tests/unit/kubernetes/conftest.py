@@ -25,7 +25,7 @@ from kvorum.kubernetes.api import KubernetesApi
 from kvorum.kubernetes.credentials import CredentialsApi
 from kvorum.kubernetes.scaler import Scaler
 from tests.support.waiting import PATIENCE_S
-from tests.unit.kubernetes.fake_api import NAMESPACE, STATEFULSET, FakeApi
+from tests.unit.kubernetes.fake_api import NAMESPACE, STATEFULSET, FakeApi, pod_path
 
 POD = Pod("kv", 2, "kv-headless", "data", "cluster.local", 9090, 7090, "10.0.0.2")
 
@@ -78,7 +78,7 @@ class FakeConsensus:
     def __init__(self, own):
         self.node_id = own
         self.members = Configuration.of(POD.member(node_id) for node_id in range(3))
-        self.settings = SimpleNamespace(timings=SimpleNamespace(election_timeout_s=1.0))
+        self.settings = SimpleNamespace(timings=SimpleNamespace(election_timeout_s=1.0), node_timeout_s=15.0)
         self.machine = SimpleNamespace(matches=dict, commit_index=7, change_refused=lambda: None)
         self.contacts = Contacts(own, silent_s=2.0, now=0.0)
         for peer in range(3):
@@ -88,7 +88,7 @@ class FakeConsensus:
         self.removed = False
         self.membership = "voter"
         self.standing = self.status = self
-        self.has_space = True
+        self.has_space = self.is_participating = True
         self.cluster_id = bytes(16)
         self.term = 3
         self.sick = {}
@@ -115,6 +115,16 @@ class FakeConsensus:
             recorded_incarnation=0,
         )
         self.contacts.reported(peer, 5, report)
+
+
+def place(server, consensus, ordinal, machine, zone=None, process=1):
+    """A member's pod runs on this machine, and has a link to the node of `consensus`."""
+    labels = {"topology.kubernetes.io/zone": zone} if zone else None
+    server.put(pod_path(POD.name_of(ordinal)), {"metadata": {"labels": labels}, "spec": {"nodeName": machine}})
+    if ordinal != consensus.node_id:
+        consensus.meet(ordinal, has_data=True)
+        consensus.contacts.heard(ordinal, float("inf"))
+        consensus.contacts.greetings[ordinal] = replace(consensus.contacts.greetings[ordinal], process=process)
 
 
 class FakeBirth:

@@ -20,7 +20,7 @@ from kvorum.kubernetes.client import Reason
 from kvorum.kubernetes.decision import ScaleState
 from kvorum.kubernetes.scaler import Scaler
 from tests.support.waiting import eventually
-from tests.unit.kubernetes.conftest import POD
+from tests.unit.kubernetes.conftest import POD, place
 from tests.unit.kubernetes.fake_api import (
     GENESIS,
     GENESIS_PATH,
@@ -314,10 +314,12 @@ async def test_scaler_that_is_broken_ends_the_process(make, monkeypatch) -> None
     assert await pod.scaler.stopping() is False
 
 
-async def test_scaler_metrics_are_those_of_the_page(make) -> None:
+async def test_scaler_metrics_are_those_of_the_page(make, server) -> None:
     """The page on metrics has a row for each, with its labels and every state and reason."""
     pod = make()
-    await eventually(lambda: pod.scaler.status()["desired_replicas"] == 3)
+    for ordinal in range(3):
+        place(server, pod.consensus, ordinal, "laptop")
+    await eventually(lambda: pod.scaler.status()["placement"])
     exported = {
         (metric.name, metric.kind, ", ".join(f"`{label}`" for label in metric.samples[0][0]))
         for metric in pod.scaler.metrics()

@@ -1,0 +1,121 @@
+"""
+Finds the machine and the zone of each member, and reports voters that could take the quorum with them.
+
+The places come from the members' pods, so members of earlier releases are counted too. Every node reads the pods,
+because the leader may be of such a release.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from kvorum.kubernetes.client import Failure
+from kvorum.observe._placement import DOMAINS, describe_risks, find_spread
+from kvorum.observe.metrics import Metric
+
+if TYPE_CHECKING:
+    from collections.abc import Callable, Iterable, Mapping
+
+    from kvorum.config.pod import Pod
+    from kvorum.consensus.consensus import Consensus
+    from kvorum.core.ids import NodeId
+    from kvorum.kubernetes.api import KubernetesApi
+    from kvorum.kubernetes.events import Events
+    from kvorum.observe._placement import Placement
+
+REREAD_S: Final = 60.0
+"""A pod never moves, but may get its zone's label late. The pod of a member that has restarted is read at once."""
+
+LASTING_S: Final = 30.0
+"""A risk gets an Event after this time. Scaling and rollouts pass through shorter risks."""
+
+
+class _Reading(NamedTuple):
+    places: Mapping[str, str]
+    process: int | None
+    """The member's process at that time; None without a link to the member."""
+    at: float
+
+
+class Places:
+    """Call `read` and `report` in each round of the scaler."""
+
+    def __init__(self, pod: Pod, consensus: Consensus, events: Events, clock: Callable[[], float]) -> None:
+        self._pod = pod
+        self._consensus = consensus
+        self._events = events
+        self._clock = clock
+        self._readings: dict[NodeId, _Reading] = {}
+        self._risks_since: dict[tuple[str, str], float] = {}
+
+    def _process(self, node_id: NodeId) -> int | None:
+        greeting = self._consensus.contacts.greetings.get(node_id)
+        return None if greeting is None else greeting.process
+
+    def _reading(self, node_id: NodeId) -> _Reading | None:
+        """The last reading, unless the member has restarted since: its new pod may be elsewhere."""
+        reading = self._readings.get(node_id)
+        return reading if reading and self._process(node_id) in (None, reading.process) else None
+
+    async def read(self, api: KubernetesApi) -> Failure | None:
+        """Read the pods that are due, up to the first failure."""
+        for member in self._consensus.standing.members.members:
+            node_id, now = member.node_id, self._clock()
+            last, process = self._reading(node_id), self._process(node_id)
+            if last is not None and now - last.at < REREAD_S:
+                continue
+            places = await api.read_pod_places(self._pod.name_of(node_id))
+            if isinstance(places, Failure):
+                return places
+            # A member whose pod is gone or Pending keeps its last place.
+            self._readings[node_id] = _Reading(places or (last.places if last else {}), process, now)
+        return None
+
+    def placement(self) -> Placement:
+        """The spread of the voters, as this node sees them now."""
+        standing, contacts = self._consensus.standing, self._consensus.contacts
+        if standing.machine is None or not standing.is_participating:
+            return {}
+        voters, quorum = standing.members.voters, standing.members.quorum
+        heard = contacts.reachable(self._clock(), self._consensus.settings.node_timeout_s)
+        up = heard.intersection(voters, {standing.node_id, *contacts.greetings})
+        known = {voter: reading.places if (reading := self._reading(voter)) else {} for voter in voters}
+        return {
+            domain: spread
+            for domain in DOMAINS
+            if (spread := find_spread({voter: known[voter].get(domain) for voter in voters}, up, quorum))
+        }
+
+    def report(self) -> None:
+        """On the leader, queue an Event for each risk that has lasted."""
+        now = self._clock()
+        self._risks_since = {risk: self._risks_since.get(risk, now) for risk in describe_risks(self.placement())}
+        for (reason, text), since in self._risks_since.items():
+            if self._consensus.standing.may_serve and now - since >= LASTING_S:
+                self._events.add(reason, text, warning=True)
+
+
+def placement_metrics(placement: Placement) -> Iterable[Metric]:
+    """The same figures for Prometheus."""
+    yield Metric(
+        "kvorum_placement_failures_survived",
+        "gauge",
+        (
+            "How many more machines or zones may fail. `domain` is `machine` or `zone`. Absent while this node hears "
+            "no quorum, or does not know where the voters run."
+        ),
+        [({"domain": domain}, spread["survives"]) for domain, spread in placement.items()],
+    )
+    yield Metric(
+        "kvorum_placement_critical",
+        "gauge",
+        (
+            "1 if several voters share the machine or zone `name`, and its failure would cost the quorum. Always 0 "
+            "if the cluster has only this one."
+        ),
+        [
+            ({"domain": domain, "name": name}, float(name in spread["critical"]))
+            for domain, spread in placement.items()
+            for name in spread["voters"]
+        ],
+    )
