@@ -53,6 +53,8 @@ HEALTHY = {
 """Samples of three pods: one value for all, or one for each. None is absent."""
 
 SURVIVES, AGE = "Failures the cluster survives", "Age of the last backup"
+PLACEMENT, MACHINES = "Placement of the voters", 'kvorum_placement_failures_survived domain="machine"'
+ON_A, ON_B = (f'kvorum_placement_critical domain="machine" name="{name}"' for name in "ab")
 NO_DATA = dict.fromkeys(TILES, "gray: no data")
 SITUATIONS = {
     "healthy": (
@@ -73,6 +75,13 @@ SITUATIONS = {
     "two leaders": ({LEADER: (1, 1, 0)}, {"Leader": "orange: k-0 one of several; orange: k-1 one of several"}),
     "one unreachable": ({"kvorum_raft_voters_reachable": 2}, {SURVIVES: "orange: 0"}),
     "leader alone": ({"kvorum_raft_voters_reachable": (2, 1, 2)}, {SURVIVES: "red: not serving"}),
+    "machines unknown": ({}, {PLACEMENT: "gray: cluster not known"}),
+    "spread": ({MACHINES: (1, 1, 0), ON_A: 0, ON_B: 0}, {SURVIVES: "green: 1", PLACEMENT: "green: cluster spread"}),
+    "laptop": ({MACHINES: 0, ON_A: 0}, {SURVIVES: "orange: 0", PLACEMENT: "blue: cluster on one machine"}),
+    "two voters together, under a leader of an earlier release": (
+        {MACHINES: (0, None, 0), ON_A: (1, None, 1), ON_B: (0, None, 0)},
+        {SURVIVES: "orange: 0", PLACEMENT: "orange: machine a can take the quorum"},
+    ),
     "one bad disk": (
         {name: (1, 0, 0) for name in HEALTHY if "alarm" in name}
         | {"kvorum_health_check": (0, 1, 1), "kvorum_volume_free_bytes": (1, 50, 50)},

@@ -17,7 +17,9 @@ groups:
       # Fewer nodes than a majority answer, or none answers, or Prometheus has no targets any more.
       - alert: KvorumInsufficientMembers
         expr: >-
-          sum by (namespace, job) (up) < on (namespace, job) max by (namespace, job) (kvorum_raft_quorum_size)
+          sum by (namespace, job) (up) < on (namespace, job)
+          (max by (namespace, job) (kvorum_raft_quorum_size and kvorum_raft_has_leader == 1)
+          or max by (namespace, job) (kvorum_raft_quorum_size))
           or (sum by (namespace, job) (up) == 0 and on (namespace, job) last_over_time(kvorum_build_info[1h]))
           or (group by (namespace, job) (last_over_time(kvorum_build_info[1h])) unless on (namespace, job) up)
         for: 3m
@@ -28,9 +30,11 @@ groups:
           description: Fewer nodes of {{ $labels.namespace }}/{{ $labels.job }} than a majority answer, so the cluster cannot serve.
           runbook_url: docs/operations/runbooks.md#kvoruminsufficientmembers
 
+      # Nodes that know a leader count first: a node that is cut off may have an outdated list of members.
       - alert: KvorumMembersDown
         expr: >-
-          max by (namespace, job) (sum without (type) (kvorum_raft_members))
+          (max by (namespace, job) (sum without (type) (kvorum_raft_members) and kvorum_raft_has_leader == 1)
+          or max by (namespace, job) (sum without (type) (kvorum_raft_members)))
           - on (namespace, job) sum by (namespace, job) (up) > 0
         for: 5m
         labels:
@@ -55,6 +59,27 @@ groups:
           description: The leader of {{ $labels.namespace }}/{{ $labels.job }} reaches {{ $value }} voters, itself included, and needs all of them.
           runbook_url: docs/operations/runbooks.md#kvorumnofaulttolerance
 
+      # These two take the minimum, because a node with a broken link misses a voter that is up.
+      - alert: KvorumVotersShareMachine
+        expr: min by (namespace, job, name) (kvorum_placement_critical{domain="machine"}) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: kvorum does not survive the failure of one machine
+          description: If the machine {{ $labels.name }} fails, {{ $labels.namespace }}/{{ $labels.job }} loses its quorum.
+          runbook_url: docs/operations/runbooks.md#kvorumvoterssharemachine
+
+      - alert: KvorumVotersShareZone
+        expr: min by (namespace, job, name) (kvorum_placement_critical{domain="zone"}) == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: kvorum does not survive the failure of one zone
+          description: If the zone {{ $labels.name }} fails, {{ $labels.namespace }}/{{ $labels.job }} loses its quorum.
+          runbook_url: docs/operations/runbooks.md#kvorumvoterssharezone
+
       - alert: KvorumNodeNotReady
         expr: min by (namespace, job, pod) (kvorum_health_check{type="readyz"}) == 0
         for: 10m
@@ -65,8 +90,15 @@ groups:
           description: Node {{ $labels.pod }} of {{ $labels.namespace }}/{{ $labels.job }} answers, but a check of /readyz fails.
           runbook_url: docs/operations/runbooks.md#kvorumnodenotready
 
+      # The larger of two counts. Terms that had a leader outlast replaced pods, but miss changes between two scrapes.
+      # Won elections include those changes, but a replaced pod may take its last one with it.
+      # The maximum of a minute keeps the term from falling when the pod with the newest sample goes away.
       - alert: KvorumHighLeaderChanges
-        expr: max by (namespace, job) (increase(kvorum_raft_leader_changes_total[15m])) >= 4
+        expr: >-
+          max by (namespace, job) (
+          changes(max_over_time(max by (namespace, job) (kvorum_raft_term and kvorum_raft_has_leader == 1)[1m:5s])[15m:5s])
+          or sum by (namespace, job, result) (floor(increase(kvorum_raft_elections_total{result="won"}[15m:5s])))
+          ) >= 4
         labels:
           severity: warning
         annotations:

@@ -237,17 +237,21 @@ tests:
               description: Node k-1 of db/bad answers, but a check of /readyz fails.
               runbook_url: docs/operations/runbooks.md#kvorumnodenotready
 
-  # KvorumHighLeaderChanges: Four changes within a quarter of an hour; three.
+  # KvorumHighLeaderChanges: Four changes, of which no pod sees all. Three with the ballots of Paxos, a failed election, a pod that returns and a new pod.
   - interval: 1m
     input_series:
-      - {series: 'kvorum_raft_leader_changes_total{namespace="db", job="bad", pod="k-0"}', values: 1x10 2 3 4 5x60}
-      - {series: 'kvorum_raft_leader_changes_total{namespace="db", job="bad", pod="k-1"}', values: 1x60}
-      - {series: 'kvorum_raft_leader_changes_total{namespace="db", job="bad", pod="k-2"}', values: 1x60}
-      - {series: 'kvorum_raft_leader_changes_total{namespace="db", job="good", pod="k-0"}', values: 1x10 2 3 4x60}
-      - {series: 'kvorum_raft_leader_changes_total{namespace="db", job="good", pod="k-1"}', values: 1x10 2 3 4x60}
-      - {series: 'kvorum_raft_leader_changes_total{namespace="db", job="good", pod="k-2"}', values: 1x10 2 3 4x60}
+      - {series: 'kvorum_raft_term{namespace="db", job="bad", pod="k-0"}', values: 1x10 2 3 stale}
+      - {series: 'kvorum_raft_has_leader{namespace="db", job="bad", pod="k-0"}', values: 1x12 stale}
+      - {series: 'kvorum_raft_term{namespace="db", job="bad", pod="k-1"}', values: _x13 4 5x60}
+      - {series: 'kvorum_raft_has_leader{namespace="db", job="bad", pod="k-1"}', values: _x13 1x60}
+      - {series: 'kvorum_raft_term{namespace="db", job="good", pod="k-0"}', values: 1000x10 2001 3002 4000 5001x60}
+      - {series: 'kvorum_raft_has_leader{namespace="db", job="good", pod="k-0"}', values: 1x11 0 1x60}
+      - {series: 'kvorum_raft_term{namespace="db", job="good", pod="k-1"}', values: 1000x14 5001x60}
+      - {series: 'kvorum_raft_has_leader{namespace="db", job="good", pod="k-1"}', values: 1x5 0x8 1x60}
+      - {series: 'kvorum_raft_term{namespace="db", job="good", pod="k-3"}', values: _x14 0 5001x60}
+      - {series: 'kvorum_raft_has_leader{namespace="db", job="good", pod="k-3"}', values: _x14 0 1x60}
     alert_rule_test:
-      - eval_time: 12m
+      - eval_time: 13m
         alertname: KvorumHighLeaderChanges
         exp_alerts: []
       - eval_time: 16m
@@ -258,8 +262,95 @@ tests:
               summary: the leader of kvorum changes often
               description: db/bad changed its leader 4 times in 15 minutes.
               runbook_url: docs/operations/runbooks.md#kvorumhighleaderchanges
-      - eval_time: 40m
+      - eval_time: 28m
         alertname: KvorumHighLeaderChanges
+        exp_alerts: []
+
+  # KvorumHighLeaderChanges: Four changes between two scrapes; three.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_raft_term{namespace="db", job="bad", pod="k-0"}', values: 1x10 5x30}
+      - {series: 'kvorum_raft_has_leader{namespace="db", job="bad", pod="k-0"}', values: 1x40}
+      - {series: 'kvorum_raft_elections_total{namespace="db", job="bad", pod="k-0", result="won"}', values: 1x10 3x30}
+      - {series: 'kvorum_raft_elections_total{namespace="db", job="bad", pod="k-1", result="won"}', values: 0x10 2x30}
+      - {series: 'kvorum_raft_elections_total{namespace="db", job="good", pod="k-0", result="won"}', values: 1x10 3x30}
+      - {series: 'kvorum_raft_elections_total{namespace="db", job="good", pod="k-1", result="won"}', values: 0x10 1x30}
+    alert_rule_test:
+      - eval_time: 12m
+        alertname: KvorumHighLeaderChanges
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: bad}
+            exp_annotations:
+              summary: the leader of kvorum changes often
+              description: db/bad changed its leader 4 times in 15 minutes.
+              runbook_url: docs/operations/runbooks.md#kvorumhighleaderchanges
+      - eval_time: 27m
+        alertname: KvorumHighLeaderChanges
+        exp_alerts: []
+
+  # KvorumVotersShareMachine: All nodes say so until the repair; only one node says so.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_placement_critical{namespace="db", job="bad", pod="k-0", domain="machine", name="a"}', values: 1x9 0x9}
+      - {series: 'kvorum_placement_critical{namespace="db", job="bad", pod="k-1", domain="machine", name="a"}', values: 1x9 0x9}
+      - {series: 'kvorum_placement_critical{namespace="db", job="good", pod="k-0", domain="machine", name="a"}', values: 1x20}
+      - {series: 'kvorum_placement_critical{namespace="db", job="good", pod="k-1", domain="machine", name="a"}', values: 0x20}
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: KvorumVotersShareMachine
+        exp_alerts: []
+      - eval_time: 6m
+        alertname: KvorumVotersShareMachine
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: bad, name: a}
+            exp_annotations:
+              summary: kvorum does not survive the failure of one machine
+              description: If the machine a fails, db/bad loses its quorum.
+              runbook_url: docs/operations/runbooks.md#kvorumvoterssharemachine
+      - eval_time: 11m
+        alertname: KvorumVotersShareMachine
+        exp_alerts: []
+
+  # KvorumVotersShareZone: All nodes say so until the repair; only one node says so.
+  - interval: 1m
+    input_series:
+      - {series: 'kvorum_placement_critical{namespace="db", job="bad", pod="k-0", domain="zone", name="a"}', values: 1x9 0x9}
+      - {series: 'kvorum_placement_critical{namespace="db", job="bad", pod="k-1", domain="zone", name="a"}', values: 1x9 0x9}
+      - {series: 'kvorum_placement_critical{namespace="db", job="good", pod="k-0", domain="zone", name="a"}', values: 1x20}
+      - {series: 'kvorum_placement_critical{namespace="db", job="good", pod="k-1", domain="zone", name="a"}', values: 0x20}
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: KvorumVotersShareZone
+        exp_alerts: []
+      - eval_time: 6m
+        alertname: KvorumVotersShareZone
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: db, job: bad, name: a}
+            exp_annotations:
+              summary: kvorum does not survive the failure of one zone
+              description: If the zone a fails, db/bad loses its quorum.
+              runbook_url: docs/operations/runbooks.md#kvorumvoterssharezone
+      - eval_time: 11m
+        alertname: KvorumVotersShareZone
+        exp_alerts: []
+
+  # A node that was cut off during a scale-down still lists five members.
+  - interval: 1m
+    input_series:
+      - {series: 'up{namespace="db", job="good", pod="k-0"}', values: 1x9}
+      - {series: 'kvorum_raft_has_leader{namespace="db", job="good", pod="k-0"}', values: 1x9}
+      - {series: 'kvorum_raft_members{namespace="db", job="good", pod="k-0", type="voter"}', values: 1x9}
+      - {series: 'kvorum_raft_quorum_size{namespace="db", job="good", pod="k-0"}', values: 1x9}
+      - {series: 'up{namespace="db", job="good", pod="k-4"}', values: 1x9}
+      - {series: 'kvorum_raft_has_leader{namespace="db", job="good", pod="k-4"}', values: 0x9}
+      - {series: 'kvorum_raft_members{namespace="db", job="good", pod="k-4", type="voter"}', values: 5x9}
+      - {series: 'kvorum_raft_quorum_size{namespace="db", job="good", pod="k-4"}', values: 3x9}
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: KvorumMembersDown
+        exp_alerts: []
+      - eval_time: 8m
+        alertname: KvorumInsufficientMembers
         exp_alerts: []
 
   # KvorumVersionSkew: Two versions for hours; one.
