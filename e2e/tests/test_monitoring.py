@@ -21,8 +21,8 @@ pytestmark = pytest.mark.cluster
 
 PATIENT_S = 60.0
 ALERT = "KvorumHighLeaderChanges"
-DELETIONS_MAX = 10
-"""Four leaders within a quarter of an hour are too many; a pod that was deleted has not seen those before it."""
+DELETIONS_MAX = 5
+"""Four leaders within a quarter of an hour are too many; Prometheus may see the fourth a few seconds late."""
 
 OF_KUBERNETES = ("kvorum_k8s_desired_replicas", "kvorum_k8s_api_errors_total", "kvorum_scale_state")
 """What only a node on Kubernetes says."""
