@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo quick test conditions frameworks django oldest limits coverage e2e e2e-kind check fix bench programs failover sick fleet false-alarms queue queue-soak tasks tasks-soak moments archive strategies calls steady endurance restart sim crash teeth abuse lock docs metrics-docs aiorocksdb raftos clean
+.PHONY: help install demo tour tour-delete quick test conditions frameworks django oldest limits coverage e2e e2e-kind check fix bench programs failover sick fleet false-alarms queue queue-soak tasks tasks-soak moments archive strategies calls steady endurance restart sim crash teeth abuse lock docs metrics-docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -27,6 +27,12 @@ install: $(READY) ## install everything into .venv
 
 demo: $(READY) ## start three nodes, write, kill the leader, and read everything back
 	@$(BIN)/kvorum demo
+
+tour: ## on a kind cluster of its own: install the chart and Grafana, scale, and delete pods; see docs/kubernetes.md
+	@docs/tour/run
+
+tour-delete: ## delete the kind cluster that make tour has created
+	@docs/tour/run delete
 
 QUICK := client/tests service/tests/unit service/tests/scripts
 

@@ -88,7 +88,7 @@ class StandIns:
 
     def run(self, *command, **variables):
         environment = {"PATH": self.path, **variables}
-        return subprocess.run(command, cwd=self.folder, env=environment, stdout=subprocess.PIPE, text=True, check=False)
+        return subprocess.run(command, cwd=self.folder, env=environment, capture_output=True, text=True, check=False)
 
     def make(self, *arguments, **variables):
         """The project's Makefile, with nothing to install."""
@@ -113,7 +113,7 @@ def test_make_test_runs_no_scenario(programs):
 
 @pytest.mark.parametrize(("create", "scenarios"), [(0, 0), (0, 1), (1, 0)])
 def test_e2e_kind_deletes_only_the_cluster_that_it_has_made(create, scenarios, programs):
-    """Whatever the scenarios' exit code. It takes neither the name of the README's cluster nor the user's file."""
+    """Whatever the scenarios' exit code. It takes neither the name in e2e/kind.yaml nor the user's file."""
     programs.add("docker", "kubectl", "helm")
     programs.add("kind", does=f'echo "$KUBECONFIG"; [ "$1" != create ] || exit {create}')
     programs.add(".venv/bin/pytest", does=f'echo "$KUBECONFIG"; exit {scenarios}')
@@ -128,6 +128,95 @@ def test_e2e_kind_deletes_only_the_cluster_that_it_has_made(create, scenarios, p
     (file,) = set(done.stdout.split())
     assert file != "own"
     assert not (programs.folder / file).exists()
+
+
+KIND = """case "$1 $2" in
+"version ") echo kind v0.30.0 go1.24.6 linux/amd64;;
+"get clusters") echo kvorum-tour-2; [ ! -e container ] || echo kvorum-tour;;
+"get kubeconfig") echo tour;;
+"create cluster") echo first > container;;
+"delete cluster") rm container;;
+esac"""
+REACHED = 'echo "reached $(cat "$KUBECONFIG")$HELM_KUBEAPISERVER$KUBERNETES_MASTER" >> calls'
+
+
+@pytest.fixture
+def tour(programs):
+    """The script and its page. The file `container` is the kind cluster, and holds its id."""
+    shutil.copytree(ROOT / "docs/tour", programs.folder / "docs/tour")
+    shutil.copy(ROOT / "docs/kubernetes.md", programs.folder / "docs")
+    programs.add("kind", does=KIND)
+    programs.add("docker", does="case $1 in container) cat container;; port) echo 127.0.0.1:4321;; esac")
+    programs.add("kubectl", does=f"{REACHED}; echo consistency, 0 lost")
+    programs.add("helm", does=f'[ "$1" = version ] || {REACHED}; echo v4.2.10+g1 good:')
+    return programs
+
+
+def test_tour_runs_twice_and_only_on_its_own_cluster(tour):
+    """Wherever the user's shell points, and even if the tour's kubeconfig was switched in between."""
+    own = tour.folder / "own"
+    own.write_text("production")
+    for _ in range(2):
+        done = tour.make("tour", KUBECONFIG=str(own), HELM_KUBEAPISERVER="own", KUBERNETES_MASTER="own")
+        assert "http://127.0.0.1:4321/d/kvorum?" in done.stdout.splitlines()[-1], done.stderr
+        shutil.copy(own, tour.folder / "build/tour/kubeconfig")
+
+    assert set(tour.calls("reached")) == {"tour"}
+    assert own.read_text() == "production"
+    assert sum(call.startswith("install kvorum") for call in tour.calls("helm")) == 2
+    assert [tour.make("tour-delete").returncode for _ in range(2)] == [0, 0]
+    assert [call.split()[0] for call in tour.calls("kind") if " cluster " in call] == ["create", "delete"]
+
+
+@pytest.mark.parametrize("ran_before", [False, True])
+def test_tour_refuses_another_cluster_of_its_name(ran_before, tour):
+    """Also if that cluster has replaced the tour's own."""
+    if ran_before:
+        tour.make("tour")
+    (tour.folder / "container").write_text("second")
+    tour.record.write_text("")
+
+    for target in ("tour", "tour-delete"):
+        assert "no record of creating it" in tour.make(target).stderr
+    assert set(tour.calls("kind")) == {"version", "get clusters"}
+    assert tour.calls("reached") == []
+
+
+@pytest.mark.parametrize(
+    ("tool", "does", "message"),
+    [
+        ("docker", "exit 1", "Start Docker"),
+        ("kind", "echo kind v0.24.0 go1.22.6", "kind 0.25 or newer"),
+        ("helm", "echo v3.9.4+g1", "Helm 3.14 or newer"),
+        ("helm", "echo v4.2.1+g1", "Use another version"),
+    ],
+)
+def test_tour_checks_its_tools_first(tool, does, message, tour):
+    """Nothing is created with a tool that would fail minutes later."""
+    tour.add(tool, does=does)
+
+    assert message in tour.make("tour").stderr
+    assert set(tour.calls("kind")) <= {"version"}
+
+
+def test_tour_names_all_missing_tools(tour):
+    """The PATH has none of the machine's own."""
+    for name in ("bash", "dirname"):
+        (tour.folder / name).symlink_to(shutil.which(name))
+    for name in ("kind", "helm"):
+        (tour.folder / name).unlink()
+
+    assert "first: kind helm " in tour.run("docs/tour/run", PATH=str(tour.folder)).stderr
+
+
+def test_tour_fails_if_a_write_is_lost(tour):
+    """A failed command of the page ends the tour."""
+    tour.add("kubectl", does="echo consistency, 10 lost")
+
+    done = tour.make("tour")
+
+    assert done.returncode
+    assert "logs writer" in done.stdout.splitlines()[-1]
 
 
 def test_image_goes_to_the_cluster_of_the_current_context(programs, monkeypatch):
