@@ -5,21 +5,21 @@ from __future__ import annotations
 import json
 import os
 import re
+import shutil
 from typing import TYPE_CHECKING
 
 import pytest
 import yaml
 
-from cluster.commands import CommandError, Kubectl, not_yet, run, wait_until
+from cluster.commands import CommandError, Kubectl, not_yet, run, say, wait_until
 from cluster.earlier import COMMITS, unpack
 from cluster.images import build
-from cluster.release import CHART, NAME, Release
+from cluster.release import CHART, NAME, ROOT, Release
+from cluster.writers import Writers
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
     from pathlib import Path
-
-    from cluster.writers import Writers
 
 pytestmark = pytest.mark.cluster
 
@@ -80,6 +80,14 @@ def no_call_failed(running: Writers) -> None:
     assert (seen.final["failed"], seen.final["unknown"]) == (0, 0), seen.final["errors"]
 
 
+def earlier(version: str, folder: Path) -> tuple[Path, str]:
+    """The files of a release, and its image on the nodes."""
+    tree, image = unpack(version, folder), f"kvorum:{COMMITS[version]}"
+    if not os.environ.get("KVORUM_E2E_HAS_EARLIER"):
+        build(image, tree)
+    return tree, image
+
+
 @pytest.mark.timeout(2400)
 @pytest.mark.parametrize(
     ("version", "way", "step"), [("0.1.0", "plain", None), ("0.2.0", "reuse", "require"), ("0.5.0", "reuse", "require")]
@@ -88,10 +96,7 @@ def test_upgrade_from_an_earlier_release_costs_no_call(
     release: Release, writers: Callable[..., Writers], tmp_path: Path, version: str, way: str, step: str | None
 ) -> None:
     """Under load, plain or with --reuse-values; the API server also accepts what the other way would apply."""
-    tree = unpack(version, tmp_path)
-    image = f"kvorum:{COMMITS[version]}"
-    if not os.environ.get("KVORUM_E2E_HAS_EARLIER"):
-        build(image, tree)
+    tree, image = earlier(version, tmp_path)
     Release(release.namespace, image).install({"closed": False} if step else {}, chart=tree / "helm" / "kvorum")
     running = writers(encrypted=bool(step))
     taken, other = (["--reuse-values"], []) if way == "reuse" else ([], ["--reuse-values"])
@@ -111,6 +116,39 @@ def test_upgrade_from_an_earlier_release_costs_no_call(
     before = pod_ids(release)
     assert "there is no way back" not in upgrade(release, "--reuse-values")
     assert pod_ids(release) == before
+
+
+def follow(heading: str, release: Release, folder: Path, *flags: str) -> None:
+    """Run the commands below a heading of upgrade.md in a checkout, with the release's namespace and image."""
+    page = (ROOT / "docs" / "operations" / "upgrade.md").read_text()
+    section = page.partition(f"\n## {heading}\n")[2].partition("\n## ")[0]
+    repository, _, tag = release.image.rpartition(":")
+    values = " ".join([f"--set-string image.repository={repository},image.tag={tag}", *flags])
+    for line in re.findall(r"^    (\S.*)", section, re.MULTILINE):
+        command = re.sub(r"--set image\.tag=\S+", values, line.replace(" data ", f" {release.namespace} "))
+        say(command)
+        run(command.split(), directory=folder, timeout_s=960)
+    assert {pod["spec"]["containers"][0]["image"] for pod in release.pods().values()} == {release.image}
+
+
+@pytest.mark.timeout(2400)
+def test_upgrade_and_rollback_by_the_manual(release: Release, tmp_path: Path) -> None:
+    """With the cluster version pinned, under writers of the earlier release. No call fails."""
+    tree, image = earlier("0.5.0", tmp_path)
+    old = Release(release.namespace, image)
+    old.install({"closed": False}, chart=tree / "helm" / "kvorum")
+    running = Writers(old, tmp_path, encrypted=True)
+    running.start()
+    shutil.copytree(CHART, tmp_path / "helm" / "kvorum")
+
+    follow("On Kubernetes", release, tmp_path, "--set config.cluster.version_max=8")
+    running.go_on()
+    assert (tmp_path / "before.snapshot").stat().st_size
+    assert "cluster version 8\n" in release.kubectl("exec", f"{NAME}-0", "--", "kvorum", "status")
+    follow("Roll back", old, tree)
+
+    assert "3 voters" in old.test()
+    no_call_failed(running)
 
 
 def test_upgrade_with_a_pod_down_is_refused_unless_forced(release: Release) -> None:
