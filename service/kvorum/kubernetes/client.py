@@ -14,7 +14,9 @@ import json
 import ssl
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from enum import StrEnum
+from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 if TYPE_CHECKING:
@@ -26,7 +28,7 @@ T = TypeVar("T")
 CONNECT_S: Final = 3.0
 READ_S: Final = 3.0
 CALL_S: Final = 8.0
-"""Until a call counts as lost, whatever its thread still does."""
+"""Until a call counts as lost, whatever its thread still does. Importing the client library does not count."""
 
 BODY_BYTES_MAX: Final = 4 * 1024 * 1024
 """A longer answer is cut off, and then it is no JSON."""
@@ -90,7 +92,11 @@ class Client:
         if self._closed or (self._last is not None and not self._last.done()):
             answer = Failure(Reason.BUSY, "an earlier call of the Kubernetes API hangs")
         else:
-            self._last = call = asyncio.get_running_loop().run_in_executor(self._thread, self._answer, work)
+            loop = asyncio.get_running_loop()
+            imported = loop.run_in_executor(self._thread, _import_library) if self._last is None else None
+            self._last = call = loop.run_in_executor(self._thread, self._answer, work)
+            if imported is not None:
+                await imported
             await asyncio.wait((call,), timeout=CALL_S)
             late = Failure(Reason.UNREACHABLE, f"the Kubernetes API did not answer within {CALL_S:g} s")
             answer = call.result() if call.done() else late
@@ -174,6 +180,13 @@ class Client:
             if failure.reason != Reason.MISSING:
                 raise
             return None
+
+
+def _import_library() -> None:
+    """Import what `Client._connect` needs, which takes many seconds on a busy machine."""
+    with suppress(Exception):  # `Client._connect` meets the same error, and reports it
+        import_module("kubernetes.config")
+        import_module("kubernetes.client.api_client")
 
 
 def _tls_context(ca_file: str | None = None) -> ssl.SSLContext:

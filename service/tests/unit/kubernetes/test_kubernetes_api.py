@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import sys
+import threading
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 import trustme
@@ -129,6 +131,26 @@ async def test_api_bounds_the_calls_that_hang(api, server, monkeypatch) -> None:
         return not isinstance(await api.read_statefulset(), Failure)
 
     await eventually(answered)
+
+
+async def test_api_does_not_count_a_slow_import_against_the_call(api, monkeypatch) -> None:
+    """On a busy machine, importing the client library may take longer than a call may."""
+    released = threading.Event()
+
+    def find_spec(name, *_):
+        if name == "kubernetes.config":
+            released.wait(PATIENCE_S)
+
+    monkeypatch.delattr("kubernetes.config")
+    monkeypatch.delitem(sys.modules, "kubernetes.config")
+    monkeypatch.setattr(sys, "meta_path", [SimpleNamespace(find_spec=find_spec), *sys.meta_path])
+    monkeypatch.setattr(module, "CALL_S", 0)
+    call = asyncio.create_task(api.read_statefulset())
+    await asyncio.sleep(0.05)
+    monkeypatch.setattr(module, "CALL_S", PATIENCE_S)
+    released.set()
+
+    assert isinstance(await call, Intent)
 
 
 async def test_api_without_a_way_to_the_server_says_what_to_do(tmp_path) -> None:
