@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import textwrap
 
 import pytest
@@ -15,6 +16,7 @@ from kvorum_client.subspace import Subspace
 pytestmark = needs_helm
 
 SHOP = {"serviceAccounts": ["shop/web", "123/job"], "grants": [{"rights": ["read"], "subspace": "shop/eu"}]}
+BLOG = {"tokenSecrets": [{"name": "blog"}], "grants": [{"rights": ["read"], "subspace": "/blog/"}]}
 
 
 def objects(values):
@@ -65,6 +67,19 @@ def test_new_user_restarts_no_pod_and_gets_the_ca_with_least_rights():
     assert pod["spec"]["serviceAccountName"] == "web"
     assert pod["spec"]["volumes"][0]["projected"]["sources"][1]["configMap"]["name"] == "kvorum-data-ca"
     assert {key[1] for key in objects({"access": {"users": {"shop": SHOP}, "publishCa": False}})} == {"data"}
+
+
+@pytest.mark.parametrize(
+    ("users", "paths"),
+    [
+        ({}, ["shop", "shop"]),
+        ({"blog": BLOG, "gone": None, "shop": SHOP}, ["shop/eu", "shop/eu"]),
+        ({"blog": BLOG}, ["blog", "shop"]),  # without a ServiceAccount, the pod belongs to the notes' own example
+    ],
+)
+def test_urls_in_the_notes_name_a_declared_subspace(users, paths):
+    """The first URL is for any client, and the second is in a program's pod."""
+    assert re.findall(r":9090/(\S+)\?ca_file", notes(file=yaml.dump({"access": {"users": users}}))) == paths
 
 
 @pytest.mark.parametrize(

@@ -68,18 +68,30 @@ key_sources: {{ toJson . }}
       {{- end }}
 {{- end -}}
 
+{{/* The subspace in the URLs of NOTES: the first that is declared. Users with ServiceAccounts come first. */}}
+{{- define "kvorum.access.subspace" -}}
+{{- $ofPods := "" -}}
+{{- $ofAnybody := "" -}}
+{{- range $user := .Values.access.users -}}
+{{- range ($user | default dict).grants -}}
+{{- $ofAnybody = $ofAnybody | default .subspace -}}
+{{- if $user.serviceAccounts }}{{ $ofPods = $ofPods | default .subspace }}{{ end -}}
+{{- end -}}
+{{- end -}}
+{{- coalesce $ofPods $ofAnybody "shop" | trimAll "/" -}}
+{{- end -}}
+
 {{/* What NOTES say about access. */}}
 {{- define "kvorum.access.notes" -}}
 {{- $name := include "kvorum.fullname" . -}}
 {{- $exec := printf "kubectl -n %s exec %s-%d -c kvorum -- kvorum" .Release.Namespace $name (int .Values.firstOrdinal) -}}
 {{- $account := "" -}}
-{{- $subspace := "shop" -}}
 {{- range $user := .Values.access.users -}}
 {{- if and (not $account) ($user | default dict).serviceAccounts -}}
 {{- $account = first $user.serviceAccounts -}}
-{{- range $user.grants | default list | reverse }}{{ $subspace = .subspace | default $subspace }}{{ end -}}
 {{- end -}}
 {{- end -}}
+{{- $subspace := ternary "shop" (include "kvorum.access.subspace" .) (empty $account) -}}
 {{- if .Values.access.closeExisting -}}
 The cluster refuses everybody who was given no rights. If it was open, it closes once all of access.users are applied.
 {{- else if .Values.closed -}}
