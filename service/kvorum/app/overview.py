@@ -2,7 +2,7 @@
 What a node tells a console about itself: checks, sizes, and its traffic of the last five minutes.
 
 Anybody who reaches the client port may ask, also without a quorum. So it names no key, user or file, and on a closed
-cluster only those who have logged in get sizes and traffic.
+cluster only those who have logged in get sizes, traffic and the names of machines and zones.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ class Overview:
         self._samples.extend([sample] * min(steps, SAMPLES))
 
     def text(self, with_figures: bool) -> str:  # noqa: FBT001 - a callback
-        """All of it as JSON; without figures, it has neither sizes nor traffic."""
+        """All of it as JSON; without figures, it has no sizes, traffic or placement."""
         now = self._consensus.clock()
         text, written_at = self._texts.get(with_figures, ("", -math.inf))
         if now - written_at >= KEPT_S:
@@ -92,9 +92,10 @@ class Overview:
         if "restore" in status and "waits_for" in status:  # the rest names a file or a bucket
             status["waits_for"] = status["waits_for"].partition(": ")[0]
         of_backup = ("time_ms", "bytes", "duration_ms") if with_figures else ("time_ms",)
+        placement = status.get("kubernetes", {}).get("placement", {})
         return {
             **{name: status[name] for name in _FROM_STATUS if name in status},
-            **({**self._sizes(), "traffic": list(self._samples)} if with_figures else {}),
+            **({**self._sizes(), "traffic": list(self._samples), "placement": placement} if with_figures else {}),
             "closed": access.get("closed", self._edge.state.access.closed),
             "closed_wanted": access.get("closed_wanted", False),
             "access_problems": len(access.get("problems", ())),
@@ -103,7 +104,6 @@ class Overview:
             "backup_failed": "backup_failure" in status,
             "archive": _without_texts(status.get("archive")),
             "applied": {node: report.applied_index for node, report in self._consensus.contacts.reports.items()},
-            "placement": status.get("kubernetes", {}).get("placement", {}),
             "step_s": STEP_S,
         }
 

@@ -181,7 +181,7 @@ async def test_sizes_and_traffic_of_a_closed_cluster_need_a_login(make_cluster) 
         async with KvorumClient([node.endpoint], token=Token(token)) as client:
             _, overview = await Inspector(client).overview()
         assert overview["checks"]
-        return overview.keys() & {"bytes", "quota_bytes", "traffic"}
+        return overview.keys() & {"bytes", "quota_bytes", "traffic", "placement"}
 
     shown, hidden, stranger = ([True] * 3, True, True), ([False] * 3, False, False), Page.of(node)
     await stranger.until("cluster", lambda view: view["members"] and figures(view) == shown)
@@ -194,4 +194,4 @@ async def test_sizes_and_traffic_of_a_closed_cluster_need_a_login(make_cluster) 
     second.kill()
     for page, expected in ((Page.of(node, token), shown), (stranger, hidden)):
         assert figures(await page.problems("KvorumInsufficientMembers", "KvorumMembersDown")) == expected
-    assert (await told(""), await told(token)) == (set(), {"bytes", "quota_bytes", "traffic"})
+    assert (await told(""), await told(token)) == (set(), {"bytes", "quota_bytes", "traffic", "placement"})
