@@ -2,8 +2,8 @@
 Faults that need the machine, through one command of the user's: ``KVORUM_E2E_FAULTS``.
 
 It is called like ``FAULTS pod cut NAMESPACE POD [--in|--out]``, ``FAULTS pod heal NAMESPACE POD``,
-``FAULTS node cut NODE``, ``FAULTS node heal NODE``, ``FAULTS api stop`` and ``FAULTS api start``. DNS needs no such
-command: CoreDNS is scaled to nothing and back.
+``FAULTS node cut NODE``, ``FAULTS node heal NODE``, ``FAULTS node rm NODE``, ``FAULTS node add NODE``,
+``FAULTS api stop`` and ``FAULTS api start``. DNS needs no such command: CoreDNS is scaled to nothing and back.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class Faults:
     def _call(self, *arguments: str) -> None:
         self.needed()
         say(" ".join(arguments))
-        run([*self._command, *arguments], timeout_s=120)
+        run([*self._command, *arguments], timeout_s=600)
 
     @contextlib.contextmanager
     def pod_cut(self, namespace: str, pod: str, *way: str) -> Iterator[None]:
@@ -58,6 +58,15 @@ class Faults:
             yield
         finally:
             self._call("node", "heal", node)
+
+    @contextlib.contextmanager
+    def node_lost(self, node: str) -> Iterator[None]:
+        """Destroy a node with its disk. At the end, an empty node of the same name joins."""
+        self._call("node", "rm", node)
+        try:
+            yield
+        finally:
+            self._call("node", "add", node)
 
     @contextlib.contextmanager
     def no_api(self) -> Iterator[None]:

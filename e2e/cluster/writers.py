@@ -108,7 +108,7 @@ class Writers:
             "volumes": volumes,
         }
         if self._node is not None:
-            spec["nodeSelector"] = {"kubernetes.io/hostname": self._node}
+            spec["nodeName"] = self._node
         return {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": self.name}, "spec": spec}
 
     def _has_begun(self) -> None:
