@@ -41,7 +41,7 @@ def test_the_workers_of_the_page_fit_the_defaults_of_the_chart():
 
 def test_deployments_leave_a_dead_machine_and_the_servers_stay():
     """The archiver leaves even if the chart's tolerations would keep it for ever."""
-    own = [{"operator": "Exists"}]
+    own = [{"operator": "Exists", "effect": "NoExecute"}]
     made = render(file=json.dumps({"tolerations": own, "backup": {"archive": {"enabled": True}}}))
     chart = {each["kind"]: each for each in made}
     *_, shop = yaml.safe_load_all((ROOT / "docs/shop/manifest.yaml").read_text(encoding="utf-8"))
@@ -52,3 +52,11 @@ def test_deployments_leave_a_dead_machine_and_the_servers_stay():
 
     owners = chart["StatefulSet"], chart["Deployment"], worker_examples()["Deployment"], shop
     assert [each["spec"]["template"]["spec"]["tolerations"] for each in owners] == [own, brief + own, brief, brief]
+
+
+def test_archiver_that_tolerates_every_taint_is_not_evicted():
+    """Kubernetes could place each successor on the dead machine."""
+    own = [{"operator": "Exists"}]
+    made = render(file=json.dumps({"tolerations": own, "backup": {"archive": {"enabled": True}}}))
+
+    assert [each["spec"]["template"]["spec"]["tolerations"] for each in made if each["kind"] == "Deployment"] == [own]

@@ -43,12 +43,16 @@ tolerations:
 {{/*
 The same for a pod that leaves a dead machine without the usual five minutes of waiting. An unreachable machine has
 already been silent for most of a minute. Kubernetes uses the first toleration that fits a taint.
+A pod that tolerates every taint stays: its successor could be placed on the dead machine and evicted, again and again.
 */}}
 {{- define "kvorum.movingPodSpec" -}}
 {{- $spec := include "kvorum.jobPodSpec" . | fromYaml -}}
 {{- $brief := list -}}
 {{- range $taint, $seconds := dict "unreachable" 0 "not-ready" 30 -}}
 {{- $brief = append $brief (dict "key" (print "node.kubernetes.io/" $taint) "operator" "Exists" "effect" "NoExecute" "tolerationSeconds" $seconds) -}}
+{{- end -}}
+{{- range $spec.tolerations -}}
+{{- if not (or .key .effect) }}{{ $brief = list }}{{ end -}}
 {{- end -}}
 {{- toYaml (set $spec "tolerations" (concat $brief ($spec.tolerations | default list))) -}}
 {{- end -}}
