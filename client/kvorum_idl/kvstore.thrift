@@ -9,6 +9,7 @@
  * On every reply `error` and `error_code` are both absent on success and on a plain "not found".
  */
 
+namespace java kvorum.idl
 namespace py kvorum_idl
 
 // --- payload structs -----------------------------------------------------------------------------------------------
