@@ -5,11 +5,21 @@ from __future__ import annotations
 from contextvars import ContextVar
 from typing import Any
 
+from kvorum_client._base.interrupts import pass_on
 from kvorum_client._base.outage import PAUSE_S, PAUSE_S_MAX, Outage, outlasted
 from kvorum_client._former import keep_former_paths
 from kvorum_client._transactions.transaction import Transaction
 
-__all__ = ["PAUSE_S", "PAUSE_S_MAX", "Outage", "around_write", "keep_former_paths", "outlasted", "transaction_beside"]
+__all__ = [
+    "PAUSE_S",
+    "PAUSE_S_MAX",
+    "Outage",
+    "around_write",
+    "keep_former_paths",
+    "outlasted",
+    "pass_on",
+    "transaction_beside",
+]
 
 around_write: ContextVar[Any] = ContextVar("wraps each write that takes several steps", default=None)
 """A task with a soft timeout sets it."""

@@ -8,6 +8,7 @@ from kvorum_client.errors import InvalidRequestError
 from kvorum_idl.values import COUNTER_BYTES, COUNTER_LIMIT, as_counter, counter_of
 
 _TOO_LARGE: Final = "counters and their amounts are signed integers of 64 bits, and this one does not fit"
+_IF_JSON: Final = ". If it is an integer in JSON, db.increment(key, 0) makes it a counter"
 
 
 class NotACounterError(InvalidRequestError):
@@ -39,7 +40,7 @@ def incremented(found: bytes | None, amount: bytes) -> bytes:
     number = 0 if found is None else counter_of(found)
     if number is None:
         text = "the key has a value that is no counter; set an integer, or delete it"
-        raise NotACounterError(text)
+        raise NotACounterError(text + _IF_JSON)
     value = as_counter(number + int.from_bytes(amount, "little", signed=True))
     if value is None:
         raise CounterOverflowError(_TOO_LARGE)

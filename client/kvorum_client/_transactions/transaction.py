@@ -15,7 +15,7 @@ import contextlib
 from typing import TYPE_CHECKING, Any, Final, Literal, Self
 
 from kvorum_client._base.arguments import as_bytes, as_keys, as_range, binding, check_family
-from kvorum_client._base.counters import as_amount
+from kvorum_client._base.counters import _IF_JSON, NotACounterError, as_amount
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._calls.batches import commit, look_up, operation, times_left
 from kvorum_client._calls.watch import watch_request
@@ -761,6 +761,8 @@ class Transaction:
             try:
                 return await commit(self._caller, fields, self._timeout_s)
             except KvorumError as problem:
+                if isinstance(problem, NotACounterError):
+                    problem.args = (f"{problem}{_IF_JSON}",)
                 if self.on_failure is None or not await self.on_failure(problem):
                     raise
 

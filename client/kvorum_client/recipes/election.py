@@ -9,7 +9,7 @@ import threading
 from typing import TYPE_CHECKING, Any, NamedTuple, Self, cast
 
 from kvorum_client import WatchRange
-from kvorum_client._toolkit import Outage
+from kvorum_client._toolkit import Outage, pass_on
 from kvorum_client.database import AsyncLock, KvorumError
 from kvorum_client.recipes.checks import must_be_async
 from kvorum_client.toolkit import (
@@ -35,7 +35,7 @@ class Leader(NamedTuple):
     """Who leads an election."""
 
     value: Any
-    """What it has campaigned with, or proclaimed since."""
+    """What it has campaigned with, or proclaimed since; the stored bytes if the codec cannot decode them."""
     token: int
     """Larger for every later leader."""
 
@@ -151,7 +151,14 @@ class AsyncElection:
         return None if key is None else (cast("int", self._queue.unpack(key)), places[key])
 
     def _decoded(self, place: tuple[int, bytes] | None) -> Leader | None:
-        return None if place is None else Leader(decode_value(self._db.codec, self._name, place[1]), place[0])
+        if place is None:
+            return None
+        token, value = place
+        try:
+            return Leader(decode_value(self._db.codec, self._name, value), token)
+        except (ValueError, RecursionError) as error:
+            pass_on(error)
+            return Leader(value, token)
 
     async def observe(self) -> AsyncGenerator[Leader | None, None]:
         """What `leader` gives now, and then each change of it, in order. Once begun, it outlasts any outage."""

@@ -118,7 +118,8 @@ def lock(
 async def _holder(lock: AsyncLock) -> str | None:
     with contextlib.suppress(KvorumError, TimeoutError):
         if holder := await asyncio.wait_for(lock.holder(), ASK_S):
-            return holder.name
+            name = str(holder.name)
+            return name if name.isprintable() else repr(name)
     return None
 
 

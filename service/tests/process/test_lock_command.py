@@ -154,3 +154,10 @@ def test_a_wait_that_ends_in_an_outage_names_the_node(start):
         printed, told = process.communicate()
     assert (printed, process.returncode) == ("", 4)
     assert endpoint in told
+
+
+async def test_a_holder_of_any_bytes_is_named_in_one_line(start, url, request):
+    """Other languages need not write JSON."""
+    async with kvorum.connect_async(url) as db:
+        await db.client.set(db.space.pack(request.node.name) + b"\x03\x15\x01", b"go\n\xff", family="kvorum.locks")
+    assert r"holds the lock: 'go\n\\xff'" in start("--wait", "0", script="true").communicate()[1]

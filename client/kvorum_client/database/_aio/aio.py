@@ -36,7 +36,7 @@ from kvorum_client.database._aio.leases import AsyncLease, AsyncLock
 from kvorum_client.database._aio.mirror import MIRROR_BYTES, AsyncMirror
 from kvorum_client.database._aio.owned import OwnedClient
 from kvorum_client.database._aio.pending import must_have_begun
-from kvorum_client.database._aio.swap import Swap
+from kvorum_client.database._aio.swap import Swap, make_counter
 from kvorum_client.database._aio.url import parse
 from kvorum_client.errors import ConflictError
 from kvorum_client.subspace import Key, Subspace
@@ -240,11 +240,14 @@ class AsyncDatabase:
             CounterOverflowError: The sum does not fit into 64 bits.
         """
         must_count(self.codec)
-        try:
-            return await self.client.increment(self.space.pack(key), amount, **lifetime(ttl, None))
-        except (NotACounterError, CounterOverflowError) as problem:
-            problem.args = (f"key {key!r}: {problem}",)
-            raise
+        packed = self.space.pack(key)
+        while True:
+            try:
+                return await self.client.increment(packed, amount, **lifetime(ttl, None))
+            except (NotACounterError, CounterOverflowError) as problem:
+                if isinstance(problem, CounterOverflowError) or not await make_counter(self.client, self.codec, packed):
+                    problem.args = (f"key {key!r}: {problem}",)
+                    raise
 
     async def add(self, key: Key, amount: int = 1) -> None:
         """

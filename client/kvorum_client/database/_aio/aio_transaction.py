@@ -11,6 +11,7 @@ from kvorum_client._base.inline import on_loop
 from kvorum_client._calls.batches import operation
 from kvorum_client._transactions.transaction import takes_one_request
 from kvorum_client.database._aio.codecs import (
+    JsonCodec,
     as_codec,
     decode_pair,
     decode_value,
@@ -22,9 +23,9 @@ from kvorum_client.database._aio.codecs import (
 )
 from kvorum_client.database._aio.given import keys_of, lifetime, pairs_of, to_be_stamped, ttl_of
 from kvorum_client.database._aio.pending import to_await, writes_if_awaited
-from kvorum_client.database._aio.swap import Swap
+from kvorum_client.database._aio.swap import Swap, make_counter
 from kvorum_client.errors import InvalidRequestError
-from kvorum_idl.values import COUNTER_BYTES, COUNTER_LIMIT
+from kvorum_idl.values import COUNTER_BYTES, COUNTER_LIMIT, as_counter
 
 if TYPE_CHECKING:
     from collections.abc import Iterable
@@ -262,13 +263,15 @@ def _set_all(transaction: ClientTransaction, pairs: list[tuple[bytes, bytes]], e
 
 
 async def _add_at_once(client: KvorumClient, space: Subspace, codec: Codec, key: Key, amount: int) -> bool:
-    """Add to a counter without a transaction. After False nothing was done: a transaction adds, or says why not."""
+    """Add to a counter without a transaction. After False nothing was added: a transaction adds, or says why not."""
     must_count(codec)
     fits = type(amount) is int and -COUNTER_LIMIT <= amount < COUNTER_LIMIT
     if not (fits and _counts_as_the_cluster(codec) and takes_one_request(client._caller)):  # noqa: SLF001 - of this package
         return False
     step = operation("ADD_TO_COUNTER", space.pack(key), amount.to_bytes(COUNTER_BYTES, "little", signed=True), None)
-    return not (await client._commit([step], None)).unmet  # noqa: SLF001 - of this package
+    if unmet := (await client._commit([step], None)).unmet:  # noqa: SLF001 - of this package
+        await make_counter(client, codec, step.key)
+    return not unmet
 
 
 def _counts_as_the_cluster(codec: Any) -> bool:
@@ -282,6 +285,9 @@ def _check_number(codec: Codec, key: Key, value: bytes | None) -> None:
     with contextlib.suppress(ValueError):
         if type(number := codec.decode(value)) is int:
             msg = f"{key!r} holds {number}, which is too large for a counter: nothing can be added to it"
+            if as_counter(number) not in {None, value}:
+                cure = "db.increment(key, 0)" if isinstance(codec, JsonCodec) else "tr.set(key, tr.get(key))"
+                msg = f"{key!r} holds {number}, but not as a counter: {cure} makes it one"
             raise TypeError(msg)
     msg = f"{key!r} holds {value[:40]!r}, which is no integer: nothing can be added to it"
     raise TypeError(msg)

@@ -120,11 +120,20 @@ def holder_name() -> str:
     return f"{socket.gethostname()}, process {os.getpid()}"
 
 
+def _name_of(holder: bytes) -> Any:
+    """Python writes a JSON string; other languages may write any bytes."""
+    try:
+        return json.loads(holder.decode())
+    except (ValueError, RecursionError) as error:
+        pass_on(error)
+        return holder.decode(errors="backslashreplace")
+
+
 class LockHolder(NamedTuple):
     """Who holds a lock."""
 
     name: str
-    """Its host and its process."""
+    """Its host and its process, or the name that a program in another language has given."""
     token: int
     """What `AsyncLock.token` is there."""
 
@@ -315,7 +324,7 @@ class AsyncLock:
         """Who holds it now, the oldest first: several only if it is the permit of a semaphore."""
         queue, permits = self._queue, self._kind.permits
         places = await self._client.run(lambda tr: tr.get_range(*queue.range(), limit=permits, family=LOCKS))
-        return [LockHolder(json.loads(name), cast("int", queue.unpack(key))) for key, name in places]
+        return [LockHolder(_name_of(name), cast("int", queue.unpack(key))) for key, name in places]
 
     async def locked(self) -> bool:
         """Whether anybody holds it now."""

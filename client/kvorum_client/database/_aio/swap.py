@@ -1,11 +1,15 @@
-"""Compare and set. The cluster compares bytes, and a program means values: equal dicts or sets may differ in order."""
+"""Compare and set. The cluster compares bytes, and a program means values: one value can have many spellings."""
 
 from __future__ import annotations
 
+import json
+import math
 from typing import TYPE_CHECKING, Any
 
-from kvorum_client.database._aio.codecs import decode_value, encode_value
+from kvorum_client._base.interrupts import pass_on
+from kvorum_client.database._aio.codecs import BytesCodec, JsonCodec, StringCodec, decode_value, encode_value
 from kvorum_client.errors import InvalidRequestError
+from kvorum_idl.values import as_counter, counter_of
 
 if TYPE_CHECKING:
     from kvorum_client._api.client import KvorumClient
@@ -26,16 +30,16 @@ class Swap:
         self._codec = codec
         self._key = key
         self._packed = space.pack(key)
-        self._expected = None if expected is None else encode_value(codec, key, expected)
-        self._has_one_form = isinstance(expected, str | bytes | int | float | None)
+        self._expected = None if expected is None else _encode_expected(codec, key, expected)
+        self._is_scalar = isinstance(expected, str | bytes | int | float | None)
         self._value = None if value is None else encode_value(codec, key, value)
         self._ends = ends
 
     async def alone(self, client: KvorumClient) -> bool:
-        """One request, unless other bytes are stored and may mean the same."""
+        """One request if the expected bytes are stored. Other bytes are read, and swapped if they mean the same."""
         stored = self._expected
         while not await client.compare_and_set(self._packed, stored, self._value, **self._ends):
-            if self._has_one_form:
+            if type(self._codec) in {StringCodec, BytesCodec}:  # their values have one spelling
                 return False
             stored = await client.get(self._packed, consistency="read_index")
             if not self._is_expected(stored):
@@ -55,6 +59,56 @@ class Swap:
     def _is_expected(self, stored: bytes | None) -> bool:
         if stored == self._expected:
             return True
-        if self._has_one_form or stored is None or self._expected is None:
+        if stored is None:
             return False
-        return bool(decode_value(self._codec, self._key, stored) == self._codec.decode(self._expected))
+        try:
+            found = decode_value(self._codec, self._key, stored)
+        except (ValueError, RecursionError) as error:
+            pass_on(error)
+            if self._is_scalar:
+                return False
+            raise
+        if self._expected is None:
+            return found is None  # another language has stored null, which `get` shows as a missing key
+        return bool(_comparable(found) == _comparable(self._codec.decode(self._expected)))
+
+
+def _encode_expected(codec: Codec, key: Key, expected: Any) -> bytes:
+    """The JSON codec reads some values that it refuses to write: NaN, infinity, and half of a surrogate pair."""
+    try:
+        return encode_value(codec, key, expected)
+    except ValueError as error:
+        pass_on(error)
+        if type(codec) is not JsonCodec:
+            raise
+        return json.dumps(expected).encode()
+
+
+def _comparable(value: Any) -> Any:
+    """A form for ``==``, in which True differs from 1, and NaN equals NaN. 1.0 stays 1, as JavaScript spells it."""
+    kind = type(value)
+    if kind is dict:
+        return dict(zip(map(_comparable, value), map(_comparable, value.values()), strict=True))
+    if kind in {list, tuple, set, frozenset}:
+        return kind(map(_comparable, value))
+    if kind is bool:
+        return bool, value
+    is_nan = math.isnan(value) if kind is float else kind.__module__ == "decimal" and value.is_nan()
+    return (float, "nan") if is_nan else value
+
+
+async def make_counter(client: KvorumClient, codec: Codec, packed: bytes) -> bool:
+    """Swap a JSON integer for the equal counter. Returns whether another attempt to count can succeed."""
+    if not isinstance(codec, JsonCodec):
+        return False
+    stored = await client.get(packed, consistency="read_index")
+    if stored is None or counter_of(stored) is not None:
+        return True  # another program was faster
+    try:
+        counter = as_counter(codec.decode(stored))
+    except (ValueError, RecursionError) as error:
+        pass_on(error)
+        return False
+    if counter is not None:
+        await client.compare_and_set(packed, stored, counter, keep_ttl=True)
+    return counter is not None

@@ -106,3 +106,12 @@ async def test_search_for_queues_says_that_it_is_incomplete_only_if_it_is(page, 
     assert ([each["name"] for each in found["queues"]], found["complete"]) == (["mail"], True)
     await db.set_many({("user", f"user {number}", "name"): 1 for number in range(30)})
     assert not (await page.ask("find-queues"))["complete"]
+
+
+async def test_a_holder_may_be_any_bytes(page, db) -> None:
+    """Other languages need not write JSON."""
+    shown = {b"worker-1": "worker-1", b"": "", b"\xff\0": "ff 00", b'"\\ud800"': "\ud800"}
+    for place, holder in enumerate(shown, 1):
+        await db.client.set(db.space.pack("a") + bytes([0x03, 0x15, place]), holder, family=LOCKS)
+    (row,) = (await page.ask("locks"))["rows"]
+    assert [each["who"] for each in row["line"]] == [*shown.values()]

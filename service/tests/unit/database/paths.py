@@ -102,7 +102,7 @@ class Awaited:
                 return [each async for each in result]
             if isinstance(result, kvorum.AsyncChanges):
                 return Awaited(await result.__aenter__())
-            if isinstance(result, kvorum.AsyncLock):
+            if isinstance(result, kvorum.AsyncLock | kvorum.AsyncDatabase):
                 return Awaited(result)
             return await result if inspect.isawaitable(result) else result
 

@@ -101,9 +101,9 @@ def call(db, once, request):
 
 def test_conditional_writes_say_what_they_found(db, call):
     """And write only then; None is a missing key."""
-    assert [call("exists", "k"), call("remove", "k"), call("compare_and_set", "k", 0, 1)] == [False] * 3
+    assert [call("exists", "k"), call("remove", "k"), db.compare_and_set("k", 0, 1)] == [False] * 3
     assert call("set_if_absent", "k", 0, ttl=MINUTE) is call("exists", "k") is True
-    assert call("set_if_absent", "k", 1) is call("compare_and_set", "k", None, 1) is False
+    assert call("set_if_absent", "k", 1) is db.compare_and_set("k", None, 1) is False
     assert call("compare_and_set", "k", 0, {"a": 1}, keep_ttl=True) is True
     assert (db.get("k"), db.ttl("k") <= 60) == ({"a": 1}, True)
     assert call("compare_and_set", "k", {"a": 1}, None) is call("compare_and_set", "k", None, "") is True
@@ -124,6 +124,38 @@ def test_compare_and_set_compares_values_and_not_their_order(db):
     assert db.compare_and_set("k", {"b": (2,), "a": 1}, {"c": 3, "d": 4})
     assert db.run(lambda tr: tr.compare_and_set("k", {"d": 4, "c": 3}, 5))
     assert dict(db.items()) == {"k": 5}
+
+
+def test_compare_and_set_accepts_what_get_returns_in_any_spelling(db, once):
+    """Where values have one spelling, a refusal needs no second request."""
+    raw = db.with_codec("bytes")
+    for stored in (b"3", b"12345678", b'"\\u0026"', b"true\n", b"0.00001", b"null", b"[NaN ,1e999]", b'"\\uD83D"'):
+        for swap in (db.compare_and_set, lambda *given: db.run(lambda tr: tr.compare_and_set(*given))):
+            raw.set("k", stored)
+            assert not swap("k", "other", "wrong")
+            assert swap("k", db.get("k"), "next"), stored
+            assert db.get("k") == "next"
+    assert not once(raw.compare_and_set, "k", b"other", b"wrong")
+
+
+def test_a_json_integer_becomes_a_counter(db):
+    """Eight digits are not mistaken for a counter's eight bytes. A transaction says what to do."""
+    raw = db.with_codec("bytes")
+    for stored in (b"3", b"12345678", b"-1234567", b" 7\n"):
+        raw.set_many({"n": stored, "added": stored}, ttl=MINUTE)
+        for body in (lambda tr: tr.increment("n"), lambda tr: (tr.increment("n"), tr.get("n")), lambda tr: tr.add("n")):
+            with pytest.raises((kvorum.NotACounterError, TypeError), match=r"db.increment\(key, 0\)"):
+                db.run(body)
+        assert db.increment("n", 0) == int(stored)
+        db.run(lambda tr: tr.increment("n", 2))
+        db.add("added", 2)
+        assert db.get_many(["n", "added"]) == [int(stored) + 2] * 2
+        assert db.ttl("n") <= 60
+    for stored in (b"true", b"1.5", b'"3"', b"", b"%d" % 2**63):
+        raw.set("n", stored)
+        with pytest.raises(kvorum.NotACounterError):
+            db.increment("n")
+        assert raw.get("n") == stored
 
 
 @pytest.mark.parametrize("values", ["json", "cbor"])
