@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from kvorum.core.ids import Index
     from kvorum_sim.process import Process
 
-UNKNOWN_CODES = frozenset({ErrorCode.TIMEOUT, ErrorCode.INTERNAL})
+UNKNOWN_CODES = frozenset({ErrorCode.TIMEOUT, ErrorCode.INTERNAL, ErrorCode.OUTCOME_FORGOTTEN})
 """With these error codes a write may have taken effect."""
 
 DEADLINE_SLACK_S: Final = 0.5
@@ -71,7 +71,7 @@ class Call:
             self._answer(Outcome.OK)
         else:
             self.refusal = outcome
-            unknown = index == 0 and outcome.code in UNKNOWN_CODES
+            unknown = outcome.code in UNKNOWN_CODES
             self._answer(Outcome.UNKNOWN if unknown else Outcome.FAILED)
 
     def serve(self) -> None:

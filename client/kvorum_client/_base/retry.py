@@ -77,6 +77,7 @@ RULES: Final[dict[str, Rule]] = {
     "QUOTA_EXCEEDED": Rule(QuotaExceededError, Retry.FAIL, Retry.FAIL),
     "TIMEOUT": Rule(ReadTimeoutError, Retry.ELSEWHERE, Retry.UNKNOWN),
     "INTERNAL": Rule(UnavailableError, Retry.ELSEWHERE, Retry.UNKNOWN),
+    "OUTCOME_FORGOTTEN": Rule(OutcomeUnknownError, Retry.FAIL, Retry.FAIL),
     "UNAUTHENTICATED": Rule(PermissionDeniedError, Retry.FAIL, Retry.FAIL),
     "PERMISSION_DENIED": Rule(PermissionDeniedError, Retry.FAIL, Retry.FAIL),
     "CORRUPTION": Rule(UnavailableError, Retry.PAUSE, Retry.PAUSE),

@@ -144,7 +144,7 @@ class Fence:
             try:
                 await self._write("atomicCommit", fields | {"client_id": client_id, "request_id": request_id}, deadline)
             except KvorumError as problem:  # after a lost attempt it is an OutcomeUnknownError, with the same code
-                if problem.code != "INVALID_ARGUMENT":  # the write came first
+                if problem.code not in {"INVALID_ARGUMENT", "OUTCOME_FORGOTTEN"}:  # the write is decided
                     raise
 
         for outcome in await asyncio.gather(*(use_up(*each) for each in identities), return_exceptions=True):

@@ -37,6 +37,7 @@ class ErrorCode:
     OVERLOADED: Final = "OVERLOADED"
     QUOTA_EXCEEDED: Final = "QUOTA_EXCEEDED"
     TIMEOUT: Final = "TIMEOUT"
+    OUTCOME_FORGOTTEN: Final = "OUTCOME_FORGOTTEN"
     UNAUTHENTICATED: Final = "UNAUTHENTICATED"
     PERMISSION_DENIED: Final = "PERMISSION_DENIED"
     INTERNAL: Final = "INTERNAL"
@@ -46,7 +47,7 @@ class ErrorCode:
 
 class Refusal(NamedTuple):
     """
-    A request that was not done, or whose outcome is unknown (TIMEOUT and INTERNAL only).
+    A request that was not done, or whose outcome is unknown (TIMEOUT, INTERNAL and OUTCOME_FORGOTTEN only).
 
     ``leader_id`` and ``leader_endpoint`` come together: with NOT_LEADER, and with UNAVAILABLE if a leader is known.
     """

@@ -51,10 +51,11 @@ def known_outcome(
         if request_id > session.forgotten:
             return None
         text = (
-            f"request {request_id} of this client_id is no longer remembered (everything up to {session.forgotten} "
-            "is forgotten, but for what is kept); read what it should have done, then use a higher request_id"
+            f"request {request_id} of this client_id is no longer remembered, so an earlier attempt may have been "
+            "applied. No further attempt will be: read the data to find out. "
+            f"A new write needs an unused request_id above {session.forgotten}"
         )
-        return Refusal(ErrorCode.INVALID_ARGUMENT, text)
+        return Refusal(ErrorCode.OUTCOME_FORGOTTEN, text)
     if row[OUTCOME_DIGEST_AT:OUTCOME_CODE_AT] != digest:
         text = f"request {request_id} of this client_id was another operation; use a new request_id for each operation"
         return Refusal(ErrorCode.INVALID_ARGUMENT, text)

@@ -17,6 +17,7 @@ _TRANSACTION_RESULTS = {
     ErrorCode.TRANSACTION_TOO_OLD: "too_old",
     ErrorCode.TIMEOUT: "unknown",
     ErrorCode.INTERNAL: "unknown",
+    ErrorCode.OUTCOME_FORGOTTEN: "unknown",
 }
 
 _REJECTIONS = {

@@ -92,7 +92,7 @@ class Model:
                 return "INVALID_ARGUMENT"
             return outcome or version
         if number <= session["forgotten"]:
-            return "INVALID_ARGUMENT"
+            return "OUTCOME_FORGOTTEN"
         outcome = None
         if choice == 2:
             outcome = "FUTURE_VERSION" if index <= 8 else "CONFLICT" if self.newest > 8 else None

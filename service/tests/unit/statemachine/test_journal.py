@@ -324,7 +324,7 @@ def test_store_of_format_1_answers_retries_and_becomes_format_2(make_store):
     first, forgotten, new = store.executor.apply_group(entries)
 
     assert Applied(version=130) == first
-    assert "INVALID_ARGUMENT" == forgotten.code
+    assert "OUTCOME_FORGOTTEN" == forgotten.code
     assert APPLIED == new
     assert b"\2" == engine.get(b"\0format")
     assert [OUTCOME + B + b"\0"] == [key for key, _ in rows(engine, OUTCOME)]

@@ -161,11 +161,11 @@ def test_ring_keeps_exactly_the_latest_outcomes(log, store):
     for reopened in (False, True):
         if reopened:
             log.reopen()
-        assert "INVALID_ARGUMENT" == log.send(A, 10).code
-        assert "INVALID_ARGUMENT" == log.send(A, 9).code
+        assert "OUTCOME_FORGOTTEN" == log.send(A, 10).code
+        assert "OUTCOME_FORGOTTEN" == log.send(A, 9).code
         assert Applied(version=2) == log.send(A, 11)
     assert APPLIED == log.send(A, 10_000)
-    assert "INVALID_ARGUMENT" == log.send(A, 11).code
+    assert "OUTCOME_FORGOTTEN" == log.send(A, 11).code
 
 
 def test_maintenance_forgets_idle_sessions_and_their_promise_ends(log):
@@ -240,7 +240,7 @@ def test_more_sessions_than_fit_in_memory_are_read_again(log, store, monkeypatch
         for client in (A, B, C):
             assert APPLIED == log.send(client, number)
     for client in (C, A, B):
-        assert "INVALID_ARGUMENT" == log.send(client, 2).code
+        assert "OUTCOME_FORGOTTEN" == log.send(client, 2).code
         assert isinstance(log.send(client, 3), Applied)
     assert 3 == store.executor.statistics().sessions
 
