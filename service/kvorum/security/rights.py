@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.operations import DEFAULT_FAMILY, DEFAULT_FAMILY_NAME
 from kvorum.security.accounts import ANONYMOUS, Right
+from kvorum_idl.values import BEHIND_ALL
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator
@@ -82,6 +83,8 @@ class Rights:
         """Whether nobody knows who this is, and nothing is allowed to everybody."""
         if blocked is not None:
             grants = ()
+        self._subspaces = {grant.begin for grant in grants if grant.begin and grant.end == grant.begin + BEHIND_ALL}
+        """The prefixes of the granted subspaces, whatever the right and the family."""
         self._everywhere: dict[str, Spans] = {}
         """By right: what is granted in all families."""
         self._spans: dict[str, dict[bytes, Spans]] = {}
@@ -115,6 +118,22 @@ class Rights:
         if self._spans[right].get(family, NOTHING).hold(begin, end) or self._everywhere[right].hold(begin, end):
             return None
         return self._refusal(right, family)
+
+    def cut_end(self, right: str, family: bytes, begin: bytes, end: bytes | None) -> bytes | None:
+        """
+        The end of a range, cut to the grant if the range is that of a granted subspace.
+
+        FoundationDB's libraries end a subspace at its prefix plus ff, or at the next prefix (strinc). Any other range
+        keeps its end, and so does a range that is allowed as a whole.
+        """
+        bound = (end or b"").removesuffix(b"\0")  # end_or_equal has added this byte
+        if not bound or not bound[-1]:
+            return end
+        prefix = bound[:-1] if bound.endswith(b"\xff") else bound[:-1] + bytes((bound[-1] - 1,))
+        cut = prefix + BEHIND_ALL
+        if prefix not in self._subspaces or not prefix <= begin < cut or self.range(right, family, prefix, cut):
+            return end
+        return cut if self.range(right, family, begin, end) else end
 
     def readable(self, family: bytes) -> list[tuple[bytes, bytes | None]]:
         """The ranges of a family that may be read, in order."""

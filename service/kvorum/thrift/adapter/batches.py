@@ -120,6 +120,9 @@ class KeysCall(RangeCall, method="getKeys"):
         self.query, self.version, self.count_only = self._query(request), request.read_version, request.count_only
         self.ask_routing(request.consistency, self.version)
 
+    def _ending_before(self, end: bytes | None) -> Request:
+        return self.request._replace(end_key=end)
+
     def _query(self, request: Request) -> RangeQuery:
         return RangeQuery(
             family=checked_family(request.column_family),

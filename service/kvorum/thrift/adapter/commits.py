@@ -18,6 +18,7 @@ from kvorum.core.operations import (
     MutationKind,
     merged,
 )
+from kvorum.security.accounts import Right
 from kvorum.thrift.adapter.contenders import contended
 from kvorum.thrift.adapter.long_writes import LongWriteCall
 from kvorum.thrift.adapter.permissions import ForWriters, forbidden_commit
@@ -50,6 +51,7 @@ if TYPE_CHECKING:
     from kvorum.core.errors import Refusal
     from kvorum.core.ids import Index
     from kvorum.core.operations import Applied
+    from kvorum.security.rights import Rights
     from kvorum.thrift.adapter.long_writes import Steps
     from kvorum.thrift.settings import ThriftSettings
 
@@ -119,8 +121,13 @@ class CommitCall(ForWriters, LongWriteCall, method="atomicCommit", fault=FaultTa
         commit = yield from judge_commit(request, edge.settings, edge.state.cluster_version)
         rights = self.connection.rights
         if rights is not None and (refusal := (yield from forbidden_commit(commit, rights, edge))) is not None:
-            self.forbid(rights, refusal)
-            return
+            # Safety: cut the request, for the commit's conflict ranges may be merged with those of a neighbour.
+            if (yield from _cut_to_grants(request, rights)):
+                commit = yield from judge_commit(request, edge.settings, edge.state.cluster_version)
+                refusal = yield from forbidden_commit(commit, rights, edge)
+            if refusal is not None:
+                self.forbid(rights, refusal)
+                return
         body = yield from encode_commit(commit)
         self.appended = request.appended
         self.contended = contended(commit)
@@ -166,6 +173,25 @@ def _complete(request: Request) -> Steps[Request]:
             if i % STEP_ITEMS == _LAST:
                 yield
     return request
+
+
+def _cut_to_grants(request: Request, rights: Rights) -> Steps[bool]:
+    """Cut the clears and conflict ranges of granted subspaces, in place; returns whether there were any."""
+    is_cut = False
+    for i, operation in enumerate(request.operations):
+        if operation.type == CLEAR_RANGE:
+            cut = rights.cut_end(Right.WRITE, operation.column_family, operation.key, operation.value)
+            if cut != operation.value:
+                request.operations[i], is_cut = operation._replace(value=cut), True
+        if i % STEP_ITEMS == _LAST:
+            yield
+    for i, conflict in enumerate(_items(request.read_conflict_ranges)):
+        cut = rights.cut_end(Right.READ, conflict.column_family, conflict.begin_key, conflict.end_key)
+        if cut != conflict.end_key:
+            request.read_conflict_ranges[i], is_cut = conflict._replace(end_key=cut), True
+        if i % STEP_ITEMS == _LAST:
+            yield
+    return is_cut
 
 
 def _items(value: object) -> Sequence[Any]:

@@ -78,9 +78,17 @@ class RangeCall(ReadCall, method="getRange", fault=FaultTarget.RANGE):
         """Whether the reply names its version."""
 
     def forbidden(self, rights: Rights) -> Refusal | None:
-        """It needs to read all of the range, whatever is in it."""
+        """It needs to read all of the range, whatever is in it. The range of a subspace is cut to the grant."""
         query = self._query(self.request)
-        return rights.range(Right.READ, query.family, *keys_of(query))
+        begin, end = keys_of(query)
+        if rights.range(Right.READ, query.family, begin, end) is None:
+            return None
+        end = rights.cut_end(Right.READ, query.family, begin, end)
+        self.request = self._ending_before(end)
+        return rights.range(Right.READ, query.family, begin, end)
+
+    def _ending_before(self, end: bytes | None) -> Request:
+        return self.request._replace(end_key=end, end_or_equal=False, end_offset=0)
 
     def handle(self, request: Request) -> None:
         """Judge and ask routing."""

@@ -91,12 +91,17 @@ class WatchCall(ReadCall, method="watch"):
         return {"ranges": WATCH_RANGES_MAX}
 
     def forbidden(self, rights: Rights) -> Refusal | None:
-        """It needs to read all of its ranges, whatever changes in them."""
+        """It needs to read all of its ranges, whatever changes in them. That of a subspace is cut to the grant."""
         ranges = self.request.ranges
         if not isinstance(ranges, list):
             return None
-        refusals = (rights.range(Right.READ, family, begin or b"", end) for begin, end, family in ranges)
-        return next(filter(None, refusals), None)
+        for position, (begin, end, family) in enumerate(ranges):
+            if rights.range(Right.READ, family, begin or b"", end) is not None:
+                cut = rights.cut_end(Right.READ, family, begin or b"", end)
+                if (refusal := rights.range(Right.READ, family, begin or b"", cut)) is not None:
+                    return refusal
+                ranges[position] = ranges[position]._replace(end_key=cut)
+        return None
 
     def handle(self, request: Request) -> None:
         """Judge."""
