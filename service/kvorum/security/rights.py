@@ -94,16 +94,19 @@ class Rights:
         So an allowed range lies wholly in one of the two, and no family needs a copy of all of `_everywhere`.
         """
         for right in (Right.READ, Right.WRITE):
-            mine = [grant for grant in grants if grant.right == right]
-            common = [(grant.begin, grant.end) for grant in mine if grant.family is None]
-            everywhere = self._everywhere[right] = Spans(common)
-            ranges = {DEFAULT_FAMILY: common}  # most requests name this family, and need one lookup only
-            for grant in mine:
-                if grant.family is not None:
-                    own = grant.begin, grant.end
-                    ranges.setdefault(grant.family, []).extend((own, *everywhere.touching(*own)))
-            self._spans[right] = {family: Spans(each) for family, each in ranges.items()}
-            self._spans[right][DEFAULT_FAMILY_NAME] = self._spans[right][DEFAULT_FAMILY]
+            self._sort(right, [grant for grant in grants if grant.right == right])
+
+    def _sort(self, right: str, grants: list[Grant]) -> None:
+        """Take in the grants of one right."""
+        common = [(grant.begin, grant.end) for grant in grants if grant.family is None]
+        everywhere = self._everywhere[right] = Spans(common)
+        ranges = {DEFAULT_FAMILY: common}  # most requests name this family, and need one lookup only
+        for grant in grants:
+            if grant.family is not None:
+                own = grant.begin, grant.end
+                ranges.setdefault(grant.family, []).extend((own, *everywhere.touching(*own)))
+        self._spans[right] = {family: Spans(each) for family, each in ranges.items()}
+        self._spans[right][DEFAULT_FAMILY_NAME] = self._spans[right][DEFAULT_FAMILY]
 
     def key(self, right: str, family: bytes, key: bytes) -> Refusal | None:
         """Why a key may not be read or written; None if it may."""

@@ -59,6 +59,11 @@ def known_outcome(
     if row[OUTCOME_DIGEST_AT:OUTCOME_CODE_AT] != digest:
         text = f"request {request_id} of this client_id was another operation; use a new request_id for each operation"
         return Refusal(ErrorCode.INVALID_ARGUMENT, text)
+    return _first_outcome(row, request_id, operation)
+
+
+def _first_outcome(row: bytes, request_id: int, operation: WriteOperation) -> Applied | Refusal:
+    """The answer to the first attempt, made again from the row that its session keeps."""
     first = unpack_outcome(row)
     if first.code:
         text = f"this repeats request {request_id}, which version {first.version} refused with {first.code}"

@@ -71,6 +71,7 @@ async def conflict(line, version, *ranges):
 
 @pytest.mark.parametrize(("begin", "end"), [(APP + b"\x00", APP + b"\xff"), (APP, APP + b"\xff"), (APP, NEXT)])
 async def test_every_method_cuts_the_range(edge, line, begin, end):
+    """Not even a count, has_more or a conflict tells of the keys beyond the grant."""
     version = fill(edge, *subspace(APP))
     own, span = between(begin, APP + b"\x34"), {"begin_key": begin, "end_key": end}
 
@@ -106,11 +107,13 @@ async def test_range_that_is_granted_whole_is_not_cut(edge, line):
 
 
 async def test_cut_keeps_the_conflict_range_of_a_neighbour(edge, line):
+    """The uncut range contains the neighbour's, so the two would be merged."""
     fill(edge, *subspace(APP), *subspace(NEIGHBOUR))
     assert await conflict(line, write(edge, NEIGHBOUR), (APP, NEXT), (NEIGHBOUR, NEIGHBOUR + b"\xff")) == "CONFLICT"
 
 
 async def test_retry_of_a_cut_clear_applies_once(edge, line):
+    """The retry is cut in the same way, so its session recognises it."""
     fill(edge, *subspace(APP))
     fields = {"read_version": 0, "read_conflict_keys": [], "client_id": bytes(16), "request_id": 1}
     for left in (None, b"1"):
