@@ -32,7 +32,10 @@ PAGE: Final = {
     },
     "Queues, locks and leases": {
         "worker": ("worker", "Run the tasks and schedules of a program."),
-        "tasks": ("tasks", "The jobs of tasks: list, stats, jobs, show, retry, cancel, pause, resume, purge, delete."),
+        "tasks": (
+            "tasks",
+            "The jobs of tasks: enqueue, list, stats, jobs, show, retry, cancel, pause, resume, purge, delete.",
+        ),
         "schedules": ("schedules", "The schedules of tasks: list, pause, resume, run, delete."),
         "queue": ("queues", "Plain queues (kvorum.Queue): list, dead, retry, discard."),
         "lock": ("locked_run", "Run a command while holding a lock."),

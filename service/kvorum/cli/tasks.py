@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Annotated, Any, Final
 import typer
 
 from kvorum.cli.declare import command
+from kvorum.cli.job_options import ARGS, KWARGS, META, EnqueueParser, read_time
 from kvorum.cli.notation import show_json
 from kvorum.cli.output import fail, note, print_json, usage_error, write_bytes
 from kvorum.cli.program_keys import ProgramKeys
@@ -77,6 +78,62 @@ def _shown(keys: ProgramKeys, info: JobInfo) -> dict[str, Any]:
             value = value[0] if name == "result" and isinstance(value, list) else value
             shown |= for_json(Encoding.TEXT, **{name: value}) if isinstance(value, bytes) else {name: value}
     return shown
+
+
+@command("tasks enqueue", BY_URL, EnqueueParser)
+async def enqueue(
+    keys: ProgramKeys,
+    task: Annotated[str, typer.Argument(help="The name of the task, such as mail.send.")],
+    args: Annotated[str, ARGS.option("The positional arguments")] = "[]",
+    kwargs: Annotated[str, KWARGS.option("The keyword arguments")] = "{}",
+    queue: Annotated[str, typer.Option(help="The queue. The command can't know the task's own queue.")] = "default",
+    priority: Annotated[int, typer.Option(help="From -100 to 100. Higher priorities run first.")] = 0,
+    delay: Annotated[float | None, typer.Option(metavar="SECONDS", help="Run the job after this delay.")] = None,
+    at: Annotated[
+        str | None,
+        typer.Option(metavar="TIME", help="Run the job at this time: 2030-01-31T09:00Z, or seconds since 1970."),
+    ] = None,
+    key: Annotated[
+        str | None,
+        typer.Option(help="If an unfinished job of the task has this key, enqueue nothing and print that job's id."),
+    ] = None,
+    after: Annotated[
+        list[str] | None, typer.Option(metavar="ID", help="A job that must be done first. May be repeated.")
+    ] = None,
+    expires: Annotated[
+        str | None,
+        typer.Option(metavar="SECONDS|TIME", help="The job must begin within these seconds, or by this time."),
+    ] = None,
+    timeout_s: Annotated[
+        float | None,
+        typer.Option(
+            "--timeout", metavar="SECONDS", help="Stop an attempt after this time. Default: as the task says."
+        ),
+    ] = None,
+    meta: Annotated[str | None, META.option("Your own notes on the job")] = None,
+) -> None:
+    """
+    Enqueue a job by the name of its task, and print the job's id.
+
+    Only the worker checks the name and the arguments.
+    """
+    positional, named = ARGS.read(args), KWARGS.read(kwargs)
+    options: dict[str, Any] = {"queue": queue, "priority": priority, "delay": delay, "after": after}
+    options |= {"at": read_time("--at", at), "expires": read_time("--expires", expires), "meta": META.read(meta)}
+    options |= {"timeout": timeout_s, "key": None if key is None else keys.read(key)}
+    assert keys.target.address is not None
+    keys.target.must_exist()
+    async with keys.database() as db:
+        app = Tasks(db.with_codec(keys.target.address.values))
+        workers = await app.aworkers()  # first, for an error after the enqueue would hide the job's id
+        try:
+            enqueuing = app.named(task).using(**options).aenqueue(*positional, **named)
+        except (TypeError, ValueError) as problem:
+            usage_error(str(problem))
+        job = await enqueuing
+    keys.target.print(job.id, {"id": job.id})
+    if not any(queue in each.queues for each in workers):
+        note(f"the job waits: no worker serves the queue {queue!r} at this URL now")
 
 
 @command("tasks list", BY_URL)

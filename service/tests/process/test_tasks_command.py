@@ -76,3 +76,28 @@ def test_names_send_no_codes_to_the_terminal(tmp_path):
     assert listed.splitlines()[1].split()[:2] == [r"a\x1b[2J\x9b31m\nz", "1"]
     assert (jobs.split("\t")[0], json.loads(shown)["queue"]) == (job.id, name)
     assert not {"\x1b", "\x9b"} & {*listed, *jobs, *shown}
+
+
+def test_job_is_enqueued_by_name(tmp_path, kvorum_tasks):
+    """Its options mean what they mean in Python."""
+    url = f"file:{tmp_path}/data"
+
+    def enqueue(*arguments):
+        return harness.kvorum("tasks", "enqueue", "repeat", *arguments, "--url", url)
+
+    with kvorum.connect(url) as db:
+        app = kvorum.Tasks(db)
+        repeat = app.task(name="repeat")(lambda text, times: text * times)
+        done = enqueue("--args", '["é "]', "--kwargs", '{"times": 2}', "--key", "daily", "--timeout", "30")
+        assert "no worker serves the queue 'default'" in done.stderr
+        first = repeat.using(key="daily").enqueue("other", 1)
+        assert done.stdout == first.id + "\n"
+        options = ["--queue", "mail", "--priority", "-3", "--delay", "600", "--expires", "900", "--after", first.id]
+        options += ["--args", "[2, 3]"]
+        info = app.job(json.loads(enqueue(*options, "--meta", '{"a": 1}', "--output", "json").stdout)["id"]).info()
+        assert (info.queue, info.priority, [*info.after], info.meta) == ("mail", -3, [first.id], {"a": 1})
+        assert [round(each - info.enqueued_at) for each in (info.due_at, info.expires_at)] == [600, 900]
+        for arguments, text in ((("Ana",), "unexpected argument 'Ana'"), (("--delay", "1", "--at", "1"), "not both")):
+            done = enqueue(*arguments)
+            assert (done.returncode, text in done.stderr) == (2, True)
+        assert [app.job(each.id).result() for each in kvorum_tasks.run(app)] == ["é é ", 6]
