@@ -270,7 +270,7 @@ async def _add_at_once(client: KvorumClient, space: Subspace, codec: Codec, key:
         return False
     step = operation("ADD_TO_COUNTER", space.pack(key), amount.to_bytes(COUNTER_BYTES, "little", signed=True), None)
     if unmet := (await client._commit([step], None)).unmet:  # noqa: SLF001 - of this package
-        await make_counter(client, codec, step.key)
+        await make_counter(client, codec, space.pack(key))
     return not unmet
 
 

@@ -14,6 +14,7 @@ from kvorum_client.toolkit import ELECTION, SEMAPHORE, new_lock
 
 
 async def test_which_values_are_equal(kvorum_async_db):
+    """Equal numbers match in any form, and a boolean or a string matches no number."""
     for codec, stored, expected, is_equal in [
         ("json", b"1", 1.0, True),
         ("json", b"1.0", 1, True),
@@ -38,6 +39,7 @@ async def test_which_values_are_equal(kvorum_async_db):
 
 
 async def test_programs_that_meet_a_foreign_spelling_at_once_lose_nothing(kvorum_async_db):
+    """One swap wins, and every addition counts."""
     db = kvorum_async_db
     await db.with_codec("bytes").set_many({"swapped": b"3", "incremented": b"3", "added": b"3"})
 
@@ -49,6 +51,7 @@ async def test_programs_that_meet_a_foreign_spelling_at_once_lose_nothing(kvorum
 
 @pytest.mark.parametrize(("holder", "name"), [(b"go-1", "go-1"), (b"", ""), (b"\xff\0", "\\xff\0")])
 async def test_a_holder_may_be_any_bytes(kvorum_async_db, holder, name):
+    """A semaphore gives them as text, and an election as they are."""
     db = kvorum_async_db
     semaphore, election = kvorum.AsyncSemaphore(db, "x", 1), kvorum.AsyncElection(db, "x")
 

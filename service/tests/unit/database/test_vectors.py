@@ -38,6 +38,7 @@ def db(kvorum_async_db):
 
 
 async def test_keys_and_ranges(db):
+    """A write lands under the vector's bytes."""
     for vector in VECTORS["tuples"]:
         key, packed = elements(vector["elements"]), bytes.fromhex(vector["bytes"])
         await db.set(key, "here")
@@ -48,6 +49,7 @@ async def test_keys_and_ranges(db):
 
 
 async def test_values_and_counters(db):
+    """The client and the cluster store the vector's bytes, and other spellings can be read."""
     key = db.space.pack("key")
     for stored, value in VALUES.items():
         await db.set("key", value)
@@ -64,6 +66,7 @@ async def test_values_and_counters(db):
 
 @pytest.mark.parametrize("vector", VECTORS["locks"], ids=lambda vector: vector["kind"])
 async def test_place_keys(db, vector):
+    """A real holder's key is the vector's prefix and one integer."""
     shop, name, places = db / vector["subspace"], tuple(vector["name"]), {}
 
     async def look(*_):
@@ -89,6 +92,7 @@ async def test_place_keys(db, vector):
 
 @pytest.mark.parametrize("large", [None, "x" * 1000], ids=["small", "large"])
 async def test_a_worker_runs_the_smallest_job(db, large):
+    """The job is counted as Python's own jobs are, runs once, and leaves its result where the vectors say."""
     shop = db / JOB["subspace"]
     app, calls = kvorum.Tasks(shop), []
 
@@ -131,6 +135,7 @@ def table(header):
 
 
 def test_the_page_shows_the_bytes_of_the_vectors():
+    """Each example in a table has the bytes of its own vector."""
     tuples = {each["bytes"]: elements(each["elements"]) for each in VECTORS["tuples"]}
     for *_, example, shown in table("| element |"):
         assert tuples[shown.replace(" ", "")] == (ast.literal_eval(example),)
@@ -144,6 +149,7 @@ def test_the_page_shows_the_bytes_of_the_vectors():
 
 
 def test_the_page_shows_the_job_of_the_vectors():
+    """The table's tuples pack to the keys of the vector's operations."""
     (shown,) = blocks(PAGE, "json")
     assert json.loads(shown.text) == JOB["record"]
     for (kind, key, value), step in zip(table("| type | key |"), JOB["operations"], strict=True):
