@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo tour tour-delete quick test conditions frameworks django oldest limits coverage e2e e2e-kind check fix bench programs failover sick fleet false-alarms queue queue-soak tasks tasks-soak moments archive strategies calls steady endurance restart sim crash teeth abuse lock docs metrics-docs aiorocksdb raftos clean
+.PHONY: help install demo tour tour-delete quick test conditions frameworks django languages oldest limits coverage e2e e2e-kind check fix bench programs failover sick fleet false-alarms queue queue-soak tasks tasks-soak moments archive strategies calls steady endurance restart sim crash teeth abuse lock docs metrics-docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -81,6 +81,9 @@ $(DJANGO)/source/.ready: pyproject.toml $(DJANGO_LOCK)
 	@$(DJANGO)/bin/python -m pip download --quiet --disable-pip-version-check --no-deps --no-binary django --dest $(@D) $$(grep '^django==' $(DJANGO_LOCK))
 	@tar -xzf $(@D)/*.tar.gz -C $(@D) --strip-components=1 --wildcards '*/tests/tasks'
 	@touch $@
+
+languages: $(READY) ## test the examples in Go and Node.js; needs Go 1.26, Node.js 20.19 and Apache Thrift
+	@$(BIN)/pytest client/languages/tests $(TESTS)
 
 # Debian 12's Python is the oldest that kvorum supports. Another one: `make oldest OLDEST_PYTHON=/path/to/python3.11`.
 OLDEST := build/oldest

@@ -21,6 +21,7 @@ PROGRAMS = {
     "cc": "apt install gcc libc6-dev",
     "chromium": "apt install chromium",
     "git": "apt install git",
+    "go": "install Go 1.26, or run .ci/languages, which needs micromamba",
     "helm": CONDA,
     "node": "apt install nodejs",
     "npm": "apt install npm",
