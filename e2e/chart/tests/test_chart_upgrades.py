@@ -270,6 +270,11 @@ def test_chart_refuses_a_count_that_would_conflict_or_cost_the_quorum(states, hi
     assert said in scaled(states, "5", history).refusal_of_helm(tmp_path, "replicaCount=3", value)
 
 
+def test_notes_warn_when_pods_come_back_from_zero(tmp_path):
+    """One pod of three former members has no quorum."""
+    assert "the cluster had no pods" in notes("replicaCount=1", chart=scaled("", "0").chart(tmp_path))
+
+
 # --- other tools -----------------------------------------------------------------------------------------------------
 
 
