@@ -26,6 +26,8 @@ if TYPE_CHECKING:
     from kvorum_client.tasks._stored.records import Record
     from kvorum_client.tasks._stored.store import Store
 
+    Parsed = dict[tuple[bytes, bytes], Record | None]
+
 PATIENCE_S_MAX: Final = 0.05
 """How long an idle worker that keeps losing the race for new jobs lets the others go first."""
 PATIENCE_S_MIN: Final = 0.001
@@ -44,8 +46,10 @@ def _in_the_way(ready: dict[Slots, list[tuple[Record, Rules]]], left: set[Slots]
 class _View:
     """What one claim sees at the heads of the lanes."""
 
-    def __init__(self, store: Store) -> None:
-        self._store = store
+    def __init__(self, store: Store, known: Parsed) -> None:
+        self._store, self._known = store, known
+        self.parsed: Parsed = {}
+        """For the next view, which sees many of the same entries."""
         self.jobs: list[Record] = []
         self.ranks: dict[str, bytes] = {}
         self.expired: list[Record] = []
@@ -58,9 +62,10 @@ class _View:
         """Take in the first entries of a group of lanes, as many bytes as a transaction may move."""
         room = self._store.batch_bytes // 2
         for rank, value, prefix in entries:
-            record = copy_in(self._store, prefix + rank, value)
+            entry = prefix + rank, value
+            record = self.parsed[entry] = self._known.get(entry) or copy_in(self._store, *entry)
             if record is None or record["id"] in self.ranks:
-                self.odd.append((prefix + rank, value))
+                self.odd.append(entry)
             else:
                 self.ranks[record["id"]] = rank
                 (self.expired if joins.is_expired(record) else self.jobs).append(record)
@@ -108,6 +113,7 @@ class Line:
         """Among how many batches at the head it picks one; this grows with conflicts."""
         self._patience_s = 0.0
         self._looked_at = -math.inf
+        self._parsed: Parsed = {}
         self._ranges = [WatchRange(*span) for span in self._heads.spans]
         self._watch: Watch | None = None
         self._is_current = False
@@ -197,7 +203,7 @@ class Line:
 
     async def _first(self, tr: Transaction, lanes: list[Lane], limit: int) -> _View:
         """The first jobs of the common lanes, and those of each kind's own."""
-        view, groups = _View(self._store), dict["Slots | None", dict["Lane", int]]()
+        view, groups = _View(self._store, self._parsed), dict["Slots | None", dict["Lane", int]]()
         for lane in lanes:
             if lane.name == COMMON:
                 groups.setdefault(None, {})[lane] = limit
@@ -209,6 +215,7 @@ class Line:
         for kind, group in groups.items():
             entries, has_more = await first(tr, group, limit)
             view.add(kind, entries, has_more=has_more)
+        self._parsed = view.parsed
         view.jobs.sort(key=lambda record: view.ranks[record["id"]])
         return view
 

@@ -9,13 +9,16 @@ from kvorum_client.recipes import jobs
 from kvorum_client.tasks._stored import joins, schema
 from kvorum_client.tasks._stored.records import FINISHED
 from kvorum_client.tasks._stored.store import PAGE
+from kvorum_client.toolkit import monotonic
 
 if TYPE_CHECKING:
     from kvorum_client import Transaction
     from kvorum_client.tasks._stored.records import Record
     from kvorum_client.tasks._stored.store import Store
 
-PAGES_APART_S: Final = 0.5
+PAGES_APART_S: Final = (0.5, 10.0)
+SHARE: Final = 0.05
+"""Within those bounds, checks take this share of the time. So they slow down when the worker or the cluster is busy."""
 PREDECESSORS: Final = 2000
 """A page ends once its followers have so many."""
 
@@ -32,10 +35,13 @@ class Survey:
         self._store = store
         self._first, self._end = schema.REVIEW.range(store.space, schema.microseconds(joins.NEVER))
         self._begin, self._youngest = self._first, -math.inf
+        self._rests_until = -math.inf
 
     async def tick(self, tr: Transaction) -> float:
         """Check the next page; returns when to go on. A page whose commit fails waits for the next round."""
-        store = self._store
+        store, began = self._store, monotonic()
+        if began < self._rests_until:  # a new follower has brought the chore forward
+            return jobs.wall() + self._rests_until - began
         keys = [key for key, _ in await tr.snapshot.get_range(self._begin, self._end, limit=PAGE)]
         count, followers = await self._clear_ended(tr, keys)
         for job_id in await self._behind(tr, followers):
@@ -43,7 +49,10 @@ class Survey:
         now = jobs.wall()
         if count < len(keys) or count == PAGE:
             self._begin = keys[count - 1] + b"\x00"
-            return now + PAGES_APART_S * (len(followers) / count) ** 2  # clearing up must keep pace with new followers
+            rest_s = min(max((monotonic() - began) / SHARE, PAGES_APART_S[0]), PAGES_APART_S[1])
+            rest_s *= (len(followers) / count) ** 2  # clearing up must keep pace with new followers
+            self._rests_until = monotonic() + rest_s
+            return now + rest_s
         age_s, self._begin, self._youngest = now - self._youngest, self._first, -math.inf
         return now + min(max(age_s, joins.REVIEW_S[0]), joins.REVIEW_S[1])
 

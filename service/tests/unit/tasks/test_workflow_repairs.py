@@ -6,7 +6,7 @@ import asyncio
 
 import pytest
 
-from kvorum_client.tasks._stored import joins, steps
+from kvorum_client.tasks._stored import joins, steps, survey
 from kvorum_client.tasks._stored.records import Options, Outcome
 from tests.unit.tasks import programs
 from tests.unit.tasks.programs import DAY, simulated
@@ -66,3 +66,25 @@ async def test_followers_wait_without_commits_and_find_an_end_that_told_nobody(s
 
     await program.db.client.run(end)
     assert await last.aresult(60) == [2]
+
+
+@simulated
+async def test_slow_checks_of_followers_take_a_small_share_of_the_time(site, monkeypatch):
+    """New followers keep coming, and don't hurry the next page."""
+    program, behind, pages = Program(site, "a"), survey.Survey._behind, []
+
+    async def slowly(self, tr, followers):
+        pages.extend(followers)
+        await asyncio.sleep(0.25)
+        return await behind(self, tr, followers)
+
+    monkeypatch.setattr(survey.Survey, "_behind", slowly)
+    monkeypatch.setattr(survey, "PREDECESSORS", 1)
+    follower = program.plain.using(after=[await program.plain.using(delay=DAY).aenqueue(1)])
+    await program.fill(range(20), follower)
+    await program.work()
+    for number in range(25):
+        await follower.aenqueue(number)
+        await asyncio.sleep(1)
+
+    assert 2 <= len(pages) <= 6
