@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import math
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client.database._aio.codecs import BytesCodec, JsonCodec, StringCodec, decode_value, encode_value
@@ -16,6 +16,8 @@ if TYPE_CHECKING:
     from kvorum_client._transactions.transaction import Transaction
     from kvorum_client.database._aio.codecs import Codec
     from kvorum_client.subspace import Key, Subspace
+
+_SCALAR: Final = str | bytes | int | float | None
 
 
 class Swap:
@@ -31,7 +33,7 @@ class Swap:
         self._key = key
         self._packed = space.pack(key)
         self._expected = None if expected is None else _encode_expected(codec, key, expected)
-        self._is_scalar = isinstance(expected, str | bytes | int | float | None)
+        self._is_scalar = isinstance(expected, _SCALAR)
         self._value = None if value is None else encode_value(codec, key, value)
         self._ends = ends
 
@@ -68,9 +70,17 @@ class Swap:
             if self._is_scalar:
                 return False
             raise
+        return self._equals(found)
+
+    def _equals(self, found: Any) -> bool:
+        """A program's own codec may store None as a value, and objects that define their own equality."""
+        is_built_in = type(self._codec).__module__.startswith("kvorum_client.")
         if self._expected is None:
-            return found is None  # another language has stored null, which `get` shows as a missing key
-        return bool(_comparable(found) == _comparable(self._codec.decode(self._expected)))
+            return is_built_in and found is None  # another language has stored null, which `get` shows as a missing key
+        expected = self._codec.decode(self._expected)
+        if is_built_in or (self._is_scalar and isinstance(found, _SCALAR)):
+            return bool(_comparable(found) == _comparable(expected))
+        return not self._is_scalar and bool(found == expected)
 
 
 def _encode_expected(codec: Codec, key: Key, expected: Any) -> bytes:

@@ -5,7 +5,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
+import pickle
+from collections import Counter
 from decimal import Decimal
+from types import SimpleNamespace
 
 import pytest
 
@@ -62,3 +65,29 @@ async def test_a_holder_may_be_any_bytes(kvorum_async_db, holder, name):
         assert await anext(leaders) is None
         async with new_lock(db, "x", ELECTION, ttl=60, value=holder) as leader:
             assert await election.leader() == await anext(leaders) == (holder, leader.token)
+
+
+class Column(list):
+    """Like a NumPy array, it can't say whether it equals a number."""
+
+    __hash__ = None
+
+    def __eq__(self, other):
+        raise ValueError
+
+
+@pytest.mark.parametrize(
+    ("stored", "expected", "is_equal"),
+    [
+        (None, None, False),
+        (Counter(a=True), {"a": True}, True),
+        (Column([1, 2]), 1, False),
+        (True, 1, False),
+        (1.0, 1, True),
+    ],
+)
+async def test_the_values_of_an_own_codec_compare_as_in_python(kvorum_async_db, stored, expected, is_equal):
+    """Such a codec can store None, which is then no missing key, and objects with an equality of their own."""
+    db = kvorum_async_db.with_codec(SimpleNamespace(encode=pickle.dumps, decode=pickle.loads))
+    await db.set("k", stored)
+    assert await db.compare_and_set("k", expected, "next") is is_equal
