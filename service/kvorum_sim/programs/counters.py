@@ -93,16 +93,26 @@ class Counters:
                     self._world.violated(f"node {process.node_id} holds {value!r} for counter {name}, unlike the log")
 
     def _judge_write(self, call: _Call, lookups: list[Lookup]) -> None:
-        world = self._world
         found = [each for each in lookups if each.kinds == KINDS[call.name]]
         if call.name in NUMBERED:
             found = [each for each in found if CODEC.decode(each.operand) == call.number]
-            if len(found) > (call.error is None or not call.error.outcome_known):
-                world.violated(f"{call} took effect {len(found)} times")
+            self._judge_effects(call, found)
         if call.error is None:
-            within = [each for each in found if call.sent <= time_of(world, each.version) <= call.returned]
-            if not any(each.answer == call.answer for each in within):
-                world.violated(f"{call} got a wrong answer: the log has {within}")
+            self._judge_answer(call, found)
+
+    def _judge_answer(self, call: _Call, found: list[Lookup]) -> None:
+        world = self._world
+        within = [each for each in found if call.sent <= time_of(world, each.version) <= call.returned]
+        if not any(each.answer == call.answer for each in within):
+            world.violated(f"{call} got a wrong answer: the log has {within}")
+
+    def _judge_effects(self, call: _Call, commits: list[Lookup]) -> None:
+        allowed = call.error is None or not call.error.outcome_known
+        if call.name == "compare_and_set":  # after an unmet condition it reads, and may then fail or try again
+            commits = [each for each in commits if each.answer]
+            allowed = allowed and call.answer is not False
+        if len(commits) > allowed:
+            self._world.violated(f"{call} took effect {len(commits)} times")
 
     def _judge_ttl(self, call: _Call, key: bytes, lookups: list[Lookup], reference: Reference) -> None:
         """The answer must say rightly whether the key was missing, stayed for ever, or had a time."""
