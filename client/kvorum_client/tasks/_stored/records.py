@@ -272,8 +272,12 @@ class JobInfo:
     @property
     def arguments(self) -> tuple[list[Any], dict[str, Any]]:
         """Those by position, and those by name."""
-        args, kwargs = self._decoded("arguments", self.stored_arguments)
-        return args, kwargs
+        found = self._decoded("arguments", self.stored_arguments)
+        match found:
+            case [[*_], {}]:
+                return found[0], found[1]
+        msg = f"a job's arguments must be [args, kwargs], such as [[2, 3], {{}}], not {found!r:.80}"
+        raise ValueError(msg)
 
     @property
     def result(self) -> Any:
@@ -329,7 +333,7 @@ class JobInfo:
     def to_dict(self) -> dict[str, Any]:
         """The job as JSON values, for a view to return. docs/tasks/results.md lists the fields."""
         fields = {name: getattr(self, name) for name in _IN_JSON} | {
-            "arguments": None if self.stored_arguments is None else self.arguments,
+            "arguments": None if self.stored_arguments is None else self._decoded("arguments", self.stored_arguments),
             "result": None if self.stored_result is None else self.result,
             "errors": [each._asdict() for each in self.errors],
             "interruptions": [each._asdict() for each in self.interruptions],

@@ -29,6 +29,7 @@ _UNKNOWN: Final = Refusal(
     ErrorCode.UNAUTHENTICATED,
     "this token belongs to nobody here, or not any more; an administrator makes a new one with kvorum user token NAME",
 )
+_PADDED: Final = Refusal(ErrorCode.UNAUTHENTICATED, "this token begins or ends with a line break or a space: strip it")
 
 
 def _account_without_user(account: str) -> Refusal:
@@ -85,7 +86,7 @@ class AuthenticateCall(ForEverybody, Call, method="authenticate"):
                 connection.prove(proof, until, by)  # it may become a user while the connection is open
         if user == ANONYMOUS:
             if is_final or edge.routing.knows(self, self.received, self.deadline):
-                self._deny(flaw, shown)
+                self._deny(flaw if text == text.strip() else _PADDED, shown)
             return
         connection.prove(proof, until, by)
         self.answer(user=user)

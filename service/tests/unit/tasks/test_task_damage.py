@@ -168,3 +168,16 @@ async def test_batches_fit_the_limit_of_a_transaction(site, monkeypatch, options
     await asyncio.sleep(10)
 
     assert getattr(await program.queue.astats(), end) == 20
+
+
+@pytest.mark.parametrize("arguments", [b"[2,3]", b"[[2],null]", b'["ab",{}]', b"[]"])
+@simulated
+async def test_arguments_of_another_shape_make_a_dead_letter_that_names_the_shape(site, arguments):
+    """A program in another language has written them."""
+    program = await Program(site, "a").work()
+    fields, _ = program.plain.job_for([1], {}, program.db.codec)
+    await program.db.client.run(lambda tr: program.app.store.put(tr, fields, arguments))
+    await asyncio.sleep(2)
+
+    (dead,) = await program.queue.ajobs("dead")
+    assert "must be [args, kwargs]" in dead.to_dict()["error"]

@@ -35,6 +35,11 @@ async def test_service_account_becomes_a_user(edge, line, closed, wire) -> None:
     assert (await line.call("authenticate", token=token())).user == "shop"
 
 
+async def test_token_with_the_line_break_of_its_file_is_told_so(edge, line, closed, wire) -> None:
+    """A new token would not help."""
+    assert "line break" in (await denied(edge, line, wire.message("authenticate", token="kvorum_abc\n"))).error
+
+
 async def is_unauthenticated(line) -> bool:
     return (await line.call("get", key=b"k")).error_code == "UNAUTHENTICATED"
 
