@@ -7,6 +7,7 @@ import itertools
 import random
 import shutil
 from contextlib import ExitStack, contextmanager, suppress
+from functools import partial
 
 import pytest
 
@@ -41,13 +42,28 @@ def retain(monkeypatch):
     return retain
 
 
-def write_until_refused(db, value_bytes=100_000, keys=None, **options):
-    """The number of writes that were taken."""
+def is_taken(db, count, value_bytes, keys=None, **options):
+    try:
+        db.set(("page", count % (keys or count + 1)), VALUES.randbytes(value_bytes), **options)
+    except (kvorum.QuotaExceededError, kvorum.OutcomeUnknownError) as error:
+        # The outcome is unknown if the first attempt met a leader that then withdrew for lack of space.
+        assert "the disk is too full" in str(error)  # noqa: PT017 - a refusal is one of two results
+        return False
+    return True
+
+
+def write_until_refused(db, value_bytes=100_000, *, must_fit=0, **options):
+    """
+    The number of writes that were taken.
+
+    Files that wait for their merge count against the room, and RocksDB merges late on a busy machine. So a refusal
+    is waited out until more than `must_fit` bytes are written.
+    """
     for count in itertools.count():
-        try:
-            db.set(("page", count % (keys or count + 1)), VALUES.randbytes(value_bytes), **options)
-        except kvorum.QuotaExceededError as error:
-            assert "the disk is too full" in str(error)  # noqa: PT017 - the end of the loop
+        write = partial(is_taken, db, count, value_bytes, **options)
+        if must_fit and count * value_bytes <= must_fit:
+            until(write, f"the volume takes more than {count * value_bytes} bytes")
+        elif not write():
             return count
     raise AssertionError
 
@@ -85,8 +101,8 @@ def test_directory_that_has_filled_its_volume_opens_and_heals(volume, retain, wa
     url = f"file:{volume}/cache?values=bytes&timeout=60"
     with kvorum.connect(url) as db:
         ttl = {"ttl": 1} if way == "expiry" else {}
-        count = write_until_refused(db, value_bytes, keys=1 if way == "overwritten key" else None, **ttl)
-        assert count * value_bytes > VOLUME / 2
+        keys = 1 if way == "overwritten key" else None
+        count = write_until_refused(db, value_bytes, must_fit=VOLUME / 2, keys=keys, **ttl)
         with db.lock("clean-up"):
             if way == "clear":
                 db.clear("page")
@@ -208,8 +224,8 @@ async def test_cluster_that_has_filled_its_volume_restarts_and_heals(make_cluste
     with volumes_of(cluster) as volumes:
         await cluster.serve()
         with kvorum.connect(url_of(cluster)) as db:
-            count = await asyncio.to_thread(write_until_refused, db)
-            assert count * 100_000 > VOLUME / 2
+            count = await asyncio.to_thread(write_until_refused, db, must_fit=VOLUME / 2)
+            db.delete(("page", count))  # the last write, whose outcome may be unknown
             cluster.kill()
             for node in cluster.nodes:
                 node.environment["KVORUM_MVCC__RETENTION_SECONDS"] = "1"
