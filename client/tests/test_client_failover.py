@@ -667,20 +667,23 @@ def test_client_in_a_second_asyncio_run_says_to_make_another_one(make_node):
 
 
 def test_client_on_another_event_loop_works_as_well(make_node):
-    """Nothing in the client asks for asyncio's own loop or transports."""
+    """Nothing in the client asks for asyncio's own loop, transports or timers."""
     uvloop = pytest.importorskip("uvloop")
+    reported = []
 
-    async def work() -> bytes | None:
+    async def work() -> list[bytes | None]:
         node = make_node()
         await node.start()
         node.on("get", FOUND)
         async with KvorumClient([node.endpoint]) as client:
-            value = await client.get(b"k")
+            values = [await client.get(b"k") for _ in range(3)]
         await node.stop()
-        return value
+        return values
 
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-        assert runner.run(work()) == b"v"
+        runner.get_loop().set_exception_handler(lambda _, context: reported.append(context))
+        assert runner.run(work()) == [b"v"] * 3
+    assert not reported
 
 
 async def test_call_that_waits_for_the_dials_of_others_does_not_speak_of_full_connections():

@@ -98,7 +98,9 @@ class LeaderTracker:
         self._tiers = [[*self.pools.values()]]
         self._believed_until = 0.0
         self._questions: dict[str, asyncio.Task[None]] = {}
-        self._timer: asyncio.TimerHandle | None = None
+        self._timer: asyncio.Handle | None = None
+        self._due = math.inf
+        """When the timer fires. The timer cannot say: for a time that has come, uvloop gives a plain handle."""
         self._lateness = Lateness()
         self._decided = asyncio.Event()
         """Clear while calls that want the leader had better wait for the round."""
@@ -265,15 +267,15 @@ class LeaderTracker:
 
     def _catch_up(self) -> None:
         """Take a step that is due, before a call acts on the last one."""
-        if self._timer is not None and self._timer.when() <= asyncio.get_running_loop().time():
+        if self._due <= asyncio.get_running_loop().time():
             self._step()
 
     def _step(self) -> None:
         """Give the core the latest facts, and do what it chooses."""
         if self._timer is not None:
-            self._note_own_delay(self._timer.when())
+            self._note_own_delay(self._due)
             self._timer.cancel()
-            self._timer = None
+            self._timer, self._due = None, math.inf
         if self._closed:
             return
         topology, now = self.topology, self._gather()
@@ -340,11 +342,12 @@ class LeaderTracker:
                 pool.give_up(connection, astray=connection.node_id != topology.addresses[pool.endpoint].node_id)
 
     def _wake_by(self, due: float) -> None:
-        if not self._closed and due < (math.inf if self._timer is None else self._timer.when()):
+        if not self._closed and due < self._due:
             if self._timer is not None:
                 self._timer.cancel()
             loop = asyncio.get_running_loop()
-            self._timer = loop.call_at(max(due, loop.time()), self._step)
+            self._due = max(due, loop.time())
+            self._timer = loop.call_at(self._due, self._step)
 
     async def _ask(self, endpoint: str) -> None:
         answered = False
