@@ -120,9 +120,10 @@ class Feed:
 
     async def _keep(self) -> None:
         outage, retry_s = Outage(self._db.client, "a mirror is not current: %s"), 1.0
+        wait_s = REFRESH_S_MAX
         while True:
             with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(REFRESH_S_MAX):
+                async with asyncio.timeout(wait_s):
                     await self._due.wait()
             try:
                 await self.refresh()
@@ -130,13 +131,15 @@ class Feed:
                 return
             except KvorumError as problem:
                 pause_s = outage.pause_s(problem)
-                if not _is_outage(problem):
-                    pause_s = self._db.client._caller.random.uniform(retry_s / 2, retry_s)  # noqa: SLF001
+                if _is_outage(problem):
+                    await asyncio.sleep(pause_s)
+                    self._due.set()
+                else:  # if the program's own refresh succeeds meanwhile, the new watch ends this wait
+                    wait_s = self._db.client._caller.random.uniform(retry_s / 2, retry_s)  # noqa: SLF001
                     retry_s = min(2 * retry_s, RETRY_S_MAX)
-                await asyncio.sleep(pause_s)
-                self._due.set()
+                    self._due.clear()
             else:
-                retry_s = 1.0
+                retry_s, wait_s = 1.0, REFRESH_S_MAX
                 await asyncio.sleep(PAUSE_S)  # a watch that fails at once must not make this loop spin
 
     async def _watch(self, version: int) -> None:

@@ -144,6 +144,22 @@ async def test_mirror_beyond_its_limit_raises_until_the_keys_fit_again(site):
     assert list(mirror) == ["b"]
 
 
+@simulated
+async def test_mirror_that_a_refresh_has_brought_back_refreshes_itself_again(site):
+    """It does not sit out the long pause that followed its last failure."""
+    db = site.connect("program")
+    mirror = await db.mirror(max_bytes=1000)
+    await db.set("a", "x" * 1000)
+    await asyncio.sleep(32)
+    failed_at = mirror._feed._failed_at
+    await site.until(lambda: mirror._feed._failed_at > failed_at, 61)
+
+    await db.delete("a")
+    await mirror.refresh()
+    await asyncio.sleep(15)
+    assert mirror.age < 15
+
+
 @pytest.mark.parametrize("end", ["close", "drop", "close the database"])
 @simulated
 async def test_mirror_leaves_no_task_behind(site, end):
