@@ -28,6 +28,8 @@ spec:
               for acknowledged in itertools.count(1):
                   counter = db.increment("counter")
                   print(f"{acknowledged} writes acknowledged, {acknowledged - counter} lost")
+                  if counter != acknowledged:
+                      raise SystemExit(1)
                   time.sleep(0.05)
       env:
         - name: KVORUM_URL

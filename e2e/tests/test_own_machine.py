@@ -9,8 +9,10 @@ import subprocess
 import sys
 import threading
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from unittest.mock import MagicMock
 
 import pytest
+import yaml
 
 from cluster.commands import CommandError
 from cluster.images import build
@@ -217,6 +219,19 @@ def test_tour_fails_if_a_write_is_lost(tour):
 
     assert done.returncode
     assert "logs writer" in done.stdout.splitlines()[-1]
+
+
+def test_tour_writer_exits_at_a_lost_write(monkeypatch, capsys):
+    """The last command follows the writer's log until a line says "0 lost", and would wait for ever."""
+    _, pod = yaml.safe_load_all((ROOT / "docs/tour/writer.yaml").read_text())
+    kvorum = MagicMock()
+    kvorum.connect().__enter__().increment.side_effect = [1, 1, 2]
+    monkeypatch.setitem(sys.modules, "kvorum", kvorum)
+
+    with pytest.raises(SystemExit, match="1"):
+        exec(pod["spec"]["containers"][0]["command"][-1], {})
+
+    assert capsys.readouterr().out.splitlines()[-1] == "2 writes acknowledged, 1 lost"
 
 
 def test_image_goes_to_the_cluster_of_the_current_context(programs, monkeypatch):
