@@ -134,6 +134,58 @@ async def test_pool_grows_late_after_a_slow_handshake(nodes):
         assert now() - began > 4
 
 
+class Service:
+    """One address with TLS in front of the nodes. It leads to node 1 until `fail_over`."""
+
+    def __init__(self, nodes):
+        self.nodes, self.dials, self.handshake_s, self.target = nodes, [], 0, nodes[1]
+        name_members(nodes, [node.endpoint for node in nodes])
+        for node in nodes:
+            node.on("renewLease", OK | {"ttl_ms": 60_000})
+
+    async def connect(self, factory, host, port):
+        self.dials.append(host)
+        transport, opened = await connect_tcp(factory, "127.0.0.1", port_of(self.target) if host == "service" else port)
+        try:
+            await asyncio.sleep(self.handshake_s)
+        except asyncio.CancelledError:
+            transport.abort()
+            raise
+        opened.refusal = lambda _: None  # as `connect_tls` marks it
+        return transport, opened
+
+    async def fail_over(self, target, handshake_s):
+        await asyncio.sleep(10)
+        self.dials, self.target, self.handshake_s = [], target, handshake_s
+        await self.nodes[1].stop()
+        await asyncio.sleep(0.1)
+
+
+@pytest.mark.parametrize("call", ["none", "write", "renewal"])
+async def test_dropped_client_needs_one_slow_handshake(nodes, call):
+    """All clients of the node dial at once. Each further dial would make every handshake slower."""
+    service = Service(nodes)
+    async with KvorumClient(["service:1"], connector=service.connect) as client:
+        await client.set(b"k", b"v")
+        await service.fail_over(nodes[2], handshake_s=1.2)
+        if call != "none":
+            await (client.set(b"k", b"v") if call == "write" else client.renew_lease(7))
+        await asyncio.sleep(10)
+
+    assert service.dials == ["service"]
+
+
+async def test_dropped_client_turns_to_the_members_if_its_address_refuses(nodes):
+    """The address may be a tunnel to the node that has ended."""
+    service = Service(nodes)
+    async with KvorumClient(["service:1"], connector=service.connect) as client:
+        await client.set(b"k", b"v")
+        await service.fail_over(nodes[1], handshake_s=0)
+        await asyncio.sleep(0.2)
+
+        assert nodes[0].connections
+
+
 async def test_late_timers_add_patience_for_a_while(idle_time):
     """A program without processor time would otherwise take every node for silent."""
     lateness = Lateness()

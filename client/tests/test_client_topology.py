@@ -284,3 +284,15 @@ def test_silence_of_an_overloaded_cluster_is_borne_for_a_while(now, is_lost, loo
         topology.refused(A)
 
     assert topology.look(now, troubled=True) == looks
+
+
+@pytest.mark.parametrize(("answers", "wanted"), [([said(1, SERVICE, leader=2, term=2)], []), ([], [*OWN])])
+def test_news_of_an_election_asks_the_open_connection_before_members_are_dialled(answers, wanted):
+    """The news comes on the connection of watches. The last status at the address is only older, not wrong."""
+    topology = calm([SERVICE], [said(1, SERVICE)])
+    topology.probe_told(said(0, SERVICE, leader=2, term=2), 10)
+
+    assert step(topology, 10) == [SERVICE]
+    assert [*topology.addresses] == [SERVICE]
+    answer(topology, 10.01, *answers)
+    assert sorted({*topology.wanted(10.3, ())}) == wanted

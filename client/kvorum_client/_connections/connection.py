@@ -91,6 +91,8 @@ class Connection(asyncio.Protocol):
     """The node at the other end, if that is known."""
     shares_watches = False
     """Whether that node answers watches out of order."""
+    dropped = False
+    """Whether the other side has ended it while it was in use."""
 
     def __init__(
         self,
@@ -416,6 +418,7 @@ class Connection(asyncio.Protocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """Fail what is in flight; what was sent to its end may have been done."""
+        self.dropped |= not self.retired
         self.retired = True
         self.lost_by = self.lost_by or exc
         if not self.closed.done():

@@ -48,6 +48,14 @@ _GROWTH_REST: Final = Backoff(first_s=0.5, longest_s=30.0)
 _GROWTH_PACE: Final = 20
 """After a TLS handshake, the pool does not grow for so many times as long: slow handshakes mean a busy node."""
 
+_SLOW_HANDSHAKE_S: Final = 1.0
+_RUSH_S: Final = 5.0
+"""
+A node that ends drops all its clients, and they all dial at once. So after a drop, the pool expects a slow handshake.
+
+This *rush* lasts until a dial succeeds or is refused, and at most for this time.
+"""
+
 _SETTLE_S: Final = 0.05
 
 LATENCY_CALLS: Final = 16
@@ -108,6 +116,7 @@ class NodePool:
     """Calls that were answered since the monitor took the count."""
     _handshake_s = 0.0
     _paced_until = 0.0
+    _rush_until = -math.inf
     _given_up_at = -math.inf
     _opening = False
     """Whether the first connection for calls is being dialled."""
@@ -184,8 +193,20 @@ class NodePool:
 
     @property
     def handshake_s(self) -> float:
-        """How long the latest dial with TLS took; zero if that is long ago."""
+        """How long a dial with TLS may take, judging by the latest one; zero if that is long ago."""
+        if self.in_rush:
+            return _SLOW_HANDSHAKE_S
         return self._handshake_s if asyncio.get_running_loop().time() < self._paced_until else 0.0
+
+    @property
+    def in_rush(self) -> bool:
+        """See `_RUSH_S`."""
+        return asyncio.get_running_loop().time() < self._rush_until
+
+    @property
+    def serves_in_rush(self) -> bool:
+        """Whether a connection stands in a rush, or a dial has reached a node and has only outlasted its caller."""
+        return self.in_rush and bool(self.connections or self._left)
 
     @property
     def has_failed(self) -> bool:
@@ -304,6 +325,8 @@ class NodePool:
         """
         attempt = Deadline(min(deadline.remaining, deadline.attempt_s))
         if self._open_reserved() is None:
+            if self.in_rush:
+                await self.open(attempt)
             if self._idle() is None or self.connections > 2:
                 self._begin_to_reserve(attempt.begun)
             while (idle := self._idle()) is None and self._reserving is not None and not self._reserve_after:
@@ -361,13 +384,13 @@ class NodePool:
             text = f"cannot connect to {self.endpoint}: {reason}"
             is_refused = isinstance(problem, _RefusedError)
             if not isinstance(problem, TimeoutError):  # a call's last attempt may have had next to no time
-                self.refusal = text if is_refused else None
+                self.refusal, self._rush_until = text if is_refused else None, -math.inf
             error = CertificateRefusedError if is_refused else UnavailableError
             raise error(text, endpoint=self.endpoint) from problem
         finally:
             self._dialling -= 1
             self._wake()
-        self.unreachable, self.refusal = False, None
+        self.unreachable, self.refusal, self._rush_until = False, None, -math.inf
         return connection
 
     async def _connect(self, deadline: Deadline, kind: type[Connection] = Connection, *, answered: bool) -> Connection:
@@ -434,7 +457,7 @@ class NodePool:
         dial.opened_at = asyncio.get_running_loop().time()
         connection = cast("Connection", protocol)
         if connection.refusal is not None:
-            self._handshake_s = min(dial.opened_at - begun, 1.0)
+            self._handshake_s = min(dial.opened_at - begun, _SLOW_HANDSHAKE_S)
             self._paced_until = dial.opened_at + _GROWTH_PACE * self._handshake_s
         try:
             self._check(connection)
@@ -533,6 +556,8 @@ class NodePool:
         self._changed.set()
 
     def _lost(self, connection: Connection) -> None:
+        if connection.dropped and connection.greeted and connection.refusal is not None and self.node_id is None:
+            self._rush_until = asyncio.get_running_loop().time() + _RUSH_S
         if connection in self._private:
             self._private.remove(connection)
         if connection in self._connections:

@@ -93,6 +93,8 @@ class Address:
     failed: bool = False
     """Whether a dial or a call has failed since the last answer."""
     rest_until: float = 0.0
+    in_rush: bool = False
+    """Whether a node has just dropped its connections, and this address is being dialled again."""
     doubted: bool = False
     """Whether a call was refused or lost since the last status."""
     asking: bool = False
@@ -155,6 +157,8 @@ class Topology:
         """How much longer answers take because the client's own event loop is late, or its handshakes are slow."""
         self._term = 0
         """The latest in which a leader has said that it leads."""
+        self._elected_at = -math.inf
+        """When a node last told of a term that was new to the client."""
         self._hint: str | None = None
         self._hinted_at = self._round_at = -math.inf
         self._troubled = False
@@ -180,6 +184,7 @@ class Topology:
 
     def probe_told(self, status: NodeStatus, now: float) -> None:
         """A node has said its status on a connection of watches. The calls to that address may reach another node."""
+        self._note_election(status.term, now)
         node = self.nodes.setdefault(status.node_id, Node(status, now))
         node.status, node.status_at, node.recheck_at = status, now, math.inf
         node.behind = status.applied_index < node.owed and now >= node.owed_at + LAG_S
@@ -191,6 +196,10 @@ class Topology:
                 self._begin_round(now, troubled=True)
             self._term, node.unheard_since = status.term, math.inf
         self._note_debts(now)
+
+    def _note_election(self, term: int, now: float) -> None:
+        if term > max((node.status.term for node in self.nodes.values()), default=term):
+            self._elected_at = now
 
     def _note_debts(self, now: float) -> None:
         """Have the nodes that have just spoken owe the highest index that is known to be committed."""
@@ -439,6 +448,11 @@ class Topology:
 
         An address that serves is not left: it may be a proxy that the program is meant to use.
         """
+        if not self._spread and any(self._may_recover(each, now) for each in self.addresses.values()):
+            return self._named(now) if self.wants_leader else []
+        return self._lacking(now, watched)
+
+    def _lacking(self, now: float, watched: Collection[int]) -> list[str]:
         named, fit = self._named(now), self._fit(now)
         swift = {each: status for each, status in fit.items() if self._waited_s(self.addresses[each], now) < DEPOSED_S}
         if self._spread or not swift:
@@ -446,6 +460,15 @@ class Topology:
         unreached = {*watched} - {status.node_id for status in fit.values()}
         wanted = [own for node_id, own in self.members.items() if node_id in unreached]
         return [*wanted, *named] if self._needs_leader(named, fit, swift) else wanted
+
+    def _may_recover(self, address: Address, now: float) -> bool:
+        """Whether an address is about to show if it serves. After a failover, further dials would slow all others."""
+        return address.in_rush or (self._is_outdated(address) and self._waited_s(address, now) < DEPOSED_S)
+
+    def _is_outdated(self, address: Address) -> bool:
+        """Whether the last status at a working address is older than the news of an election."""
+        node = self.nodes.get(address.node_id)
+        return node is not None and node.status_at < self._elected_at and not address.failed
 
     def _needs_leader(self, named: list[str], fit: dict[str, NodeStatus], swift: dict[str, NodeStatus]) -> bool:
         """Whether the leader's own address is needed, although some fit nodes answer in time."""
@@ -483,8 +506,8 @@ class Topology:
         return asked
 
     def _is_due(self, address: Address, now: float) -> bool:
-        """Whether an address is asked: when it is new, once in a round, and again while a leader may be elected."""
-        if _is_unexplored(address):
+        """Whether an address is asked: when it is new or outdated, once in a round, and again during an election."""
+        if _is_unexplored(address) or (self._is_outdated(address) and address.asked_at < self._elected_at):
             return True
         if now >= self._round_at + PROBE_S:
             return False

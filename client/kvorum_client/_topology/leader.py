@@ -231,7 +231,8 @@ class LeaderTracker:
         self._catch_up()
         if self._untried(avoid):
             return False
-        self.take_spares(self.topology.members.values())
+        if not any(pool.serves_in_rush for pool in self.pools.values()):
+            self.take_spares(self.topology.members.values())
         self.reconsider()
         return True
 
@@ -256,6 +257,7 @@ class LeaderTracker:
         for endpoint, pool in self.pools.items():
             address = self.topology.addresses[endpoint]
             address.failed, address.rest_until = pool.has_failed, pool.rest_until
+            address.in_rush = pool.in_rush
             calls, pool.replies = pool.replies, 0
             self.topology.called(calls, now)
             pool.node_id = self.topology.only_node(endpoint)
