@@ -13,7 +13,7 @@ import math
 from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from kvorum_client._toolkit import transaction_beside
-from kvorum_client.database import ConflictError
+from kvorum_client.database import ConflictError, KvorumError
 from kvorum_client.recipes import jobs
 from kvorum_client.tasks._stored import schema, timeline
 from kvorum_client.tasks._stored.schedules import (
@@ -48,6 +48,8 @@ SEARCH_SHARE: Final = 0.05
 """While clocks disagree, a worker spends at most this share of its time on searching for schedules that are ahead."""
 RETRY_S: Final = 60.0
 """How often a worker tries the schedules that it could not run."""
+_UNFIT: Final = (ImportError, ValueError, LookupError, TypeError, AttributeError, ArithmeticError)
+_CANNOT_RUN: Final = "this worker cannot run the schedule %r, and leaves it to others: %r"
 
 log: Final = logging.getLogger("kvorum")
 
@@ -284,9 +286,16 @@ class Runner:
         except ConflictError:
             if len(keys) == 1:
                 return AGAIN_S
-            size = math.ceil(len(keys) / PARTS)
-            return min([await self._run(reads, keys[at : at + size]) for at in range(0, len(keys), size)])
-        return math.inf if is_complete else RETRY_S
+        except KvorumError:
+            raise
+        except _UNFIT as problem:  # its job cannot be stored
+            if len(keys) == 1:
+                self._log(logging.ERROR, _CANNOT_RUN, self._store.parse(keys[0]).get("name"), problem)
+                return RETRY_S
+        else:
+            return math.inf if is_complete else RETRY_S
+        size = math.ceil(len(keys) / PARTS)
+        return min([await self._run(reads, keys[at : at + size]) for at in range(0, len(keys), size)])
 
     async def _fire(self, tr: Transaction, keys: list[bytes]) -> bool:
         """False if this worker cannot run one of the schedules."""
@@ -300,9 +309,8 @@ class Runner:
                     ready += self._plan(tr, name, old)
                 elif entry is not None:  # an import has brought it
                     tr.delete(key)
-            except (ImportError, ValueError, LookupError, TypeError, AttributeError, ArithmeticError) as problem:
-                text = "this worker cannot run the schedule %r, and leaves it to others: %r"
-                self._log(logging.ERROR, text, name, problem)
+            except _UNFIT as problem:
+                self._log(logging.ERROR, _CANNOT_RUN, name, problem)
                 is_complete = False
         await self._enqueue(tr, ready)
         return is_complete

@@ -177,3 +177,24 @@ async def test_long_interval_is_stored_as_older_workers_spell_it(site):
     stored = await program.db.client.get(schema.DECLARED.key(program.app.store.space, "s"))
     assert json.loads(stored)["when"] == "every 1.2096e+06 s"
     assert (await program.app.alist_schedules())[0].when == "every 1209600 s"
+
+
+@pytest.mark.parametrize("harm", [{"task": None}, {"key": "no hex"}, {"priority": "high"}])
+@simulated
+async def test_damaged_schedule_holds_up_no_other(site, clock, caplog, harm):
+    """The damage shows only when its job is stored."""
+    clock.set(START)
+    program = Program(site, "a")
+    for name in "abc":
+        await program.app.aset_schedule(name, program.nap, args=[name], every=600)
+    state = json.loads(await program.db.client.get(key := schema.STORED.key(program.app.store.space, "b")))
+    state["call"]["fields"] = {
+        name: each for name, each in (state["call"]["fields"] | harm).items() if each is not None
+    }
+    await program.db.client.set(key, json.dumps(state).encode())
+    clock.ahead += 600
+    await program.work()
+    await asyncio.sleep(5)
+
+    assert sorted(program.begun) == [*"ac"]
+    assert "cannot run the schedule 'b'" in caplog.text
