@@ -47,6 +47,12 @@ def present_trace() -> Record:
     return {"trace": carrier} if carrier else {}
 
 
+def _trace_of(record: Record) -> dict[str, str]:
+    """A producer in another language may have stored any values, and the libraries take only texts."""
+    stored: dict[str, Any] = record.get("trace", {})
+    return {name: value for name, value in stored.items() if isinstance(value, str)}
+
+
 def _details(sentry: Any, record: Record) -> dict[str, Any]:
     """A job for an event. Its arguments may be personal data, so they need the program's consent."""
     details = {"id": record["id"], "task": record["task"], "attempt": record["attempts"]}
@@ -60,7 +66,7 @@ def _details(sentry: Any, record: Record) -> dict[str, Any]:
 
 def _continue_trace(sentry: Any, record: Record) -> Callable[[], Any]:
     """Put the scope into the caller's trace; returns the function that starts the attempt's span."""
-    trace, task = record.get("trace", {}), record["task"]
+    trace, task = _trace_of(record), record["task"]
     names = {"sentry-trace": "sentry-trace", "sentry-baggage": "baggage"}
     headers = {header: trace[name] for name, header in names.items() if name in trace}
     if not _streams(sentry):
@@ -149,7 +155,7 @@ def span(record: Record) -> Iterator[None]:
     }
     is_opted_in = "messaging" in os.environ.get("OTEL_SEMCONV_STABILITY_OPT_IN", "")
     name = f"process {record['queue']}" if is_opted_in else record["task"]
-    token, tracer = context.attach(propagate.extract(record.get("trace", {}))), trace.get_tracer("kvorum_client")
+    token, tracer = context.attach(propagate.extract(_trace_of(record))), trace.get_tracer("kvorum_client")
     try:
         with tracer.start_as_current_span(name, kind=trace.SpanKind.CONSUMER, attributes=attributes):
             yield

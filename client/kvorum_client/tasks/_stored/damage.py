@@ -7,6 +7,7 @@ that field, and the field ``damaged``, which says what was wrong. Workers make a
 
 from __future__ import annotations
 
+import itertools
 import json
 import re
 from typing import TYPE_CHECKING, Any, Final, cast
@@ -24,6 +25,8 @@ RECORD_BYTES_MAX: Final = 1024 * 1024
 NAME_BYTES_MAX: Final = 3000
 """Three names fit into a key."""
 HOOKS_MAX: Final = 100
+_DEPTH_MAX: Final = 200
+"""Python reads deeper values than it can write or pickle."""
 _KEYS_BYTES: Final = 500
 _LIGHT_BYTES: Final = 1500
 """So short a record cannot be too heavy."""
@@ -71,7 +74,7 @@ def _is_part(value: Any) -> object:
     if type(value) is not str:
         return value is True
     text = "".join(value.split())  # some languages break base64 into lines
-    return len(text) % 4 == 0 and _BASE64.fullmatch(text)
+    return value.isascii() and len(text) % 4 == 0 and _BASE64.fullmatch(text)
 
 
 def _is_event(value: Any) -> bool:
@@ -131,6 +134,8 @@ def load(stored: bytes, **known: str) -> Record:
     if fields is None:
         fields, faults = {}, ["it is no JSON object"]
     fields |= known
+    if stored.count(b"[") + stored.count(b"{") > _DEPTH_MAX:
+        faults += _remove_deep(fields)
     faults += _remove_unfit(fields)
     if len(stored) > _LIGHT_BYTES:
         faults += _remove_heavy(fields)
@@ -145,6 +150,23 @@ def load(stored: bytes, **known: str) -> Record:
         if fields["state"] in UNFINISHED:
             fields.setdefault("error", fields["damaged"])
     return cast("Record", fields)
+
+
+def _is_deep(value: Any) -> bool:
+    level = [value]
+    for _ in range(_DEPTH_MAX + 1):
+        nested = [each.values() if type(each) is dict else each for each in level if type(each) in {dict, list}]
+        if not nested:
+            return False
+        level = [*itertools.chain.from_iterable(nested)]
+    return True
+
+
+def _remove_deep(fields: dict[str, Any]) -> list[str]:
+    deep = [name for name, value in fields.items() if _is_deep(value)]
+    for name in deep:
+        del fields[name]
+    return [f"the field {name!a:.80} is nested more than {_DEPTH_MAX} levels deep" for name in deep]
 
 
 def _remove_unfit(fields: dict[str, Any]) -> list[str]:
@@ -163,7 +185,7 @@ def _remove_heavy(fields: dict[str, Any]) -> list[str]:
 
 
 def _remove_contradictions(fields: dict[str, Any]) -> Iterator[str]:
-    if (lane := fields["lane"]) and not lane.startswith(fields["task"]):
+    if (lane := fields["lane"]) and lane != fields["task"] and not lane.startswith(fields["task"] + " (needs kvorum "):
         fields["lane"] = ""
         yield f"the lane {lane!a:.80} is not that of its task"
     if "key" in fields and not is_name(fields["task"]):

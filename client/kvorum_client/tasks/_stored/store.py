@@ -50,12 +50,14 @@ COUNTED: Final = (*UNFINISHED, "dead")
 """States whose count falls when a job leaves; the others count all that ever came."""
 COMMON: Final = ""
 """The lane of jobs that any worker may take. Each task has another, for jobs that would block this one."""
-NO_LANE: Final = "\0"
-"""Stands for the lane of foreign entries that name none."""
+NO_LANE: Final = "\0" * damage.NAME_BYTES_MAX
+"""Stands for the lane of foreign entries that name none. It is too long for the lane of a sound job."""
 BEHIND_S: Final = (0.02, 5.0)
 """The shortest and the longest time after which a successor asks again whether its predecessor has finished."""
 LISTED_BYTES_MAX: Final = 64 * 1024 * 1024
 """Of the large arguments and results that one listing loads."""
+_COPY_BYTES: Final = 16 * 1024
+"""The jobs of failure hooks go without a larger context or trace, since they all share one commit."""
 
 
 class Store(schema.Keys):
@@ -138,9 +140,8 @@ class Store(schema.Keys):
     def _hook_job(self, tr: Transaction, dead: Record, hook: str) -> Record:
         """The job that tells a hook of a final failure."""
         now = jobs.wall()
-        record = cast(
-            "Record", {name: dead.get(name) for name in ("queue", "priority", "context", "trace") if name in dead}
-        )
+        copied = [name for name in ("context", "trace") if name in dead and len(encode(dead.get(name))) <= _COPY_BYTES]
+        record = cast("Record", {name: dead.get(name) for name in ("queue", "priority", *copied)})
         record |= {"id": jobs.new_id(), "task": hook, "state": "waiting", "lane": COMMON, "attempts": 0}
         record |= {"enqueued": now, "due": now, "keep": KEEP_S}
         return self.attach(tr, record, "arguments", encode_value(self.codec, hook, [[dead["id"]], {}]))
@@ -265,8 +266,11 @@ class Store(schema.Keys):
                 lane = old["lane"] if old["lane"].endswith(joins.LANE) else wanted["lane"]
                 new = new | {"queue": wanted["queue"], "lane": lane}
             if new is not old:
-                tr.add_read_conflict_key(schema.JOB.key(self.space, old["id"]))
-                self.move(tr, [(old, new)])
+                tr.add_read_conflict_key(key := schema.JOB.key(self.space, old["id"]))
+                if old["state"] == "running":  # its entry and its hooks are its worker's
+                    tr.set(key, encode(new))
+                else:
+                    self.move(tr, [(old, new)])
 
     async def read_keys(self, tr: Transaction, records: list[Record]) -> None:
         """Read the keys of many new jobs at once, so that `put` needs no request for those that are free."""

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import importlib
 import json
+import pickle
 import random
 
 import pytest
 
 from kvorum_client import TooLargeError, Transaction
+from kvorum_client.tasks._logging import scopes
 from kvorum_client.tasks._stored import damage, schema, steps, totals
 from kvorum_client.tasks._stored.records import STATES, UNFINISHED, Options, Record
 from tests.unit.tasks import programs
@@ -181,3 +184,78 @@ async def test_arguments_of_another_shape_make_a_dead_letter_that_names_the_shap
 
     (dead,) = await program.queue.ajobs("dead")
     assert "must be [args, kwargs]" in dead.to_dict()["error"]
+
+
+@pytest.mark.parametrize(
+    ("fields", "reason"),
+    [
+        ({"arguments": "W1sxXSx7\u00a0fV0="}, "'arguments'"),
+        ({"lane": "plainer"}, "the lane"),
+        ({"task": "pla"}, "the lane"),
+        ({"task": "\0", "lane": "\0"}, None),
+    ],
+)
+@simulated
+async def test_nearly_sound_job_holds_up_no_other(site, fields, reason):
+    """A job without a reason waits for a worker that has its task."""
+    program = Program(site, "a", limit=1)
+    store = program.app.store
+    sound, arguments = program.plain.job_for([1], {}, store.codec)
+
+    async def put(tr):
+        record = await store.record(tr, await store.put(tr, sound, arguments))
+        store.move(tr, [(record, record | fields)])
+        return program.app.job(record["id"])
+
+    odd, other = await program.db.client.run(put), await program.plain.aenqueue(2)
+    await program.work()
+
+    assert await other.aresult(10) == 2
+    info = await odd.ainfo()
+    assert reason in info.error if reason else info.state == "waiting"
+
+
+def test_record_of_any_depth_can_be_stored_and_sent_to_a_child():
+    """Python reads deeper values than it writes or pickles."""
+    sound = {"id": "1", "task": "t", "queue": "q", "lane": "", "priority": 0, "arguments": "W10=", "state": "waiting"}
+    head = json.dumps(sound | {"attempts": 0, "enqueued": 1, "due": 1})[:-1]
+    for depth in range(1, 1100):
+        record = damage.load(f'{head}, "meta": {{"a": {"[" * depth}{"]" * depth}}}}}'.encode())
+        assert pickle.loads(pickle.dumps(record)) == json.loads(json.dumps(record))
+        assert ("damaged" in record) == (depth >= 200)
+
+
+@pytest.mark.parametrize("expires", [None, 0.1])
+@simulated
+async def test_large_context_is_not_multiplied_by_failure_hooks(site, monkeypatch, expires):
+    """The record names no hooks, so it is light enough. The limit of a transaction is a tenth of the usual one."""
+    program, commit, heard = Program(site, "a", attempts=1), Transaction.commit, []
+
+    async def limited(tr):
+        if tr.size()[1] > 1_000_000:
+            raise TooLargeError(str(tr.size()))
+        return await commit(tr)
+
+    async def hook(job):
+        heard.append(job.id)
+
+    monkeypatch.setattr(Transaction, "commit", limited)
+    store = program.app.store
+    fields, arguments = program.plain.using(expires=expires).job_for(["bad"], {}, store.codec)
+    job = await program.db.client.run(lambda tr: store.put(tr, fields | {"context": {"a": "x" * 100_000}}, arguments))
+    for name in "abcde":
+        program.app.on_failure(hook, name=name)
+    await asyncio.sleep(1)
+    await program.work()
+    await asyncio.sleep(10)
+
+    assert heard == [job] * 5
+
+
+@pytest.mark.parametrize("value", [5, [5]])
+def test_trace_that_is_no_text_is_ignored(value):
+    """A child enters the span before the attempt, where an exception would end the child or lose the job."""
+    importlib.import_module("opentelemetry.trace")
+    trace = dict.fromkeys(("traceparent", "tracestate", "baggage"), value)
+    with scopes.span({"id": "1", "task": "t", "queue": "q", "attempts": 1, "trace": trace}):
+        pass
