@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client import WatchRange
-from kvorum_client.tasks._stored import damage, schema
+from kvorum_client.tasks._stored import damage, joins, schema
 from kvorum_client.tasks._stored.records import FINISHED
 from kvorum_client.toolkit import WATCH_RANGES_MAX, WATCH_WAIT_S, monotonic
 
@@ -103,6 +103,8 @@ class _SharedWatch:
                 record = None if event.value is None else damage.load(event.value)
                 if record is None or record["state"] in FINISHED:
                     self._end(told, event.version, record, is_last=event is events[-1])
+                elif joins.is_expired(record):  # a stopping worker has put it back
+                    self._end(told, event.version, None, is_last=False)
         for waiters in asked.values():
             for waiter in waiters:
                 waiter.version, waiter.is_behind = max(waiter.version, version), False

@@ -150,6 +150,9 @@ class Line:
         lanes = await self._heads.update(tr, limit, is_current=is_current)
         self._looked_at = monotonic()
         view = await self._first(tr, lanes, limit)
+        if view.expired and not self._is_clearing:  # they may hide the urgent jobs of a task with a limit
+            self._is_clearing = True
+            view = await self._first(tr, lanes, WINDOW_MAX)
         if view.odd:
             self._is_clearing = True
             await steps.refile(self._store, tr, view.odd)

@@ -92,8 +92,9 @@ def _expiry_key(store: Store, record: Record) -> bytes:
 
 
 def prolonged(store: Store, tr: Transaction, record: Record, expires: float | None) -> Record:
-    """A job that expires no earlier than at this time; None is never."""
-    if "expires" not in record or record["attempts"] or (expires is not None and expires <= record["expires"]):
+    """A job that expires no earlier than at this time; None is never. A first attempt may still be put back."""
+    can_expire = "expires" in record and record["attempts"] == (record["state"] == "running")
+    if not can_expire or (expires is not None and expires <= record["expires"]):
         return record
     tr.delete(_expiry_key(store, record))
     new = record.copy()

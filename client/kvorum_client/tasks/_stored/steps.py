@@ -88,7 +88,7 @@ async def amend(store: Store, tr: Transaction, record: Record, fields: Record) -
 async def end(store: Store, tr: Transaction, ends: list[tuple[Record, Outcome]], version: int | None = None) -> None:
     """End the attempts that still hold their jobs. The ``version`` of their common claim spares a read."""
     ends = [(record, outcome) for record, outcome in ends if outcome.kind != "committed"]
-    ends = await _still_held(store, tr, ends, version)
+    ends = await _with_stored_expiry(store, tr, await _still_held(store, tr, ends, version))
     store.move(tr, moves := [(record, ended(store, tr, record, outcome)) for record, outcome in ends])
     if followed := [new for _, new in moves if "followed" in new and new["state"] == "done"]:
         await joins.tell(store, tr, {each["id"]: each for each in followed})
@@ -105,6 +105,25 @@ async def _still_held(
     for key in keys:
         tr.add_read_conflict_key(key)
     return ends
+
+
+async def _with_stored_expiry(
+    store: Store, tr: Transaction, ends: list[tuple[Record, Outcome]]
+) -> list[tuple[Record, Outcome]]:
+    """A job that goes back may have been prolonged since its claim, for a job that its key has kept out."""
+    ids = [job["id"] for job, outcome in ends if outcome.kind == "returned" and "key" in job and "expires" in job]
+    if not ids:
+        return ends
+    stored = dict(zip(ids, await tr.get_many(schema.JOB.key(store.space, each) for each in ids), strict=True))
+
+    def latest(record: Record) -> Record:
+        if not (found := stored.get(record["id"])):
+            return record
+        new, now = record.copy(), damage.load(found)
+        del new["expires"]
+        return new | {"expires": now["expires"]} if "expires" in now else new
+
+    return [(latest(record), outcome) for record, outcome in ends]
 
 
 def _mark_in(entry: bytes) -> Record:

@@ -78,3 +78,46 @@ async def test_expired_backlog_takes_few_commits_and_leaves_a_trace(site, sent, 
     assert sent["atomicCommit"] <= 15
     assert sum(int(each or 1) for each in re.findall(r"(\d+) jobs of plain expired|it expired", caplog.text)) == 450
     assert number(await program.db.client.get(schema.COUNT.key(program.app.store.space, "default", "expired"))) == 450
+
+
+@pytest.mark.parametrize(("expires", "state"), [(None, "done"), (60, "done"), (1, "cancelled")])
+@simulated
+async def test_running_holder_lasts_as_long_after_a_deploy(site, expires, state):
+    """It keeps a job out during its first attempt, and then counts as not begun."""
+    program = await Program(site, "a").work()
+    holder = await program.plain.using(key="k", expires=2).aenqueue(1, 10)
+    await asyncio.sleep(3)
+    assert (await program.plain.using(key="k", expires=expires).aenqueue(1)).id == holder.id
+    program.engine.stop(2)
+    await program.running
+    await Program(site, "b").work()
+    await asyncio.sleep(12)
+
+    assert (await holder.ainfo()).state == state
+
+
+@simulated
+async def test_waiter_hears_of_a_job_that_the_last_worker_puts_back_expired(site):
+    """No worker is left to cancel the job."""
+    program = await Program(site, "a").work()
+    job = await program.plain.using(expires=2).aenqueue(1, 60)
+    await site.until(lambda: program.begun)
+    program.engine.stop(5)
+
+    with pytest.raises(kvorum.JobFailedError, match="expired"):
+        await job.aresult(30)
+
+
+@simulated
+async def test_expired_jobs_hide_no_urgent_job_with_a_limit(site):
+    """A worker usually looks only at as many jobs of such a task as the limit has room for."""
+    program = Program(site, "a")
+    limited = program.app.task(name="limited", limit=1, priority=1)(program._plain)
+    await program.fill(range(5), limited.using(expires=0.1))
+    await limited.using(expires=DAY).aenqueue("urgent")
+    minor = await program.plain.aenqueue("minor")
+    await asyncio.sleep(1)
+    await program.work()
+    await minor.aresult(10)
+
+    assert program.begun == ["urgent", "minor"]
