@@ -175,6 +175,22 @@ async def test_dropped_client_needs_one_slow_handshake(nodes, call):
     assert service.dials == ["service"]
 
 
+async def test_dropped_watch_needs_one_more_handshake(nodes):
+    """A watch loses nothing by waiting for its address."""
+    service = Service(nodes)
+    for node in nodes:
+        node.scripts["getStatus"]["shares_watches"] = True
+        node.on("watch", lambda _: asyncio.sleep(1, OK | {"events": [], "resume_version": 1}))
+    async with KvorumClient(["service:1"], connector=service.connect) as client, client.watch(from_version=1) as watch:
+        waiting = asyncio.ensure_future(anext(watch))
+        await service.fail_over(nodes[2], handshake_s=1.2)
+        await asyncio.sleep(3)
+        waiting.cancel()
+
+    assert service.dials == ["service"] * 2
+    assert nodes[2].count("watch")
+
+
 async def test_dropped_client_turns_to_the_members_if_its_address_refuses(nodes):
     """The address may be a tunnel to the node that has ended."""
     service = Service(nodes)

@@ -296,3 +296,29 @@ def test_news_of_an_election_asks_the_open_connection_before_members_are_dialled
     assert [*topology.addresses] == [SERVICE]
     answer(topology, 10.01, *answers)
     assert sorted({*topology.wanted(10.3, ())}) == wanted
+
+
+def behind_one_address():
+    """The calls are at node 1, and the watches at node 2."""
+    topology = calm([SERVICE], [said(1, SERVICE)])
+    topology.probe_told(said(2, SERVICE), 9.9)
+    return topology
+
+
+def test_round_probes_the_node_of_the_watches_before_it_counts_as_silent():
+    """No question of the round reaches that node."""
+    topology = after_round(behind_one_address(), 10, said(1, SERVICE))
+
+    assert topology.probes(10, [2]) == [2]
+
+
+@pytest.mark.parametrize(("status", "leaves"), [(said(2, SERVICE, leader=1, term=2), False), (said(2, SERVICE), True)])
+def test_watches_leave_after_an_election_only_if_a_new_status_shows_a_fault(status, leaves):
+    """A move costs a handshake."""
+    topology = behind_one_address()
+    answer(topology, 10, said(1, SERVICE, leader=0, term=2))
+    assert not topology.leaves(SERVICE, 2, Use.WATCH, 10)
+    assert topology.probes(10, [2]) == [2]
+
+    topology.probe_told(status, 10.01)
+    assert topology.leaves(SERVICE, 2, Use.WATCH, 10.01) == leaves

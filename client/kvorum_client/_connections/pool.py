@@ -204,9 +204,9 @@ class NodePool:
         return asyncio.get_running_loop().time() < self._rush_until
 
     @property
-    def serves_in_rush(self) -> bool:
-        """Whether a connection stands in a rush, or a dial has reached a node and has only outlasted its caller."""
-        return self.in_rush and bool(self.connections or self._left)
+    def has_reached(self) -> bool:
+        """Whether a connection for calls stands, or a dial has reached a node and has only outlasted its caller."""
+        return bool(self.connections or self._left)
 
     @property
     def has_failed(self) -> bool:
@@ -364,7 +364,10 @@ class NodePool:
             UnavailableError: The node cannot be reached.
             ClientClosedError: The pool was closed.
         """
-        return cast("WatchConnection", await self._dial(deadline, WatchConnection))
+        connection = await self._dial(deadline, WatchConnection)
+        if self.connections:
+            self._rush_until = -math.inf
+        return cast("WatchConnection", connection)
 
     async def _dial(self, deadline: Deadline, kind: type[Connection] = Connection) -> Connection:
         """
@@ -390,7 +393,7 @@ class NodePool:
         finally:
             self._dialling -= 1
             self._wake()
-        self.unreachable, self.refusal, self._rush_until = False, None, -math.inf
+        self.unreachable, self.refusal = False, None
         return connection
 
     async def _connect(self, deadline: Deadline, kind: type[Connection] = Connection, *, answered: bool) -> Connection:
@@ -507,6 +510,7 @@ class NodePool:
         """Let a connection take ordinary calls."""
         self._private.remove(connection)
         self._connections.append(connection)
+        self._rush_until = -math.inf
         return connection
 
     def pace_growth(self, until: float) -> None:

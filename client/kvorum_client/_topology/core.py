@@ -122,7 +122,7 @@ class Node:
     owed_at: float = -math.inf
     behind: bool = False
     recheck_at: float = math.inf
-    """When to ask whether it has applied what a round found it to owe."""
+    """When to probe it early: after an election, or because a round waits for it or has found it behind."""
     probed_at: float = -math.inf
     lively_until: float = -math.inf
 
@@ -200,6 +200,8 @@ class Topology:
     def _note_election(self, term: int, now: float) -> None:
         if term > max((node.status.term for node in self.nodes.values()), default=term):
             self._elected_at = now
+            for node in self.nodes.values():
+                node.recheck_at = now
 
     def _note_debts(self, now: float) -> None:
         """Have the nodes that have just spoken owe the highest index that is known to be committed."""
@@ -294,7 +296,7 @@ class Topology:
     def _begin_round(self, now: float, *, troubled: bool) -> None:
         self._round_at, self._troubled = now, troubled
         for node in self.nodes.values() if troubled else ():
-            node.unheard_since = min(node.unheard_since, now)
+            node.unheard_since, node.recheck_at = min(node.unheard_since, now), now
 
     # --- judging nodes ----------------------------------------------------------------------------------------------
 
@@ -431,8 +433,8 @@ class Topology:
             return True
         if node is None:
             return use is Use.SILENT_CALLS  # not even its greeting was answered
-        if -math.inf < waited_s < DEPOSED_S:
-            return False
+        if waited_s < DEPOSED_S and (waited_s > -math.inf or node.status_at < self._elected_at):
+            return False  # its next status may clear it
         return any(fault is not Fault.SILENT for fault in self.faults(node.status.node_id, now))
 
     def _has_lost_patience(self, ends: Iterable[Address | Node], use: Use, waited_s: float, now: float) -> bool:

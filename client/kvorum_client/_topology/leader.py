@@ -231,10 +231,14 @@ class LeaderTracker:
         self._catch_up()
         if self._untried(avoid):
             return False
-        if not any(pool.serves_in_rush for pool in self.pools.values()):
+        if not any(map(self._sits_out_rush, self.pools.values())):
             self.take_spares(self.topology.members.values())
         self.reconsider()
         return True
+
+    def _sits_out_rush(self, pool: NodePool) -> bool:
+        """Only a call that was lost is worth the members' handshakes, and only while its address leads nowhere."""
+        return pool.in_rush and (pool.has_reached or not self.topology.addresses[pool.endpoint].doubted)
 
     def take_spares(self, endpoints: Collection[str]) -> None:
         """Take in addresses of members. A call goes to such an address only after a node has answered there."""
