@@ -76,7 +76,7 @@ def strike(fault: str, cluster: Kvorum, workers: list[Process], chance: random.R
     leads = fault.startswith("leader")
     victim = cluster.nodes[cluster.endpoints.index(cluster.leader)] if leads else chance.choice(workers)
     if not victim.running:
-        raise BenchError(f"a process ended by itself:\n{victim.tail()}")
+        raise BenchError(f"a process ended by itself, with status {victim.wait()}:\n{victim.tail()}")
     if fault.startswith("child"):
         return strike_child(fault, victim, chance)
     if fault.endswith("killed"):
