@@ -42,8 +42,12 @@ SEGMENT_BYTES_MIN: Final = MEBIBYTE // 4
 EMBEDDED_SEGMENT_BYTES: Final = 8 * MEBIBYTE
 """A file of the log is made in its full size, and a small program should not need 64 MiB."""
 
-COPIES: Final = 3
+STORE_COPIES: Final = 2
+COPIES: Final = 1 + STORE_COPIES
 """The bytes on the disk for each byte of a write: in the log, and in the store as the current value and as history."""
+
+MERGE_MARGIN: Final = 1.25
+"""So many times the size of the unmerged files stay free for their compaction."""
 
 SLACK_PARTS: Final = 16
 """The last write may take one part in so many of the headroom. As much must come back before the next one is taken."""
@@ -75,7 +79,7 @@ class Headroom:
         self.replay_bytes = 0
         """The size of the log at the start, until the store has caught up with it."""
         self.is_used_up = False
-        """Whether less than half of the headroom is free."""
+        """Whether less than half of the headroom is free, or too little for a merge."""
 
     def sizes(self) -> Sizes:
         """The sizes for this start. An operator's own values stay; the defaults shrink on a small volume."""
@@ -113,17 +117,17 @@ class Headroom:
         headroom = min(self._capacity_bytes * self._share, HEADROOM_BYTES_MAX)
         if not self._settings.quota.volume_share:
             headroom = max(headroom, RESERVES_MIN * self._space.kept_bytes)
-        # Files from a larger volume, or from an earlier release, are not scaled to fit.
-        needed = max(headroom, store.unmerged_bytes * (1 + HEADROOM_SHARE))
-        coming = store.unflushed_bytes + COPIES * uncommitted_bytes
-        self.room_bytes = room = self._capacity_bytes - used - coming - needed
+        left = self._capacity_bytes - used - store.unflushed_bytes - COPIES * uncommitted_bytes
+        # The unmerged files outgrow the headroom if compactions fall behind, or if they come from a larger volume.
+        merge = MERGE_MARGIN * (store.unmerged_bytes + store.unflushed_bytes + STORE_COPIES * uncommitted_bytes)
+        self.room_bytes = room = left - max(headroom, merge)
         slack = headroom / SLACK_PARTS
         if room <= (slack if self.fullness == Fullness.FULL else 0):
             self.fullness, self.write_bytes = Fullness.FULL, 0
         else:
             self.fullness = Fullness.NEARLY_FULL if room < headroom else Fullness.ROOMY
-            self.write_bytes = room / COPIES + slack
-        self.is_used_up = free < headroom / 2
+            self.write_bytes = min(room / COPIES + slack, (left - merge) / (COPIES + MERGE_MARGIN * STORE_COPIES))
+        self.is_used_up = free < max(headroom / 2, merge)
 
 
 def _bytes_in(directory: Path) -> int:

@@ -34,6 +34,7 @@ from kvorum.storage.rocksdb import (
     IteratorView,
     meaning,
     misuse,
+    must_not_be_stopped,
     open_files_max,
     opened,
     row_bytes,
@@ -250,6 +251,7 @@ class AiorocksdbEngine:
             OutOfSpaceError: The disk is full; nothing is lost, flush again later.
             StorageFailedError: The disk failed.
         """
+        must_not_be_stopped(self)
         database = self._database
         self._settle(database.native.flush(FlushOptions(), [database.family]))
 

@@ -25,6 +25,8 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
     from pathlib import Path
 
+    from kvorum.core.ports import StorageEngine
+
 Database = TypeVar("Database")
 
 MEBIBYTE: Final = 1024 * 1024
@@ -198,6 +200,16 @@ def meaning(text: str, path: Path) -> KvorumError:
         return StorageFailedError(explained(f"a file in {path} was deleted or moved while the node ran: {text}"))
     kind = OutOfSpaceError if _is_full(text) else StorageFailedError
     return kind(explained(f"RocksDB in {path} failed: {text}"))
+
+
+def must_not_be_stopped(engine: StorageEngine) -> None:
+    """
+    Raise the error for which RocksDB refuses writes, if there is one. Call it before a flush.
+
+    RocksDB resumes only while none of its threads is busy, and each flush that it refuses keeps one busy for a second.
+    """
+    with contextlib.suppress(WriteStalledError):
+        engine.write(engine.batch())
 
 
 def misuse(path: Path, what: str) -> LocalError:

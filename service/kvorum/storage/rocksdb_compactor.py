@@ -28,7 +28,12 @@ if TYPE_CHECKING:
     from kvorum.storage.rocksdb import EngineTuning
 
 STRETCH_BYTES: Final = 512 * MEBIBYTE
-"""What a restart may lose of a compaction. Each stretch also merges the newest files, so shorter ones cost more."""
+"""
+What a restart may lose of a compaction. Each stretch also merges the newest files, so shorter ones cost more.
+
+Only the stretch bounds the space of a step: RocksDB takes two small files together, with all that lies between them in
+the level below. So the stretch shrinks on a small volume.
+"""
 
 CLOSE_WAIT_S: Final = 5.0
 """How long closing waits for a compaction that is due. Programs that end at once would never finish one otherwise."""
@@ -44,7 +49,8 @@ SPACE_MARGIN: Final = 1.125
 AMPLE_BYTES: Final = 2048 * MEBIBYTE
 """With so much free space, RocksDB may begin to compact as soon as it opens."""
 
-_UNDER_WAY: Final = ("cur-size-all-mem-tables", "num-running-flushes", "num-running-compactions")
+ROUNDING_BYTES: Final = MEBIBYTE
+"""By so much the unmerged files can be larger than RocksDB says: it rounds the size of each level."""
 
 
 class Tables(Protocol):
@@ -126,18 +132,23 @@ class Compactor:
         compacting = self._thread is not None and not self._lacks_space
         # The clock may have been set back.
         rested_s = abs(time.time() - self._done_at) if self._thread is None else 0.0
-        tables = self._tables
-        unflushed, *running = (int(tables.text(f"rocksdb.{name}") or 0) for name in _UNDER_WAY)
+        unflushed = self._figure("cur-size-all-mem-tables")
+        is_writing = any(map(self._figure, ("num-running-flushes", "num-running-compactions")))
         unmerged = self.pause_if_cramped()
         return EngineFiles(
-            tables.file_bytes(), rested_s, compacting, self._lacks_space, unmerged, unflushed, is_writing=any(running)
+            self._tables.file_bytes(), rested_s, compacting, self._lacks_space, unmerged, unflushed, is_writing
         )
+
+    def _figure(self, name: str) -> int:
+        return int(self._tables.text(f"rocksdb.{name}") or 0)
 
     def pause_if_cramped(self) -> int:
         """Let RocksDB compact by itself only while the unmerged files would fit once more; returns their size."""
         unmerged = unmerged_bytes(self._tables.text)
         if not self._closing:
-            self._tables.pause_compactions(paused=self._room_bytes() < unmerged)
+            # What is flushed before the next look takes space twice: as a file, and in the merge of that file.
+            needed = unmerged + ROUNDING_BYTES + 2 * self._figure("cur-size-all-mem-tables")
+            self._tables.pause_compactions(paused=self._room_bytes() < needed)
         return unmerged
 
     def _room_bytes(self) -> float:
@@ -165,7 +176,7 @@ class Compactor:
             self._closing = True
             self._changed.notify()
             thread = self._thread
-        if int(self._tables.text("rocksdb.num-files-at-level0") or 0) >= FLUSHED_FILES_MAX:
+        if self._figure("num-files-at-level0") >= FLUSHED_FILES_MAX:
             self._tables.pause_compactions(paused=True)  # else the last flush could wait for one that never fits
         if thread is not None:
             thread.join(0 if self._tuning.is_awaited() else CLOSE_WAIT_S)
@@ -219,14 +230,18 @@ class Compactor:
         return total
 
     def _compact_stretch(self, first: bytes) -> bytes | None:
-        """Returns where the next stretch begins; None after the last one."""
+        """Returns where the next stretch begins; None after the last one. A stretch that has failed comes again."""
         last, size = None, 0
         for end, file_bytes in sorted(each for each in self._tables.file_ends() if each[0] >= first)[:-1]:
             size += file_bytes
-            if size >= STRETCH_BYTES:
+            if size >= STRETCH_BYTES * self._tuning.scale:
                 last = end
                 break
+        errors = self._figure("background-errors")
         self._tables.compact_range(first, last)
+        if self._figure("background-errors") > errors:  # the bindings report no failure
+            self._lacks_space = True
+            return first
         if last is not None:
             return last + b"\0"
         if not self.cancelled:

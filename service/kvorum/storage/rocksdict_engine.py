@@ -45,6 +45,7 @@ from kvorum.storage.rocksdb import (
     meaning,
     misuse,
     must_be_healthy,
+    must_not_be_stopped,
     open_files_max,
     opened,
     row_bytes,
@@ -75,7 +76,7 @@ def _options(tuning: EngineTuning) -> Options:
     options.set_write_buffer_size(tuning.memtable_bytes)
     options.set_min_write_buffer_number_to_merge(tuning.memtables)
     options.set_max_write_buffer_number(tuning.memtables * tuning.max_write_buffer_number)
-    # Only the event loop writes. Without support for concurrent writers, a write is a few per cent cheaper.
+    # Only the event loop writes rows. Without support for concurrent writers, a write is a few per cent cheaper.
     options.set_allow_concurrent_memtable_write(False)
     options.set_compression_type(DBCompressionType.lz4() if tuning.compression else DBCompressionType.none())
     # Bloom filters for memtables: a get skips those without its key (3.6 instead of 4.6 us per get).
@@ -265,6 +266,7 @@ class RocksdictEngine:
             OutOfSpaceError: The disk is full; nothing is lost, flush again later.
             StorageFailedError: The disk failed.
         """
+        must_not_be_stopped(self)
         try:
             self._compactor.pause_if_cramped()
             self._database.flush(wait=True)

@@ -70,6 +70,25 @@ def test_headroom_holds_the_merge_of_files_that_were_not_scaled(tmp_path):
     assert headroom.fullness == FULL
 
 
+@pytest.mark.parametrize(("unmerged", "unflushed"), [(0, 0), (50, 0), (50, 20), (100, 5)])
+def test_writes_that_are_taken_leave_room_for_their_merge(tmp_path, unmerged, unflushed):
+    """At worst, compactions stand still, and each byte goes into the log once and into the store twice."""
+    headroom, _ = headroom_of(tmp_path, 150)
+    headroom.look(EngineFiles(250 * MIB, 0, unmerged_bytes=unmerged * MIB, unflushed_bytes=unflushed * MIB), 0, 0)
+    taken = headroom.write_bytes / MIB
+    assert taken > 0
+    assert 150 - unflushed - 3 * taken > 1.2 * (unmerged + unflushed + 2 * taken)
+
+
+def test_log_gives_way_to_a_merge(tmp_path):
+    """More than half of the headroom is free, but that is too little for the merge."""
+    headroom, _ = headroom_of(tmp_path, 90)
+    headroom.look(EngineFiles(260 * MIB, 0, unmerged_bytes=10 * MIB), 50 * MIB, 0)
+    assert not headroom.is_used_up
+    headroom.look(EngineFiles(260 * MIB, 0, unmerged_bytes=90 * MIB), 50 * MIB, 0)
+    assert headroom.is_used_up
+
+
 def test_headroom_beside_other_files_is_well_above_the_reserve(tmp_path):
     """A quarter of what is left would let the node withdraw before it refuses a write."""
     headroom, space = headroom_of(tmp_path, 200)
