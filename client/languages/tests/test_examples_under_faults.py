@@ -1,6 +1,8 @@
 """A test that waits for a timer runs both languages at once."""
 
 import signal
+import socket
+import ssl
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -118,3 +120,24 @@ def test_a_program_that_is_cut_off_knows_what_it_cannot_know(start, service):
     for holder in holders:
         with pytest.raises(RuntimeError, match="the lock is lost"):
             holder("release")
+
+
+def test_a_code_of_a_later_release_leaves_the_outcome_unknown(start, cluster, service, language):
+    """The service renames the code of a refusal."""
+    certificates, server = cluster.certificates, ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    server.load_cert_chain(certificates.certificate, certificates.key)
+
+    def rename(request, _address):
+        node = socket.create_connection(("127.0.0.1", cluster.nodes[0].port))
+        node = certificates.context.wrap_socket(node, server_hostname="127.0.0.1")
+        with node, server.wrap_socket(request, server_side=True) as program:
+            while data := program.recv(65536):
+                node.sendall(data)
+                program.sendall(node.recv(65536).replace(b"PERMISSION_DENIED", b"CODE_NOT_INVENTED"))
+
+    service.finish_request = rename
+    with pytest.raises(RuntimeError, match="PERMISSION_DENIED") as refusal:
+        start(language, subspace="other")("set", "word", value="tea")
+    assert "outcome" not in str(refusal.value)
+    with pytest.raises(RuntimeError, match="the outcome of the write is unknown"):
+        start(language, service.addresses, subspace="other")("set", "word", value="tea")

@@ -28,6 +28,13 @@ const (
 
 var transient = []string{"UNAVAILABLE", "TIMEOUT", "INTERNAL", "OVERLOADED", "NOT_LEADER", "STALE", "FUTURE_VERSION"}
 
+// notWritten lists the codes of an attempt that has changed nothing. A later release may add other codes.
+var notWritten = []string{
+	"BAD_REQUEST", "INVALID_ARGUMENT", "INVALID_KEY", "INVALID_OPERATION", "TOO_LARGE", "UNSUPPORTED",
+	"CONFLICT", "TRANSACTION_TOO_OLD", "LEASE_NOT_FOUND", "NOT_A_COUNTER", "OVERFLOW", "FUTURE_VERSION",
+	"NOT_LEADER", "UNAVAILABLE", "STALE", "OVERLOADED", "QUOTA_EXCEEDED", "UNAUTHENTICATED", "PERMISSION_DENIED",
+}
+
 // ErrUnknownOutcome marks a failed write that may have been applied, or may be applied later.
 var ErrUnknownOutcome = errors.New("the outcome of the write is unknown")
 
@@ -84,7 +91,7 @@ func write[R reply](ctx context.Context, c *Client, send func(*session) (R, erro
 	unknown := false
 	answer, err := call(ctx, c, func(s *session) (R, error) {
 		answer, err := send(s)
-		unknown = unknown || err != nil || answer.GetErrorCode() == "TIMEOUT" || answer.GetErrorCode() == "INTERNAL"
+		unknown = unknown || err != nil || !slices.Contains(notWritten, answer.GetErrorCode())
 		return answer, err
 	})
 	if err != nil && unknown {

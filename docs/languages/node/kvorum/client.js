@@ -8,6 +8,12 @@ const service = require("../gen-nodejs/TransactionalKV");
 const SILENCE_MS = 3000; // after this time without a reply, a call tries the next address
 const CALLS_MAX = 16; // further reads and writes wait; watches and renewals don't count
 const TRANSIENT = ["UNAVAILABLE", "TIMEOUT", "INTERNAL", "OVERLOADED", "NOT_LEADER", "STALE", "FUTURE_VERSION"];
+// The codes of an attempt that has changed nothing. A later release may add other codes.
+const NOT_WRITTEN = [
+  "BAD_REQUEST", "INVALID_ARGUMENT", "INVALID_KEY", "INVALID_OPERATION", "TOO_LARGE", "UNSUPPORTED",
+  "CONFLICT", "TRANSACTION_TOO_OLD", "LEASE_NOT_FOUND", "NOT_A_COUNTER", "OVERFLOW", "FUTURE_VERSION",
+  "NOT_LEADER", "UNAVAILABLE", "STALE", "OVERLOADED", "QUOTA_EXCEEDED", "UNAUTHENTICATED", "PERMISSION_DENIED",
+];
 
 /** A node's answer with an error code. */
 class Refusal extends Error {
@@ -100,7 +106,7 @@ class Client {
       return await this.call(async (stub, ids) => {
         undecided++;
         const reply = await stub[method]({ ...request, ...ids });
-        if (!["TIMEOUT", "INTERNAL"].includes(reply.error_code)) undecided--;
+        if (NOT_WRITTEN.includes(reply.error_code)) undecided--;
         return reply;
       });
     } catch (cause) {
