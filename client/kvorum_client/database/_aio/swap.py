@@ -79,7 +79,11 @@ class Swap:
             return is_built_in and found is None  # another language has stored null, which `get` shows as a missing key
         expected = self._codec.decode(self._expected)
         if is_built_in or (self._is_scalar and isinstance(found, _SCALAR)):
-            return bool(_comparable(found) == _comparable(expected))
+            wanted = _comparable(expected)
+            try:
+                return bool(_comparable(found) == wanted)
+            except RecursionError:  # deeper than the expected value: another language's CBOR can contain itself
+                return False
         return not self._is_scalar and bool(found == expected)
 
 

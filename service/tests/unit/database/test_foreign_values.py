@@ -34,6 +34,7 @@ async def test_which_values_are_equal(kvorum_async_db):
         ("cbor", b"\x81\x01", [Decimal("sNaN")], False),
         ("cbor", b"\x7f\x61a\x61b\xff", "ab", True),
         ("cbor", b"\xa1\xf5\x00", {1: 0}, False),
+        ("cbor", b"\xd8\x1c\x81\xd8\x1d\x00", [[]], False),  # a list that contains itself
     ]:
         db = kvorum_async_db.with_codec(codec)
         await db.with_codec("bytes").set("k", stored)
