@@ -141,9 +141,9 @@ BUGS: Final = (
         (
             edit(
                 "consensus.applier:Applier._flushed",
-                ("self.durable_index = reached", "self.durable_index = self._machine.applied_index"),
+                ("self.durable_index = reached", "self.durable_index = self._state.applied_index"),
             ),
         ),
-        tests=("sim/test_snapshot_crashes.py::test_log_is_not_cut_beyond_what_a_power_cut_leaves",),
+        tests=("unit/consensus/test_applier.py",),
     ),
 )

@@ -11,6 +11,7 @@ import __future__
 
 import importlib
 import inspect
+import re
 import textwrap
 import types
 from contextlib import ExitStack, contextmanager
@@ -60,14 +61,20 @@ class Edit:
         The changed code.
 
         Raises:
-            StaleBugError: A text to change doesn't occur exactly once.
+            StaleBugError: A text to change doesn't occur exactly once, or the new text needs a lost attribute.
         """
         function = self.function()
         text = textwrap.dedent(inspect.getsource(function))
+        module = inspect.getsource(importlib.import_module(function.__module__))
         for old, new in self.changes:
             if text.count(old) != 1:
                 msg = f"{self.target} holds {text.count(old)} times, not once: {old!r}"
                 raise StaleBugError(msg)
+            # Any test would fail with the AttributeError, and seem to have caught the bug.
+            for name in re.findall(r"self\.(\w+)", new):
+                if not re.search(rf"\b{name}\b", module):
+                    msg = f"{self.target} has no self.{name}"
+                    raise StaleBugError(msg)
             text = text.replace(old, new)
         if function.__code__.co_freevars:
             # `super()` needs the cell of a class around it.

@@ -161,6 +161,6 @@ BUGS: Final = (
                 (("timeout(max(0.0, deadline.remaining))", "timeout(None)"),),
             ),
         ),
-        kinds=("client cut", "crash"),
+        tests=("unit/client/test_client_and_sick_nodes.py::test_search_for_the_leader_ends_with_the_call",),
     ),
 )

@@ -49,7 +49,7 @@ BUGS: Final = (
         0,
         "A node that has stepped aside refuses a watch again and again, also through a port-forward.",
         (edit("thrift.adapter.aside:Aside.sends_away", ("self._watches.add(watch)", "pass")),),
-        kinds=("sick follower",),
+        tests=("unit/thrift/test_thrift_aside.py",),
     ),
     Bug(
         "renewals wait behind a flood",

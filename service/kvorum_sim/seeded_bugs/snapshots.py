@@ -78,7 +78,7 @@ BUGS: Final = (
                 ("durable = self._applier.durable_index", "durable = self._standing.applied_index"),
             ),
         ),
-        tests=("sim/test_snapshot_crashes.py::test_log_is_not_cut_beyond_what_a_power_cut_leaves",),
+        tests=("unit/consensus/test_log_cutter.py",),
     ),
     Bug(
         "old configuration in a snapshot",

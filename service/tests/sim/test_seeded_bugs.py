@@ -97,6 +97,13 @@ def test_edit_that_does_not_fit_is_named(target: str, old: str, said: str) -> No
         pass
 
 
+def test_edit_that_needs_a_lost_attribute_is_named() -> None:
+    """The edit would fail every test, whether or not the test notices the bug."""
+    change = ("self.durable_index = reached", "self.durable_index = self._lost.applied_index")
+
+    assert "has no self._lost" in Bug("stale", 1, "", (edit("consensus.applier:Applier._flushed", change),)).stale
+
+
 @pytest.mark.parametrize("name", CHEAP)
 def test_bug_of_the_core_is_caught_by_a_transcript(name: str) -> None:
     """The first layer notices it, and the same transcript says nothing once the bug is out."""

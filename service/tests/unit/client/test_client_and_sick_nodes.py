@@ -242,6 +242,21 @@ def test_idle_watcher_leaves_a_silent_node_within_four_seconds(addresses):
     simulate(story, "follower", addresses)
 
 
+def test_search_for_the_leader_ends_with_the_call():
+    """The client would wait for the silent nodes for longer than the call's timeout."""
+
+    async def story(programs):
+        for node_id in programs.world.node_ids:
+            programs.world.clients.sockets.cut("client", node_id)
+        async with programs.client() as client:
+            began = programs.world.now()
+            with pytest.raises(kvorum.UnavailableError):
+                await client.set(b"hot", b"1", timeout_s=0.1)
+            assert programs.world.now() - began < 0.15
+
+    simulate(story, "leader", ALL)
+
+
 def test_idle_programs_cost_few_requests_and_connections(monkeypatch):
     """Behind one address. The time includes a round, which comes sooner here."""
     monkeypatch.setattr(core, "IDLE_REFRESH_S", 15)

@@ -22,6 +22,7 @@ class Host:
 
     def __init__(self, durable: int, matches: dict[int, int], *, size: int = 0, role: str = Role.LEADER) -> None:
         self.applier = SimpleNamespace(durable_index=durable)
+        self.applied_index = durable + 7
         self.machine = SimpleNamespace(role=role, base_index=0, matches=lambda: matches)
         self.contacts = SimpleNamespace(greetings=frozenset(matches))
         self.snapshots = SimpleNamespace(needed_index=None)
