@@ -16,13 +16,13 @@ import time
 from typing import TYPE_CHECKING, Any, Final
 
 from abuse.inputs import client_inputs, streams
-from kvorum.consensus.scheduler import Scheduler
+from kvorum.consensus.loop.scheduler import Scheduler
 from kvorum.core.codec import TAG
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.status import NodeReport
 from kvorum.statemachine.executor import KvStoreExecutor
-from kvorum.statemachine.expiry import lease_not_found
+from kvorum.statemachine.expiry.expiry import lease_not_found
 from kvorum.thrift.adapter.watch import TIMEOUT_MS_MAX
 from kvorum.thrift.server import ThriftServer
 from kvorum.thrift.settings import ThriftSettings

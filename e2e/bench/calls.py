@@ -26,7 +26,7 @@ from kvorum.app.node import Node
 from kvorum.cluster.changes import Action, Change
 from kvorum.config.load import load_settings
 from kvorum.config.settings import Flags
-from kvorum.consensus.manager import ConsensusManager
+from kvorum.consensus.driver.manager import ConsensusManager
 from kvorum.testing import LocalCluster
 
 REQUESTS = 300

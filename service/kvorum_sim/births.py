@@ -21,7 +21,7 @@ from kvorum.core.life import BIRTH_TERM, formed_by, make_cluster_id
 from kvorum.core.operations import AtomicCommit, Mutation, MutationKind
 from kvorum.core.snapshot import Manifest
 from kvorum.statemachine.executor import KvStoreExecutor
-from kvorum.statemachine.layout import STATE_KEY, pack_state
+from kvorum.statemachine.rows.layout import STATE_KEY, pack_state
 from kvorum_sim import nemesis
 from kvorum_sim.linearizability import Outcome
 from kvorum_sim.probes import Probe

@@ -25,7 +25,7 @@ from kvorum.core.operations import (
     MutationKind,
     RevokeLease,
 )
-from kvorum.statemachine.expiry import SLICE_ROWS, unbound
+from kvorum.statemachine.expiry.expiry import SLICE_ROWS, unbound
 from kvorum_client.tuples import pack
 from kvorum_sim.linearizability import Outcome
 
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
     from kvorum.core.entries import Entry
     from kvorum.core.ids import Index
-    from kvorum.statemachine.expiry import Binding
+    from kvorum.statemachine.expiry.expiry import Binding
 
 _OPERATION_AT = HEADER_BYTES + TAG_BYTES
 _FENCED = (0, False)

@@ -14,16 +14,16 @@ from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Final, NamedTuple, Protocol, cast
 
 from kvorum.app.rooms import connect_rooms
-from kvorum.consensus import frames
-from kvorum.consensus.scheduler import Scheduler
-from kvorum.consensus.settings import ConsensusSettings, Dependencies
+from kvorum.consensus.base import frames
+from kvorum.consensus.base.settings import ConsensusSettings, Dependencies
+from kvorum.consensus.loop.scheduler import Scheduler
 from kvorum.core.algorithms import DEFAULT
 from kvorum.core.cluster_version import BASE, NEWEST
 from kvorum.core.entries import entry_bytes
 from kvorum.core.errors import OutOfSpaceError
 from kvorum.routing.manager import RoutingSettings
 from kvorum.statemachine.executor import KvStoreExecutor
-from kvorum.statemachine.journal import JournalBounds
+from kvorum.statemachine.sessions.journal import JournalBounds
 from kvorum_sim.disk import SimulatedLog
 from kvorum_sim.memory_engine import MemoryEngine
 from kvorum_sim.memory_staging import MemoryStaging

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING, Final
 
-from kvorum.consensus.judge import PATIENCE_S
+from kvorum.consensus.sickness.judge import PATIENCE_S
 from kvorum_sim import flood, sicknesses
 from kvorum_sim.linearizability import Outcome, check
 from kvorum_sim.probes import Probe

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 from kvorum.core.codec import encode_operation, identified
 from kvorum.core.operations import AtomicCommit, KeyRange, Mutation, MutationKind
-from kvorum.statemachine.ranges import RangeQuery
+from kvorum.statemachine.reads.ranges import RangeQuery
 from kvorum_sim.linearizability import Outcome
 from kvorum_sim.model import Commit, SnapshotRead
 from kvorum_sim.probes import Probe

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 from typing import TYPE_CHECKING, Any, Final
 
-from kvorum.consensus.reads import confirm
+from kvorum.consensus.requests.reads import confirm
 from kvorum.core.cluster_version import ACCESS_CONTROL
 from kvorum.core.codec import encode_operation
 from kvorum.core.errors import ErrorCode, Refusal

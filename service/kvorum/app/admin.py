@@ -11,7 +11,7 @@ from kvorum.app.last_backup import record_of, record_of_archive
 from kvorum.cluster.changes import Action, Change
 from kvorum.config.endpoints import join_endpoint, same_endpoint, split_endpoint
 from kvorum.config.load import PEER_PORT_DISTANCE
-from kvorum.consensus.reads import confirm
+from kvorum.consensus.requests.reads import confirm
 from kvorum.core.algorithms import ALGORITHMS, DEFAULT
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.observe.callers import Callers

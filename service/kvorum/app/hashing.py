@@ -10,8 +10,8 @@ from kvorum.core.errors import StorageFailedError
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from kvorum.consensus.applier import Applier
-    from kvorum.consensus.scheduler import Scheduler
+    from kvorum.consensus.base.applier import Applier
+    from kvorum.consensus.loop.scheduler import Scheduler
     from kvorum.core.ids import Index
     from kvorum.statemachine.executor import KvStoreExecutor
 

@@ -19,12 +19,12 @@ from kvorum.core.entries import HEADER_BYTES, EntryKind
 from kvorum.core.errors import StorageFailedError
 from kvorum.observe.metrics import gauge
 from kvorum.security.accounts import LAST_BACKUP
-from kvorum.statemachine.layout import RESTORED_KEY
+from kvorum.statemachine.rows.layout import RESTORED_KEY
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
-    from kvorum.consensus.standing import Standing
+    from kvorum.consensus.base.standing import Standing
     from kvorum.core.entries import Entry
     from kvorum.core.ids import Index
     from kvorum.core.ports import StorageEngine

@@ -6,7 +6,7 @@ import asyncio
 from typing import TYPE_CHECKING, Final
 from zlib import crc32
 
-from kvorum.consensus.reads import confirm
+from kvorum.consensus.requests.reads import confirm
 from kvorum.core.errors import ErrorCode, Refusal, StorageFailedError
 
 if TYPE_CHECKING:

@@ -13,13 +13,13 @@ if TYPE_CHECKING:
 
     from kvorum.app.quota import StoreQuota
     from kvorum.consensus.consensus import Consensus
-    from kvorum.consensus.upkeep import Upkeep
+    from kvorum.consensus.upkeep.upkeep import Upkeep
     from kvorum.core.ids import Incarnation
     from kvorum.core.ports import StorageEngine
     from kvorum.observe.metrics import Sample
     from kvorum.peers.tcp import TcpPeerLinks
     from kvorum.statemachine.executor import KvStoreExecutor
-    from kvorum.statemachine.expiry import Lifetimes
+    from kvorum.statemachine.expiry.expiry import Lifetimes
     from kvorum.storage.wal.segmented_log import SegmentedLog
 
 

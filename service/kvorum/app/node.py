@@ -40,10 +40,10 @@ from kvorum.app.quota import StoreQuota
 from kvorum.app.rooms import connect_rooms
 from kvorum.app.volume import VolumeWatch
 from kvorum.cluster.birth import Listed
-from kvorum.consensus.applier import FLUSH_BYTES, head_start
+from kvorum.consensus.base.applier import FLUSH_BYTES, head_start
+from kvorum.consensus.base.settings import ConsensusSettings, Dependencies, RetentionSettings, TimeSettings
+from kvorum.consensus.loop.scheduler import Scheduler
 from kvorum.consensus.metrics import consensus_metrics
-from kvorum.consensus.scheduler import Scheduler
-from kvorum.consensus.settings import ConsensusSettings, Dependencies, RetentionSettings, TimeSettings
 from kvorum.core.algorithms import ALGORITHMS, AlgorithmSettings
 from kvorum.core.cluster import Configuration, Member
 from kvorum.core.cluster_version import NEWEST

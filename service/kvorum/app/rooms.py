@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from collections.abc import Callable
 
     from kvorum.cluster.birth import Listed
-    from kvorum.consensus.settings import ConsensusSettings, Dependencies
+    from kvorum.consensus.base.settings import ConsensusSettings, Dependencies
     from kvorum.core.ids import Index
     from kvorum.routing.manager import RoutingSettings
     from kvorum.statemachine.executor import KvStoreExecutor

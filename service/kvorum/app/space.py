@@ -1,7 +1,7 @@
 """
 Waits for disk space when a node cannot start on a full disk.
 
-A running node handles a full disk itself: see `Node`, `storage.wal.segmented_log` and `consensus.applier`.
+A running node handles a full disk itself: see `Node`, `storage.wal.segmented_log` and `consensus.base.applier`.
 """
 
 from __future__ import annotations

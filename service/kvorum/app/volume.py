@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from kvorum.consensus.standing import Silence
+from kvorum.consensus.base.standing import Silence
 from kvorum.core.space import Fullness
 
 if TYPE_CHECKING:

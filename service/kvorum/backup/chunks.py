@@ -9,7 +9,7 @@ from typing import IO, TYPE_CHECKING, Final
 
 from kvorum.core.errors import KvorumError, RemoteError
 from kvorum.core.snapshot import CHUNK_HEADER_BYTES, ChunkKind, Manifest, NewerFormatError, chunk_bytes, decode_chunk
-from kvorum.statemachine.transfer import StreamCheck
+from kvorum.statemachine.upkeep.transfer import StreamCheck
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Iterator

@@ -21,8 +21,8 @@ if TYPE_CHECKING:
 
     import structlog
 
+    from kvorum.consensus.base.frames import Members
     from kvorum.consensus.consensus import Consensus
-    from kvorum.consensus.frames import Members
     from kvorum.core.ids import Incarnation, Index, NodeId
 
 PATIENCE_S: Final = 2.0

@@ -16,8 +16,8 @@ from kvorum.cluster.membership import Membership
 from kvorum.cluster.peers import Peers
 from kvorum.cluster.place import check_place
 from kvorum.cluster.sole_voter import SoleVoter
-from kvorum.consensus import frames
-from kvorum.consensus.reads import confirm
+from kvorum.consensus.base import frames
+from kvorum.consensus.requests.reads import confirm
 from kvorum.core.errors import RemoteError
 from kvorum.observe.metrics import Metric, counter
 

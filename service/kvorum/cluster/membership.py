@@ -14,9 +14,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 from kvorum.cluster.changes import Action, Change, Facts, Outcome, plan, quorum_flaw
 from kvorum.cluster.seats import Peer, next_step
-from kvorum.consensus import frames
+from kvorum.consensus.base import frames
 from kvorum.consensus.handover import DONE, FAILED, Handover
-from kvorum.consensus.versions import Versions
+from kvorum.consensus.upkeep.versions import Versions
 from kvorum.core.cluster import Configuration
 from kvorum.core.errors import RemoteError
 from kvorum.observe.metrics import Metric

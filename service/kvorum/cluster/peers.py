@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from kvorum.consensus import frames
+from kvorum.consensus.base import frames
 from kvorum.consensus.promises import Promises
-from kvorum.consensus.versions import release_flaw
+from kvorum.consensus.upkeep.versions import release_flaw
 from kvorum.core.cluster import Configuration
 from kvorum.core.cluster_version import NEWEST
 from kvorum.core.errors import RemoteError

@@ -12,26 +12,26 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, cast
 
-from kvorum.consensus import frames
-from kvorum.consensus.applier import Applier, head_start
-from kvorum.consensus.compaction import LogCutter
-from kvorum.consensus.contacts import Contacts
-from kvorum.consensus.entrance import Entrance
+from kvorum.consensus.base import frames
+from kvorum.consensus.base.applier import Applier, head_start
+from kvorum.consensus.base.contacts import Contacts
+from kvorum.consensus.base.standing import Silence, Standing
+from kvorum.consensus.base.status import Status
+from kvorum.consensus.driver.entrance import Entrance
+from kvorum.consensus.driver.manager import ConsensusManager
+from kvorum.consensus.expiry.stale_deadlines import StaleDeadlines
+from kvorum.consensus.expiry.timekeeper import Timekeeper
+from kvorum.consensus.expiry.wall_clocks import WallClocks
 from kvorum.consensus.health import Health
-from kvorum.consensus.manager import ConsensusManager
-from kvorum.consensus.proposals import Proposals
-from kvorum.consensus.reads import Reads
-from kvorum.consensus.renewals import Renewals
-from kvorum.consensus.retention import Retention
-from kvorum.consensus.snapshots import Snapshots
-from kvorum.consensus.stale_deadlines import StaleDeadlines
-from kvorum.consensus.standing import Silence, Standing
-from kvorum.consensus.status import Status
-from kvorum.consensus.tasks import create_task
-from kvorum.consensus.ticker import TICK_S, Ticker
-from kvorum.consensus.timekeeper import Timekeeper
-from kvorum.consensus.upkeep import Upkeep
-from kvorum.consensus.wall_clocks import WallClocks
+from kvorum.consensus.loop.tasks import create_task
+from kvorum.consensus.loop.ticker import TICK_S, Ticker
+from kvorum.consensus.requests.proposals import Proposals
+from kvorum.consensus.requests.reads import Reads
+from kvorum.consensus.requests.renewals import Renewals
+from kvorum.consensus.upkeep.compaction import LogCutter
+from kvorum.consensus.upkeep.retention import Retention
+from kvorum.consensus.upkeep.snapshots import Snapshots
+from kvorum.consensus.upkeep.upkeep import Upkeep
 from kvorum.core.codec import TAG
 from kvorum.core.errors import RemoteError
 from kvorum.core.machine import PeerWaits, Ticked
@@ -40,8 +40,8 @@ from kvorum.core.space import writable_bytes
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from kvorum.consensus.retention import RetainedState
-    from kvorum.consensus.settings import ConsensusSettings, Dependencies
+    from kvorum.consensus.base.settings import ConsensusSettings, Dependencies
+    from kvorum.consensus.upkeep.retention import RetainedState
     from kvorum.core.cluster import Configuration
     from kvorum.core.ids import Index, NodeId
     from kvorum.core.space import Fullness

@@ -10,9 +10,9 @@ from __future__ import annotations
 from math import inf
 from typing import TYPE_CHECKING, Final, Protocol
 
-from kvorum.consensus import frames
-from kvorum.consensus.judge import HEALTHY, Facts, Judge, Verdict, Vitals
-from kvorum.consensus.waits import FLOOR_S, WINDOW_S, Meter, Sample
+from kvorum.consensus.base import frames
+from kvorum.consensus.sickness.judge import HEALTHY, Facts, Judge, Verdict, Vitals
+from kvorum.consensus.sickness.waits import FLOOR_S, WINDOW_S, Meter, Sample
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.machine import TransferAsked
 from kvorum.core.space import Fullness
@@ -22,13 +22,13 @@ from kvorum.observe.sickness import CAUSES
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from kvorum.consensus.applier import Applier
-    from kvorum.consensus.contacts import Contacts
-    from kvorum.consensus.manager import ConsensusManager
-    from kvorum.consensus.settings import ConsensusSettings, Dependencies
-    from kvorum.consensus.standing import Standing
-    from kvorum.consensus.status import Status
-    from kvorum.consensus.ticker import Ticker
+    from kvorum.consensus.base.applier import Applier
+    from kvorum.consensus.base.contacts import Contacts
+    from kvorum.consensus.base.settings import ConsensusSettings, Dependencies
+    from kvorum.consensus.base.standing import Standing
+    from kvorum.consensus.base.status import Status
+    from kvorum.consensus.driver.manager import ConsensusManager
+    from kvorum.consensus.loop.ticker import Ticker
     from kvorum.core.ids import NodeId
 
 ASK_S: Final = 0.1

@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from kvorum.consensus import frames
-from kvorum.consensus.frames import Position
+from kvorum.consensus.base import frames
+from kvorum.consensus.base.frames import Position
 
 if TYPE_CHECKING:
     import structlog

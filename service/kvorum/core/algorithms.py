@@ -35,7 +35,7 @@ ALGORITHMS: Final[dict[str, Algorithm]] = {
     "raft": Algorithm("kvorum.raft.machine"),
     "paxos": Algorithm("kvorum.paxos.machine", node_ids=PAXOS_SEATS),
     "raftos": Algorithm(
-        "kvorum.consensus.raftos_machine",
+        "kvorum.consensus.driver.raftos_machine",
         "acknowledged writes can be lost, and reads can be old: for evaluation only (docs/operations/engines.md)",
         takes_changes=False,
     ),

@@ -1,8 +1,8 @@
 """
 The EXPIRY entry: how the passing of time ends keys, on every replica at the same version.
 
-No node ends anything by its own clock. The leader counts time (`consensus.timekeeper`) and proposes what has run out:
-leases by name, and with the clock of the cluster every key whose deadline it has reached (docs/design.md#expiry).
+No node ends anything by its own clock. The leader counts time (`consensus.expiry.timekeeper`) and proposes what has run
+out: leases by name, and with the clock of the cluster every key whose deadline it has reached (docs/design.md#expiry).
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
 """
 The shape of a consensus algorithm: a pure machine, events in, ordered effects out.
 
-`consensus.manager` drives any `Machine` and carries its effects out **in order**. Time and chance enter only inside
-events, so equal events give equal effects. Nothing here blocks, sleeps, opens or draws.
+`consensus.driver.manager` drives any `Machine` and carries its effects out **in order**. Time and chance enter only
+inside events, so equal events give equal effects. Nothing here blocks, sleeps, opens or draws.
 
 The one rule that makes the order safe: a `Send` with ``after = t`` may leave only when `Persisted` has been reported
 for ticket ``t`` or a later one. Votes and acknowledgements carry the ticket of what they promise; a leader's entries

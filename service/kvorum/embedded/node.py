@@ -35,7 +35,7 @@ from kvorum.core.cluster_version import ONE_REQUEST
 from kvorum.core.errors import KvorumError, StartupError, StorageFailedError
 from kvorum.core.limits import KEY_BYTES_MAX
 from kvorum.embedded.owner_socket import Claim, Listener, close_inherited, is_served, no_fork
-from kvorum.statemachine.layout import STATE_KEY, unpack_state
+from kvorum.statemachine.rows.layout import STATE_KEY, unpack_state
 from kvorum.storage.data_directory import DirectoryInUseError, is_data_directory
 from kvorum.storage.pin import explained
 

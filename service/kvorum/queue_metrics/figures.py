@@ -10,7 +10,7 @@ from collections import Counter, deque
 from typing import TYPE_CHECKING, Any, Final, Self, cast
 from urllib.parse import quote
 
-from kvorum.statemachine.ranges import RangeQuery
+from kvorum.statemachine.reads.ranges import RangeQuery
 from kvorum_client import KeyValue, KvorumError
 from kvorum_client.database._aio.codecs import CODECS
 from kvorum_client.recipes import jobs

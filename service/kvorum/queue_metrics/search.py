@@ -12,13 +12,13 @@ import re
 from collections import deque
 from typing import TYPE_CHECKING, Final
 
-from kvorum.statemachine.layout import CHANGE_DEFAULT_KEY_OFFSET, CHANGE_FAMILY_OFFSET
-from kvorum.statemachine.ranges import RangeQuery
+from kvorum.statemachine.reads.ranges import RangeQuery
+from kvorum.statemachine.rows.layout import CHANGE_DEFAULT_KEY_OFFSET, CHANGE_FAMILY_OFFSET
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from kvorum.consensus.scheduler import Scheduler
+    from kvorum.consensus.loop.scheduler import Scheduler
     from kvorum.statemachine.executor import KvStoreExecutor
 
 HOMES_MAX: Final = 1000

@@ -21,7 +21,7 @@ HOLD_S: Final = 0.010
 """The longest that anything is held back: what a request loses if a follower that it counts on stalls."""
 
 AWAITED_S: Final = 0.25
-"""How long a follower counts as awaited. While its clients wait, it says so ten times a second (`consensus.reads`)."""
+"""How long a follower counts as awaited. While its clients wait, it says so ten times a second."""
 
 HELD_BYTES_MAX: Final = 64 * 1024
 """A larger batch is never held back: a message more or less is little beside its bytes."""

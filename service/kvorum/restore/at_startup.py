@@ -18,12 +18,12 @@ from kvorum.backup.catalogue import Moment
 from kvorum.backup.source import EmptyPrefixError, find_backup
 from kvorum.backup.threads import in_thread
 from kvorum.config.moment import END, read_time_ms
-from kvorum.consensus.tasks import create_task
+from kvorum.consensus.loop.tasks import create_task
 from kvorum.core.errors import KvorumError, WriteStalledError
 from kvorum.core.life import first_index_of
 from kvorum.restore.new_cluster import begin_life, whole
 from kvorum.restore.replay import Replay
-from kvorum.statemachine.transfer import Import
+from kvorum.statemachine.upkeep.transfer import Import
 
 if TYPE_CHECKING:
     from collections.abc import Callable

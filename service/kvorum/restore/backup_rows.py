@@ -10,9 +10,9 @@ from kvorum.core.engines import DEFAULT
 from kvorum.restore.new_cluster import whole
 from kvorum.restore.replay import Replay
 from kvorum.statemachine.executor import KvStoreExecutor
-from kvorum.statemachine.expiry import NO_BACKLOG, lease_index
-from kvorum.statemachine.ranges import RangeQuery, RangeResult
-from kvorum.statemachine.transfer import Import
+from kvorum.statemachine.expiry.expiry import NO_BACKLOG, lease_index
+from kvorum.statemachine.reads.ranges import RangeQuery, RangeResult
+from kvorum.statemachine.upkeep.transfer import Import
 from kvorum.storage.engines import open_engine
 from kvorum.storage.rocksdb import COMMAND_TUNING
 

@@ -15,7 +15,7 @@ from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.errors import StartupError, StorageFailedError, WriteStalledError
 from kvorum.core.snapshot import Manifest
 from kvorum.statemachine.executor import KvStoreExecutor
-from kvorum.statemachine.transfer import Export
+from kvorum.statemachine.upkeep.transfer import Export
 from kvorum.storage.data_directory import DataDirectory
 from kvorum.storage.engines import open_engine
 from kvorum.storage.wal.layout import COMMAND_SEGMENT_BYTES

@@ -9,11 +9,11 @@ import structlog
 
 from kvorum.backup.lineage import Restored
 from kvorum.config.moment import END, read_time_ms, show_time
-from kvorum.statemachine.layout import RESTORED_KEY
+from kvorum.statemachine.rows.layout import RESTORED_KEY
 
 if TYPE_CHECKING:
     from kvorum.config.settings import Restore
-    from kvorum.consensus.standing import Standing
+    from kvorum.consensus.base.standing import Standing
     from kvorum.kubernetes.events import Events
     from kvorum.storage.staging import StagedStores
 

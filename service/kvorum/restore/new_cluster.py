@@ -26,9 +26,9 @@ from kvorum.core.life import BIRTH_TERM, FIRST_INDEX_MAX, first_index, first_ind
 from kvorum.core.operations import AccessChange
 from kvorum.core.snapshot import Manifest
 from kvorum.restore.replay import Replay
-from kvorum.statemachine.access import AccessRecords
-from kvorum.statemachine.expiry import CLOCK_AT_KEY, Lifetimes
-from kvorum.statemachine.layout import (
+from kvorum.statemachine.expiry.expiry import CLOCK_AT_KEY, Lifetimes
+from kvorum.statemachine.rows.access import AccessRecords
+from kvorum.statemachine.rows.layout import (
     CLUSTER_VERSION_KEY,
     FORMAT_3,
     FORMAT_KEY,
@@ -39,7 +39,7 @@ from kvorum.statemachine.layout import (
     pack_u64,
     unpack_state,
 )
-from kvorum.statemachine.transfer import Import
+from kvorum.statemachine.upkeep.transfer import Import
 from kvorum.storage.data_directory import RESTORING, DataDirectory, sync_directory
 from kvorum.storage.engines import open_engine
 from kvorum.storage.ownership import make_directories
@@ -55,7 +55,7 @@ if TYPE_CHECKING:
     from kvorum.backup.tail import Tail
     from kvorum.core.ids import Incarnation, Index, NodeId
     from kvorum.core.ports import StorageEngine
-    from kvorum.statemachine.transfer import StreamCheck
+    from kvorum.statemachine.upkeep.transfer import StreamCheck
 
 _IDENTITY: Final = "kvorum.json"
 _OWN: Final = frozenset({"lost+found"})

@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.restore.backup_rows import filled
 from kvorum.restore.replay import Replay
-from kvorum.statemachine.layout import KIND_CLEAR, KIND_DELETE, KIND_EXPIRED, KIND_SET
+from kvorum.statemachine.rows.layout import KIND_CLEAR, KIND_DELETE, KIND_EXPIRED, KIND_SET
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterable, Sequence
@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
     from kvorum.backup.tail import Tail
     from kvorum.core.entries import Entry
-    from kvorum.statemachine.feed import WatchedRange
+    from kvorum.statemachine.reads.feed import WatchedRange
 
 _KINDS: Final = {KIND_SET[0]: "set", KIND_DELETE[0]: "delete", KIND_EXPIRED[0]: "expired", KIND_CLEAR[0]: "clear"}
 

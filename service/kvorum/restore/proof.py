@@ -11,10 +11,10 @@ from kvorum.core.errors import StorageFailedError
 from kvorum.core.snapshot import ChunkKind, Manifest, decode_chunk
 from kvorum.restore.new_cluster import restore
 from kvorum.restore.replay import Replay
-from kvorum.statemachine.expiry import CLOCK_AT_KEY
-from kvorum.statemachine.hashing import hash_state
-from kvorum.statemachine.layout import CURRENT, ORIGIN_KEY, RESTORED_KEY, STATE_KEY
-from kvorum.statemachine.transfer import Export, parse_rows
+from kvorum.statemachine.expiry.expiry import CLOCK_AT_KEY
+from kvorum.statemachine.rows.layout import CURRENT, ORIGIN_KEY, RESTORED_KEY, STATE_KEY
+from kvorum.statemachine.upkeep.hashing import hash_state
+from kvorum.statemachine.upkeep.transfer import Export, parse_rows
 from kvorum.storage.data_directory import DataDirectory
 from kvorum.storage.engines import open_engine
 from kvorum.storage.rocksdb import COMMAND_TUNING

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from kvorum.consensus.upkeep import CLEARS_MAX
+from kvorum.consensus.upkeep.upkeep import CLEARS_MAX
 from kvorum.core.entries import EntryKind
 from kvorum.core.errors import WriteStalledError
 from kvorum.statemachine.executor import KvStoreExecutor

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
     from kvorum.consensus.consensus import Consensus
     from kvorum.core.ids import Index
     from kvorum.core.ports import PendingWrite
-    from kvorum.statemachine.access import AccessRecords
+    from kvorum.statemachine.rows.access import AccessRecords
 
 _RIGHTS_CHANGED: Final = Refusal(
     ErrorCode.UNAVAILABLE, "rights were changed while this node caught up with the cluster; nothing was done, ask again"

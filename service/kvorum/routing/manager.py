@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from kvorum.core.ids import Index, NodeId
     from kvorum.core.ports import PendingRead, PendingRenewal, PendingWrite
     from kvorum.core.status import NodeReport
-    from kvorum.statemachine.access import AccessRecords
+    from kvorum.statemachine.rows.access import AccessRecords
 
 
 LOCAL_JUDGEMENT_S: Final = 0.02
@@ -83,9 +83,9 @@ class RoutingManager:
         self.catching_up = CatchingUp(consensus, lambda: state.access, write)
         self.write = self.catching_up.write
         """
-        Takes one write, as `consensus.proposals.Proposals.propose` does: `CatchingUp.write` first makes sure that this
-        node knows the client's rights, then `_write_on_leader` or `Proposals.propose` is called. An attribute and not a
-        method, because every write passes here.
+        Takes one write, as `consensus.requests.proposals.Proposals.propose` does: `CatchingUp.write` first makes sure
+        that this node knows the client's rights, then `_write_on_leader` or `Proposals.propose` is called. An attribute
+        and not a method, because every write passes here.
         """
 
     # --- writes ---

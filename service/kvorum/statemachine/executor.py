@@ -15,16 +15,17 @@ from kvorum.core.cluster_version import ACCESS_CONTROL, BASE, decode_version, en
 from kvorum.core.entries import EntryKind
 from kvorum.core.errors import REBUILD, ErrorCode, LocalError, Refusal, StartupError
 from kvorum.core.operations import AccessChange, MutationKind
-from kvorum.statemachine import overdue
-from kvorum.statemachine.access import ACCESS_KEY, AccessRecords
-from kvorum.statemachine.clears import Clears, PastView, value_before
-from kvorum.statemachine.expiry import LEASES_MAX, Lifetimes, binding_of, leased_keys
-from kvorum.statemachine.families import FAMILIES_KEPT_MAX, FamilyCatalogue
-from kvorum.statemachine.feed import ChangeFeed
-from kvorum.statemachine.gaps import Gaps
-from kvorum.statemachine.group import SLICE_WORK, ApplyGroup
-from kvorum.statemachine.hashing import hash_state
-from kvorum.statemachine.layout import (
+from kvorum.statemachine.commits.group import SLICE_WORK, ApplyGroup
+from kvorum.statemachine.expiry import overdue
+from kvorum.statemachine.expiry.expiry import LEASES_MAX, Lifetimes, binding_of, leased_keys
+from kvorum.statemachine.reads.clears import Clears, PastView, value_before
+from kvorum.statemachine.reads.feed import ChangeFeed
+from kvorum.statemachine.reads.gaps import Gaps
+from kvorum.statemachine.reads.ranges import RangeQuery, RangeResult, bounds, emptied, scan_range, value_at, value_now
+from kvorum.statemachine.reads.recent import RecentChanges
+from kvorum.statemachine.rows.access import ACCESS_KEY, AccessRecords
+from kvorum.statemachine.rows.families import FAMILIES_KEPT_MAX, FamilyCatalogue
+from kvorum.statemachine.rows.layout import (
     CLUSTER_VERSION_KEY,
     CURRENT,
     CURRENT_DEFAULT,
@@ -45,10 +46,9 @@ from kvorum.statemachine.layout import (
     row_version,
     unpack_state,
 )
-from kvorum.statemachine.ranges import RangeQuery, RangeResult, bounds, emptied, scan_range, value_at, value_now
-from kvorum.statemachine.recent import RecentChanges
-from kvorum.statemachine.sessions import JOURNAL_BOUNDS, Sessions
-from kvorum.statemachine.sweep import Sweeper
+from kvorum.statemachine.sessions.sessions import JOURNAL_BOUNDS, Sessions
+from kvorum.statemachine.upkeep.hashing import hash_state
+from kvorum.statemachine.upkeep.sweep import Sweeper
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator, Sequence
@@ -57,8 +57,8 @@ if TYPE_CHECKING:
     from kvorum.core.ids import Index
     from kvorum.core.operations import Applied, WriteOperation
     from kvorum.core.ports import EngineFiles, StorageEngine, View
-    from kvorum.statemachine.expiry import Lease
-    from kvorum.statemachine.journal import JournalBounds
+    from kvorum.statemachine.expiry.expiry import Lease
+    from kvorum.statemachine.sessions.journal import JournalBounds
 
 _Steps: TypeAlias = "Iterator[list[Applied | Refusal | None] | None]"
 

@@ -13,7 +13,7 @@ from itertools import count
 from math import inf
 from typing import TYPE_CHECKING, Final
 
-from kvorum.consensus.proposals import OLD_RIGHTS, OLD_RIGHTS_S
+from kvorum.consensus.requests.proposals import OLD_RIGHTS, OLD_RIGHTS_S
 from kvorum.core.codec import IDENTIFIED, IDENTITY_BYTES, OPCODE_COMMIT
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.limits import WAITING_PROPOSAL_BYTES_MAX

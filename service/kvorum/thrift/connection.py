@@ -501,7 +501,7 @@ class Connection(asyncio.Protocol):
             self.edge.scheduler.add(self)
 
     def proceed(self) -> None:
-        """Go on with what was kept; see `consensus.scheduler.Job`."""
+        """Go on with what was kept; see `consensus.loop.scheduler.Job`."""
         self._busy = False
         if self.closed or self._draining:
             return

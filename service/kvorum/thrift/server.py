@@ -32,7 +32,7 @@ from kvorum.thrift.routes import routes_of
 if TYPE_CHECKING:
     from collections.abc import Callable
 
-    from kvorum.consensus.scheduler import Scheduler
+    from kvorum.consensus.loop.scheduler import Scheduler
     from kvorum.core.errors import Refusal
     from kvorum.security.handshakes import Handshakes, Secured
     from kvorum.thrift.adapter.ports import AppliedState, Routing

@@ -22,7 +22,7 @@ from kvorum.core.maintenance import Maintenance
 from kvorum.core.operations import Mutation, MutationKind
 from kvorum.core.snapshot import CHUNK_HEADER_BYTES, Base, ChunkKind, Manifest, chunk_bytes
 from kvorum.statemachine.executor import KvStoreExecutor
-from kvorum.statemachine.transfer import Export, StreamCheck
+from kvorum.statemachine.upkeep.transfer import Export, StreamCheck
 from kvorum.storage.wal.layout import FILE_HEADER_BYTES, FRAME_BYTES, Group, decode_file_header, group_at, records_in
 from kvorum.storage.wal.recovery import LAST_RESORT, recover
 from kvorum_sim.crash.lives import DrivenLog, configuration

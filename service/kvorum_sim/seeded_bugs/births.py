@@ -25,7 +25,7 @@ BUGS: Final = (
         "node that voted counts as empty",
         29,
         "A node that has voted in a cluster, and holds none of its entries yet, may enter another one.",
-        (edit("consensus.standing:Standing.holds_nothing", ("machine.term <= BIRTH_TERM and ", "")),),
+        (edit("consensus.base.standing:Standing.holds_nothing", ("machine.term <= BIRTH_TERM and ", "")),),
         tests=("sim/test_births.py::test_founder_that_voted_forms_no_second_cluster_once_the_other_disks_are_lost",),
     ),
     Bug(
@@ -34,7 +34,7 @@ BUGS: Final = (
         "A directory says that it belongs to a cluster before its log is durable.",
         (
             edit(
-                "consensus.entrance:Entrance._begin",
+                "consensus.driver.entrance:Entrance._begin",
                 ("    self.make_room()\n", "    self.make_room()\n    self._note_cluster(cluster_id)\n"),
             ),
         ),
@@ -97,9 +97,10 @@ BUGS: Final = (
         29,
         "A directory that was restored from an older copy votes, although it has forgotten what it promised.",
         (
-            edit("consensus.manager:ConsensusManager._transmit", ("(standing.doubted and", "(False and")),
+            edit("consensus.driver.manager:ConsensusManager._transmit", ("(standing.doubted and", "(False and")),
             edit(
-                "consensus.manager:ConsensusManager.message_received", ("if self._standing.doubted and", "if False and")
+                "consensus.driver.manager:ConsensusManager.message_received",
+                ("if self._standing.doubted and", "if False and"),
             ),
             edit("cluster.peers:Peers._pass_on", ("(peer not in self.promises.doubted or", "(True or")),
         ),

@@ -14,7 +14,7 @@ BUGS: Final = (
         "atomic operation blind in its group",
         73,
         "An atomic operation works on the value of the store, whatever earlier entries of the group have written.",
-        (edit("statemachine.atomic:NewestValues.get", ("if version is None:", "if True:")),),
+        (edit("statemachine.commits.atomic:NewestValues.get", ("if version is None:", "if True:")),),
         tests=_ATOMIC,
     ),
     Bug(
@@ -35,7 +35,7 @@ BUGS: Final = (
         "The values that atomic operations make do not count for the size of a group.",
         (
             edit(
-                "statemachine.group:ApplyGroup._stage_mutations",
+                "statemachine.commits.group:ApplyGroup._stage_mutations",
                 ("self.full or self._atomic_bytes > ATOMIC_BYTES_MAX", "self.full"),
             ),
         ),
@@ -47,7 +47,7 @@ BUGS: Final = (
         "A clear looks at the store before the entries in front of it are written.",
         (
             edit(
-                "statemachine.group:ApplyGroup.stage_other",
+                "statemachine.commits.group:ApplyGroup.stage_other",
                 ("(isinstance(operation, AtomicCommit) and operation.clears)", "False"),
             ),
         ),
@@ -59,7 +59,7 @@ BUGS: Final = (
         "Tombstones that only wait for the sweep count, so replicas clear the same range in different ways.",
         (
             edit(
-                "statemachine.clearing:CommitClears._few_keys",
+                "statemachine.commits.clearing:CommitClears._few_keys",
                 ("elif row_version(row) > self._low_watermark:", "elif True:"),
             ),
         ),
@@ -69,21 +69,21 @@ BUGS: Final = (
         "clear is no conflict",
         73,
         "Whoever has read a key of a range that was cleared at once may commit.",
-        (edit("statemachine.clears:Clears.wrote", ("if not clears:", "if True:")),),
+        (edit("statemachine.reads.clears:Clears.wrote", ("if not clears:", "if True:")),),
         tests=_CLEARS,
     ),
     Bug(
         "cleared value comes back",
         0,
         "A read in the past finds the value before a clear, if the key was written again behind it.",
-        (edit("statemachine.clears:hides", ("written < clear.version <= version and", "False and")),),
+        (edit("statemachine.reads.clears:hides", ("written < clear.version <= version and", "False and")),),
         tests=_CLEARS,
     ),
     Bug(
         "clear forgotten before its garbage",
         0,
         "The sweep forgets a clear and leaves what it has hidden.",
-        (edit("statemachine.sweep:sweep_clears", ("    for clear in passed:", "    for clear in ():")),),
+        (edit("statemachine.upkeep.sweep:sweep_clears", ("    for clear in passed:", "    for clear in ():")),),
         tests=_CLEARS,
     ),
     Bug(
@@ -92,7 +92,7 @@ BUGS: Final = (
         "Where much of a cleared range is garbage, the sweep takes keys that were written again with it.",
         (
             edit(
-                "statemachine.sweep:_end_of_garbage",
+                "statemachine.upkeep.sweep:_end_of_garbage",
                 ('alive = next(iter(engine.iterate(key, clear.end)), (clear.end, b""))[0]', "alive = clear.end"),
             ),
         ),

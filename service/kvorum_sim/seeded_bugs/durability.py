@@ -121,7 +121,7 @@ BUGS: Final = (
         "The applied index is written in a batch of its own, before the data.",
         (
             edit(
-                "statemachine.group:ApplyGroup.stage_end",
+                "statemachine.commits.group:ApplyGroup.stage_end",
                 (
                     "put(STATE_KEY, pack_state(*state))",
                     (
@@ -140,7 +140,7 @@ BUGS: Final = (
         "The durable index is that of the end of a flush, although entries were applied after its beginning.",
         (
             edit(
-                "consensus.applier:Applier._flushed",
+                "consensus.base.applier:Applier._flushed",
                 ("self.durable_index = reached", "self.durable_index = self._state.applied_index"),
             ),
         ),

@@ -61,7 +61,7 @@ BUGS: Final = (
         "fence ignored by the state machine",
         0,
         "A fence is acknowledged, and uses up no request id.",
-        (edit("statemachine.group:ApplyGroup._fence", ("enumerate(fence.identities, 1)", "()")),),
+        (edit("statemachine.commits.group:ApplyGroup._fence", ("enumerate(fence.identities, 1)", "()")),),
         kinds=_KINDS,
     ),
 )

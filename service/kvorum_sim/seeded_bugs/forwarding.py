@@ -15,7 +15,7 @@ BUGS: Final = (
         "What was sent in an earlier term is proposed again as soon as the term changes, although it may still commit.",
         (
             edit(
-                "consensus.proposals:Proposals.leadership_changed",
+                "consensus.requests.proposals:Proposals.leadership_changed",
                 (
                     "    leader = standing.leader\n",
                     (
@@ -33,7 +33,7 @@ BUGS: Final = (
         "New writes are sent in a new term while older ones are undecided, and may overtake them.",
         (
             edit(
-                "consensus.proposals:Proposals._may_send_in",
+                "consensus.requests.proposals:Proposals._may_send_in",
                 ("if any(proposal.term < term for proposal in self._outstanding.values()):", "if False:"),
             ),
         ),
@@ -45,7 +45,7 @@ BUGS: Final = (
         "A leader takes a follower's writes although earlier ones are missing.",
         (
             edit(
-                "consensus.proposals:Proposals.forward_received",
+                "consensus.requests.proposals:Proposals.forward_received",
                 ("if not forward.resync:", "if False:"),
             ),
         ),
@@ -57,7 +57,7 @@ BUGS: Final = (
         "A follower does not send again what its leader misses.",
         (
             edit(
-                "consensus.proposals:Proposals.forward_reply_received",
+                "consensus.requests.proposals:Proposals.forward_reply_received",
                 ("if reply.kind == frames.GAP:", "if reply.kind == frames.GAP:\n        return\n    if False:"),
             ),
         ),
@@ -69,7 +69,7 @@ BUGS: Final = (
         "A leader appends again what a follower sends again.",
         (
             edit(
-                "consensus.proposals:Proposals.forward_received",
+                "consensus.requests.proposals:Proposals.forward_received",
                 ("if position < expected:", "if False:"),
             ),
         ),
@@ -81,7 +81,7 @@ BUGS: Final = (
         "A leader answers its own clients' writes when it appends them.",
         (
             edit(
-                "consensus.proposals:Proposals._append",
+                "consensus.requests.proposals:Proposals._append",
                 (
                     "outstanding[item.sequence] = item",
                     "from kvorum.core.operations import APPLIED\n            item.pending.decided(0, APPLIED)",
@@ -96,7 +96,7 @@ BUGS: Final = (
         "A write that was sent and is never decided is never answered.",
         (
             edit(
-                "consensus.proposals:Proposals.expire",
+                "consensus.requests.proposals:Proposals.expire",
                 ("[p for p in self._outstanding.values() if now >= p.deadline]", "[]"),
             ),
         ),
@@ -121,7 +121,7 @@ BUGS: Final = (
         "Urgent messages leave at once, whatever they wait for.",
         (
             edit(
-                "consensus.manager:ConsensusManager._execute",
+                "consensus.driver.manager:ConsensusManager._execute",
                 ("if effect.after <= self._durable:", "if effect.after <= self._durable or effect.urgent:"),
             ),
         ),
@@ -132,7 +132,7 @@ BUGS: Final = (
         "A node whose disk is full goes on taking part, as if what it appends were kept.",
         (
             edit(
-                "consensus.standing:Standing.refresh",
+                "consensus.base.standing:Standing.refresh",
                 ("not self._silenced_by", "not self._silenced_by - SPACE"),
             ),
         ),
@@ -144,7 +144,7 @@ BUGS: Final = (
         "A write is taken although its entry is larger than any message may be.",
         (
             edit(
-                "consensus.proposals:Proposals.propose",
+                "consensus.requests.proposals:Proposals.propose",
                 ("if size + TAG_BYTES + HEADER_BYTES > ENTRY_BYTES_MAX:", "if False:"),
             ),
         ),
@@ -156,7 +156,7 @@ BUGS: Final = (
         "A store that has reached its quota takes no write at all, so that nobody can make room.",
         (
             edit(
-                "consensus.proposals:Proposals._append",
+                "consensus.requests.proposals:Proposals._append",
                 (" and not passes_quota(payload, TAG_BYTES):", ":"),
             ),
         ),

@@ -16,7 +16,7 @@ BUGS: Final = (
         "A node that leads again goes on with the times that it knew when it led before.",
         (
             edit(
-                "consensus.timekeeper:Timekeeper.counts",
+                "consensus.expiry.timekeeper:Timekeeper.counts",
                 ("if self._term is not None and self._standing.is_participating:", "if False:"),
                 ("if self._term != self._standing.term:", "if self._term is None:"),
             ),
@@ -29,7 +29,7 @@ BUGS: Final = (
         "A node that believes to lead acknowledges renewals at once.",
         (
             edit(
-                "consensus.renewals:Renewals._confirm",
+                "consensus.requests.renewals:Renewals._confirm",
                 ("self.reads.ask(", "(lambda renewals, *_, **__: renewals.serve())("),
             ),
         ),
@@ -41,7 +41,7 @@ BUGS: Final = (
         "A renewal that one leader has noted is acknowledged although another one has confirmed the read.",
         (
             edit(
-                "consensus.renewals:_Confirmation.serve",
+                "consensus.requests.renewals:_Confirmation.serve",
                 ("if not keeper.counts() or renewals.standing.term != self._term:", "if False:"),
             ),
         ),
@@ -53,7 +53,7 @@ BUGS: Final = (
         "A renewal is acknowledged while the entry that ends its lease is on its way.",
         (
             edit(
-                "consensus.renewals:_Confirmation.serve",
+                "consensus.requests.renewals:_Confirmation.serve",
                 ("elif any(map(keeper.is_ending, self._lease_ids)):", "elif False:"),
             ),
         ),
@@ -66,7 +66,7 @@ BUGS: Final = (
         "An hour that somebody adds to the clock of the machine ends every lease.",
         (
             edit(
-                "consensus.timekeeper:Timekeeper.now",
+                "consensus.expiry.timekeeper:Timekeeper.now",
                 ("real = self._clock()", "real = self._clock.__self__.wall_ms() / 1000"),
                 ("min(max(real - self._real, 0.0), PAUSE_S)", "max(real - self._real, 0.0)"),
             ),
@@ -79,7 +79,7 @@ BUGS: Final = (
         "A leader that stood still ends what was renewed meanwhile, before it reads that.",
         (
             edit(
-                "consensus.timekeeper:Timekeeper.now",
+                "consensus.expiry.timekeeper:Timekeeper.now",
                 ("min(max(real - self._real, 0.0), PAUSE_S)", "max(real - self._real, 0.0)"),
             ),
         ),
@@ -92,7 +92,7 @@ BUGS: Final = (
         "Writes find a clock in the log that is seconds old, and count their time from there.",
         (
             edit(
-                "consensus.timekeeper:Timekeeper.move_clock",
+                "consensus.expiry.timekeeper:Timekeeper.move_clock",
                 ("self._propose()", "self.clock_due += 1"),
             ),
         ),
@@ -105,7 +105,7 @@ BUGS: Final = (
         "The time of a key counts from the clock in the log, which may be half a second late.",
         (
             edit(
-                "statemachine.expiry:StagedLifetimes.bind",
+                "statemachine.expiry.expiry:StagedLifetimes.bind",
                 ("self.clock_ms + self._late_ms(time_ms) + min(", "self.clock_ms + 0 * self._late_ms(time_ms) + min("),
             ),
         ),
@@ -117,7 +117,7 @@ BUGS: Final = (
         "A lease ends all keys that were ever bound to it.",
         (
             edit(
-                "statemachine.expiry:StagedLifetimes._still_bound",
+                "statemachine.expiry.expiry:StagedLifetimes._still_bound",
                 ('if found == int.from_bytes(version, "big")', "if found"),
             ),
         ),
@@ -127,7 +127,7 @@ BUGS: Final = (
         "expiry blind to its own group",
         88,
         "What ends depends on where a node has cut the log into groups.",
-        (edit("statemachine.staged_rows:StagedRows.get", ("if key in self._changed:", "if False:")),),
+        (edit("statemachine.rows.staged_rows:StagedRows.get", ("if key in self._changed:", "if False:")),),
         tests=("unit/statemachine/test_expiry.py",),
     ),
 )

@@ -87,14 +87,14 @@ BUGS: Final = (
         "past: lost answer to a read",
         0,
         "An answer that is lost with the leader's own link leaves its reads waiting until their deadline.",
-        (edit("consensus.reads:Reads.expire", ("if now >= asked_at + ASK_AGAIN_S", "if False")),),
+        (edit("consensus.requests.reads:Reads.expire", ("if now >= asked_at + ASK_AGAIN_S", "if False")),),
         tests=("unit/consensus/test_reads.py",),
     ),
     Bug(
         "past: write refused whose first copy was taken",
         0,
         "A late refusal of a forward's first copy refuses a write that was sent again and may commit.",
-        (edit("consensus.proposals:Proposals._resend", ("proposal.resent = True", "pass")),),
+        (edit("consensus.requests.proposals:Proposals._resend", ("proposal.resent = True", "pass")),),
         tests=("unit/consensus/test_proposals.py",),
     ),
     Bug(
@@ -103,7 +103,7 @@ BUGS: Final = (
         "A loop on which every turn is slow postpones its ticks for ever and sends no heartbeat.",
         (
             edit(
-                "consensus.ticker:Ticker._tick",
+                "consensus.loop.ticker:Ticker._tick",
                 ("if lag > STALL_S and not self._postponed:", "if lag > STALL_S:"),
             ),
         ),
@@ -113,14 +113,18 @@ BUGS: Final = (
         "past: replay runs into closed storage",
         0,
         "A replay under way goes on after the stop has closed its store.",
-        (edit("consensus.applier:Applier.halt", ("self._halted = True", "self._halted = False")),),
+        (edit("consensus.base.applier:Applier.halt", ("self._halted = True", "self._halted = False")),),
         tests=("unit/consensus/test_applier.py", "unit/consensus/test_manager.py"),
     ),
     Bug(
         "past: leader whose disk hangs leads on",
         0,
         "A leader whose sync never ends sends heartbeats for ever and commits nothing.",
-        (edit("consensus.manager:ConsensusManager.watch_log", ("and not self._standing.log_hangs", "and False")),),
+        (
+            edit(
+                "consensus.driver.manager:ConsensusManager.watch_log", ("and not self._standing.log_hangs", "and False")
+            ),
+        ),
         tests=("unit/consensus/test_manager.py",),
     ),
     Bug(

@@ -8,7 +8,7 @@ from kvorum_sim.seeded_bugs.mutation import Bug, Edit, edit
 
 _LOCK: Final = "kvorum_client.database._aio.leases:AsyncLock"
 _PLACE: Final = "kvorum_client.database._aio.place:Place"
-_IS_CURRENT: Final = "consensus.timekeeper:Timekeeper.is_current"
+_IS_CURRENT: Final = "consensus.expiry.timekeeper:Timekeeper.is_current"
 
 BUGS: Final = (
     Bug(
@@ -50,7 +50,7 @@ BUGS: Final = (
         "downtime forgotten",
         0,
         "A new leader goes on with the clock in the log, however long ago that was written.",
-        (edit("consensus.key_clock:KeyClock.take_over", ("if lifetimes.clock_at_ms:", "if False:")),),
+        (edit("consensus.expiry.key_clock:KeyClock.take_over", ("if lifetimes.clock_at_ms:", "if False:")),),
         kinds=("downtime",),
     ),
     Bug(
@@ -64,14 +64,19 @@ BUGS: Final = (
         "leader's own wall clock believed",
         0,
         "One wrong wall clock decides how long the cluster was down.",
-        (edit("consensus.wall_clocks:WallClocks.attested", ("if standing.is_sole_voter:", "if True:")),),
+        (edit("consensus.expiry.wall_clocks:WallClocks.attested", ("if standing.is_sole_voter:", "if True:")),),
         kinds=("downtime", "clock jump"),
     ),
     Bug(
         "leases wait for the clock of the keys",
         0,
         "No lease ends while an entry that moves the clock is on its way; with slow syncs there is always one.",
-        (edit("consensus.timekeeper:Timekeeper.move_clock", ("self._propose()", "self.proposed = self._propose()")),),
+        (
+            edit(
+                "consensus.expiry.timekeeper:Timekeeper.move_clock",
+                ("self._propose()", "self.proposed = self._propose()"),
+            ),
+        ),
         kinds=("slow syncs",),
     ),
     Bug(
@@ -85,7 +90,7 @@ BUGS: Final = (
         "increment drops the time to live",
         0,
         "A key that exists loses its deadline with an increment, or with a write that is to keep it.",
-        (edit("statemachine.lookups:Lookups.stage", ("self._binding(at, clears))", "None)")),),
+        (edit("statemachine.commits.lookups:Lookups.stage", ("self._binding(at, clears))", "None)")),),
         kinds=("downtime",),
     ),
 )

@@ -31,7 +31,7 @@ BUGS: Final = (
         "read answered before it is applied",
         35,
         "A read is served as soon as its index is known, whatever this node shows.",
-        (edit("consensus.reads:Reads._serve_at", ("if self._standing.applied_index >= index:", "if True:")),),
+        (edit("consensus.requests.reads:Reads._serve_at", ("if self._standing.applied_index >= index:", "if True:")),),
     ),
     Bug(
         "no round to confirm",
@@ -75,7 +75,7 @@ BUGS: Final = (
         "A node that believes to lead answers linearizable reads from its own state.",
         (
             edit(
-                "consensus.reads:Reads.flush",
+                "consensus.requests.reads:Reads.flush",
                 ("unconfirmed = [w for w in waiting if not w[_CONFIRM]]", "unconfirmed = waiting"),
                 ("[w for w in waiting if w[_CONFIRM]] if unconfirmed else waiting", "[]"),
             ),
@@ -94,11 +94,11 @@ BUGS: Final = (
         "A read whose leader gave it back is neither asked again nor answered.",
         (
             edit(
-                "consensus.reads:Reads.dropped",
+                "consensus.requests.reads:Reads.dropped",
                 ("self._asking += self._asked.pop(request, [])", "self._asked.pop(request, [])"),
             ),
             edit(
-                "consensus.reads:Reads.ask_again",
+                "consensus.requests.reads:Reads.ask_again",
                 ("self._asking += self._asked.pop(request)", "self._asked.pop(request)"),
             ),
         ),

@@ -6,7 +6,7 @@ from typing import Final
 
 from kvorum_sim.seeded_bugs.mutation import Bug, edit
 
-_JUDGE: Final = "consensus.judge:Judge"
+_JUDGE: Final = "consensus.sickness.judge:Judge"
 
 BUGS: Final = (
     Bug(
@@ -27,7 +27,7 @@ BUGS: Final = (
         "sick by fixed times",
         0,
         "A node does not compare its waits with those of its peers.",
-        (edit("consensus.judge:_swifter", ("told.waits[reason] < bound_s", "True")),),
+        (edit("consensus.sickness.judge:_swifter", ("told.waits[reason] < bound_s", "True")),),
         kinds=("slow everywhere",),
     ),
     Bug(

@@ -41,8 +41,8 @@ BUGS: Final = (
         53,
         "The state machine goes on applying while its store is being replaced.",
         (
-            edit("consensus.snapshots:Snapshots._fetch_and_install", ("self._applier.pause()", "pass")),
-            edit("consensus.applier:Applier.restart", ("self._queue.clear()\n", "pass\n")),
+            edit("consensus.upkeep.snapshots:Snapshots._fetch_and_install", ("self._applier.pause()", "pass")),
+            edit("consensus.base.applier:Applier.restart", ("self._queue.clear()\n", "pass\n")),
         ),
         tests=("unit/consensus/test_applier.py",),
     ),
@@ -74,7 +74,7 @@ BUGS: Final = (
         "The log is cut up to what was applied, not up to what of it is durable.",
         (
             edit(
-                "consensus.compaction:LogCutter.cut",
+                "consensus.upkeep.compaction:LogCutter.cut",
                 ("durable = self._applier.durable_index", "durable = self._standing.applied_index"),
             ),
         ),
@@ -125,11 +125,11 @@ BUGS: Final = (
         "A snapshot leaves out which requests were applied, so a retry is applied again after an install.",
         (
             edit(
-                "statemachine.transfer:Export._rows_from",
+                "statemachine.upkeep.transfer:Export._rows_from",
                 (
                     "    parts: list[bytes] = []\n",
                     (
-                        "    from kvorum.statemachine.layout import RING_PREFIX, SESSION_PREFIX, USES_PREFIX\n"
+                        "    from kvorum.statemachine.rows.layout import RING_PREFIX, SESSION_PREFIX, USES_PREFIX\n"
                         "    parts: list[bytes] = []\n"
                     ),
                 ),
@@ -151,7 +151,7 @@ BUGS: Final = (
         "The end of a stream is believed without comparing count and digest of its rows.",
         (
             edit(
-                "statemachine.transfer:StreamCheck._take_end",
+                "statemachine.upkeep.transfer:StreamCheck._take_end",
                 ("if rows != self.rows or digest != self._digest.digest():", "if False:"),
             ),
         ),

@@ -12,8 +12,8 @@ BUGS: Final = (
         73,
         "The conflict check does not see what earlier entries of the same group have written.",
         (
-            edit("statemachine.conflicts:Overlay.newest", ("return self._newest", "return {}")),
-            edit("statemachine.conflicts:Overlay.changes", ("return self._changes", "return Changes()")),
+            edit("statemachine.commits.conflicts:Overlay.newest", ("return self._newest", "return {}")),
+            edit("statemachine.commits.conflicts:Overlay.changes", ("return self._changes", "return Changes()")),
         ),
     ),
     Bug(
@@ -22,7 +22,7 @@ BUGS: Final = (
         "A write right behind the read version is no conflict.",
         (
             edit(
-                "statemachine.conflicts:ConflictCheck._keys_written",
+                "statemachine.commits.conflicts:ConflictCheck._keys_written",
                 ("self._last_commit_version <= read_version", "self._last_commit_version <= read_version + 1"),
                 ("row_version(row) > read_version", "row_version(row) > read_version + 1"),
                 ("newest.get(key, 0) > read_version", "newest.get(key, 0) > read_version + 1"),
@@ -35,7 +35,7 @@ BUGS: Final = (
         "A commit that read before the history kept is checked against what the sweep has left.",
         (
             edit(
-                "statemachine.conflicts:ConflictCheck.refusal",
+                "statemachine.commits.conflicts:ConflictCheck.refusal",
                 ("if read_version < self.low_watermark:", "if False:"),
             ),
         ),
@@ -47,7 +47,7 @@ BUGS: Final = (
         "A restarted node counts the writes behind a read version from its start on, and passes what others refuse.",
         (
             edit(
-                "statemachine.recent:RecentChanges.reach",
+                "statemachine.reads.recent:RecentChanges.reach",
                 ("if version >= self.above or self.size > RECENT_BYTES_MAX:", "if True:"),
             ),
         ),
@@ -59,7 +59,7 @@ BUGS: Final = (
         "A commit that has read ranges is compared with all changes since its read version, however many they are.",
         (
             edit(
-                "statemachine.conflicts:ConflictCheck.refusal",
+                "statemachine.commits.conflicts:ConflictCheck.refusal",
                 ("cluster_version >= BOUNDED_WORK and", "False and"),
             ),
         ),
@@ -69,7 +69,7 @@ BUGS: Final = (
         "families of a group not counted",
         0,
         "Column families that earlier entries of the same group have created do not count for the limit.",
-        (edit("statemachine.families:FamilyCatalogue.refusal", (" - len(staged)", "")),),
+        (edit("statemachine.rows.families:FamilyCatalogue.refusal", (" - len(staged)", "")),),
         tests=("unit/statemachine/test_bounded_work.py",),
     ),
     Bug(
@@ -85,7 +85,7 @@ BUGS: Final = (
         "A request whose first reply was lost takes effect a second time.",
         (
             edit(
-                "statemachine.group:ApplyGroup.stage_other",
+                "statemachine.commits.group:ApplyGroup.stage_other",
                 ("if known is not None:", "if False:"),
             ),
         ),
@@ -96,11 +96,11 @@ BUGS: Final = (
         "Which requests were applied is not written to the store, so a restarted node applies retries again.",
         (
             edit(
-                "statemachine.sessions:Sessions._stage_uses",
+                "statemachine.sessions.sessions:Sessions._stage_uses",
                 ("self._batch.put(USES_PREFIX", "(lambda *_: None)(USES_PREFIX"),
             ),
             edit(
-                "statemachine.sessions:Sessions._put_session",
+                "statemachine.sessions.sessions:Sessions._put_session",
                 ("self._batch.put(SESSION_PREFIX", "(lambda *_: None)(SESSION_PREFIX"),
                 ("self._batch.put(RING_PREFIX", "(lambda *_: None)(RING_PREFIX"),
             ),
@@ -112,7 +112,7 @@ BUGS: Final = (
         "The journal is cut behind the first session whose rows are written, not before the oldest that is behind.",
         (
             edit(
-                "statemachine.sessions:Sessions._catch_up",
+                "statemachine.sessions.sessions:Sessions._catch_up",
                 ("self._cut = len(journal) if current else cut", "self._cut = len(journal)"),
             ),
         ),
@@ -124,7 +124,7 @@ BUGS: Final = (
         "A start reads the rows of sessions, but not the uses since they were written.",
         (
             edit(
-                "statemachine.journal:Replay.run",
+                "statemachine.sessions.journal:Replay.run",
                 ("        index = int.from_bytes(", "        break\n        index = int.from_bytes("),
             ),
         ),
@@ -136,7 +136,7 @@ BUGS: Final = (
         "The end of a session is not in the journal, which still holds its uses: after a start it is there again.",
         (
             edit(
-                "statemachine.sessions:Sessions._forget_oldest",
+                "statemachine.sessions.sessions:Sessions._forget_oldest",
                 (
                     "if used is not None or (self._journal and session.last_index >= self._journal[0].first):",
                     "if False:",
@@ -149,7 +149,7 @@ BUGS: Final = (
         "uses replayed twice",
         69,
         "A replay does not pass over the uses that the rows of a session have already.",
-        (edit("statemachine.journal:Replay._take", ("if use.entry <= covered:", "if False:")),),
+        (edit("statemachine.sessions.journal:Replay._take", ("if use.entry <= covered:", "if False:")),),
         tests=("unit/statemachine/test_journal.py",),
     ),
     Bug(
@@ -158,7 +158,7 @@ BUGS: Final = (
         "A plain set with an identity is not looked for among the outcomes of its session.",
         (
             edit(
-                "statemachine.group:ApplyGroup.stage_identified",
+                "statemachine.commits.group:ApplyGroup.stage_identified",
                 ("if request_id <= outcomes.highest and request_id in outcomes:", "if False:"),
             ),
         ),
@@ -170,7 +170,7 @@ BUGS: Final = (
         "A session that keeps as many outcomes as it may overwrites another one than the oldest.",
         (
             edit(
-                "statemachine.journal:Session.note",
+                "statemachine.sessions.journal:Session.note",
                 (
                     "begin = recorded % OUTCOMES_KEPT * SLOT_BYTES",
                     "begin = (recorded + 1) % OUTCOMES_KEPT * SLOT_BYTES",
@@ -185,7 +185,7 @@ BUGS: Final = (
         "Versionstamps count the changes of the group, and nodes group the same entries differently.",
         (
             edit(
-                "statemachine.group:ApplyGroup._effect_of",
+                "statemachine.commits.group:ApplyGroup._effect_of",
                 ("ordinal = len(effect.keys) + len(effect.values)", "ordinal = len(self._changes)"),
             ),
         ),
@@ -196,7 +196,7 @@ BUGS: Final = (
         "Each mutation of a commit is written by itself, and others are served in between.",
         (
             edit(
-                "statemachine.group:ApplyGroup._stage_mutations",
+                "statemachine.commits.group:ApplyGroup._stage_mutations",
                 (
                     "        self._put_rows(entry.index, version, family, key, newest)\n",
                     (
@@ -214,7 +214,7 @@ BUGS: Final = (
         "sweep drops the newest row",
         73,
         "The sweep removes the newest row of a key at the watermark, a value like a tombstone.",
-        (edit("statemachine.sweep:_settle", ("if not garbage.holds(newest):", "if False:")),),
+        (edit("statemachine.upkeep.sweep:_settle", ("if not garbage.holds(newest):", "if False:")),),
         tests=("unit/statemachine/test_hash_and_sweep.py",),
     ),
     Bug(
@@ -223,7 +223,7 @@ BUGS: Final = (
         "With an old tombstone the sweep removes the current row of its key, whatever it holds by now.",
         (
             edit(
-                "statemachine.sweep:_settle",
+                "statemachine.upkeep.sweep:_settle",
                 (
                     "if row is None or row[:ROW_HEAD_BYTES] != TOMBSTONE + newest[-HISTORY_SUFFIX_BYTES + 1 : -1]:",
                     "if row is None:",
@@ -238,7 +238,7 @@ BUGS: Final = (
         "The sweep takes tombstones above the watermark as well.",
         (
             edit(
-                "statemachine.sweep:_sweep_slice",
+                "statemachine.upkeep.sweep:_sweep_slice",
                 (
                     "if key[-HISTORY_SUFFIX_BYTES:-1] > watermark:",
                     "if key[-HISTORY_SUFFIX_BYTES:-1] > watermark and key[-1:] != KIND_DELETE:",

@@ -13,7 +13,7 @@ BUGS: Final = (
         "The leader raises the cluster version although a member runs a release that cannot apply it.",
         (
             edit(
-                "consensus.versions:Versions.rise",
+                "consensus.upkeep.versions:Versions.rise",
                 (
                     "version = min(self._bound(member)[0] for member in machine.configuration.members)",
                     "version = NEWEST",
@@ -28,11 +28,11 @@ BUGS: Final = (
         "A replica applies the entries behind the rise by the old rules until its group ends.",
         (
             edit(
-                "statemachine.group:ApplyGroup._rise",
+                "statemachine.commits.group:ApplyGroup._rise",
                 ("self.cluster_version, self._risen = version, True", "self._risen = version"),
             ),
             edit(
-                "statemachine.group:ApplyGroup.stage_end",
+                "statemachine.commits.group:ApplyGroup.stage_end",
                 ("    if self._risen:\n", "    if self._risen:\n        self.cluster_version = self._risen\n"),
             ),
         ),

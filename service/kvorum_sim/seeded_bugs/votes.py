@@ -203,7 +203,7 @@ BUGS: Final = (
         "proposals during a hand-over",
         32,
         "A leader that hands over goes on taking writes.",
-        (edit("consensus.proposals:Proposals._room", ("machine.transferring_to is not None", "False")),),
+        (edit("consensus.requests.proposals:Proposals._room", ("machine.transferring_to is not None", "False")),),
         kinds=("transfer",),
     ),
     Bug(

@@ -21,7 +21,7 @@ BUGS: Final = (
         "watch repeats changes",
         0,
         "Changes that were applied together come whole, also if the watcher has seen the first of them.",
-        (edit("statemachine.feed:Commits.select", ("if above > self.after:", "if False:")),),
+        (edit("statemachine.reads.feed:Commits.select", ("if above > self.after:", "if False:")),),
         kinds=("client cut",),
         tests=("unit/statemachine/test_feed.py", *_UNIT),
     ),
@@ -29,7 +29,12 @@ BUGS: Final = (
         "watch in the order of the log record",
         0,
         "The changes of a commit come in the order in which its client named them, not in that of their keys.",
-        (edit("statemachine.feed:Commits.__init__", ("if count > 1 and len(set(versions)) < count:", "if False:")),),
+        (
+            edit(
+                "statemachine.reads.feed:Commits.__init__",
+                ("if count > 1 and len(set(versions)) < count:", "if False:"),
+            ),
+        ),
         kinds=("client cut",),
         tests=("unit/statemachine/test_feed.py",),
     ),

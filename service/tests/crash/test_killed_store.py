@@ -17,8 +17,8 @@ CYCLES = 30
 TORN = """
 import sys
 from kvorum.core.errors import WriteStalledError
-from kvorum.statemachine.group import ApplyGroup
-from kvorum.statemachine.layout import STATE_KEY
+from kvorum.statemachine.commits.group import ApplyGroup
+from kvorum.statemachine.rows.layout import STATE_KEY
 from kvorum_sim.crash import store
 
 stage_end, finish = ApplyGroup.stage_end, ApplyGroup.finish

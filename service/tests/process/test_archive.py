@@ -256,7 +256,7 @@ def test_compacting_an_idle_log_that_the_archiver_has_read_causes_no_gap(tmp_pat
     """The newest file of the log stays, and with it the entry by which the node confirms the archive's end."""
     with LocalCluster(tmp_path, size=1) as cluster:
         rounds, node = Rounds(cluster, tmp_path / "backups"), cluster.nodes[0]
-        node.program = kvorum_with("kvorum.consensus.applier", FLUSH_S=0.2)
+        node.program = kvorum_with("kvorum.consensus.base.applier", FLUSH_S=0.2)
         cluster.start()
         rounds.settle()
         nodes, writer = rounds.copier._nodes, rounds.copier._writer

@@ -201,7 +201,7 @@ def test_failed_database_raises_without_waiting_for_its_timeout(tmp_path):
 def test_embedded_node_whose_timer_has_failed_serves_no_more(monkeypatch):
     """Without it no key or lease would end."""
     with kvorum.connect("memory:") as db, db.watch() as changes:
-        monkeypatch.setattr("kvorum.consensus.timekeeper.Timekeeper.tick", lambda _: 1 / 0)
+        monkeypatch.setattr("kvorum.consensus.expiry.timekeeper.Timekeeper.tick", lambda _: 1 / 0)
         with pytest.raises(kvorum.DatabaseFailedError, match="division by zero"):
             next(changes)
 

@@ -8,7 +8,7 @@ import random
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from kvorum.consensus import frames
+from kvorum.consensus.base import frames
 from kvorum.core.cluster_version import NEWEST
 from kvorum.core.ports import Greeting
 from kvorum.peers.frames import (

@@ -18,7 +18,7 @@ from pathlib import Path
 import pytest
 
 import kvorum
-from kvorum.consensus.standing import Silence
+from kvorum.consensus.base.standing import Silence
 from kvorum.embedded import node as embedded
 from kvorum.embedded import owner_socket
 from kvorum.testing import NodeProcess, find_free_ports

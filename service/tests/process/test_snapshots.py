@@ -38,7 +38,7 @@ def with_short_logs(make_cluster: Callable[..., Cluster]) -> Cluster:
     """A log is cut behind what the store has flushed, so these nodes flush often."""
     cluster = make_cluster(settings=SHORT_LOG)
     for node in cluster.nodes:
-        node.program = kvorum_with("kvorum.consensus.applier", FLUSH_BYTES=1 << 19)
+        node.program = kvorum_with("kvorum.consensus.base.applier", FLUSH_BYTES=1 << 19)
     return cluster
 
 

@@ -11,7 +11,7 @@ import pytest
 from kvorum.cluster.peers import Peers
 from kvorum.core.codec import encode_operation
 from kvorum.core.operations import AtomicCommit, Mutation, MutationKind, bound
-from kvorum.statemachine import expiry
+from kvorum.statemachine.expiry import expiry
 from kvorum_sim.linearizability import Outcome
 from kvorum_sim.world import Bounds, World
 from tests.support import worlds

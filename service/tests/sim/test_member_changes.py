@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 
 from kvorum.cluster.changes import Action, Change
-from kvorum.consensus.frames import MACHINE, Position
+from kvorum.consensus.base.frames import MACHINE, Position
 from kvorum.raft.messages import AppendRequest
 from kvorum_sim.process import Bounds
 from kvorum_sim.world import World

@@ -101,7 +101,7 @@ def test_edit_that_needs_a_lost_attribute_is_named() -> None:
     """The edit would fail every test, whether or not the test notices the bug."""
     change = ("self.durable_index = reached", "self.durable_index = self._lost.applied_index")
 
-    assert "has no self._lost" in Bug("stale", 1, "", (edit("consensus.applier:Applier._flushed", change),)).stale
+    assert "has no self._lost" in Bug("stale", 1, "", (edit("consensus.base.applier:Applier._flushed", change),)).stale
 
 
 @pytest.mark.parametrize("name", CHEAP)

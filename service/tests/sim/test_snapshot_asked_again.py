@@ -7,9 +7,9 @@ from contextlib import aclosing
 
 import pytest
 
-from kvorum.consensus.snapshots import STREAMS_MAX
+from kvorum.consensus.upkeep.snapshots import STREAMS_MAX
 from kvorum.core.errors import RemoteError
-from kvorum.statemachine.transfer import StreamCheck
+from kvorum.statemachine.upkeep.transfer import StreamCheck
 from kvorum_sim.world import World
 from tests.support.worlds import settled
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from kvorum.consensus import snapshots
+from kvorum.consensus.upkeep import snapshots
 from kvorum_sim.process import Bounds
 from kvorum_sim.world import World
 

@@ -2,7 +2,7 @@
 
 import asyncio
 
-from kvorum.consensus.upkeep import LOOK_S, MEBIBYTE, UNMERGED_BYTES_FREE
+from kvorum.consensus.upkeep.upkeep import LOOK_S, MEBIBYTE, UNMERGED_BYTES_FREE
 from kvorum.core.codec import encode_set
 from kvorum.core.errors import WriteStalledError
 from kvorum.core.ports import EngineFiles

@@ -8,7 +8,7 @@ from functools import partial
 import pytest
 
 from kvorum.config.settings import Settings
-from kvorum.consensus.settings import ConsensusSettings
+from kvorum.consensus.base.settings import ConsensusSettings
 from kvorum.core.algorithms import AlgorithmSettings
 from kvorum.core.codec import encode_operation, encode_set
 from kvorum.core.operations import GrantLease

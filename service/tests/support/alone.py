@@ -11,9 +11,9 @@ import structlog
 
 from kvorum.cluster.birth import Listed
 from kvorum.cluster.cluster import Cluster
+from kvorum.consensus.base.settings import ConsensusSettings, Dependencies, TimeSettings
 from kvorum.consensus.consensus import Consensus
-from kvorum.consensus.scheduler import Scheduler
-from kvorum.consensus.settings import ConsensusSettings, Dependencies, TimeSettings
+from kvorum.consensus.loop.scheduler import Scheduler
 from kvorum.core.cluster import Configuration, Member
 from kvorum.core.codec import encode_operation
 from kvorum.core.entries import EntryKind
@@ -22,7 +22,7 @@ from kvorum.core.machine import Role
 from kvorum.core.operations import AtomicCommit, Consistency, Mutation, MutationKind, bound
 from kvorum.routing.manager import RoutingManager, RoutingSettings
 from kvorum.statemachine.executor import KvStoreExecutor
-from kvorum.statemachine.expiry import DEADLINE_PREFIX, DEADLINE_PREFIX_END, EXPIRES_PREFIX, EXPIRES_PREFIX_END
+from kvorum.statemachine.expiry.expiry import DEADLINE_PREFIX, DEADLINE_PREFIX_END, EXPIRES_PREFIX, EXPIRES_PREFIX_END
 from kvorum_sim.disk import LogDisk, SimulatedLog
 from kvorum_sim.memory_engine import MemoryEngine
 from kvorum_sim.memory_staging import MemoryStaging

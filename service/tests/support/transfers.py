@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 from kvorum.core.cluster import Configuration, Member
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.snapshot import Manifest
-from kvorum.statemachine.transfer import Export, Import
+from kvorum.statemachine.upkeep.transfer import Export, Import
 from kvorum_sim.memory_engine import MemoryEngine
 
 if TYPE_CHECKING:

@@ -8,7 +8,7 @@ from kvorum.core.cluster_version import RESULTS
 from kvorum.core.errors import ErrorCode
 from kvorum.core.limits import GET_MANY_KEYS_MAX, LISTED_KEYS_MAX
 from kvorum.security.accounts import Right
-from kvorum.statemachine.ranges import RangeQuery
+from kvorum.statemachine.reads.ranges import RangeQuery
 from kvorum.thrift.adapter.call import ReadCall
 from kvorum.thrift.adapter.ranges import SMALL_REPLY_BYTES, RangeCall
 from kvorum.thrift.adapter.validation import (
@@ -28,7 +28,7 @@ from kvorum.thrift.protocol.codec import (
 if TYPE_CHECKING:
     from kvorum.core.errors import Refusal
     from kvorum.security.rights import Rights
-    from kvorum.statemachine.ranges import RangeResult
+    from kvorum.statemachine.reads.ranges import RangeResult
     from kvorum.thrift.settings import ThriftSettings
 
 _MISSING: Final = payload("Found", {"found": False})
@@ -78,7 +78,7 @@ class GetManyCall(ReadCall, method="getMany", fault=FaultTarget.GET):
         self.connection.edge.scheduler.begin(self)
 
     def proceed(self) -> None:
-        """Look the keys up, and answer; see `consensus.scheduler.Job`."""
+        """Look the keys up, and answer; see `consensus.loop.scheduler.Job`."""
         edge = self.connection.edge
         if self.reply is not None:
             return  # it was ended meanwhile, because the client's rights have changed

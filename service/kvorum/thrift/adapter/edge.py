@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
-from kvorum.consensus.scheduler import Scheduler
+from kvorum.consensus.loop.scheduler import Scheduler
 from kvorum.core.limits import WHOLE_RESPONSES_BYTES_MAX
 from kvorum.security.access import Access, Audit
 from kvorum.thrift.adapter.contenders import Contenders

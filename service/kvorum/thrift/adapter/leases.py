@@ -13,7 +13,7 @@ from kvorum.core.limits import LEASES_LISTED_MAX
 from kvorum.core.operations import GrantLease, RevokeLease
 from kvorum.core.queues import LOCKS, PLACE_BYTES_MAX, place_key, place_of
 from kvorum.security.accounts import Right
-from kvorum.statemachine.ranges import RangeQuery
+from kvorum.statemachine.reads.ranges import RangeQuery
 from kvorum.thrift.adapter.call import Call, ReadCall, WriteCall
 from kvorum.thrift.adapter.long_writes import LongWriteCall
 from kvorum.thrift.adapter.permissions import ForAdministrators, ForWriters, forbidden_end, foreign_lease
@@ -42,7 +42,7 @@ if TYPE_CHECKING:
     from kvorum.thrift.adapter.long_writes import Steps
 
 FIRST_SLICES_MAX: Final = 4
-"""Of the look at a queue: enough to leave a gap (`statemachine.gaps`) where the earlier holders stood."""
+"""Of the look at a queue: enough to leave a gap (`statemachine.reads.gaps`) where the earlier holders stood."""
 
 
 class GrantLeaseCall(ForWriters, WriteCall, method="grantLease"):
@@ -161,7 +161,7 @@ class ListLeasesCall(ForAdministrators, ReadCall, method="listLeases"):
         self.connection.edge.scheduler.begin(self)
 
     def proceed(self) -> None:
-        """Look at the next ones, and answer; see `consensus.scheduler.Job`."""
+        """Look at the next ones, and answer; see `consensus.loop.scheduler.Job`."""
         found = self.connection.edge.state.leases(self.after, self.limit + 1)
         leases = [
             payload("LeaseInfo", {"lease_id": lease_id, "ttl_ms": lease.ttl_ms, "keys": lease.keys})

@@ -38,7 +38,7 @@ class LongWriteCall(WriteCall):
             self.connection.edge.scheduler.add(self)
 
     def proceed(self) -> None:
-        """Do the next step; see `consensus.scheduler.Job`."""
+        """Do the next step; see `consensus.loop.scheduler.Job`."""
         connection = self.connection
         if connection.closed:
             self.drop()

@@ -10,10 +10,10 @@ if TYPE_CHECKING:
     from kvorum.core.ids import Index
     from kvorum.core.ports import PendingRead, PendingRenewal, PendingWrite
     from kvorum.core.status import NodeReport
-    from kvorum.statemachine.access import AccessRecords
-    from kvorum.statemachine.expiry import Lease, Lifetimes
-    from kvorum.statemachine.feed import ChangeFeed
-    from kvorum.statemachine.ranges import RangeQuery, RangeResult
+    from kvorum.statemachine.expiry.expiry import Lease, Lifetimes
+    from kvorum.statemachine.reads.feed import ChangeFeed
+    from kvorum.statemachine.reads.ranges import RangeQuery, RangeResult
+    from kvorum.statemachine.rows.access import AccessRecords
 
 
 class Routing(Protocol):

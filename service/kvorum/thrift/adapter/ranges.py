@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, Final
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.limits import WHOLE_RESPONSE_BYTES_MAX
 from kvorum.security.accounts import Right
-from kvorum.statemachine.ranges import RangeQuery, keys_of
+from kvorum.statemachine.reads.ranges import RangeQuery, keys_of
 from kvorum.thrift.adapter.call import ReadCall
 from kvorum.thrift.adapter.points import check_family_exists, with_version
 from kvorum.thrift.adapter.validation import check_version, checked_family
@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
     from kvorum.core.ids import Index
     from kvorum.security.rights import Rights
-    from kvorum.statemachine.ranges import RangeResult
+    from kvorum.statemachine.reads.ranges import RangeResult
     from kvorum.thrift.adapter.call import Owner
     from kvorum.thrift.protocol.codec import Request
     from kvorum.thrift.rules import Method
@@ -246,7 +246,7 @@ class RangeCall(ReadCall, method="getRange", fault=FaultTarget.RANGE):
                 edge.scheduler.add(self)
 
     def proceed(self) -> None:
-        """See `consensus.scheduler.Job`."""
+        """See `consensus.loop.scheduler.Job`."""
         if self.reply is not None:
             self._give_back()
             return  # it was ended meanwhile, because the client's rights have changed

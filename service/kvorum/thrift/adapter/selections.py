@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
     from kvorum.core.errors import Refusal
     from kvorum.core.ids import Index
-    from kvorum.statemachine.feed import ChangeFeed, Commits, Located, WatchedRange
+    from kvorum.statemachine.reads.feed import ChangeFeed, Commits, Located, WatchedRange
 
     class Watcher(Protocol):
         """What others need of a watch call."""

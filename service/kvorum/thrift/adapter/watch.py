@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
     from kvorum.core.ids import Index
     from kvorum.security.rights import Rights
-    from kvorum.statemachine.feed import Commits, Located
+    from kvorum.statemachine.reads.feed import Commits, Located
     from kvorum.thrift.adapter.call import Owner
     from kvorum.thrift.adapter.selections import Selection
     from kvorum.thrift.rules import Method
@@ -160,7 +160,7 @@ class WatchCall(ReadCall, method="watch"):
         self.steps = self._follow()
 
     def proceed(self) -> None:
-        """See `consensus.scheduler.Job`."""
+        """See `consensus.loop.scheduler.Job`."""
         try:
             pause_s = next(self.steps, None) if self.reply is None else None
             if pause_s is not None and self.reply is None:

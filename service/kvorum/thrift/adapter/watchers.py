@@ -10,8 +10,8 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum.core.errors import ErrorCode, Refusal
-from kvorum.statemachine.feed import Commits
-from kvorum.statemachine.layout import KIND_CLEAR, KIND_DELETE, KIND_EXPIRED, KIND_SET
+from kvorum.statemachine.reads.feed import Commits
+from kvorum.statemachine.rows.layout import KIND_CLEAR, KIND_DELETE, KIND_EXPIRED, KIND_SET
 from kvorum.thrift.adapter.selections import Selections
 from kvorum.thrift.budget import Budget
 from kvorum.thrift.protocol.replies import encode_event
@@ -20,9 +20,9 @@ from kvorum.thrift.rules import DEFECT
 if TYPE_CHECKING:
     from collections.abc import Callable, Iterator
 
-    from kvorum.consensus.scheduler import Scheduler
+    from kvorum.consensus.loop.scheduler import Scheduler
     from kvorum.core.ids import Index
-    from kvorum.statemachine.feed import Located
+    from kvorum.statemachine.reads.feed import Located
     from kvorum.thrift.adapter.ports import AppliedState, Routing
     from kvorum.thrift.adapter.selections import Selection, Watcher
 

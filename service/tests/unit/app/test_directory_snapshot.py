@@ -15,7 +15,7 @@ from kvorum.core.errors import StartupError, StorageFailedError
 from kvorum.core.operations import Mutation, MutationKind
 from kvorum.restore.directory_snapshot import directory_snapshot
 from kvorum.statemachine.executor import KvStoreExecutor
-from kvorum.statemachine.transfer import Import
+from kvorum.statemachine.upkeep.transfer import Import
 from kvorum.storage.data_directory import DataDirectory
 from kvorum.storage.rocksdict_engine import RocksdictEngine
 from kvorum.storage.wal.recovery import recover

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING
 
 from kvorum.app import hashing
 from kvorum.app.hashing import ASKED_MAX, StateHasher
-from kvorum.consensus.applier import Applier
-from kvorum.consensus.scheduler import Scheduler
+from kvorum.consensus.base.applier import Applier
+from kvorum.consensus.loop.scheduler import Scheduler
 from kvorum.statemachine.executor import KvStoreExecutor
 from kvorum_sim.memory_engine import MemoryEngine
 

@@ -7,7 +7,7 @@ import pytest
 
 from kvorum.app.headroom import Headroom
 from kvorum.config.settings import Database, Quota, Settings, Wal
-from kvorum.consensus.frames import Report, decode_report, encode_report
+from kvorum.consensus.base.frames import Report, decode_report, encode_report
 from kvorum.core.ports import EngineFiles
 from kvorum.core.space import Fullness, writable_bytes
 

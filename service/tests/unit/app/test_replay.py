@@ -30,8 +30,8 @@ from kvorum.core.operations import AccessChange, AtomicCommit, GrantLease, Mutat
 from kvorum.core.snapshot import Manifest
 from kvorum.restore import replay
 from kvorum.statemachine.executor import KvStoreExecutor
-from kvorum.statemachine.layout import ORIGIN_KEY, RESTORED_KEY
-from kvorum.statemachine.transfer import Export, Import
+from kvorum.statemachine.rows.layout import ORIGIN_KEY, RESTORED_KEY
+from kvorum.statemachine.upkeep.transfer import Export, Import
 from kvorum.storage.data_directory import DataDirectory
 from kvorum.storage.engines import open_engine
 from kvorum_client.tuples import pack

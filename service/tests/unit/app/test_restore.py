@@ -16,8 +16,8 @@ from kvorum.core.operations import Mutation, MutationKind
 from kvorum.core.snapshot import Manifest
 from kvorum.restore.new_cluster import restore
 from kvorum.statemachine.executor import KvStoreExecutor
-from kvorum.statemachine.layout import STATE_KEY, pack_state
-from kvorum.statemachine.transfer import Export
+from kvorum.statemachine.rows.layout import STATE_KEY, pack_state
+from kvorum.statemachine.upkeep.transfer import Export
 from kvorum.storage.data_directory import DataDirectory
 from kvorum.storage.rocksdict_engine import RocksdictEngine
 from kvorum.storage.wal.recovery import recover

@@ -20,7 +20,7 @@ from kvorum.cli.snapshot_save import SaveCommand
 from kvorum.restore.new_cluster import begin_life, whole
 from kvorum.restore.replay import Replay
 from kvorum.statemachine.executor import KvStoreExecutor
-from kvorum.statemachine.transfer import Import
+from kvorum.statemachine.upkeep.transfer import Import
 from kvorum_sim.memory_engine import MemoryEngine
 from tests.unit.backup.world import MEMBERS, PLACE, Cluster, World
 

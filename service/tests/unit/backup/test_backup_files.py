@@ -23,8 +23,8 @@ from kvorum.config.moment import read_duration
 from kvorum.restore import proof
 from kvorum.restore.directory_snapshot import directory_snapshot
 from kvorum.statemachine.executor import KvStoreExecutor
-from kvorum.statemachine.layout import CURRENT, HISTORY
-from kvorum.statemachine.transfer import Import
+from kvorum.statemachine.rows.layout import CURRENT, HISTORY
+from kvorum.statemachine.upkeep.transfer import Import
 from kvorum_sim.memory_engine import MemoryEngine
 from tests.support.snapshot_command import run
 

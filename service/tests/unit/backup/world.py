@@ -19,7 +19,7 @@ from kvorum.core.operations import AccessChange, AtomicCommit, Mutation, Mutatio
 from kvorum.core.snapshot import Manifest
 from kvorum.security.accounts import LAST_BACKUP
 from kvorum.statemachine.executor import KvStoreExecutor
-from kvorum.statemachine.transfer import Export, Import
+from kvorum.statemachine.upkeep.transfer import Export, Import
 from kvorum_sim.memory_engine import MemoryEngine
 
 MEMBERS = Configuration.of([Member(0, "node:1", "node:2", incarnation=7)])

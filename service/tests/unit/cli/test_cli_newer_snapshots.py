@@ -16,7 +16,7 @@ from kvorum.core.cluster import Configuration, Member
 from kvorum.core.cluster_version import NEWEST, encode_version
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.snapshot import ChunkKind, Manifest, encode_chunk
-from kvorum.statemachine.layout import CLUSTER_VERSION_KEY, FORMAT_KEY, FORMATS_READ, STATE_KEY
+from kvorum.statemachine.rows.layout import CLUSTER_VERSION_KEY, FORMAT_KEY, FORMATS_READ, STATE_KEY
 
 MEMBERS = Entry.create(1, 1, EntryKind.CONFIGURATION, 0, Configuration.of([Member(0, "a:9090", "a:7090")]).encode())
 MANIFEST = Manifest(b"c" * 16, 77, 3, 1_700_000_000_000, MEMBERS).encode()

@@ -16,7 +16,7 @@ from kvorum.core.cluster import Configuration, Member
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.snapshot import Manifest
 from kvorum.statemachine.executor import KvStoreExecutor
-from kvorum.statemachine.transfer import Export
+from kvorum.statemachine.upkeep.transfer import Export
 from kvorum_sim.memory_engine import MemoryEngine
 
 if TYPE_CHECKING:

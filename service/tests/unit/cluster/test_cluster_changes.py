@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from kvorum.cluster.changes import Action, Change, Facts, plan
-from kvorum.consensus import frames
+from kvorum.consensus.base import frames
 from kvorum.core.cluster import Configuration, Member
 from kvorum.core.errors import RemoteError
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from kvorum.consensus.applier import FLUSH_ENTRIES, FLUSH_S, SPACE_RETRY_S, STALL_RETRY_S, Applier
+from kvorum.consensus.base.applier import FLUSH_ENTRIES, FLUSH_S, SPACE_RETRY_S, STALL_RETRY_S, Applier
 from kvorum.core.entries import Entry, EntryBatch, EntryKind
 from kvorum.core.errors import OutOfSpaceError, WriteStalledError
 from kvorum.core.operations import APPLIED

@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 import structlog
 
-from kvorum.consensus.versions import Versions
+from kvorum.consensus.upkeep.versions import Versions
 from kvorum.core.cluster import Configuration, Member
 from kvorum.core.cluster_version import BASE, NEWEST, decode_version
 from kvorum.core.entries import EntryKind

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvorum.consensus.commit_times import CommitTimes
+from kvorum.consensus.driver.commit_times import CommitTimes
 
 
 def test_commit_times_counts_each_batch_once() -> None:

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from kvorum.consensus import frames
+from kvorum.consensus.base import frames
 from kvorum.core.cluster import Configuration, Member
 from kvorum.core.errors import ErrorCode, Refusal, RemoteError
 from kvorum.core.limits import MEMBERS_CEILING

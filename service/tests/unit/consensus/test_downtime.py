@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.consensus.settings import RetentionSettings, TimeSettings
+from kvorum.consensus.base.settings import RetentionSettings, TimeSettings
 from kvorum.core.codec import encode_operation, identified
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.operations import AtomicCommit, Consistency, GrantLease, Mutation, MutationKind, bound

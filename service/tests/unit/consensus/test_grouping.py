@@ -11,7 +11,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from kvorum.consensus.grouping import GROUP_ENOUGH, LINGER_S, SKIPPED_MAX, Grouping
+from kvorum.consensus.requests.grouping import GROUP_ENOUGH, LINGER_S, SKIPPED_MAX, Grouping
 
 
 async def test_the_wait_ends_when_most_clients_have_written_again():

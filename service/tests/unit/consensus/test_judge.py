@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from kvorum.consensus import frames
-from kvorum.consensus.judge import HEALTHY, Facts, Judge, Vitals
+from kvorum.consensus.base import frames
+from kvorum.consensus.sickness.judge import HEALTHY, Facts, Judge, Vitals
 from kvorum.core.errors import RemoteError
 from kvorum.core.status import Sickness
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from kvorum.consensus.compaction import FOLLOWER_MARGINS, STREAM_BYTES_FACTOR, LogCutter
+from kvorum.consensus.upkeep.compaction import FOLLOWER_MARGINS, STREAM_BYTES_FACTOR, LogCutter
 from kvorum.core.machine import LogCut, Role
 
 if TYPE_CHECKING:

@@ -7,8 +7,8 @@ import random
 
 import pytest
 
-from kvorum.consensus import frames
-from kvorum.consensus.snapshots import SAVES_MAX
+from kvorum.consensus.base import frames
+from kvorum.consensus.upkeep.snapshots import SAVES_MAX
 from kvorum.core.cluster import Configuration, Member
 from kvorum.core.codec import TAG_BYTES, encode_operation, encode_set
 from kvorum.core.entries import Entry, EntryKind, HardState
@@ -17,7 +17,7 @@ from kvorum.core.machine import Role
 from kvorum.core.operations import AtomicCommit, Mutation, MutationKind
 from kvorum.core.snapshot import Manifest
 from kvorum.statemachine.executor import KvStoreExecutor
-from kvorum.statemachine.layout import STATE_KEY, pack_state
+from kvorum.statemachine.rows.layout import STATE_KEY, pack_state
 from kvorum_sim.disk import LogDisk, SimulatedLog
 from kvorum_sim.memory_engine import MemoryEngine
 from tests.support.alone import SlowLoop, build, open_log, start

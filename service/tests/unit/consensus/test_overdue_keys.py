@@ -12,9 +12,9 @@ from kvorum.core.errors import ErrorCode, RequestRefusedError
 from kvorum.core.expiry import Expiry
 from kvorum.core.limits import KEY_BYTES_MAX
 from kvorum.core.operations import Applied, AtomicCommit, GrantLease, KeyRange, Mutation, MutationKind, bound
-from kvorum.statemachine import expiry, former
 from kvorum.statemachine.executor import KvStoreExecutor
-from kvorum.statemachine.ranges import RangeQuery
+from kvorum.statemachine.expiry import expiry, former
+from kvorum.statemachine.reads.ranges import RangeQuery
 from kvorum_sim.memory_engine import MemoryEngine
 from tests.support.alone import EMBEDDED, Node, Waiter, put
 

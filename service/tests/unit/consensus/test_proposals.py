@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from kvorum.consensus import frames
-from kvorum.consensus.grouping import GROUP_FROM
-from kvorum.consensus.proposals import Proposals
+from kvorum.consensus.base import frames
+from kvorum.consensus.requests.grouping import GROUP_FROM
+from kvorum.consensus.requests.proposals import Proposals
 from kvorum.core.cluster import Member
 from kvorum.core.codec import TAG_BYTES, encode_delete, encode_operation, encode_set, identified
 from kvorum.core.entries import HEADER_BYTES, Entry, EntryKind

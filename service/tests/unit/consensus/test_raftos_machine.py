@@ -22,7 +22,7 @@ MEMBERS = Configuration.of(Member(i, f"client:{i}", f"peer:{i}") for i in range(
 
 
 def create_machine(*arguments, **options):
-    return import_module("kvorum.consensus.raftos_machine").create_machine(*arguments, **options)
+    return import_module("kvorum.consensus.driver.raftos_machine").create_machine(*arguments, **options)
 
 
 class World:

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from kvorum.consensus import frames
-from kvorum.consensus.reads import Reads
+from kvorum.consensus.base import frames
+from kvorum.consensus.requests.reads import Reads
 from kvorum.core.errors import ErrorCode, Refusal
 
 if TYPE_CHECKING:

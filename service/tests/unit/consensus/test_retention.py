@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.consensus.retention import LOOK_S, SAMPLES_PER_WINDOW, Retention
-from kvorum.consensus.settings import RetentionSettings
+from kvorum.consensus.base.settings import RetentionSettings
+from kvorum.consensus.upkeep.retention import LOOK_S, SAMPLES_PER_WINDOW, Retention
 from kvorum.core.codec import TAG, encode_set, identified
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.maintenance import Maintenance

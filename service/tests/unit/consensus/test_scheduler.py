@@ -7,7 +7,7 @@ from collections import deque
 
 import pytest
 
-from kvorum.consensus.scheduler import SLICE_S, STEPS_MAX, Scheduler
+from kvorum.consensus.loop.scheduler import SLICE_S, STEPS_MAX, Scheduler
 from tests.support.seeds import clock_start
 
 STEP_S = SLICE_S / 10

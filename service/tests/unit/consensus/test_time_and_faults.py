@@ -8,14 +8,14 @@ import time
 import pytest
 
 import kvorum
-from kvorum.consensus.settings import RetentionSettings
-from kvorum.consensus.standing import Silence
+from kvorum.consensus.base.settings import RetentionSettings
+from kvorum.consensus.base.standing import Silence
 from kvorum.core.codec import encode_operation
 from kvorum.core.errors import ErrorCode
 from kvorum.core.operations import Consistency, GrantLease
 from kvorum.embedded.node import open_embedded
 from kvorum.restore.new_cluster import _date_clock
-from kvorum.statemachine.expiry import Lifetimes
+from kvorum.statemachine.expiry.expiry import Lifetimes
 from tests.support.alone import EMBEDDED, Node, Waiter, put
 
 HOUR_MS = 3_600_000
@@ -122,7 +122,7 @@ def test_walk_through_deadlines_takes_a_small_share_of_the_time(monkeypatch):
         node.loop.now += 0.05
         return 0, None
 
-    monkeypatch.setattr("kvorum.consensus.stale_deadlines.look_for_stale", slow_look)
+    monkeypatch.setattr("kvorum.consensus.expiry.stale_deadlines.look_for_stale", slow_look)
     end = node.loop.now + 12
     while node.loop.now < end:
         node.bind(b"k", ttl_ms=HOUR_MS)
@@ -132,7 +132,7 @@ def test_walk_through_deadlines_takes_a_small_share_of_the_time(monkeypatch):
 
 def test_restore_counts_nothing_for_keys_that_are_written_after_it(monkeypatch):
     """At cluster version 5, from a snapshot in which all keys with a time to live had ended."""
-    monkeypatch.setattr("kvorum.consensus.versions.Versions._bound", lambda *_: (5, ""))
+    monkeypatch.setattr("kvorum.consensus.upkeep.versions.Versions._bound", lambda *_: (5, ""))
     node = Node()
     node.bind(b"old", ttl_ms=1000)
     node.run(3)
@@ -175,7 +175,7 @@ def test_sweep_that_meets_a_full_disk_goes_on_when_there_is_space(closing):
 
 def test_file_opens_only_when_its_backlog_has_ended(tmp_path, monkeypatch):
     """However long that takes: the first call then has its whole timeout."""
-    monkeypatch.setattr("kvorum.statemachine.expiry.DUE_KEYS_MAX", 1)
+    monkeypatch.setattr("kvorum.statemachine.expiry.expiry.DUE_KEYS_MAX", 1)
     with kvorum.connect(f"file:{tmp_path}") as db:
         db.run(lambda tr: [tr.set(number, 1, ttl=3600) for number in range(320)])
     real_ns = time.time_ns

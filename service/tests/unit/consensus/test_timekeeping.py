@@ -6,8 +6,8 @@ from itertools import pairwise
 
 import pytest
 
-from kvorum.consensus import frames
-from kvorum.consensus.renewals import WAITING_MAX
+from kvorum.consensus.base import frames
+from kvorum.consensus.requests.renewals import WAITING_MAX
 from kvorum.core.codec import encode_operation, encode_set
 from kvorum.core.entries import EntryKind
 from kvorum.core.errors import ErrorCode, RemoteError

@@ -7,9 +7,9 @@ import time
 
 import pytest
 
-from kvorum.consensus import upkeep
-from kvorum.consensus.settings import RetentionSettings
-from kvorum.consensus.upkeep import Upkeep
+from kvorum.consensus.base.settings import RetentionSettings
+from kvorum.consensus.upkeep import upkeep
+from kvorum.consensus.upkeep.upkeep import Upkeep
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.maintenance import Maintenance
 from kvorum.core.operations import Mutation, MutationKind

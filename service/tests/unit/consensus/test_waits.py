@@ -4,8 +4,8 @@ from itertools import cycle
 
 import pytest
 
-from kvorum.consensus.ticker import TICK_S
-from kvorum.consensus.waits import Meter, Sample
+from kvorum.consensus.loop.ticker import TICK_S
+from kvorum.consensus.sickness.waits import Meter, Sample
 
 
 def reasons(seconds, *, late_s=(0,), cpu=0.0, store=0.0, sync_s=(), commits=True, stalled=False, trips_s=()):

@@ -9,11 +9,11 @@ import pytest
 import structlog
 from structlog.testing import capture_logs
 
-from kvorum.consensus import frames
-from kvorum.consensus.wall_clocks import KEPT_S, WallClocks
+from kvorum.consensus.base import frames
+from kvorum.consensus.expiry.wall_clocks import KEPT_S, WallClocks
 from kvorum.core.cluster_version import DOWNTIME
 from kvorum.core.errors import RemoteError
-from kvorum.statemachine.ages import MARKS_MAX, SPAN_MS, Ages
+from kvorum.statemachine.rows.ages import MARKS_MAX, SPAN_MS, Ages
 
 NOON = 1_800_000_000_000
 HOUR = 3_600_000

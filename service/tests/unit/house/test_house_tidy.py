@@ -69,11 +69,11 @@ MAY_CREATE_TASKS: frozenset[str] = frozenset(
         # One task per handshake, limited in number and time; it handles whatever the other side causes.
         "service/kvorum/security/handshakes.py",
         # Awaited by whoever starts it or kept until it ends; what it raises ends the process.
-        "service/kvorum/consensus/tasks.py",
+        "service/kvorum/consensus/loop/tasks.py",
         # Made by that module's `create_task`.
         "service/kvorum/restore/at_startup.py",
         "service/kvorum/consensus/consensus.py",
-        "service/kvorum/consensus/snapshots.py",
+        "service/kvorum/consensus/upkeep/snapshots.py",
         "service/kvorum/cluster/cluster.py",
         "service/kvorum/cluster/membership.py",
         # One task from `start` to `stop`; what it raises ends the process.

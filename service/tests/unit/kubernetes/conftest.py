@@ -13,8 +13,8 @@ from kvorum.cluster.changes import Outcome
 from kvorum.cluster.cluster import Cluster
 from kvorum.config.pod import Pod
 from kvorum.config.settings import Discovery, Settings
-from kvorum.consensus.contacts import Contacts
-from kvorum.consensus.frames import Report
+from kvorum.consensus.base.contacts import Contacts
+from kvorum.consensus.base.frames import Report
 from kvorum.core.cluster import Configuration
 from kvorum.core.machine import Role
 from kvorum.core.ports import Greeting

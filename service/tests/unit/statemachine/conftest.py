@@ -12,8 +12,8 @@ from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.expiry import Expiry
 from kvorum.core.operations import AtomicCommit, Mutation, MutationKind
 from kvorum.statemachine.executor import KvStoreExecutor
-from kvorum.statemachine.layout import STATE_KEY, pack_state
-from kvorum.statemachine.ranges import RangeQuery
+from kvorum.statemachine.reads.ranges import RangeQuery
+from kvorum.statemachine.rows.layout import STATE_KEY, pack_state
 from kvorum_sim.memory_engine import MemoryEngine
 
 if TYPE_CHECKING:
@@ -21,8 +21,8 @@ if TYPE_CHECKING:
 
     from kvorum.core.errors import Refusal
     from kvorum.core.operations import Applied, WriteOperation
-    from kvorum.statemachine.journal import JournalBounds
-    from kvorum.statemachine.ranges import RangeResult
+    from kvorum.statemachine.reads.ranges import RangeResult
+    from kvorum.statemachine.sessions.journal import JournalBounds
 
 NOOP = "noop"
 RISE = "rise"

@@ -9,8 +9,8 @@ from kvorum.core.codec import TAG, encode_operation, identified
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.maintenance import Maintenance
 from kvorum.core.operations import AtomicCommit, Mutation, MutationKind
-from kvorum.statemachine.journal import session_content
-from kvorum.statemachine.sessions import SESSIONS_MAX
+from kvorum.statemachine.sessions.journal import session_content
+from kvorum.statemachine.sessions.sessions import SESSIONS_MAX
 
 A, B, C, D = (bytes((letter,)) * 16 for letter in b"abcd")
 SET = Mutation(MutationKind.SET, b"", b"k", b"v")

@@ -8,7 +8,7 @@ from kvorum.core.cluster_version import ACCESS_CONTROL, BASE
 from kvorum.core.codec import decode_operation, encode_operation, operation_flaw
 from kvorum.core.errors import ErrorCode
 from kvorum.core.operations import AccessChange, GrantLease, RevokeLease
-from kvorum.statemachine import access
+from kvorum.statemachine.rows import access
 
 
 @pytest.fixture

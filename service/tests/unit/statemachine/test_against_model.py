@@ -18,7 +18,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from kvorum.core.operations import APPLIED, AtomicCommit, Mutation, MutationKind
-from kvorum.statemachine.sweep import sweep
+from kvorum.statemachine.upkeep.sweep import sweep
 from tests.support.store_model import (
     BOUNDS,
     CUTS,

@@ -19,7 +19,14 @@ from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.errors import ErrorCode, LocalError, StartupError, WriteStalledError
 from kvorum.core.operations import APPLIED, AccessChange, AtomicCommit, KeyRange, Mutation, MutationKind
 from kvorum.statemachine.executor import KvStoreExecutor
-from kvorum.statemachine.layout import CHANGES, FORMAT_KEY, HISTORY, INLINE_VALUE_BYTES_MAX, STATE_KEY, VERSION_LIMIT
+from kvorum.statemachine.rows.layout import (
+    CHANGES,
+    FORMAT_KEY,
+    HISTORY,
+    INLINE_VALUE_BYTES_MAX,
+    STATE_KEY,
+    VERSION_LIMIT,
+)
 from kvorum_sim.memory_engine import MemoryEngine
 
 

@@ -18,7 +18,9 @@ from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.errors import ErrorCode
 from kvorum.core.operations import SORTED_AT_ONCE, KeyRange, merged
 from kvorum.core.steps import finished
-from kvorum.statemachine import conflicts, families, recent
+from kvorum.statemachine.commits import conflicts
+from kvorum.statemachine.reads import recent
+from kvorum.statemachine.rows import families
 from kvorum_sim.memory_engine import MemoryEngine
 
 

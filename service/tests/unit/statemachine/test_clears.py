@@ -13,9 +13,9 @@ from kvorum.core.codec import encode_operation, only_deletes
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.maintenance import Maintenance
 from kvorum.core.operations import Mutation, MutationKind
-from kvorum.statemachine.clearing import GARBAGE_PASSED_MAX, TOMBSTONES_MAX, TOMBSTONES_OF_COMMIT_MAX, Spans
-from kvorum.statemachine.clears import CLEARS_MAX
-from kvorum.statemachine.layout import (
+from kvorum.statemachine.commits.clearing import GARBAGE_PASSED_MAX, TOMBSTONES_MAX, TOMBSTONES_OF_COMMIT_MAX, Spans
+from kvorum.statemachine.reads.clears import CLEARS_MAX
+from kvorum.statemachine.rows.layout import (
     CHANGES,
     CHANGES_END,
     CURRENT,
@@ -26,7 +26,7 @@ from kvorum.statemachine.layout import (
     ROW_HEAD_BYTES,
     read_changes,
 )
-from kvorum.statemachine.sweep import sweep
+from kvorum.statemachine.upkeep.sweep import sweep
 from kvorum_sim.memory_engine import MemoryEngine
 
 
@@ -121,7 +121,7 @@ def test_large_clear_looks_at_few_rows_and_so_does_the_next_one(store):
 
 def test_tombstones_that_only_wait_for_the_sweep_are_passed_over_once(store, monkeypatch):
     """They must not decide, for replicas differ in them; and a clear that is repeated must not pay for them again."""
-    monkeypatch.setattr("kvorum.statemachine.clearing.JUMPING_PARTS_MAX", 0)
+    monkeypatch.setattr("kvorum.statemachine.commits.clearing.JUMPING_PARTS_MAX", 0)
     fill(store, 2 * GARBAGE_PASSED_MAX)
     store.one(store.commit(0, *[store.delete(b"k%06d" % number) for number in range(2 * GARBAGE_PASSED_MAX)]))
     index = store.executor.applied_index + 1
@@ -149,7 +149,7 @@ def test_overlapping_clears_of_one_commit_look_at_each_row_once(store):
 
 def test_live_clears_have_a_bound_that_ends_with_the_watermark(store, monkeypatch):
     """The refusal says what to do, and changes nothing."""
-    monkeypatch.setattr("kvorum.statemachine.clearing.TOMBSTONES_MAX", 0)
+    monkeypatch.setattr("kvorum.statemachine.commits.clearing.TOMBSTONES_MAX", 0)
     for number in range(CLEARS_MAX):
         key = b"%04d" % number
         store.one(store.commit(0, store.set(key, b"v")))
@@ -167,7 +167,7 @@ def test_live_clears_have_a_bound_that_ends_with_the_watermark(store, monkeypatc
 
 def test_work_of_a_commit_has_a_bound_over_all_its_clears(store, monkeypatch):
     """Many clears of few keys each go over to the other kind once they are as much as the largest commit of deletes."""
-    monkeypatch.setattr("kvorum.statemachine.clearing.TOMBSTONES_OF_COMMIT_MAX", 10)
+    monkeypatch.setattr("kvorum.statemachine.commits.clearing.TOMBSTONES_OF_COMMIT_MAX", 10)
     fill(store, 40)
     store.one(store.commit(0, *[clear(b"k%05d" % tens, b"k%05d" % (tens + 1)) for tens in range(4)]))
     kinds = changed(store)
@@ -235,7 +235,7 @@ def test_long_keys_of_all_clears_have_a_bound_in_bytes(store):
 
 def test_garbage_decides_nothing_after_the_bound_of_a_commit(make_store, monkeypatch):
     """One replica has swept an old tombstone and the other has not; both must clear its range in the same way."""
-    monkeypatch.setattr("kvorum.statemachine.clearing.TOMBSTONES_OF_COMMIT_MAX", 2)
+    monkeypatch.setattr("kvorum.statemachine.commits.clearing.TOMBSTONES_OF_COMMIT_MAX", 2)
     hashes = set()
     for sweeps in (False, True):
         store = make_store()

@@ -18,11 +18,11 @@ from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.maintenance import Maintenance
 from kvorum.core.operations import ATOMIC_KINDS, AtomicCommit, KeyRange, Mutation, MutationKind
 from kvorum.core.snapshot import Manifest
-from kvorum.statemachine import clearing
-from kvorum.statemachine import sweep as sweeping
-from kvorum.statemachine.atomic import ATOMIC_NAMES
-from kvorum.statemachine.sweep import sweep, sweep_clears
-from kvorum.statemachine.transfer import Export, Import
+from kvorum.statemachine.commits import clearing
+from kvorum.statemachine.commits.atomic import ATOMIC_NAMES
+from kvorum.statemachine.upkeep import sweep as sweeping
+from kvorum.statemachine.upkeep.sweep import sweep, sweep_clears
+from kvorum.statemachine.upkeep.transfer import Export, Import
 from kvorum_idl.values import combined
 from kvorum_sim.memory_engine import MemoryEngine
 

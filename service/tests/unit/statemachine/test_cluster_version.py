@@ -9,9 +9,9 @@ from kvorum.core.cluster_version import BASE, BOUNDED_WORK, NEWEST, encode_versi
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.errors import LocalError, RemoteError, StartupError
 from kvorum.core.snapshot import Manifest
-from kvorum.statemachine.group import ApplyGroup
-from kvorum.statemachine.layout import CLUSTER_VERSION_KEY, FORMAT_2, FORMAT_3, FORMAT_KEY
-from kvorum.statemachine.transfer import Export, Import
+from kvorum.statemachine.commits.group import ApplyGroup
+from kvorum.statemachine.rows.layout import CLUSTER_VERSION_KEY, FORMAT_2, FORMAT_3, FORMAT_KEY
+from kvorum.statemachine.upkeep.transfer import Export, Import
 from kvorum_sim.memory_engine import MemoryEngine
 
 

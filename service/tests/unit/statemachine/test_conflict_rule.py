@@ -8,7 +8,7 @@ import pytest
 
 from kvorum.core.errors import ErrorCode
 from kvorum.core.operations import APPLIED, KeyRange
-from kvorum.statemachine.group import ApplyGroup
+from kvorum.statemachine.commits.group import ApplyGroup
 
 SAME_GROUP = [False, True]
 """Whether the commit shares its group with the writes before it: the overlay must say what the store would."""

@@ -15,10 +15,11 @@ from kvorum.core.expiry import CLOCK_STEP_MS, Expiry
 from kvorum.core.limits import TTL_MS_MAX
 from kvorum.core.operations import AtomicCommit, GrantLease, Mutation, MutationKind, RevokeLease, bound
 from kvorum.core.snapshot import Manifest
-from kvorum.statemachine import clearing, expiry
-from kvorum.statemachine.layout import CHANGES, CHANGES_END, KIND_EXPIRED
-from kvorum.statemachine.sweep import sweep
-from kvorum.statemachine.transfer import Export, Import
+from kvorum.statemachine.commits import clearing
+from kvorum.statemachine.expiry import expiry
+from kvorum.statemachine.rows.layout import CHANGES, CHANGES_END, KIND_EXPIRED
+from kvorum.statemachine.upkeep.sweep import sweep
+from kvorum.statemachine.upkeep.transfer import Export, Import
 from kvorum_sim.memory_engine import MemoryEngine
 
 KINDS = (MutationKind.SET, MutationKind.VERSIONSTAMPED_KEY, MutationKind.VERSIONSTAMPED_VALUE)

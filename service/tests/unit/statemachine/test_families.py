@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.statemachine.families import FAMILIES_MAX, family_entry
+from kvorum.statemachine.rows.families import FAMILIES_MAX, family_entry
 
 
 def test_default_family_exists_from_the_start(store):

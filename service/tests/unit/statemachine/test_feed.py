@@ -11,12 +11,12 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from kvorum.statemachine import feed
-from kvorum.statemachine.changes import put_changes
-from kvorum.statemachine.feed import Commits
-from kvorum.statemachine.layout import HISTORY_DEFAULT, KIND_SET, change_record, clear_record, pack_u32
-from kvorum.statemachine.recent import FRESH_ROWS_MAX
-from kvorum.statemachine.sweep import sweep
+from kvorum.statemachine.reads import feed
+from kvorum.statemachine.reads.feed import Commits
+from kvorum.statemachine.reads.recent import FRESH_ROWS_MAX
+from kvorum.statemachine.rows.changes import put_changes
+from kvorum.statemachine.rows.layout import HISTORY_DEFAULT, KIND_SET, change_record, clear_record, pack_u32
+from kvorum.statemachine.upkeep.sweep import sweep
 from tests.support.store_model import BOUNDS, CUTS, FAMILIES, LOGS, Model, apply_in_groups
 
 RANGES = st.lists(

@@ -8,7 +8,7 @@ import pytest
 
 from kvorum.core.codec import IDENTITY, encode_operation, identified, operation_flaw, passes_quota
 from kvorum.core.operations import APPLIED, Applied, Fence
-from kvorum.statemachine.journal import JournalBounds
+from kvorum.statemachine.sessions.journal import JournalBounds
 from kvorum_idl.values import FENCED_MAX
 from tests.unit.statemachine.session_model import SET, A, B, identified_entry, maintenance_entry, sessions_of
 

@@ -18,11 +18,14 @@ from kvorum.core.errors import WriteStalledError
 from kvorum.core.maintenance import Maintenance
 from kvorum.core.operations import GrantLease, Mutation, MutationKind, RevokeLease, bound
 from kvorum.core.snapshot import Manifest
-from kvorum.statemachine import clearing, executor, gaps, ranges, sweep, transfer
-from kvorum.statemachine.layout import CURRENT, FLAG_TOMBSTONE, HISTORY
-from kvorum.statemachine.ranges import RangeQuery
-from kvorum.statemachine.retained import retained_rows
-from kvorum.statemachine.transfer import Export, Import
+from kvorum.statemachine import executor
+from kvorum.statemachine.commits import clearing
+from kvorum.statemachine.reads import gaps, ranges
+from kvorum.statemachine.reads.ranges import RangeQuery
+from kvorum.statemachine.rows.layout import CURRENT, FLAG_TOMBSTONE, HISTORY
+from kvorum.statemachine.upkeep import sweep, transfer
+from kvorum.statemachine.upkeep.retained import retained_rows
+from kvorum.statemachine.upkeep.transfer import Export, Import
 from kvorum.storage.rocksdict_engine import RocksdictEngine
 from kvorum_sim.memory_engine import MemoryEngine
 

@@ -9,8 +9,8 @@ import pytest
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.maintenance import Maintenance
 from kvorum.core.operations import KeyRange
-from kvorum.statemachine.layout import CHANGES, CHANGES_END, HISTORY, STATE_KEY, history_version
-from kvorum.statemachine.sweep import STEP_ROWS, sweep
+from kvorum.statemachine.rows.layout import CHANGES, CHANGES_END, HISTORY, STATE_KEY, history_version
+from kvorum.statemachine.upkeep.sweep import STEP_ROWS, sweep
 from kvorum_sim.memory_engine import MemoryEngine
 
 
@@ -207,7 +207,7 @@ class UncompactedEngine(MemoryEngine):
 @pytest.mark.parametrize("key_rows", [0, 16], ids=["along the changes", "over all keys"])
 def test_no_slice_steps_over_more_removed_rows_than_about_two_slices(make_store, monkeypatch, key_rows):
     """A key that has lost 4,500 rows does not make one long call, though no compaction has removed them yet."""
-    monkeypatch.setattr("kvorum.statemachine.sweep.KEY_ROWS", key_rows)
+    monkeypatch.setattr("kvorum.statemachine.upkeep.sweep.KEY_ROWS", key_rows)
     store = make_store(UncompactedEngine())
     sweeper = store.executor.sweeper
     store.one(store.set(b"before", b"v"))

@@ -11,10 +11,10 @@ from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.errors import LocalError, Refusal, WriteStalledError
 from kvorum.core.operations import APPLIED, Applied, Mutation, MutationKind
 from kvorum.core.snapshot import Manifest
-from kvorum.statemachine import sessions as room
-from kvorum.statemachine.journal import JournalBounds, Outcomes, Replay, Session
-from kvorum.statemachine.layout import Head, pack_outcome, pack_ring, parse_ring, parse_uses, request_of
-from kvorum.statemachine.transfer import Export, Import
+from kvorum.statemachine.rows.layout import Head, pack_outcome, pack_ring, parse_ring, parse_uses, request_of
+from kvorum.statemachine.sessions import sessions as room
+from kvorum.statemachine.sessions.journal import JournalBounds, Outcomes, Replay, Session
+from kvorum.statemachine.upkeep.transfer import Export, Import
 from kvorum.storage.rocksdict_engine import RocksdictEngine
 from kvorum_sim.memory_engine import MemoryEngine
 from tests.unit.statemachine.session_model import (
@@ -91,7 +91,7 @@ def test_sessions_do_what_the_model_says_in_whatever_groups(
     In between the store is opened again, with other bounds, stalled, and put back to format 1, and a snapshot is taken.
     """
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("kvorum.statemachine.journal.OUTCOMES_KEPT", Model.KEPT)
+        patch.setattr("kvorum.statemachine.sessions.journal.OUTCOMES_KEPT", Model.KEPT)
         patch.setattr(room, "RINGS_LOADED_MAX", 2)
         model = Model()
         entries, expected, behind = replayed(make_store, model, steps)
@@ -126,7 +126,7 @@ def test_sessions_do_what_the_model_says_in_whatever_groups(
 def test_journal_stays_within_its_bounds_and_knows_them_after_a_start(make_store, steps, cuts, bounds):
     """Rows, records and sessions behind are never more than allowed, and a start finds what was left."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("kvorum.statemachine.journal.OUTCOMES_KEPT", Model.KEPT)
+        patch.setattr("kvorum.statemachine.sessions.journal.OUTCOMES_KEPT", Model.KEPT)
         patch.setattr(room, "RINGS_LOADED_MAX", 4)
         entries, _, _ = replayed(make_store, Model(), steps)
         store, group = make_store(bounds=bounds), []
@@ -210,7 +210,7 @@ def test_session_remembers_its_latest_outcomes_and_nothing_else(noted):
     """Against a list: whatever ids and digests look like, also when read back from its row halfway."""
     kept, forgotten, kept_max = [], -1, 5
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("kvorum.statemachine.journal.OUTCOMES_KEPT", kept_max)
+        patch.setattr("kvorum.statemachine.sessions.journal.OUTCOMES_KEPT", kept_max)
         session = Session(A, Head(), Outcomes())
         for request_id, version, digest_of_it, code in noted:
             known = {request_of(row): row for row in kept}

@@ -7,7 +7,7 @@ from itertools import accumulate
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.statemachine.layout import (
+from kvorum.statemachine.rows.layout import (
     CHANGES,
     CHANGES_END,
     CHANGES_ROW_BYTES_MAX,

@@ -13,9 +13,10 @@ from kvorum.core.expiry import CLOCK_STEP_MS, Expiry
 from kvorum.core.limits import INCREMENTS_MAX, KEY_TTL_MS_MAX, TTL_MS_MAX
 from kvorum.core.operations import Applied, AtomicCommit, GrantLease, Mutation, RevokeLease, bound
 from kvorum.core.operations import MutationKind as Kind
-from kvorum.statemachine import counters, former
-from kvorum.statemachine.expiry import LEASE_OF_PREFIX, LEASE_OF_PREFIX_END, LEASED_PREFIX, LEASED_PREFIX_END
-from kvorum.statemachine.journal import JournalBounds
+from kvorum.statemachine.commits import counters
+from kvorum.statemachine.expiry import former
+from kvorum.statemachine.expiry.expiry import LEASE_OF_PREFIX, LEASE_OF_PREFIX_END, LEASED_PREFIX, LEASED_PREFIX_END
+from kvorum.statemachine.sessions.journal import JournalBounds
 from kvorum_client._base import counters as client_counters
 from kvorum_client.database._aio.codecs import JsonCodec
 from kvorum_idl.values import as_counter

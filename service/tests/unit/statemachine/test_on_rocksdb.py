@@ -5,7 +5,7 @@ from __future__ import annotations
 import random
 
 from kvorum.core.operations import KeyRange, Mutation, MutationKind
-from kvorum.statemachine.sweep import sweep
+from kvorum.statemachine.upkeep.sweep import sweep
 from kvorum.storage.rocksdict_engine import RocksdictEngine
 from tests.support.waiting import until
 

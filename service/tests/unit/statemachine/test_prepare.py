@@ -8,7 +8,7 @@ from kvorum.core.codec import TAG, encode_operation, identified
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.expiry import Expiry
 from kvorum.core.operations import GrantLease, Mutation, MutationKind, RevokeLease, bound
-from kvorum.statemachine.group import SLICE_WORK, ApplyGroup
+from kvorum.statemachine.commits.group import SLICE_WORK, ApplyGroup
 from kvorum_sim.memory_engine import MemoryEngine
 from tests.support.alone import Alone, put
 

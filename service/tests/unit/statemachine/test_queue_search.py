@@ -7,7 +7,7 @@ import time
 
 import pytest
 
-from kvorum.consensus.scheduler import Scheduler
+from kvorum.consensus.loop.scheduler import Scheduler
 from kvorum.queue_metrics import search as queue_search
 from kvorum_client.tuples import pack
 from tests.support.waiting import eventually

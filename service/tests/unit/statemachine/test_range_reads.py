@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from kvorum.core.limits import KEY_BYTES_CEILING
-from kvorum.statemachine.ranges import RangeQuery, effective_end
+from kvorum.statemachine.reads.ranges import RangeQuery, effective_end
 
 STORED = ["61", "62", "6200", "63", "64", "ff01"]
 FIRST_FIVE = "61 62 6200 63 64"

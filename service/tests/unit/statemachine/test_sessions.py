@@ -6,9 +6,9 @@ import pytest
 
 from kvorum.core.errors import WriteStalledError
 from kvorum.core.operations import APPLIED, Applied, AtomicCommit, Mutation, MutationKind
-from kvorum.statemachine import sessions as room
-from kvorum.statemachine.journal import JournalBounds
-from kvorum.statemachine.layout import META, OUTCOMES_KEPT
+from kvorum.statemachine.rows.layout import META, OUTCOMES_KEPT
+from kvorum.statemachine.sessions import sessions as room
+from kvorum.statemachine.sessions.journal import JournalBounds
 from tests.unit.statemachine.session_model import SET, A, B, C, identified_entry, maintenance_entry, sessions_of
 
 BOUNDS = [JournalBounds(), JournalBounds(0, 0, 0), JournalBounds(1, 4, 2)]

@@ -12,7 +12,7 @@ from kvorum.core.errors import ErrorCode, Refusal, RemoteError
 from kvorum.core.operations import AtomicCommit, KeyRange, Mutation, MutationKind
 from kvorum.core.snapshot import ChunkKind, Manifest, decode_chunk, encode_chunk
 from kvorum.statemachine.executor import EVERYTHING, KvStoreExecutor
-from kvorum.statemachine.transfer import Export, Import, StreamCheck
+from kvorum.statemachine.upkeep.transfer import Export, Import, StreamCheck
 from kvorum_sim.memory_engine import MemoryEngine
 from tests.support.transfers import CONFIGURED, imported, manifest_of, stream
 

@@ -13,9 +13,9 @@ from kvorum.core.expiry import Expiry
 from kvorum.core.maintenance import Maintenance
 from kvorum.core.operations import GrantLease, Mutation, MutationKind, RevokeLease, bound
 from kvorum.core.snapshot import Manifest
-from kvorum.statemachine import transfer
-from kvorum.statemachine.layout import CHANGES, CHANGES_END
-from kvorum.statemachine.transfer import Export, StreamCheck
+from kvorum.statemachine.rows.layout import CHANGES, CHANGES_END
+from kvorum.statemachine.upkeep import transfer
+from kvorum.statemachine.upkeep.transfer import Export, StreamCheck
 from kvorum.storage.rocksdb import EngineTuning
 from kvorum.storage.rocksdict_engine import RocksdictEngine
 from tests.support.waiting import until

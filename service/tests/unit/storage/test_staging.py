@@ -71,7 +71,7 @@ def found(path: Path) -> tuple[bytes | None, int]:
 
 
 async def install(path: Path, after_step: Callable[[str], None]) -> None:
-    """An install as `consensus.snapshots` does it, with a look at the disk after each step."""
+    """An install as `consensus.upkeep.snapshots` does it, with a look at the disk after each step."""
     directory = DataDirectory.open(path)
     stores = StagedStores(directory, RocksdictEngine.open)
     staged = await stores.begin()

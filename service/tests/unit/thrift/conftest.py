@@ -13,7 +13,7 @@ from thriftpy2.thrift import TApplicationException
 from thriftpy2.transport import TCyMemoryBuffer
 
 import kvorum_idl
-from kvorum.consensus.scheduler import Scheduler
+from kvorum.consensus.loop.scheduler import Scheduler
 from kvorum.core.codec import TAG
 from kvorum.core.entries import Entry, EntryKind
 from kvorum.core.errors import ErrorCode, Refusal
@@ -21,8 +21,8 @@ from kvorum.core.maintenance import Maintenance
 from kvorum.core.ports import EngineStatistics
 from kvorum.core.status import Health, MemberStatus, NodeReport
 from kvorum.statemachine.executor import KvStoreExecutor
-from kvorum.statemachine.expiry import lease_not_found
-from kvorum.statemachine.sweep import sweep
+from kvorum.statemachine.expiry.expiry import lease_not_found
+from kvorum.statemachine.upkeep.sweep import sweep
 from kvorum.thrift.connection import Connection
 from kvorum.thrift.server import ThriftServer
 from kvorum.thrift.settings import ThriftSettings

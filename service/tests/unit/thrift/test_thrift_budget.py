@@ -9,7 +9,7 @@ import struct
 import pytest
 import structlog
 
-from kvorum.consensus.scheduler import STEPS_MAX
+from kvorum.consensus.loop.scheduler import STEPS_MAX
 from kvorum.thrift.adapter.ranges import RangeCall
 from kvorum.thrift.budget import MESSAGE_S_MAX, Budget
 from kvorum.thrift.connection import REJECTED_BYTES, REJECTED_S, Connection

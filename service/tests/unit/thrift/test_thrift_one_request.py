@@ -9,8 +9,8 @@ from kvorum.core.codec import encode_operation, operation_flaw, passes_quota
 from kvorum.core.operations import GrantLease
 from kvorum.core.queues import place_key
 from kvorum.security.accounts import Account, Grant
-from kvorum.statemachine.expiry import Backlog
-from kvorum.statemachine.former import FormerOverdue
+from kvorum.statemachine.expiry.expiry import Backlog
+from kvorum.statemachine.expiry.former import FormerOverdue
 from kvorum_client import tuples
 from kvorum_client.database._aio.leases import LOCKS
 from kvorum_idl import Operation

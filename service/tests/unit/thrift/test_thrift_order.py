@@ -10,7 +10,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 import kvorum_idl
-from kvorum.consensus import scheduler
+from kvorum.consensus.loop import scheduler
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.thrift.connection import BACKLOG_CALLS_MAX
 from kvorum.thrift.protocol import codec

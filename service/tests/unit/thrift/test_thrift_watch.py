@@ -10,8 +10,8 @@ import kvorum_idl
 from kvorum.core.codec import encode_operation
 from kvorum.core.errors import ErrorCode, Refusal
 from kvorum.core.operations import AtomicCommit, Mutation, MutationKind
-from kvorum.statemachine.changes import put_changes
-from kvorum.statemachine.layout import KIND_EXPIRED, change_record, clear_record
+from kvorum.statemachine.rows.changes import put_changes
+from kvorum.statemachine.rows.layout import KIND_EXPIRED, change_record, clear_record
 from kvorum.thrift.adapter import watch
 from kvorum.thrift.adapter.watchers import JOINED_GROUPS
 

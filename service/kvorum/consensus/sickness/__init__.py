@@ -1,0 +1,1 @@
+"""Sick nodes: measures how long this node waits, and decides whether the node steps aside."""

@@ -1,0 +1,186 @@
+"""
+Gives the space of old versions back on this node: decides when to sweep the store, which is then compacted.
+
+Both cost by the size of the store, so they wait until a share of it is garbage: then they cost by what was written.
+Time alone makes them due too, for deleted values must not stay in the files for ever (docs/design.md#upkeep).
+"""
+
+from __future__ import annotations
+
+import contextlib
+from math import inf
+from typing import TYPE_CHECKING, Final
+
+from kvorum.core.errors import OutOfSpaceError
+
+if TYPE_CHECKING:
+    from collections.abc import Callable
+
+    from kvorum.consensus.base.settings import RetentionSettings
+    from kvorum.core.ports import EngineFiles
+    from kvorum.statemachine.executor import KvStoreExecutor
+
+MEBIBYTE: Final = 1024 * 1024
+
+LOOK_S: Final = 1.0
+"""How often this looks whether a sweep is due."""
+
+STEP_S: Final = 0.002
+"""Time for sweeping per tick; one slice may go beyond it."""
+
+STEPS_MAX: Final = 5
+"""A sweep that writes are overtaking gets up to so many times as much."""
+
+GARBAGE_SHARE: Final = 0.2
+"""Of the store. So each byte of garbage costs about four bytes of rewriting."""
+
+GARBAGE_SHARE_BUSY: Final = 0.25
+BUSY_BYTES_PER_S: Final = 10 * MEBIBYTE
+"""The same where that would mean more rewriting than this on average: the processor is then scarcer than space."""
+
+GARBAGE_SHARE_MIN: Final = 0.02
+"""The same when space is short."""
+
+GARBAGE_BYTES_MIN: Final = MEBIBYTE
+
+CLEARS_MAX: Final = 500
+"""Large clears that may wait for the sweep, however little they have deleted: reads of the past look through them."""
+
+SMALL_BYTES: Final = 64 * MEBIBYTE
+"""A smaller store is swept once per retention, which costs next to nothing."""
+
+SLOW_BYTES_PER_S: Final = 4 * MEBIBYTE
+"""Sweep and compaction begin so early that they end in time even at this speed."""
+
+REWRITTEN_BYTES_PER_S: Final = 40 * MEBIBYTE
+"""The most that the quota, or a short time for erasure, may cause on average."""
+
+UNMERGED_BYTES_FREE: Final = 640 * MEBIBYTE
+"""Beyond this a leader paces writes, or compactions would grow until RocksDB stops all writes for a minute."""
+
+PAUSE_S_PER_MIB_AND_GIB: Final = 0.5
+"""The pause after each MiB of writes, for each GiB of unmerged files too many."""
+
+
+class Upkeep:
+    """Counts garbage, sweeps and asks for compactions, a few milliseconds in each `tick`."""
+
+    def __init__(
+        self,
+        state: KvStoreExecutor,
+        settings: RetentionSettings,
+        clock: Callable[[], float],
+        flush: Callable[[], bool],
+        head_start: float = 0.0,
+    ) -> None:
+        """
+        Begin with nothing counted.
+
+        Args:
+            state: The state machine of this node.
+            settings: How long history and deleted values may stay.
+            clock: Monotonic seconds.
+            flush: Asks for the store to be flushed; False if that must be asked for again.
+            head_start: From 0 to 1. Nodes hold the same garbage, and should not all compact at once.
+        """
+        self._state = state
+        self.files = state.files
+        self._settings = settings
+        self._clock = clock
+        self._flush = flush
+        self._early = 1 - head_start / 8
+        self._next_look = 0.0
+        self._flush_due = self._asked = False
+        self._swept_share = 0.0
+        self.working = False
+        """Whether the last tick has left work for the next one."""
+        self.room_bytes: float = inf
+        """By how much the store may grow until the quota is reached, or the disk is full."""
+        self.urgent = False
+        """The store has reached its quota: sweep whatever can be swept."""
+        self.pause_s_per_byte = 0.0
+        """How a leader has to pace the writes that it takes."""
+        self.scale = 1.0
+        """Below 1 on a small volume, where the store's levels are smaller by this factor."""
+        self.sweeps_total = 0
+
+    def tick(self, now: float) -> None:
+        """Do what is due; called often."""
+        sweeper = self._state.sweeper
+        if now >= self._next_look or self._asked:
+            self._next_look = now + LOOK_S
+            self._flush_due |= sweeper.take_new_clears()
+            self._start_if_due()
+            excess_gib = max(0, self.files().unmerged_bytes / self.scale - UNMERGED_BYTES_FREE) / 1024 / MEBIBYTE
+            self.pause_s_per_byte = excess_gib * PAUSE_S_PER_MIB_AND_GIB / MEBIBYTE
+        if sweeper.active:
+            self.working = self._sweep_for(STEP_S * min(STEPS_MAX, max(1.0, 2 * sweeper.lag)))
+            self._flush_due |= not self.working
+        else:
+            self.working = sweeper.garbage.count(self._state.low_watermark)
+        if self._flush_due:
+            self._flush_due = not self._flush()
+
+    def finish(self, seconds: float) -> None:
+        """Sweep what is due without a pause, up to a time: a node that lives for moments has no other chance."""
+        state, end = self._state, self._clock() + seconds
+        while not state.sweeper.active and self._clock() < end and state.sweeper.garbage.count(state.low_watermark):
+            pass
+        self._start_if_due()
+        self._sweep_for(end - self._clock())
+
+    def reclaim(self) -> None:
+        """Sweep and compact now, whatever that frees."""
+        self._asked = True
+
+    @property
+    def is_reclaiming(self) -> bool:
+        """Whether a sweep or a compaction is asked for or under way."""
+        files = self.files()
+        return self._asked or self._state.sweeper.active or files.compacting or files.lacks_space
+
+    @property
+    def garbage_bytes(self) -> int:
+        """What the files will shrink by, estimated."""
+        files = self.files()
+        return int(files.bytes * (self._swept_share if files.compacting else self._state.sweeper.garbage_share()))
+
+    def erase_pause_s(self) -> float:
+        """How long store and log may go on holding values that nobody can read any more."""
+        size, settings = self.files().bytes, self._settings
+        pause_s = settings.erase_after_s * self._early - size / SLOW_BYTES_PER_S
+        if size < SMALL_BYTES:
+            pause_s = min(pause_s, settings.retention_s)
+        return max(pause_s, size / REWRITTEN_BYTES_PER_S)
+
+    def _start_if_due(self) -> None:
+        sweeper = self._state.sweeper
+        if sweeper.active or not (self._asked or sweeper.due(urgent=self.urgent)):
+            return
+        files = self.files()
+        if not files.compacting and (self._asked or self._is_worth_it(files)):
+            self._asked, self._swept_share = False, sweeper.garbage_share()
+            self._flush_due = True  # else a crash could leave the compaction due, and lose all of its sweep
+            self.sweeps_total += 1
+            sweeper.start()
+
+    def _is_worth_it(self, files: EngineFiles) -> bool:
+        sweeper = self._state.sweeper
+        pause_s = files.bytes / REWRITTEN_BYTES_PER_S if self.urgent else self.erase_pause_s()
+        if files.rested_s >= pause_s or sweeper.clears_due >= CLEARS_MAX:
+            return True
+        if sweeper.garbage.bytes < GARBAGE_BYTES_MIN:
+            return False
+        half_of_room = max(GARBAGE_SHARE_MIN, self.room_bytes / 2 / max(1, files.bytes))
+        share = GARBAGE_SHARE if files.rested_s * BUSY_BYTES_PER_S >= files.bytes else GARBAGE_SHARE_BUSY
+        return sweeper.garbage_share() >= min(share * self._early, half_of_room)
+
+    def _sweep_for(self, seconds: float) -> bool:
+        """Returns whether the sweep goes on."""
+        sweeper, end = self._state.sweeper, self._clock() + seconds
+        # A full disk halts the sweep; the flush then meets it too, and has this node wait for space.
+        with contextlib.suppress(OutOfSpaceError):
+            while sweeper.step():
+                if self._clock() >= end:
+                    return True
+        return False

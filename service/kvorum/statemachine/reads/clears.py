@@ -1,0 +1,225 @@
+"""
+Ranges that were deleted at once (docs/design.md#range-clears), and what they mean for reads of the past.
+
+A clear removes its range from `current` and leaves `history` alone. So reads of the newest state need nothing of this.
+Reads of an older version do: a value in `history` may lie before a clear that the version is behind, and a key may have
+no row in `current` although it existed. As soon as the sweep has removed what a clear has hidden, it is forgotten.
+"""
+
+from __future__ import annotations
+
+import heapq
+from bisect import bisect_left, bisect_right
+from itertools import chain
+from operator import attrgetter
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+from kvorum.statemachine.rows.layout import (
+    CURRENT_KEY_OFFSET,
+    HISTORY,
+    HISTORY_KEY_OFFSET,
+    HISTORY_SUFFIX_BYTES,
+    KIND_SET,
+    META,
+    ROW_HEAD_BYTES,
+    TOMBSTONE,
+    VERSION_LIMIT,
+    current_key_of_history,
+    history_prefix_of_current,
+    history_version,
+    pack_u32,
+    pack_u64,
+)
+
+if TYPE_CHECKING:
+    from collections.abc import Collection, Iterable, Iterator, Sequence
+
+    from kvorum.core.ids import Index
+    from kvorum.core.ports import View
+    from kvorum.statemachine.reads.gaps import Gaps
+    from kvorum.statemachine.reads.recent import ReadSet
+
+CLEARS_MAX: Final = 1000
+"""
+Clears of many keys that can be above the watermark: each read of the past looks through those of its range.
+
+Part of the format, as the next one is: every replica must refuse alike.
+"""
+
+CLEARS_BYTES_MAX: Final = 8 * 1024 * 1024
+"""Bytes of their bounds together."""
+
+CLEAR_PREFIX: Final = META + b"clear\x00"
+CLEAR_PREFIX_END: Final = META + b"clear\x01"
+
+_NOTHING: Final = TOMBSTONE + bytes(ROW_HEAD_BYTES - 1)
+_VALUE: Final = bytes(ROW_HEAD_BYTES)
+"""How rows of `current` begin that say: no value, or the value follows."""
+
+
+class Clear(NamedTuple):
+    """At a version everything from ``begin`` to before ``end`` was deleted; both are `current` keys."""
+
+    version: Index
+    begin: bytes
+    end: bytes
+
+    def covers(self, other: Clear) -> bool:
+        """Whether its range holds that of another one."""
+        return self.begin <= other.begin and other.end <= self.end
+
+    def row(self, part: int) -> tuple[bytes, bytes]:
+        """Its row in the store; ``part`` counts those of one commit."""
+        key = CLEAR_PREFIX + pack_u64(self.version) + pack_u32(part)
+        return key, pack_u32(len(self.begin)) + self.begin + self.end
+
+
+def read_clears(view: View) -> Iterator[tuple[bytes, Clear]]:
+    """All that a store remembers, with their keys; oldest first."""
+    for key, row in view.iterate(CLEAR_PREFIX, CLEAR_PREFIX_END):
+        middle = 4 + int.from_bytes(row[:4], "big")
+        version = int.from_bytes(key[len(CLEAR_PREFIX) : len(CLEAR_PREFIX) + 8], "big")
+        yield key, Clear(version, row[4:middle], row[middle:])
+
+
+def hides(clears: Iterable[Clear], key: bytes, written: Index, version: Index) -> bool:
+    """Whether what was written to a `current` key at one version had been cleared at a later one."""
+    return any(written < clear.version <= version and clear.begin <= key < clear.end for clear in clears)
+
+
+_version: Final = attrgetter("version")
+
+
+class Clears:
+    """Those that the store remembers, in memory."""
+
+    def __init__(self, view: View, gaps: Gaps) -> None:
+        self._gaps = gaps
+        self.remembered = [clear for _, clear in read_clears(view)]
+        """Oldest first."""
+
+    def __len__(self) -> int:
+        return len(self.remembered)
+
+    def share_of_limit(self, low_watermark: Index) -> float:
+        """How much of what a cluster may remember is in use, from 0 to 1."""
+        live = self.above(low_watermark)
+        size = sum(len(clear.begin) + len(clear.end) for clear in live)
+        return max(len(live) / CLEARS_MAX, size / CLEARS_BYTES_MAX)
+
+    def adopt(self, clears: Iterable[Clear]) -> None:
+        """Take in those of a group that was written."""
+        self.remembered += clears
+
+    def within(self, begin: bytes, end: bytes) -> list[Clear]:
+        """Those that have deleted something between two `current` keys, oldest first."""
+        return [clear for clear in self.remembered if clear.begin < end and begin < clear.end]
+
+    def rows(self, store: View, begin: bytes, end: bytes, low_watermark: Index) -> Iterator[tuple[bytes, bytes] | None]:
+        """The rows that a new clear meets in `current`, but for most tombstones up to the watermark; None: a pause."""
+        # No row is older than a clear of the whole range, so it makes no difference to leave out those too.
+        covering = [clear.version - 1 for clear in self.remembered if clear.begin <= begin and end <= clear.end]
+        return self._gaps.rows(store, begin, end, max([low_watermark, *covering]), VERSION_LIMIT, reverse=False)
+
+    def above(self, version: Index) -> Sequence[Clear]:
+        """Those after a version."""
+        return self.remembered[bisect_right(self.remembered, version, key=_version) :]
+
+    def up_to(self, version: Index) -> Sequence[Clear]:
+        """Those at or below a version."""
+        return self.remembered[: bisect_right(self.remembered, version, key=_version)]
+
+    def forget(self, version: Index) -> None:
+        """Nothing is left of what those up to a version have hidden."""
+        del self.remembered[: bisect_right(self.remembered, version, key=_version)]
+
+    def wrote(self, read: ReadSet, version: Index) -> bool:
+        """Whether something of this was cleared above a version."""
+        clears = self.above(version)
+        if not clears:
+            return False
+        keys = sorted(read.keys)
+        for _, begin, end in clears:
+            at = bisect_left(keys, begin)
+            if at < len(keys) and keys[at] < end:
+                return True
+            at = bisect_right(read.ends, begin)
+            if at < len(read.ends) and read.begins[at] < end:
+                return True
+        return False
+
+
+def key_lengths(view: View, family: bytes) -> Iterator[int]:
+    """Lengths of keys that occur in the history of a family, ascending; the family as it stands in row keys."""
+    begin, end = HISTORY + family, HISTORY + family + b"\xff" * 4
+    while (found := next(iter(view.iterate(begin, end)), None)) is not None:
+        length = int.from_bytes(found[0][CURRENT_KEY_OFFSET:HISTORY_KEY_OFFSET], "big")
+        yield length
+        begin = HISTORY + family + pack_u32(length + 1)
+
+
+def history_stretch(length: int, begin: bytes, end: bytes) -> tuple[bytes, bytes]:
+    """Where in `history` all rows lie of the keys of one length between two `current` keys of one family."""
+    family = begin[1:CURRENT_KEY_OFFSET]
+    prefix = HISTORY + family + pack_u32(length)
+    first, last = begin[CURRENT_KEY_OFFSET:], end[CURRENT_KEY_OFFSET:]
+    # A version begins with a zero byte, so a key and ff are after all rows of the key.
+    low = prefix + first if len(first) <= length else prefix + first[:length] + b"\xff"
+    if end[1:CURRENT_KEY_OFFSET] != family:
+        return low, HISTORY + family + pack_u32(length + 1)
+    return low, prefix + last if len(last) <= length else prefix + last[:length] + b"\xff"
+
+
+class PastView:
+    """
+    A range as it was at a version, for readers from before it was cleared; it looks like `current` at that version.
+
+    The keys come out of `history`, where they are in order only among those of one length: so one run for each length
+    is merged with the others. That takes some ten microseconds a key.
+    """
+
+    def __init__(self, view: View, clears: Sequence[Clear], version: Index) -> None:
+        self._view = view
+        self._clears = clears
+        self._version = version
+
+    def get(self, key: bytes) -> bytes | None:
+        """Every row holds its value, so nobody asks for another one."""
+        raise AssertionError(key)
+
+    def multi_get(self, keys: Sequence[bytes]) -> list[bytes | None]:
+        """As `get`."""
+        raise AssertionError(keys)
+
+    def iterate(self, begin: bytes, end: bytes, *, reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
+        """Keys and rows in order; also rows without a value, at any place, so that the reader can pause."""
+        runs: list[Iterator[tuple[bytes, bytes]]] = []
+        for length in key_lengths(self._view, begin[1:CURRENT_KEY_OFFSET]):
+            run = self._run(*history_stretch(length, begin, end), reverse=reverse)
+            if (first := next(run, None)) is not None:
+                runs.append(chain((first,), run))
+            yield begin, _NOTHING
+        yield from heapq.merge(*runs, reverse=reverse)
+
+    def _run(self, low: bytes, high: bytes, *, reverse: bool) -> Iterator[tuple[bytes, bytes]]:
+        """Keys of one length with their rows."""
+        view = self._view
+        while (found := next(iter(view.iterate(low, high, reverse=reverse)), None)) is not None:
+            prefix = found[0][:-HISTORY_SUFFIX_BYTES]
+            key = current_key_of_history(found[0])
+            value = value_before(view, key, self._version, self._clears)
+            yield key, _NOTHING if value is None else _VALUE + value
+            if reverse:
+                high = prefix
+            else:
+                low = prefix + b"\xff"
+
+
+def value_before(view: View, current_key: bytes, version: Index, clears: Collection[Clear]) -> bytes | None:
+    """Newest value of a key in `history` at or below a version, unless it was cleared by then."""
+    prefix = history_prefix_of_current(current_key)
+    for key, value in view.iterate(prefix, prefix + pack_u64(version + 1), reverse=True):
+        if key[-1:] != KIND_SET or (clears and hides(clears, current_key, history_version(key), version)):
+            return None
+        return value
+    return None

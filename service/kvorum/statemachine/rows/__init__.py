@@ -1,0 +1,1 @@
+"""The rows of the store, byte by byte: keys, column families, change records, ages of versions, and accounts."""

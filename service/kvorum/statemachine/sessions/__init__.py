@@ -1,0 +1,1 @@
+"""Client sessions: the stored outcomes that make a repeated write take effect once."""
