@@ -32,8 +32,10 @@ ELSEWHERE = {
 GENERATED = {"Python API": ("reference.md", reference), "Commands": ("commands.md", commands)}
 """Pages that only the site has, by their title in the table of contents: their path, and what writes them."""
 
-ENTRY = re.compile(r"^- \[([^\]\n]+)\]\(([^)]+)\)", re.MULTILINE)
+CONTRIBUTORS = "For contributors"
+"""The last heading of the contents. Its pages are listed in contributors.md."""
 
+ITEM = re.compile(r"^- (?:\*\*(.+?):\*\* )?(.+)", re.MULTILINE)
 LINK = re.compile(r"\[([^\]\n]+)\]\(([^)#\s]*)(#[^)\s]*)?\)")
 SETTINGS = """
 [project]
@@ -46,7 +48,7 @@ nav = [NAVIGATION]
 
 [project.theme]
 font = false
-features = ["navigation.tabs", "navigation.indexes", "navigation.top", "search.highlight", "content.code.copy"]
+features = ["navigation.tabs", "navigation.sections", "navigation.top", "search.highlight", "content.code.copy"]
 
 [[project.theme.palette]]
 media = "(prefers-color-scheme: light)"
@@ -82,13 +84,30 @@ def with_site_links(text: str, page: Path, pages: dict[Path, Path]) -> str:
     return LINK.sub(moved, text)
 
 
-def navigation(contents: str) -> str:
-    """The table of contents as TOML: a tab for each of its headings, with the pages listed below the heading."""
-    tabs = ['{ "Contents" = "index.md" }']
-    for part in contents.split("\n## ")[1:]:
-        entries = ", ".join(f'{{ "{title}" = "{place}" }}' for title, place in ENTRY.findall(part))
-        tabs.append(f'{{ "{part.splitlines()[0]}" = [{entries}] }}')
-    return ", ".join(tabs)
+def entries(text: str, heading: str) -> list[str]:
+    """
+    The pages in the lists of a text, as TOML.
+
+    Each ``heading``, such as "###", begins a section. So does a list item with a bold label.
+    """
+    head, *parts = text.split(f"\n{heading} ")
+    found = []
+    for label, item in ITEM.findall(head):
+        links = [f'{{ "{title}" = "{place}" }}' for title, place, _ in LINK.findall(item)]
+        found += [section(label, links)] if label else links
+    return found + [section(part.splitlines()[0], entries(part, f"{heading}#")) for part in parts]
+
+
+def section(title: str, members: list[str]) -> str:
+    """A section of the navigation, as TOML."""
+    return f'{{ "{title}" = [{", ".join(members)}] }}'
+
+
+def navigation(contents: str, for_contributors: str) -> str:
+    """The tabs of the site, as TOML: the contents, the guide, the reference, and the notes for contributors."""
+    for_users, _ = contents.split(f"\n## {CONTRIBUTORS}\n")
+    notes = section(CONTRIBUTORS, ['{ "Contents" = "contributors.md" }', *entries(for_contributors, "##")])
+    return ", ".join(['{ "Contents" = "index.md" }', *entries(for_users, "##"), notes])
 
 
 def main() -> int:
@@ -107,8 +126,8 @@ def main() -> int:
         (PAGES / place).write_text(text, encoding="utf-8")
     for name, write in GENERATED.values():
         (PAGES / name).write_text(write(), encoding="utf-8")
-    contents = (PAGES / "index.md").read_text(encoding="utf-8")
-    settings = SETTINGS.replace("NAVIGATION", navigation(contents))
+    contents = [(PAGES / name).read_text(encoding="utf-8") for name in ("index.md", "contributors.md")]
+    settings = SETTINGS.replace("NAVIGATION", navigation(*contents))
     (ROOT / "build" / "zensical.toml").write_text(settings, encoding="utf-8")
     built = subprocess.run(
         [sys.executable, "-m", "zensical", "build", "--strict", "--clean"], cwd=ROOT / "build", check=False

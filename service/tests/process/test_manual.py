@@ -97,13 +97,15 @@ def test_what_stands_beside_the_calls_of_another_library_runs(library, guide):
 
 
 def test_documentation_builds_and_every_link_leads_somewhere():
-    """`make docs` fails on a link to a page or a heading that does not exist."""
+    """`make docs` fails on a link to a page or a heading that does not exist. The navigation has every page."""
     built = subprocess.run(
         [sys.executable, str(DOCS / "build_site.py")], capture_output=True, text=True, timeout=240, check=False
     )
 
     assert built.returncode == 0, built.stdout + built.stderr
     assert (ROOT / "build" / "site" / "client" / "index.html").exists()
+    pages, navigation = ROOT / "build" / "pages", (ROOT / "build" / "zensical.toml").read_text(encoding="utf-8")
+    assert [path for path in pages.rglob("*.md") if f'"{path.relative_to(pages)}"' not in navigation] == []
 
 
 # --- the README and the pages for operators ------------------------------------------------------------------------

@@ -232,10 +232,12 @@ def test_house_no_test_file_imports_another() -> None:
 
 
 def test_house_pages_are_listed() -> None:
-    """Every page of the manual is linked from the table of contents."""
+    """Every page of the manual is linked from the contents, or from the contents for contributors."""
     pages = [path for path in _files(".md") if path.startswith("docs/") and path != "docs/index.md"]
+    listed = _text("docs/index.md") + _text("docs/contributors.md")
 
-    assert [page for page in pages if f"({page.removeprefix('docs/')})" not in _text("docs/index.md")] == []
+    assert "(contributors.md)" in _text("docs/index.md")
+    assert [page for page in pages if f"({page.removeprefix('docs/')})" not in listed] == []
 
 
 def test_house_guarantees_name_tests_that_exist() -> None:
@@ -354,10 +356,10 @@ def test_every_cluster_version_is_documented() -> None:
 
 
 def test_every_release_leads_to_its_upgrade_notes() -> None:
-    """The changelog leaves what users must do to the page on upgrades, which has a section for each earlier release."""
+    """The changelog leaves what users must do to the upgrade notes, which have a section for each earlier release."""
     _, *releases = re.split(r"^## ", _text("CHANGELOG.md"), flags=re.MULTILINE)
 
     assert len(releases) > 1
     for release, earlier in pairwise(releases):
-        assert f"(docs/operations/upgrade.md#from-{earlier.split()[0].replace('.', '')})" in release
+        assert f"(docs/operations/upgrade-notes.md#from-{earlier.split()[0].replace('.', '')})" in release
         assert "must do" not in release
