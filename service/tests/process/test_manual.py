@@ -147,9 +147,10 @@ def test_readme_and_the_pages_for_operators_work(reader):
         Block(INDENTED, f"{STARTED}\nexport KVORUM_ENDPOINTS=localhost:9090"),  # the default, with its other port
         *on_this_machine("../README.md"),
         *programs_of_the_readme("file:./again"),
+        *on_this_machine("operations/operate.md"),  # starts the three nodes
         *programs_of_the_readme("kvorum://localhost:9090,localhost:9091,localhost:9092/again"),
     ]
-    for name in ("operate", "disk-space", "members", "backup", "restore"):
+    for name in ("disk-space", "members", "backup", "restore"):
         steps += on_this_machine(f"operations/{name}.md")
     steps += map(from_a_stopped_node, ("lost-quorum", "scale"))
     script, numbers = with_free_ports("\0".join(step.text for step in steps)), count(1)
