@@ -1,9 +1,8 @@
 """
-How a call can fail, and what the caller may conclude from it.
+The errors that kvorum raises.
 
-Every error says two things: ``retryable``, whether the same call may be made again and can then succeed without
-applying anything twice; and ``outcome_known``, whether it is certain that a write did not take effect. Branch on the
-class or on these two, never on the text.
+Every error has two flags. ``retryable`` says whether the same call can safely be retried. ``outcome_known`` says
+whether the call certainly wrote nothing. Branch on the class or on these flags, never on the message.
 """
 
 from __future__ import annotations
@@ -12,14 +11,14 @@ from typing import Any, ClassVar
 
 
 class KvorumError(Exception):
-    """Root of everything this package raises on purpose."""
+    """The base class of kvorum's errors."""
 
     retryable: ClassVar[bool] = False
-    """The same call may be repeated, later or elsewhere, and cannot apply twice."""
+    """Whether the same call may be retried, later or on another node, without taking effect twice."""
     outcome_known: bool = True
-    """It is certain that the call changed nothing."""
+    """Whether it is certain that the call changed nothing."""
     retry_transaction: ClassVar[bool] = False
-    """The whole transaction may be started again at a new read version; `KvorumClient.run` does."""
+    """Whether the whole transaction may be retried at a new read version, as `KvorumClient.run` does."""
     _contenders = 0
     """After a conflict: how many connections contend for the same key, if the node says so."""
 
@@ -33,40 +32,41 @@ class KvorumError(Exception):
     ) -> None:
         super().__init__(message)
         self.code = code
-        """The server's error code, or None if the error was born on this side."""
+        """The server's error code, or None if the error arose in the client."""
         self.endpoint = endpoint
-        """The node that answered, if one did."""
+        """The endpoint of the node that answered, or None."""
         self.leader_endpoint = leader_endpoint
-        """The leader it named, if any."""
+        """The endpoint of the leader according to that node, or None."""
 
     @property
     def transient(self) -> bool:
-        """It comes from an outage or from other programs: a step that does no harm twice may succeed later."""
+        """Whether an outage or contention caused the error, so that an idempotent operation may succeed later."""
         return (
             self.retryable or self.retry_transaction or isinstance(self, OutcomeUnknownError | TransactionTooOldError)
         )
 
 
 class InvalidRequestError(KvorumError):
-    """The request itself is wrong: arguments, keys, operations; repeating it cannot help."""
+    """The request has an invalid argument, key or operation. Retrying cannot help."""
 
 
 class TooLargeError(InvalidRequestError):
-    """A value, a transaction or a conflict set is above the server's limit; split it."""
+    """A value, a transaction, a conflict set or a mirror exceeds its size limit. Split it."""
 
 
 class PermissionDeniedError(KvorumError):
-    """No valid credentials, or not allowed."""
+    """The client has no valid credentials, or lacks the permission for this operation."""
 
 
 class ConflictError(KvorumError):
-    """Something the transaction read was written since its read version; start it again from the beginning."""
+    """Another commit changed data that the transaction read. Retry the whole transaction."""
 
     retry_transaction = True
     key: Any = None
     """
-    What others wrote, if `run` gave up because of it and it could be found: bytes, or, from a database of `connect`,
-    the key as the program writes it.
+    The conflicting key, if ``run`` gave up retrying and could find the key; otherwise None.
+
+    `KvorumClient` reports the key as bytes. A database from `connect` reports the decoded key.
     """
 
     def __str__(self) -> str:
@@ -75,16 +75,16 @@ class ConflictError(KvorumError):
 
 
 class TransactionTooOldError(KvorumError):
-    """The read version is no longer kept; start the transaction again."""
+    """The transaction's read version is older than the retained history. Retry the whole transaction."""
 
     retry_transaction = True
 
 
 class HistoryGoneError(TransactionTooOldError):
     """
-    The changes that a watch would have to begin with are not kept any more.
+    A watch needs changes that are older than the retained history.
 
-    Read the data anew, in a transaction, and watch from its read version.
+    Read the data again in a transaction, and watch from that transaction's read version.
     """
 
     retry_transaction = False
@@ -92,57 +92,57 @@ class HistoryGoneError(TransactionTooOldError):
 
 class LeaseNotFoundError(KvorumError):
     """
-    The lease has ended, and its keys with it; nothing was done.
+    The lease has expired or was revoked, and its keys are deleted. The call changed nothing.
 
-    Grant a new one, but first see who holds now what the old one protected.
+    Before you continue with a new lease, check who now holds what the old lease protected.
     """
 
 
 class FutureVersionError(KvorumError):
-    """The read version is not applied yet on the node asked; later, or on another node, it is."""
+    """The node has not applied the requested read version yet. Retry later, or on another node."""
 
     retryable = True
     retry_transaction = True
 
 
 class UnavailableError(KvorumError):
-    """No node could do it within the call's time, and it certainly was not done."""
+    """No node could serve the call within its timeout. The call changed nothing."""
 
     retryable = True
 
 
 class OverloadedError(UnavailableError):
-    """The cluster has more work than it can take, and this call could wait no longer; nothing was done."""
+    """The cluster is overloaded, and the call could wait no longer. The call changed nothing."""
 
 
 class StaleReadError(UnavailableError):
-    """A local read was refused: not allowed, or the node lost touch with its leader."""
+    """A node refused a local read: such reads are not allowed, or the node has lost contact with the leader."""
 
 
 class CertificateRefusedError(UnavailableError):
-    """The nodes refuse this client's certificate, so nothing was sent. Calls work again once its files are renewed."""
+    """The nodes reject the client's TLS certificate, so nothing was sent. Renew its files, and calls work again."""
 
 
 class DatabaseFailedError(UnavailableError):
-    """The database in this process has stopped, for example on a broken disk; mend the cause and connect again."""
+    """The embedded database has stopped, for example on a disk failure. Fix the cause and connect again."""
 
     retryable = False
 
 
 class QuotaExceededError(KvorumError):
-    """The disk is above its soft limit: only deletes pass until there is space again."""
+    """The store is over its disk quota. Deletes are the only writes accepted until space is freed."""
 
 
 class ReadTimeoutError(UnavailableError):
-    """A read was not answered in time; it changes nothing, so it may simply be repeated."""
+    """A read timed out. Reads change nothing, so retrying is safe."""
 
 
 class OutcomeUnknownError(KvorumError):
     """
     A write may or may not have taken effect, or may still do so.
 
-    The next write or linearizable read of the same client settles that: the write has taken effect before it, or never
-    will. To repeat a write safely from anywhere, make it in a transaction that checks and stores an id of its own.
+    After the same client's next write or linearizable read, the write has either taken effect or never will. To retry a
+    write safely from any client, make it in a transaction that checks and stores a unique id.
     """
 
     outcome_known = False
@@ -150,40 +150,44 @@ class OutcomeUnknownError(KvorumError):
 
 class LeaseLostError(KvorumError):
     """
-    A lease or a lock ended while its holder still worked: others may hold it now.
+    A lease or a lock expired while it was in use. Another process may hold the lock now.
 
-    From ``confirm`` it means that the transaction wrote nothing. From the block it has ``outcome_known`` False: a write
-    that was under way may still take effect.
+    If ``confirm`` raised the error, the transaction wrote nothing. If the ``with`` block raised it, ``outcome_known``
+    is False: a write that was in flight may still take effect.
     """
 
 
 class DatabaseInUseError(KvorumError):
-    """Another process has opened this directory."""
+    """Another process has opened the database's directory and does not share it."""
 
 
 class UnreadableError(KvorumError):
-    """A transaction read what its own versionstamped write decides only at commit."""
+    """A transaction tried to read its own versionstamped write, which is only known at the commit."""
 
 
 class TransactionClosedError(KvorumError):
-    """The transaction was committed, or its commit failed; start another one."""
+    """The transaction was already committed or cancelled, or its commit failed. Start a new transaction."""
 
 
 class ClientClosedError(KvorumError):
-    """The client was closed, before the call or during it and then before anything was sent."""
+    """The client was closed before the call could send anything."""
 
 
 class ProtocolViolationError(KvorumError):
-    """The peer does not speak the contract; is it a kvorum client port? A write it was given may have been done."""
+    """
+    The server's reply violates kvorum's protocol; check that the port is a kvorum client port.
+
+    A write that was sent may have taken effect.
+    """
 
     outcome_known = False
 
 
 class NotOfferedError(ProtocolViolationError):
-    """The server does not have this method: it is older. The connection is in order."""
+    """The server runs an older release that lacks this method. The connection is still usable."""
 
 
 class WrongPortError(ProtocolViolationError):
-    """Another port of a node answers, for HTTP or for peers; nothing was done. The text says where clients go."""
+    """The endpoint is a node's HTTP or peer port. The call changed nothing; the message says where to connect."""
 
     outcome_known = True

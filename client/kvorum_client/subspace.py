@@ -9,13 +9,14 @@ from kvorum_client.tuples import Element, Versionstamp, pack, unpack
 from kvorum_idl.values import BEHIND_ALL as BEHIND_ALL  # noqa: PLC0414 - imported from here by the command line and console
 
 Key: TypeAlias = Element
-"""A tuple, or one of what a tuple may hold, which stands for the tuple of that alone."""
+"""A key: a tuple, or a single element, which stands for the tuple of that one element."""
 
 
 class Subspace:
     """
-    Keys below a prefix; `FoundationDB's subspace <https://apple.github.io/foundationdb/developer-guide.html>`_.
+    A namespace of keys with a common tuple prefix.
 
+    It works like `FoundationDB's subspace <https://apple.github.io/foundationdb/developer-guide.html>`_.
     ``Subspace(("app",))`` does not contain the keys of ``Subspace(("app2",))``.
     """
 
@@ -23,18 +24,18 @@ class Subspace:
 
     def __init__(self, path: tuple[Element, ...] = (), prefix: bytes = b"") -> None:
         self.prefix = pack(path, prefix)
-        """How all its keys begin."""
+        """The bytes that all keys of the subspace begin with."""
 
     def __truediv__(self, part: Element) -> Subspace:
-        """The subspace of this one whose keys go on with this."""
+        """Return the nested subspace of the keys that continue with ``part``."""
         return Subspace(_items(part), self.prefix)
 
     def pack(self, key: Key) -> bytes:
-        """The bytes of a key."""
+        """Encode a key to bytes, with the subspace's prefix."""
         return pack(key if type(key) is tuple else _items(key), self.prefix)
 
     def unpack(self, key: bytes) -> Key:
-        """Inverse of `pack`; raises ValueError for a key that is not in here, or that no tuple has made."""
+        """Decode bytes that `pack` produced. Raises ValueError if they are outside the subspace or no packed tuple."""
         if not key.startswith(self.prefix):
             msg = f"the key {key!r} is not in this subspace"
             raise ValueError(msg)
@@ -43,13 +44,13 @@ class Subspace:
 
     def range(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> tuple[bytes, bytes]:
         """
-        First bytes, and the end, of all keys that go on after ``start``; it is not among them itself.
+        Return the byte range (begin, end) of the keys that begin with ``start``, excluding ``start`` itself.
 
         Args:
-            start: Whole elements with which the keys begin.
-            begin: Only keys from this one on.
-            end: Only keys before this one.
-            prefix: Only keys that begin like this one, whose last element is the beginning of a string or of bytes.
+            start: Whole elements that the keys begin with.
+            begin: The lower bound of the keys, inclusive.
+            end: The upper bound of the keys, exclusive.
+            prefix: A key whose last element, a string or bytes, is matched as a prefix.
         """
         stem = pack(_items(start), self.prefix)
         low, high = stem + b"\x00", stem + BEHIND_ALL

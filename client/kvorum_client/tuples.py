@@ -47,18 +47,18 @@ _float = struct.Struct(">f")
 
 
 class SingleFloat(NamedTuple):
-    """A number of 32 bits; a plain float has 64."""
+    """A 32-bit float as a tuple element. A plain ``float`` is packed with 64 bits."""
 
     value: float
 
 
 class Versionstamp(NamedTuple):
-    """Where in the order of all commits something was written; ``user`` orders what one commit wrote."""
+    """A unique key element that sorts in commit order, as in FoundationDB."""
 
     transaction: bytes
-    """10 bytes, from the cluster."""
+    """The 10 bytes that the cluster assigns at the commit."""
     user: int = 0
-    """0 to 65,535, from the program."""
+    """A number from 0 to 65,535 that the program chooses, to order the writes of one commit."""
 
 
 Element: TypeAlias = (
@@ -69,11 +69,11 @@ Element: TypeAlias = (
 
 def pack(items: tuple[Element, ...], prefix: bytes = b"") -> bytes:
     """
-    Encode a tuple, after a prefix.
+    Encode a tuple to bytes that sort as the tuple does, preceded by ``prefix``.
 
     Raises:
-        TypeError: An element is of a type that has no encoding.
-        InvalidRequestError: An integer or a nesting is too large.
+        TypeError: An element has a type that cannot be encoded.
+        InvalidRequestError: An integer is too large, or tuples are nested too deeply.
     """
     parts: list[bytes | bytearray] = [prefix]
     for item in items:
@@ -164,14 +164,14 @@ def _from_ordered(number: bytes) -> bytes:
 
 def unpack(key: bytes, prefix_bytes: int = 0) -> tuple[Element, ...]:
     """
-    Decode what `pack` made.
+    Decode bytes that `pack` produced to a tuple.
 
     Args:
-        key: The whole key.
-        prefix_bytes: How many bytes of it stand before the tuple.
+        key: The packed key, including any prefix.
+        prefix_bytes: The length of the prefix to skip, in bytes.
 
     Raises:
-        ValueError: These bytes are no packed tuple.
+        ValueError: The bytes are not a packed tuple.
     """
     items: list[Element] = []
     at, size = prefix_bytes, len(key)

@@ -12,11 +12,11 @@ _IF_JSON: Final = ". If it is an integer in JSON, db.increment(key, 0) makes it 
 
 
 class NotACounterError(InvalidRequestError):
-    """An increment found a value that is no integer; nothing was written."""
+    """An increment found a value that is not an integer. Nothing was written."""
 
 
 class CounterOverflowError(InvalidRequestError):
-    """An increment would leave the signed integers of 64 bits; nothing was written."""
+    """An increment would overflow a signed 64-bit integer. Nothing was written."""
 
 
 def as_amount(amount: object) -> bytes:

@@ -45,7 +45,7 @@ def transactional(
 
 def transactional(function: Callable[..., Any]) -> Callable[..., Any]:
     """
-    Run a function in a transaction whenever it is called with a database.
+    Decorate a function so that it runs in a transaction when it is called with a database.
 
     ::
 
@@ -56,12 +56,12 @@ def transactional(function: Callable[..., Any]) -> Callable[..., Any]:
 
         move(db, "ana", "bo", 5)
 
-    Called with a transaction instead, it becomes a part of that one. For an `AsyncDatabase` write ``async def``.
-    It may run several times, so it must have no other effects. The database is the first argument that is one, so
-    methods can be transactions too.
+    The function may run several times, so it must have no side effects outside the transaction. When it is called with
+    a transaction, it joins that transaction. For an `AsyncDatabase`, write ``async def``. The database may be any
+    argument, so methods can be decorated too; the first database or transaction counts.
 
     Raises:
-        TypeError: It is a generator; or, when it is called, no argument is a database or a transaction.
+        TypeError: The function is a generator, or it is called without a database or a transaction.
     """
     if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
         msg = (

@@ -61,12 +61,14 @@ def connect_async(
     url: str | None = None, *, codec: Codec | str | None = None, observer: Observer | None = None
 ) -> AsyncDatabase:
     """
-    Open a database for asyncio; nothing is sent before the first call. `connect` says what a URL may be.
+    Open the database at a URL, for asyncio. Nothing is sent before the first call.
 
     ::
 
         async with kvorum.connect_async("kvorum://localhost/app") as db:
             await db.set("greeting", "hello")
+
+    The arguments and the URL formats are those of `connect`.
     """
     address = parse(url)
     if address.tls is not None:
@@ -106,16 +108,16 @@ def open_database(
 
 class AsyncDatabase:
     """
-    A database, or one subspace of it.
+    A key-value database, or one subspace of it, for asyncio. `connect_async` returns one.
 
-    A key is a string, a number, or a tuple of such things, and sorts as that: ``("user", 42)`` stands before
-    ``("user", 100)``. ``db / "user"`` is the subspace of keys that begin with ``"user"``; a program can be given
-    that alone.
+    A key is a string, a number, or a tuple of those. Keys sort by their elements: ``("user", 42)`` comes before
+    ``("user", 100)``. ``db / "user"`` is the subspace of keys that begin with ``"user"``, and can be passed around like
+    a database.
 
     Args:
-        client: Makes the calls, in bytes; use it for what is not here.
-        space: Where the keys are.
-        codec: How values become bytes.
+        client: The byte-level client that makes the calls; use it for operations that this class lacks.
+        space: The subspace that holds the keys.
+        codec: Converts values to bytes and back.
     """
 
     def __init__(self, client: KvorumClient, space: Subspace, codec: Codec) -> None:
@@ -132,37 +134,38 @@ class AsyncDatabase:
         await self.close()
 
     async def close(self) -> None:
-        """Close all connections; a database shares them with its subspaces."""
+        """Close all connections. A database and its subspaces share them, so this closes all of those."""
         await self.client.close()
 
     async def ping(self) -> bool:
-        """True once a leader and a majority have answered; else it raises what a read would."""
+        """Return True once the leader and a majority of the nodes have answered; otherwise raise as a read would."""
         await self.client.ping()
         return True
 
     def __truediv__(self, part: Key) -> AsyncDatabase:
-        """The subspace whose keys begin like this."""
+        """Return the subspace of the keys that begin with ``part``, as a database."""
         return AsyncDatabase(self.client, self.space / part, self.codec)
 
     def with_codec(self, codec: Codec | str) -> AsyncDatabase:
-        """The same keys, on the same connections, with other values; ``codec`` is as for `connect`."""
+        """Return a view of the same keys and connections with another codec: a `Codec`, or a built-in one's name."""
         return AsyncDatabase(self.client, self.space, as_codec(codec))
 
     # --- single keys --------------------------------------------------------------------------------------------------
 
     async def get(self, key: Key, default: Any = None, *, max_age: Seconds | None = None) -> Any:
         """
-        Value of a key; ``default`` if there is none.
+        Return the value of a key, or ``default`` if the key does not exist.
 
-        It shows every write that was acknowledged before the call, by any client. With ``max_age`` it may lack those of
-        the last so many seconds, but none that this database has made or shown: it never goes back in time. Any node
-        can answer that, so more nodes answer more reads; see ``strategy`` in `connect`.
+        The read sees every write that was acknowledged before the call, by any client.
+
+        With ``max_age``, the value may be stale by up to that many seconds. It is never older than what this database
+        has already written or read. Any node can answer such a read; see ``strategy`` in `connect`.
         """
         found = await self.client.get(self.space.pack(key), max_age_s=age_of(max_age))
         return default if found is None else decode_value(self.codec, key, found)
 
     async def exists(self, key: Key) -> bool:
-        """Whether there is such a key; its value is not fetched."""
+        """Return whether a key exists, without fetching its value."""
         return await self.client.exists(self.space.pack(key))
 
     async def set(
@@ -175,14 +178,14 @@ class AsyncDatabase:
         keep_ttl: bool = False,
     ) -> None:
         """
-        Write a key; returns once a majority of the nodes has it on disk.
+        Set the value of a key. Returns once a majority of the nodes has the write on disk.
 
         Args:
-            key: Where.
-            value: What.
-            ttl: Seconds after which the key is deleted, unless it was written again.
-            lease: Delete the key when this ends, unless it was written again.
-            keep_ttl: Leave the key the time or the lease that it has.
+            key: The key to write.
+            value: The value, which the database's codec encodes.
+            ttl: Seconds after which the key expires, unless it is written again.
+            lease: A lease to attach the key to. The key is deleted when the lease ends, unless it is written again.
+            keep_ttl: Keep the key's current TTL or lease, which a write otherwise removes.
         """
         ends = lifetime(ttl, lease, keep_ttl=keep_ttl)
         await self.client.set(self.space.pack(key), encode_value(self.codec, key, value), **ends)
@@ -190,7 +193,7 @@ class AsyncDatabase:
     async def set_if_absent(
         self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: AsyncLease | None = None
     ) -> bool:
-        """Like `set`, unless there is such a key; returns whether it wrote."""
+        """Set a key only if it does not exist, and return whether it was set. The options are those of `set`."""
         encoded = encode_value(self.codec, key, value)
         return await self.client.set_if_absent(self.space.pack(key), encoded, **lifetime(ttl, lease))
 
@@ -204,15 +207,20 @@ class AsyncDatabase:
         lease: AsyncLease | None = None,
         keep_ttl: bool = False,
     ) -> bool:
-        """Like `set` if the key has the ``expected`` value; returns whether it had. On both sides None is no key."""
+        """
+        Atomically set a key if its value equals ``expected``, and return whether it did.
+
+        ``expected=None`` requires that the key does not exist. ``value=None`` deletes the key. The options are those of
+        `set`.
+        """
         ends = lifetime(ttl, lease, keep_ttl=keep_ttl)
         return await Swap(self.space, self.codec, key, expected, value, ends).alone(self.client)
 
     async def set_versionstamped_key(self, start: Key, value: Any, *, ttl: Seconds | None = None) -> Any:
         """
-        Write a new key, which is ``start`` and then a `Versionstamp`, and return it.
+        Store a value under a new key made of ``start`` and a `Versionstamp`, and return that key.
 
-        Such keys are unique and sort in the order of their commits, and their writers never conflict.
+        Such keys are unique and sort in commit order. Their writers never conflict.
         """
         stem, encoded = to_be_stamped(self.space, start), encode_value(self.codec, start, value)
         if ttl is None:
@@ -222,21 +230,21 @@ class AsyncDatabase:
         return self.space.unpack(transaction.generated_keys[0])
 
     async def delete(self, key: Key) -> None:
-        """Remove a key; a missing one is no error."""
+        """Delete a key. A missing key is not an error."""
         await self.client.delete(self.space.pack(key))
 
     async def remove(self, key: Key) -> bool:
-        """Like `delete`; returns whether the key was there."""
+        """Delete a key, and return whether it existed."""
         return await self.client.remove(self.space.pack(key))
 
     async def increment(self, key: Key, amount: int = 1, *, ttl: Seconds | None = None) -> int:
         """
-        Add to an integer and return the sum; any number of programs may do so at once.
+        Atomically add ``amount`` to an integer value, and return the new value.
 
-        A missing key counts as 0, and gets ``ttl``. A key that is there keeps its time or its lease.
+        A missing key counts as 0, and expires after ``ttl`` seconds. An existing key keeps its TTL or lease.
 
         Raises:
-            NotACounterError: The key holds something else.
+            NotACounterError: The key's value is not an integer.
             CounterOverflowError: The sum does not fit into 64 bits.
         """
         must_count(self.codec)
@@ -251,12 +259,14 @@ class AsyncDatabase:
 
     async def add(self, key: Key, amount: int = 1) -> None:
         """
-        Add to an integer; nobody who counts at the same time has to start again. A missing key counts as 0.
+        Atomically add ``amount`` to an integer value, and remove the key's TTL. A missing key counts as 0.
 
-        Unlike `increment`, it takes away the key's time to live, and works with nodes of 0.2.0.
+        Concurrent additions do not conflict. `increment` also returns the new value, and keeps the TTL.
+        Adding 0 keeps the TTL too. Only `add`
+        works with nodes of 0.2.0.
 
         Raises:
-            TypeError: The key holds something else.
+            TypeError: The key's value is not an integer.
         """
         if await _add_at_once(self.client, self.space, self.codec, key, amount):
             return
@@ -269,26 +279,31 @@ class AsyncDatabase:
     # --- times to live ------------------------------------------------------------------------------------------------
 
     async def ttl(self, key: Key) -> float | None:
-        """Seconds that a key has left: None if there is no such key, ``math.inf`` if it stays, or all of its lease."""
+        """
+        Return the remaining time to live (TTL) of a key, in seconds.
+
+        Returns ``math.inf`` for a key without expiry, and None for a missing key. For a key that is attached to a
+        lease, returns the full TTL of the lease.
+        """
         return await self.client.ttl(self.space.pack(key))
 
     async def expire(self, key: Key, ttl: Seconds) -> bool:
-        """Have a key end after this time from now, instead of as before; returns whether there is such a key."""
+        """Make a key expire in ``ttl`` seconds, replacing its TTL or lease. Returns whether the key exists."""
         return await self.client.expire(self.space.pack(key), ttl_of(ttl))
 
     async def persist(self, key: Key) -> bool:
-        """Take a key's time or lease away, so that it stays; returns whether there is such a key."""
+        """Remove a key's TTL or lease, so that the key never expires. Returns whether the key exists."""
         return await self.client.expire(self.space.pack(key), None)
 
     # --- many keys ----------------------------------------------------------------------------------------------------
 
     async def get_many(self, keys: Iterable[Key], default: Any = None) -> list[Any]:
-        """The values of a list of keys, in its order and of one moment; ``default`` for each that is missing."""
+        """Return the values of ``keys`` in the same order, from one snapshot; ``default`` for each missing key."""
         keys = keys_of(keys)
         return decode_values(self.codec, keys, await self.client.get_many(map(self.space.pack, keys)), default)
 
     async def set_many(self, pairs: Pairs, *, ttl: Seconds | None = None, lease: AsyncLease | None = None) -> None:
-        """Write the keys of a dict, or a list of (key, value), in one moment; the rest is as for `set`."""
+        """Atomically set several keys, from a dict or a list of (key, value). The options are those of `set`."""
         await self._write(encode_pairs(self.space, self.codec, pairs_of(pairs)), lifetime(ttl, lease))
 
     async def _write(self, pairs: list[tuple[bytes, bytes]], ends: dict[str, Any]) -> None:
@@ -296,13 +311,13 @@ class AsyncDatabase:
             _set_all(transaction, pairs, ends)
 
     async def delete_many(self, keys: Iterable[Key]) -> None:
-        """Delete a list of keys in one moment."""
+        """Atomically delete several keys."""
         async with self.client.transaction() as transaction:
             for key in keys_of(keys):
                 transaction.delete(self.space.pack(key))
 
     async def remove_many(self, keys: Iterable[Key]) -> int:
-        """Like `delete_many`; returns how many of them were there."""
+        """Atomically delete several keys, and return how many of them existed."""
         return await self.client.remove_many(map(self.space.pack, keys_of(keys)))
 
     async def items(
@@ -317,20 +332,20 @@ class AsyncDatabase:
         max_age: Seconds | None = None,
     ) -> AsyncGenerator[tuple[Any, Any], None]:
         """
-        Keys that begin with ``start``, and their values, in order.
+        Iterate over the (key, value) pairs whose keys begin with ``start``, in key order.
 
-        A long result comes in pages, each of its own moment. Read in a transaction what must be of one, or with
+        A long result is read in pages, each from its own snapshot. For a single snapshot, read in a transaction or pass
         ``max_age``.
 
         Args:
-            start: Whole elements: ``"user"`` finds ``("user", 7)``, but neither ``"user"`` nor ``"user:7"``.
-            begin: Only keys from this one on.
-            end: Only keys before this one.
-            prefix: Only keys that begin with this text: ``"user:"`` finds ``"user:7"``, and ``("user", "a")`` finds
+            start: Whole key elements: ``"user"`` finds ``("user", 7)``, but neither ``"user"`` nor ``"user:7"``.
+            begin: The lower bound of the keys, inclusive.
+            end: The upper bound of the keys, exclusive.
+            prefix: A text prefix of the keys: ``"user:"`` finds ``"user:7"``, and ``("user", "a")`` finds
                 ``("user", "ana")``.
-            limit: At most so many.
-            reverse: The last one first.
-            max_age: As for `get`.
+            limit: The maximum number of pairs.
+            reverse: Iterate in descending key order.
+            max_age: Seconds by which the pairs may be stale, as for `get`.
         """
         span = self.space.range(start, begin=begin, end=end, prefix=prefix)
         async for page in self.client.scan_pages(*span, limit=limit, reverse=reverse, max_age_s=age_of(max_age)):
@@ -347,17 +362,17 @@ class AsyncDatabase:
         limit: int | None = None,
         reverse: bool = False,
     ) -> AsyncGenerator[Any, None]:
-        """The keys of `items`; their values are not fetched."""
+        """Iterate over the keys that begin with ``start``, without fetching values. See `items` for the options."""
         span = self.space.range(start, begin=begin, end=end, prefix=prefix)
         async for key in self.client.scan_keys(*span, limit=limit, reverse=reverse):
             yield self.space.unpack(key)
 
     async def count(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> int:
-        """How many keys `items` would give, in one moment; a node walks through them."""
+        """Count the keys that begin with ``start``, in one snapshot. A node scans them. See `items` for the options."""
         return await self.client.count(*self.space.range(start, begin=begin, end=end, prefix=prefix))
 
     async def clear(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> None:
-        """Delete all keys that `items` would give, in one moment, however many there are."""
+        """Atomically delete all keys that begin with ``start``, however many. See `items` for the options."""
 
         async def cleared(tr: AsyncTransaction) -> None:
             tr.clear(start, begin=begin, end=end, prefix=prefix)
@@ -368,7 +383,7 @@ class AsyncDatabase:
         self, start: Key = (), *, prefix: Key = None, initial: bool = False, from_version: int | None = None
     ) -> AsyncChanges:
         """
-        Follow every change of keys that begin with ``start``, and of that key itself, in order and without a gap.
+        Watch the key ``start`` and all keys that begin with it; returns an async iterator of their changes.
 
         ::
 
@@ -376,20 +391,20 @@ class AsyncDatabase:
                 async for change in changes:
                     ...
 
-        It goes on over failures of nodes.
+        Changes arrive in commit order and without gaps, also when nodes fail.
 
         Args:
-            start: As for `items`.
-            prefix: As for `items`.
-            initial: Begin with one change for each key that is there, all of one moment. `AsyncChanges.version` is
-                None until the last of them was handed out.
-            from_version: `AsyncChanges.version` of an earlier watch, to go on after it.
+            start: Whole elements that the keys begin with, as for `items`.
+            prefix: A text prefix of the keys, as for `items`.
+            initial: First yield one change for each existing key, all from one snapshot. `AsyncChanges.version` is None
+                until the last of those was yielded.
+            from_version: The `AsyncChanges.version` of an earlier watch, to resume after it.
         """
         return AsyncChanges(self.client, self.space, self.codec, start, from_version, prefix=prefix, initial=initial)
 
     def mirror(self, start: Key = (), *, prefix: Key = None, max_bytes: int = MIRROR_BYTES) -> AsyncMirror:
         """
-        Keep the keys that `watch` would follow in this program's memory, and read them without a request.
+        Return an in-memory copy of the keys that `watch` selects, which a watch keeps up to date.
 
         ::
 
@@ -405,10 +420,10 @@ class AsyncDatabase:
 
     async def run(self, body: Callable[[AsyncTransaction], Awaitable[T]], *, timeout: Seconds | None = None) -> T:  # noqa: ASYNC109 - a budget of many calls
         """
-        Run an async function in a transaction, commit, and start it again if others changed what it read.
+        Await ``body(tr)`` in a transaction, commit, and return its result. Retries on conflict.
 
-        It may run several times, so it must have no other effects. ``timeout`` is how long, in seconds, it is begun
-        again: a minute by default.
+        ``body`` may run several times, so it must have no side effects outside the transaction. Retries stop after
+        ``timeout`` seconds: by default four times the URL's ``timeout``, so a minute.
         """
 
         async def attempt(transaction: ClientTransaction) -> T:
@@ -435,7 +450,7 @@ class AsyncDatabase:
             raise
 
     def name_conflict(self, problem: ConflictError) -> None:
-        """Have the error name the key as the program does."""
+        """Decode `ConflictError.key` from bytes to a key of this database, where that is possible."""
         if isinstance(problem.key, bytes):
             with contextlib.suppress(ValueError):  # a lock, or a key outside of this subspace
                 problem.key = self.space.unpack(problem.key)
@@ -444,32 +459,32 @@ class AsyncDatabase:
 
     def lease(self, ttl: Seconds = 10.0) -> AsyncLease:
         """
-        Make a lease: keys that are set with it are deleted soon after this program stopped living.
+        Return a lease, which is renewed while its ``async with`` block runs. Its keys are deleted when it ends.
 
         ::
 
             async with db.lease(ttl=10) as lease:
                 await db.set(("workers", name), address, lease=lease)
+
+        If this process dies, the lease expires after ``ttl`` seconds.
         """
         return AsyncLease(self.client, ttl_of(ttl, LEASE_TTL))
 
     def lock(self, name: Key, *, ttl: Seconds = 10.0, timeout: Seconds | None = None) -> AsyncLock:
         """
-        Make a lock that one program holds at a time, in the whole cluster.
+        Return a distributed lock, to acquire with ``async with`` or with `AsyncLock.acquire`.
 
         ::
 
             async with db.lock("report"):
                 ...  # cancelled if the lock is lost
 
-        If its holder dies, or loses the cluster, the lock is free after ``ttl`` seconds. It is not
-        reentrant: who holds it and asks again waits until the timeout. Its name has nothing to do with keys of that
-        name.
+        The lock is not reentrant: a holder that asks for it again waits until the timeout.
 
         Args:
-            name: Which lock.
-            ttl: Seconds.
-            timeout: How long to wait for it, also in an outage; after that a TimeoutError is raised. 0: only if it is
-                free. None: for ever.
+            name: The name of the lock, independent of any key with that name.
+            ttl: Seconds after which the lock is released if its holder dies or cannot reach the cluster.
+            timeout: Seconds to wait for the lock, also during an outage, before TimeoutError is raised. 0 does not
+                wait; None waits forever.
         """
         return AsyncLock(self.client, self.space / name, ttl_of(ttl, LEASE_TTL), timeout_of(timeout))

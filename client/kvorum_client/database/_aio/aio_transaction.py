@@ -42,7 +42,7 @@ _Counted: TypeAlias = "dict[bytes, tuple[Codec, Key]]"
 
 
 class AsyncReadTransaction:
-    """The reads of a transaction. It depends on what they show, unless they are those of its ``snapshot``."""
+    """The read methods of a transaction. Reads can cause conflicts, except those made through ``tr.snapshot``."""
 
     def __init__(self, reads: ClientTransaction | SnapshotReads, space: Subspace, codec: Codec) -> None:
         self._reads = reads
@@ -51,7 +51,7 @@ class AsyncReadTransaction:
 
     @to_await
     async def get(self, key: Key, default: Any = None) -> Any:
-        """Value of a key; ``default`` if there is none."""
+        """Return the value of a key, or ``default`` if the key does not exist."""
         found = await self._reads.get(self.space.pack(key))
         return default if found is None else decode_value(self.codec, key, found)
 
@@ -66,14 +66,18 @@ class AsyncReadTransaction:
         limit: int | None = None,
         reverse: bool = False,
     ) -> list[tuple[Any, Any]]:
-        """Keys that begin with ``start``, and their values, in order; see `AsyncDatabase.items`."""
+        """Return the (key, value) pairs whose keys begin with ``start``, in key order; see `AsyncDatabase.items`."""
         span = self.space.range(start, begin=begin, end=end, prefix=prefix)
         pairs = await self._reads.get_range(*span, limit=limit, reverse=reverse)
         return [decode_pair(self.space, self.codec, key, value) for key, value in pairs]
 
 
 class AsyncTransaction(AsyncReadTransaction):
-    """One attempt of a transaction: all reads show one moment, all writes happen at once, at the end."""
+    """
+    One attempt of a transaction, which `AsyncDatabase.run` passes to its function.
+
+    All reads see one snapshot, plus the transaction's own writes. All writes take effect atomically at the commit.
+    """
 
     def __init__(
         self,
@@ -85,31 +89,31 @@ class AsyncTransaction(AsyncReadTransaction):
     ) -> None:
         super().__init__(transaction, space, codec)
         self.client = transaction
-        """The same in bytes, for what is not here."""
+        """The underlying byte-level transaction, for operations that this class lacks."""
         self._counted = {} if counted is None else counted
         self._writes = [] if writes is None else writes
 
     def __truediv__(self, part: Key) -> AsyncTransaction:
-        """The same transaction for the subspace whose keys begin like this."""
+        """Return a view of this transaction for the subspace of the keys that begin with ``part``."""
         return AsyncTransaction(self.client, self.space / part, self.codec, self._counted, self._writes)
 
     def with_codec(self, codec: Codec | str) -> AsyncTransaction:
-        """The same transaction with other values; see `AsyncDatabase.with_codec`."""
+        """Return a view of this transaction with another codec: a `Codec`, or a built-in one's name."""
         return AsyncTransaction(self.client, self.space, as_codec(codec), self._counted, self._writes)
 
     @property
     def snapshot(self) -> AsyncReadTransaction:
-        """The same reads, of the same moment, but the transaction commits also if others change what they show."""
+        """Snapshot reads: they see the same data as other reads of the transaction, but cause no conflicts."""
         return AsyncReadTransaction(self.client.snapshot, self.space, self.codec)
 
     @to_await
     async def exists(self, key: Key) -> bool:
-        """Whether there is such a key; its value is not fetched."""
+        """Return whether a key exists, without fetching its value."""
         return await self.client.exists(self.space.pack(key))
 
     @to_await
     async def get_many(self, keys: Iterable[Key], default: Any = None) -> list[Any]:
-        """The values of a list of keys, in its order; ``default`` for each that is missing."""
+        """Return the values of ``keys`` in the same order; ``default`` for each missing key."""
         keys = keys_of(keys)
         return decode_values(self.codec, keys, await self.client.get_many(map(self.space.pack, keys)), default)
 
@@ -124,20 +128,20 @@ class AsyncTransaction(AsyncReadTransaction):
         limit: int | None = None,
         reverse: bool = False,
     ) -> list[Any]:
-        """The keys of `items`; their values are not fetched."""
+        """Return the keys that begin with ``start``, without fetching values. The options are those of `items`."""
         span = self.space.range(start, begin=begin, end=end, prefix=prefix)
         return [*map(self.space.unpack, await self.client.get_keys(*span, limit=limit, reverse=reverse))]
 
     @to_await
     async def count(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> int:
-        """How many keys `items` would give."""
+        """Count the keys that begin with ``start``. The options are those of `items`."""
         return await self.client.count(*self.space.range(start, begin=begin, end=end, prefix=prefix))
 
     @writes_if_awaited
     async def set_if_absent(
         self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: HasId | None = None
     ) -> bool:
-        """Like `set`, unless there is such a key; returns whether it wrote. This reads the key."""
+        """Set a key only if it does not exist, and return whether it was set. Reads the key, so it can conflict."""
         packed, encoded, ends = self.space.pack(key), encode_value(self.codec, key, value), lifetime(ttl, lease)
         if await self.client.get(packed) is not None:
             return False
@@ -155,13 +159,17 @@ class AsyncTransaction(AsyncReadTransaction):
         lease: HasId | None = None,
         keep_ttl: bool = False,
     ) -> bool:
-        """See `AsyncDatabase.compare_and_set`. This reads the key."""
+        """
+        Set a key if its value equals ``expected``, and return whether it did. Reads the key, so it can conflict.
+
+        ``expected=None`` requires that the key does not exist. ``value=None`` deletes the key.
+        """
         ends = lifetime(ttl, lease, keep_ttl=keep_ttl)
         return await Swap(self.space, self.codec, key, expected, value, ends).within(self.client)
 
     @writes_if_awaited
     async def remove(self, key: Key) -> bool:
-        """Like `delete`; returns whether the key was there. This reads the key."""
+        """Delete a key, and return whether it existed. Reads the key, so it can conflict."""
         found = await self.exists(key)
         self.delete(key)
         return found
@@ -169,7 +177,7 @@ class AsyncTransaction(AsyncReadTransaction):
     def set(
         self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: HasId | None = None, keep_ttl: bool = False
     ) -> None:
-        """Write a key; see `AsyncDatabase.set`."""
+        """Set the value of a key at the commit. The options are those of `AsyncDatabase.set`."""
         if ttl is None and lease is None and not keep_ttl:
             self.client._set_plain(self.space.pack(key), encode_value(self.codec, key, value))  # noqa: SLF001 - of this package
             return
@@ -177,43 +185,50 @@ class AsyncTransaction(AsyncReadTransaction):
         self.client.set(self.space.pack(key), encode_value(self.codec, key, value), **ends)
 
     def set_many(self, pairs: Pairs, *, ttl: Seconds | None = None, lease: HasId | None = None) -> None:
-        """Write several keys; none of them if one cannot be encoded."""
+        """Set several keys at the commit. If one pair cannot be encoded, none is set."""
         ends = lifetime(ttl, lease)
         _set_all(self.client, encode_pairs(self.space, self.codec, pairs_of(pairs)), ends)
 
     def set_versionstamped_key(self, start: Key, value: Any, *, ttl: Seconds | None = None) -> None:
-        """Write a new key below ``start``; see `AsyncDatabase.set_versionstamped_key`. Only the commit decides it."""
+        """Store a value under a new key made of ``start`` and a `Versionstamp`, which the commit assigns."""
         stem, encoded = to_be_stamped(self.space, start), encode_value(self.codec, start, value)
         self.client.set_versionstamped_key(stem, encoded, ttl_s=None if ttl is None else ttl_of(ttl))
 
     def delete(self, key: Key) -> None:
-        """Remove a key; a missing one is no error."""
+        """Delete a key at the commit. A missing key is not an error."""
         self.client.delete(self.space.pack(key))
 
     def delete_many(self, keys: Iterable[Key]) -> None:
-        """Remove several keys."""
+        """Delete several keys at the commit."""
         for packed in [*map(self.space.pack, keys_of(keys))]:
             self.client.delete(packed)
 
     def expire(self, key: Key, ttl: Seconds) -> None:
-        """Have a key end this long after the commit, if there is such a key then."""
+        """Make a key expire ``ttl`` seconds after the commit, if the key exists then."""
         self.client.expire(self.space.pack(key), ttl_of(ttl))
 
     def persist(self, key: Key) -> None:
-        """Take a key's time or lease away at the commit."""
+        """Remove a key's TTL or lease at the commit, so that the key never expires."""
         self.client.expire(self.space.pack(key), None)
 
     def increment(self, key: Key, amount: int = 1, *, ttl: Seconds | None = None) -> None:
         """
-        Have the commit do `AsyncDatabase.increment`, up to 30 times; it fails as a whole if one of them does.
+        Add ``amount`` to an integer value at the commit, without reading the key.
 
-        The sum is not known before, unless `get` reads it; only then does the transaction depend on the key.
+        A missing key counts as 0, and expires after ``ttl`` seconds. An existing key keeps its TTL or lease. `get`
+        returns the new value, but that read can conflict.
+
+        A transaction may have up to 30 increments. If one of them fails, the whole commit fails.
         """
         must_count(self.codec)
         self.client.increment(self.space.pack(key), amount, **lifetime(ttl, None))
 
     def add(self, key: Key, amount: int = 1) -> None:
-        """Add to an integer: no other transaction has to start again because of this. See `AsyncDatabase.add`."""
+        """
+        Add ``amount`` to an integer value at the commit, and remove its TTL.
+
+        Concurrent additions do not conflict.
+        """
         must_count(self.codec)
         if type(amount) is int and not -COUNTER_LIMIT <= amount < 2 * COUNTER_LIMIT:
             msg = f"the amount {amount} is too large for a counter, which has 64 bits"
@@ -231,7 +246,11 @@ class AsyncTransaction(AsyncReadTransaction):
             self._counted[packed] = self.codec, key
 
     async def check_numbers(self) -> None:
-        """Refuse to add to what is no integer, where the commit cannot check that. `AsyncDatabase.run` does this."""
+        """
+        Raise TypeError if `add` was used on a value that is not an integer, where the commit cannot check that.
+
+        `AsyncDatabase.run` calls this before the commit.
+        """
         if not self._counted or self.client.closed:
             return
         counted = self._counted.copy()
@@ -245,11 +264,11 @@ class AsyncTransaction(AsyncReadTransaction):
             _check_number(codec, key, value)
 
     def clear(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> None:
-        """Delete all keys that `items` would give."""
+        """Delete all keys that begin with ``start`` at the commit. The options are those of `items`."""
         self.client.clear_range(*self.space.range(start, begin=begin, end=end, prefix=prefix))
 
     def cancel(self) -> None:
-        """Write nothing."""
+        """Cancel the transaction: none of its writes is committed."""
         self.client.cancel()
 
 

@@ -28,15 +28,15 @@ PAGE_BYTES: Final = 8 * 1024 * 1024
 
 
 class Change(NamedTuple):
-    """What one commit did to one key."""
+    """A watch event: what one commit did to one key."""
 
     key: Any
     value: Any
     """The new value; None if the key was deleted."""
     expired: bool = False
-    """Nobody deleted the key: its time, or that of its lease, had ended."""
+    """True if the key was deleted because its TTL or its lease ended."""
     cleared: bool = False
-    """Many keys were deleted at once: those that begin with ``key``, or some of them. Read them anew."""
+    """True if a range was deleted: some or all of the keys that begin with ``key``. Read those keys again."""
 
 
 class _Present:
@@ -68,9 +68,10 @@ class _Present:
 
 class AsyncChanges:
     """
-    The changes of keys that begin with one key, as `AsyncDatabase.watch` gives them.
+    A watch: an async iterator of `Change` events. `AsyncDatabase.watch` returns one.
 
-    It starts before any later call of the same database. ``async with`` waits until it has started, and closes it.
+    The watch starts before any later call on the same database. ``async with`` waits until the watch has started, and
+    closes it at the end of the block.
     """
 
     _reading: asyncio.Future[tuple[list[Any], int | None]] | None = None
@@ -107,15 +108,15 @@ class AsyncChanges:
     @property
     def version(self) -> int | None:
         """
-        Every change up to here was handed out; a later watch goes on from it.
+        The version up to which all changes were yielded. Pass it as ``from_version`` to resume the watch.
 
-        None before the beginning, and until the last of the present values was handed out.
+        None until the watch has started. With ``initial``, None until the last existing key was yielded.
         """
         return self._backlog.position[0]
 
     @property
     def beyond(self) -> int:
-        """How many changes after `version` were handed out: the first ones of a commit that has more."""
+        """The number of changes already yielded after `version`, from a commit that is only partly yielded."""
         version, count = self._backlog.position
         return 0 if version is None else count
 
@@ -132,7 +133,7 @@ class AsyncChanges:
         self.close()
 
     def close(self) -> None:
-        """End the iteration, also one that waits."""
+        """Close the watch. This ends the iteration, also one that is waiting."""
         self._closed = True
         if self._reading is not None:
             self._reading.cancel()
@@ -156,7 +157,7 @@ class AsyncChanges:
         return await self.next()
 
     async def next(self, timeout: Seconds | None = None) -> Change:  # noqa: ASYNC109 - the twin of `Changes.next`
-        """Like ``anext(changes)``, but raises TimeoutError after ``timeout`` seconds. The watch stays usable."""
+        """Wait for the next change. Raises TimeoutError after ``timeout`` seconds; the watch then stays usable."""
         wait_s = timeout_of(timeout)
         if not self._backlog.entries and not await self._wait(wait_s, asyncio.get_running_loop().time()):
             raise StopAsyncIteration

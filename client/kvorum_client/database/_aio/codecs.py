@@ -73,18 +73,18 @@ def _from_json_together(values: Sequence[bytes]) -> list[Any] | None:
 
 class Codec(Protocol):
     """
-    Turns values into bytes and back; give any object with these two methods to `connect` or `Database.with_codec`.
+    Converts values to bytes and back. Pass any object with these two methods to `connect` or `Database.with_codec`.
 
-    Its bytes are stored as they are. What it raises becomes the cause of a TypeError from a write, or of a ValueError
-    from a read, which names the key. Counters need a built-in codec.
+    The bytes are stored unchanged. If the codec raises, a write raises TypeError and a read raises ValueError, with the
+    key in the message and the codec's exception as the cause. Counters need a built-in codec.
     """
 
     def encode(self, value: Any, /) -> bytes:
-        """The bytes of a value."""
+        """Return the bytes to store for a value."""
         ...
 
     def decode(self, value: bytes, /) -> Any:
-        """The value of what `encode` made."""
+        """Return the value for bytes that `encode` produced."""
         ...
 
 
@@ -225,7 +225,7 @@ def must_count(codec: Codec) -> None:
 
 
 def encode_value(codec: Codec, key: Key, value: Any) -> bytes:
-    """Encode the value of a key; an error then names that key."""
+    """Encode a value with a codec. ``key`` is only named in error messages."""
     try:
         encoded: object = codec.encode(value)
     except Exception as error:
@@ -241,7 +241,7 @@ def encode_value(codec: Codec, key: Key, value: Any) -> bytes:
 
 
 def decode_value(codec: Codec, key: Key, value: bytes) -> Any:
-    """Decode the value of a key; an error then names that key."""
+    """Decode a value with a codec. ``key`` is only named in error messages."""
     try:
         return codec.decode(value)
     except Exception as error:  # noqa: BLE001 - it is raised again
@@ -324,7 +324,7 @@ def _decode_each(
 
 
 def codec_named(name: str) -> Codec:
-    """The codec that a URL names; raises ValueError if there is none, ImportError if its library is missing."""
+    """Return the built-in codec of this name. Raises ValueError if unknown, ImportError if its library is missing."""
     if name == "cbor":
         try:
             from kvorum_client.database._aio.cbor import CborCodec  # noqa: PLC0415 - its library is an extra

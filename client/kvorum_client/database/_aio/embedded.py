@@ -71,7 +71,7 @@ _shared: weakref.WeakSet[Any] = weakref.WeakSet()
 
 
 def never_own() -> None:
-    """From now on this process uses directories as with ``?own=false``, also those that it has open as a client."""
+    """Make this process use all directories as with ``?own=false``, also those that it has open as a client."""
     global _may_own  # noqa: PLW0603 - a fact about the process
     _may_own = False
     for node in _shared:

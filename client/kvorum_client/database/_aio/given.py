@@ -21,7 +21,7 @@ Pairs: TypeAlias = Mapping[Any, Any] | Iterable[tuple[Any, Any]]
 
 KEY_TTL: Final = (0.1, 3660 * 86_400, "0.1 s to ten years")
 LEASE_TTL: Final = (1, 366 * 86_400, "a second to a year")
-"""The cluster's bounds, whose own error would speak of ``ttl_ms``."""
+"""The minimum and maximum TTL in seconds, and the same in words for error messages."""
 
 _STAMP: Final = pack((Versionstamp(bytes(10)),))
 """The cluster writes over its last ten bytes: the commit's version ends ``transaction``, the position is ``user``."""
@@ -37,7 +37,7 @@ class HasId(Protocol):
 
 
 def seconds_of(name: str, given: Seconds) -> float:
-    """A number or a timedelta as a number."""
+    """Convert a number or a timedelta to seconds. ``name`` is the argument's name, for error messages."""
     if isinstance(given, timedelta):
         return given.total_seconds()
     check_seconds(name, given)
@@ -45,7 +45,7 @@ def seconds_of(name: str, given: Seconds) -> float:
 
 
 def ttl_of(ttl: Seconds, bounds: tuple[float, float, str] = KEY_TTL) -> float:
-    """Seconds that a key lives, or with `LEASE_TTL` a lease or a lock."""
+    """Convert a TTL to seconds, and check it against ``bounds``: `KEY_TTL`, or `LEASE_TTL` for a lease or a lock."""
     seconds = seconds_of("ttl", ttl)
     shortest, longest, text = bounds
     if not shortest - 0.001 < seconds <= longest:  # it is rounded up to milliseconds
@@ -55,7 +55,7 @@ def ttl_of(ttl: Seconds, bounds: tuple[float, float, str] = KEY_TTL) -> float:
 
 
 def timeout_of(timeout: Seconds | None) -> float | None:
-    """Seconds to wait."""
+    """Convert a timeout to seconds; None stays None. Raises InvalidRequestError for NaN."""
     if timeout is None:
         return None
     seconds = seconds_of("timeout", timeout)

@@ -43,22 +43,22 @@ ENTERED_BEFORE: Final = "a lock or lease can be entered once: call db.lock() or 
 
 class AsyncLease:
     """
-    A lease that is renewed for as long as the ``async with`` block runs.
+    A lease that is renewed for as long as its ``async with`` block runs. `AsyncDatabase.lease` returns one.
 
-    If the cluster cannot be reached in time, the block is cancelled before the lease ends there, and `LeaseLostError`
-    is raised in its place. At the end of the block the lease is revoked, and its keys are deleted.
+    At the end of the block the lease is revoked, and its keys are deleted. If the lease cannot be renewed in time, the
+    block is cancelled before the lease expires, and `LeaseLostError` is raised.
     """
 
     def __init__(self, client: KvorumClient, ttl: float) -> None:
         self._client = client
         self.ttl = ttl
-        """Seconds that the cluster waits for a renewal."""
+        """The lease's time to live: it expires after this many seconds without a renewal."""
         self._entered = False
         self._lease: Renewal | None = None
 
     @property
     def id(self) -> int:
-        """Its name in the cluster; raises RuntimeError before the block has begun."""
+        """The id of the lease. Raises RuntimeError before the block is entered."""
         if self._lease is None:
             msg = "the lease has not begun: use it inside of `with db.lease() as lease`, or `async with`"
             raise RuntimeError(msg)
@@ -66,7 +66,7 @@ class AsyncLease:
 
     @property
     def lost(self) -> bool:
-        """Whether it may have ended in the cluster. Any thread may ask, also while the event loop is blocked."""
+        """Whether the lease may have expired. Any thread may read this, also while the event loop is blocked."""
         return self._lease is not None and self._lease.lost
 
     async def __aenter__(self) -> Self:
@@ -116,7 +116,7 @@ SUBSCRIPTION: Final = Kind(b"\x07", "another program runs the subscription")
 
 
 def holder_name() -> str:
-    """What operators see of this program in a queue."""
+    """Return the host name and process id that identify this process as the holder of a lock."""
     return f"{socket.gethostname()}, process {os.getpid()}"
 
 
@@ -130,12 +130,12 @@ def _name_of(holder: bytes) -> Any:
 
 
 class LockHolder(NamedTuple):
-    """Who holds a lock."""
+    """The holder of a lock or of a semaphore's permit."""
 
     name: str
-    """Its host and its process, or the name that a program in another language has given."""
+    """The holder's host and process id, or the name that a client in another language has chosen."""
     token: int
-    """What `AsyncLock.token` is there."""
+    """The holder's fencing token; see `AsyncLock.token`."""
 
 
 class HasTransaction(Protocol):
@@ -153,10 +153,11 @@ def must_be_transaction(given: object, kind: type) -> None:
 
 class AsyncLock:
     """
-    A lock that one program holds at a time; whoever asks first gets it first.
+    A distributed lock, granted in the order of the requests. `AsyncDatabase.lock` returns one.
 
-    The block is cancelled as `AsyncLease` says. A program that was paused may still run for a moment after the lock
-    went to another one, so whatever must not happen twice should be a transaction that calls `confirm`.
+    If the lock is lost, its ``async with`` block is cancelled and `LeaseLostError` is raised. A paused process may
+    still run briefly after the lock has passed to another holder. So make protected writes in a transaction that calls
+    `confirm`.
     """
 
     def __init__(
@@ -190,17 +191,17 @@ class AsyncLock:
         self._asked_at: float | None = None
         self._obstacle = "the cluster did not say in time whether the lock is free"
         self.token = 0
-        """Larger for every later holder, from when the lock is held: other systems can refuse a smaller one."""
+        """The fencing token, set on acquiring. Later holders get larger ones, so others can reject smaller ones."""
 
     @property
     def lost(self) -> bool:
-        """Whether somebody else may hold it by now; see `AsyncLease.lost`."""
+        """Whether the lock may have passed to another holder, because its lease may have expired."""
         lease = self._lease
         return lease is not None and lease.lost
 
     @property
     def lease_id(self) -> int | None:
-        """The lease that keeps it, for keys that shall end with it; None before it was asked for."""
+        """The id of the lock's lease, for keys that should end with the lock. None until the lock is requested."""
         lease = self._lease
         return None if lease is None else lease.id
 
@@ -261,17 +262,17 @@ class AsyncLock:
 
     async def acquire(self, blocking: bool = True, timeout: Seconds | None = None) -> bool:  # noqa: ASYNC109, FBT001, FBT002 - as in threading
         """
-        Take it until `release`, where ``async with`` does not fit. Nothing is cancelled if it is lost: look at `lost`.
+        Acquire the lock and hold it until `release`. Nothing is interrupted if the lock is lost: check `lost`.
 
         Args:
-            blocking: False: only if it is free.
-            timeout: Instead of that of `AsyncDatabase.lock`.
+            blocking: If False, acquire the lock only if it is free.
+            timeout: Seconds to wait; by default the timeout that the lock was made with.
 
         Returns:
-            False if somebody else held it for all that time.
+            True if the lock was acquired, False if another holder kept it for the whole wait.
 
         Raises:
-            TimeoutError: The cluster did not say in that time whether it is free.
+            TimeoutError: The cluster did not answer in time whether the lock is free.
         """
         taken = False
         with self._acquiring(blocking=blocking, timeout=timeout) as holding:
@@ -280,7 +281,7 @@ class AsyncLock:
         return taken  # noqa: RET504 - the context may end the block early
 
     async def release(self) -> None:
-        """End what `acquire` began, from any task; raises LeaseLostError if the lock was lost before."""
+        """Release the lock after `acquire`, from any task. Raises LeaseLostError if the lock was lost."""
         await self._let_go().finish()
 
     @contextlib.contextmanager
@@ -317,24 +318,24 @@ class AsyncLock:
         return holding
 
     async def holder(self) -> LockHolder | None:
-        """Who holds it now, this program or another one; None if it is free."""
+        """Return the current holder of the lock, in any process, or None if the lock is free."""
         return next(iter(await self.holders()), None)
 
     async def holders(self) -> list[LockHolder]:
-        """Who holds it now, the oldest first: several only if it is the permit of a semaphore."""
+        """Return the current holders, oldest first. Only a semaphore has more than one."""
         queue, permits = self._queue, self._kind.permits
         places = await self._client.run(lambda tr: tr.get_range(*queue.range(), limit=permits, family=LOCKS))
         return [LockHolder(_name_of(name), cast("int", queue.unpack(key))) for key, name in places]
 
     async def locked(self) -> bool:
-        """Whether anybody holds it now."""
+        """Return whether any process holds the lock. For a semaphore, return whether all permits are taken."""
         return len(await self.holders()) == self._kind.permits
 
     def confirm(self, tr: HasTransaction) -> Coroutine[Any, Any, None]:
         """
-        Have a transaction commit only if this program holds the lock; raises LeaseLostError if it does not.
+        Make a transaction commit only if this lock is still held. Raises LeaseLostError if it is not.
 
-        With ``await`` that is raised at once, without it by the commit.
+        If the call is awaited, it raises the error at once. Otherwise the commit raises it.
         """
         must_be_transaction(tr.client, Transaction)
         # A program that only waits has the token 0, which is no place in any queue.

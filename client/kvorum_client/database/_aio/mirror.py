@@ -52,7 +52,7 @@ class BaseMirror(Mapping[Any, Any]):
         raise NotImplementedError
 
     def snapshot(self) -> MirrorSnapshot:
-        """The present state, which never changes. Use it to read several keys of one version. It copies nothing."""
+        """Return an immutable view of the mirror, to read several keys at one version. Nothing is copied."""
         if not 0 <= monotonic() - self._checked_at < FORK_CHECK_S:
             if self._process != os.getpid():
                 self._after_fork()
@@ -70,13 +70,13 @@ class BaseMirror(Mapping[Any, Any]):
 
     @property
     def age(self) -> float:
-        """The mirror has every write that was acknowledged more than this many seconds ago."""
+        """The mirror's maximum staleness in seconds: it has every write that was acknowledged longer ago."""
         self.snapshot()
         feed = self._feed
         return math.inf if feed.loop is None else feed.loop.time() - feed.refreshed_at
 
     def get(self, key: Key, default: Any = None) -> Any:
-        """Value of a key; ``default`` if there is none. A list or a dict is the caller's own copy."""
+        """Return the value of a key, or ``default`` if the key does not exist. A list or a dict is a copy."""
         return self.snapshot().get(key, default)
 
     def __getitem__(self, key: Key) -> Any:
@@ -123,7 +123,11 @@ class BaseMirror(Mapping[Any, Any]):
 
 
 class AsyncMirror(BaseMirror):
-    """The read-only mapping that `AsyncDatabase.mirror` gives. ``await`` or ``async with`` loads it."""
+    """
+    A read-only, in-memory mapping of keys that a watch keeps up to date. `AsyncDatabase.mirror` returns one.
+
+    ``await`` or ``async with`` loads the mirror.
+    """
 
     __hash__ = object.__hash__  # `asyncio.gather` and `as_completed` hash what they await
 

@@ -25,11 +25,11 @@ _IMMUTABLE: Final = frozenset({str, bytes, int, float, bool, type(None)})
 
 
 class MirrorSnapshot(Mapping[Any, Any]):
-    """What a mirror held at one version, as a read-only mapping in the order of the keys."""
+    """The contents of a mirror at one version, as an immutable mapping in key order."""
 
     def __init__(self, space: Subspace, codec: Codec, version: int = 0) -> None:
         self.version = version
-        """The version of the store that it shows."""
+        """The version of the store that the snapshot shows."""
         self._space, self._codec = space, codec
         self._base: dict[bytes, bytes] = {}
         """Shared with later snapshots, so that a change need not copy all keys."""
@@ -39,7 +39,7 @@ class MirrorSnapshot(Mapping[Any, Any]):
         self._cache: dict[bytes, tuple[Any, Callable[[], Any] | None]] = {}
 
     def get(self, key: Key, default: Any = None) -> Any:
-        """Value of a key; ``default`` if there is none. A list or a dict is the caller's own copy."""
+        """Return the value of a key, or ``default`` if the key does not exist. A list or a dict is a copy."""
         try:
             name = marshal.dumps(key, 2)  # type: ignore[arg-type] # quicker than packing, and tells 1 from True and 1.0
         except ValueError as error:  # a UUID, an enum or a named tuple

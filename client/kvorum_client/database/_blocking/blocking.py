@@ -42,7 +42,7 @@ T = TypeVar("T")
 
 def connect(url: str | None = None, *, codec: Codec | str | None = None, observer: Observer | None = None) -> Database:
     """
-    Open a database.
+    Open the database at a URL, for code without asyncio.
 
     ::
 
@@ -51,19 +51,21 @@ def connect(url: str | None = None, *, codec: Codec | str | None = None, observe
         print(db.get("greeting"))
 
     Args:
-        url: Where it is; without, the environment variable KVORUM_URL says it.
-            ``file:./app-data`` is a database in a directory, which several processes may open unless one adds
-            ``?exclusive=true``; with ``?own=false`` this one serves nobody. ``memory:`` ends with the process.
-            ``kvorum://host1,host2:9090/app`` is the subspace ``app`` of a cluster: name any nodes, the others are
-            found. Options follow a question mark: ``values=json`` (or ``cbor``, ``str``, ``bytes``) is what values
-            are, ``timeout=15`` how many seconds a call may take, ``strategy=nearest`` (or ``round_robin``, ``sticky``)
-            which node answers reads, ``max_age=1`` has it answer alone, perhaps with what was right a second ago.
-        codec: What values are, whatever the URL says: a `Codec` of your own, or the name of a built-in one.
-        observer: Is told of each call, of its attempts, and of the leader; for example `kvorum_client.telemetry`.
+        url: The location of the database; by default the environment variable KVORUM_URL.
+            ``file:./app-data`` is an embedded database in a directory, which several processes may open.
+            With ``?exclusive=true`` no other process may. With ``?own=false`` this process never serves the others.
+            ``memory:`` is an in-memory database, which ends with the process.
+            ``kvorum://host1,host2:9090/app`` is the subspace ``app`` of a cluster; the other nodes are discovered.
+            Options follow a question mark. ``values=json`` (or ``cbor``, ``str``, ``bytes``) chooses the codec.
+            ``timeout=15`` is the timeout of each call, in seconds.
+            ``strategy=nearest`` (or ``round_robin``, ``sticky``) chooses the node that answers reads.
+            ``max_age=1`` lets that node answer alone, with data that may be one second stale.
+        codec: The codec for values, overriding the URL: your own `Codec`, or the name of a built-in one.
+        observer: Receives each call, its attempts, and leader changes; see `kvorum_client.telemetry` for an example.
 
     Raises:
-        ValueError: The URL cannot be understood, or names certificates that cannot be read.
-        DatabaseInUseError: A process has opened this directory that does not share it.
+        ValueError: The URL is malformed, or names certificates that cannot be read.
+        DatabaseInUseError: Another process has opened the directory and does not share it.
     """
     # Not on the loop: while a directory opens, that renews the leases of other databases.
     return Database(connect_async(url, codec=codec, observer=observer), loop_thread())
@@ -71,14 +73,17 @@ def connect(url: str | None = None, *, codec: Codec | str | None = None, observe
 
 class Database:
     """
-    A database, or one subspace of it, for code without asyncio; each name means what it does in `AsyncDatabase`.
+    A key-value database, or one subspace of it, for code without asyncio. `connect` returns one.
 
-    A forked child may go on using the database of a cluster: it gets connections of its own.
+    A key is a string, a number, or a tuple of those. ``db / "user"`` is the subspace of keys that begin with
+    ``"user"``. `AsyncDatabase` has the same methods, and describes them in more detail.
+
+    Threads may share a database. A forked child may keep using a cluster's database: it opens its own connections.
     """
 
     def __init__(self, db: AsyncDatabase, thread: LoopThread) -> None:
         self.db = db
-        """The same for asyncio; its coroutines run on the loop of `loop_thread`."""
+        """The underlying `AsyncDatabase`. Its coroutines run on kvorum's background event loop."""
         self._first_thread = thread
 
     @property
@@ -97,7 +102,7 @@ class Database:
         self.close()
 
     def close(self) -> None:
-        """Close all connections; a database shares them with its subspaces."""
+        """Close all connections. A database and its subspaces share them, so this closes all of those."""
         if sys.is_finalizing():  # the threads have ended, and the connections end with the process
             return
         thread = self._thread
@@ -107,21 +112,26 @@ class Database:
             thread.call(self.db.close())
 
     def ping(self) -> bool:
-        """True once a leader and a majority have answered; else it raises what a read would."""
+        """Return True once the leader and a majority of the nodes have answered; otherwise raise as a read would."""
         return self._run(self.db.ping())
 
     def __truediv__(self, part: Key) -> Database:
-        """The subspace whose keys begin like this."""
+        """Return the subspace of the keys that begin with ``part``, as a database."""
         return Database(self.db / part, self._thread)
 
     def with_codec(self, codec: Codec | str) -> Database:
-        """The same keys, on the same connections, with other values; ``codec`` is as for `connect`."""
+        """Return a view of the same keys and connections with another codec: a `Codec`, or a built-in one's name."""
         return Database(self.db.with_codec(codec), self._thread)
 
     # --- single keys --------------------------------------------------------------------------------------------------
 
     def get(self, key: Key, default: Any = None, *, max_age: Seconds | None = None) -> Any:
-        """Value of a key; ``default`` if there is none. ``max_age``: how many seconds old it may be."""
+        """
+        Return the value of a key, or ``default`` if the key does not exist.
+
+        The read sees every write that was acknowledged before the call. With ``max_age``, the value may be stale by up
+        to that many seconds.
+        """
         db = self.db
         if max_age is None and isinstance(db.client, EmbeddedClient) and self._first_thread.process == os.getpid():
             found = db.client._from_store(db.space.pack(key))  # noqa: SLF001 - coroutines would cost as much as the read
@@ -130,19 +140,28 @@ class Database:
         return self._run(db.get(key, default, max_age=max_age))
 
     def exists(self, key: Key) -> bool:
-        """Whether there is such a key; its value is not fetched."""
+        """Return whether a key exists, without fetching its value."""
         return self._run(self.db.exists(key))
 
     def set(
         self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: Lease | None = None, keep_ttl: bool = False
     ) -> None:
-        """Write a key, perhaps one that is deleted after ``ttl`` seconds, when ``lease`` ends, or as before."""
+        """
+        Set the value of a key. Returns once a majority of the nodes has the write on disk.
+
+        Args:
+            key: The key to write.
+            value: The value, which the database's codec encodes.
+            ttl: Seconds after which the key expires, unless it is written again.
+            lease: A lease to attach the key to. The key is deleted when the lease ends, unless it is written again.
+            keep_ttl: Keep the key's current TTL or lease, which a write otherwise removes.
+        """
         db = self.db
         encoded = encode_value(db.codec, key, value)  # here, so that a warning names the program's line
         self._run(db.client.set(db.space.pack(key), encoded, **lifetime(ttl, lease, keep_ttl=keep_ttl)))
 
     def set_if_absent(self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: Lease | None = None) -> bool:
-        """Like `set`, unless there is such a key; returns whether it wrote."""
+        """Set a key only if it does not exist, and return whether it was set. The options are those of `set`."""
         db = self.db
         encoded = encode_value(db.codec, key, value)
         return self._run(db.client.set_if_absent(db.space.pack(key), encoded, **lifetime(ttl, lease)))
@@ -157,63 +176,90 @@ class Database:
         lease: Lease | None = None,
         keep_ttl: bool = False,
     ) -> bool:
-        """Like `set` if the key has the ``expected`` value; returns whether it had. On both sides None is no key."""
+        """
+        Atomically set a key if its value equals ``expected``, and return whether it did.
+
+        ``expected=None`` requires that the key does not exist. ``value=None`` deletes the key. The options are those of
+        `set`.
+        """
         db = self.db
         swap = Swap(db.space, db.codec, key, expected, value, lifetime(ttl, lease, keep_ttl=keep_ttl))
         return self._run(swap.alone(db.client))
 
     def set_versionstamped_key(self, start: Key, value: Any, *, ttl: Seconds | None = None) -> Any:
-        """Write a new key, which is ``start`` and then a `Versionstamp`, and return it. They sort as they commit."""
+        """
+        Store a value under a new key made of ``start`` and a `Versionstamp`, and return that key.
+
+        Such keys are unique and sort in commit order. Their writers never conflict.
+        """
         return self._run(self.db.set_versionstamped_key(start, value, ttl=ttl))
 
     def delete(self, key: Key) -> None:
-        """Remove a key; a missing one is no error."""
+        """Delete a key. A missing key is not an error."""
         self._run(self.db.delete(key))
 
     def remove(self, key: Key) -> bool:
-        """Like `delete`; returns whether the key was there."""
+        """Delete a key, and return whether it existed."""
         return self._run(self.db.remove(key))
 
     def increment(self, key: Key, amount: int = 1, *, ttl: Seconds | None = None) -> int:
-        """Add to an integer and return the sum. A missing key counts as 0 and gets ``ttl``; another keeps its time."""
+        """
+        Atomically add ``amount`` to an integer value, and return the new value.
+
+        A missing key counts as 0, and expires after ``ttl`` seconds. An existing key keeps its TTL or lease.
+
+        Raises:
+            NotACounterError: The key's value is not an integer.
+            CounterOverflowError: The sum does not fit into 64 bits.
+        """
         return self._run(self.db.increment(key, amount, ttl=ttl))
 
     def add(self, key: Key, amount: int = 1) -> None:
-        """Add to an integer; nobody who counts at the same time has to start again. A missing key counts as 0."""
+        """
+        Atomically add ``amount`` to an integer value, and remove the key's TTL. A missing key counts as 0.
+
+        Concurrent additions do not conflict. `increment` also returns the new value, and keeps the TTL.
+        Adding 0 keeps the TTL too.
+        """
         self._run(self.db.add(key, amount))
 
     # --- times to live ------------------------------------------------------------------------------------------------
 
     def ttl(self, key: Key) -> float | None:
-        """Seconds that a key has left: None if there is no such key, ``math.inf`` if it stays, or all of its lease."""
+        """
+        Return the remaining time to live (TTL) of a key, in seconds.
+
+        Returns ``math.inf`` for a key without expiry, and None for a missing key. For a key that is attached to a
+        lease, returns the full TTL of the lease.
+        """
         return self._run(self.db.ttl(key))
 
     def expire(self, key: Key, ttl: Seconds) -> bool:
-        """Have a key end after this time from now, instead of as before; returns whether there is such a key."""
+        """Make a key expire in ``ttl`` seconds, replacing its TTL or lease. Returns whether the key exists."""
         return self._run(self.db.expire(key, ttl))
 
     def persist(self, key: Key) -> bool:
-        """Take a key's time or lease away, so that it stays; returns whether there is such a key."""
+        """Remove a key's TTL or lease, so that the key never expires. Returns whether the key exists."""
         return self._run(self.db.persist(key))
 
     # --- many keys ----------------------------------------------------------------------------------------------------
 
     def get_many(self, keys: Iterable[Key], default: Any = None) -> list[Any]:
-        """The values of a list of keys, in its order and of one moment; ``default`` for each that is missing."""
+        """Return the values of ``keys`` in the same order, from one snapshot; ``default`` for each missing key."""
         return self._run(self.db.get_many(keys_of(keys), default))
 
     def set_many(self, pairs: Pairs, *, ttl: Seconds | None = None, lease: Lease | None = None) -> None:
-        """Write the keys of a dict, or a list of (key, value), in one moment; the rest is as for `set`."""
+        """Atomically set several keys, from a dict or a list of (key, value). The options are those of `set`."""
         db = self.db
         encoded = encode_pairs(db.space, db.codec, pairs_of(pairs))  # here: a generator may use the database itself
         self._run(db._write(encoded, lifetime(ttl, lease)))  # noqa: SLF001 - one class in two faces
 
     def delete_many(self, keys: Iterable[Key]) -> None:
-        """Delete a list of keys in one moment."""
+        """Atomically delete several keys."""
         self._run(self.db.delete_many(keys_of(keys)))
 
     def remove_many(self, keys: Iterable[Key]) -> int:
-        """Like `delete_many`; returns how many of them were there."""
+        """Atomically delete several keys, and return how many of them existed."""
         return self._run(self.db.remove_many(keys_of(keys)))
 
     def items(
@@ -228,9 +274,20 @@ class Database:
         max_age: Seconds | None = None,
     ) -> Iterator[tuple[Any, Any]]:
         """
-        Keys that begin with ``start``, and their values, in order; ``max_age`` is as for `get`.
+        Iterate over the (key, value) pairs whose keys begin with ``start``, in key order.
 
-        Only those from the key ``begin`` on, before the key ``end``, and that begin with the text ``prefix``.
+        A long result is read in pages, each from its own snapshot. For a single snapshot, read in a transaction or pass
+        ``max_age``.
+
+        Args:
+            start: Whole key elements: ``"user"`` finds ``("user", 7)``, but neither ``"user"`` nor ``"user:7"``.
+            begin: The lower bound of the keys, inclusive.
+            end: The upper bound of the keys, exclusive.
+            prefix: A text prefix of the keys: ``"user:"`` finds ``"user:7"``, and ``("user", "a")`` finds
+                ``("user", "ana")``.
+            limit: The maximum number of pairs.
+            reverse: Iterate in descending key order.
+            max_age: Seconds by which the pairs may be stale, as for `get`.
         """
         db = self.db
         span = db.space.range(start, begin=begin, end=end, prefix=prefix)
@@ -247,7 +304,7 @@ class Database:
         limit: int | None = None,
         reverse: bool = False,
     ) -> Iterator[Any]:
-        """The keys of `items`; their values are not fetched."""
+        """Iterate over the keys that begin with ``start``, without fetching values. See `items` for the options."""
         db = self.db
         span = db.space.range(start, begin=begin, end=end, prefix=prefix)
         for page in self._steps(db.client.scan_key_pages(*span, limit=limit, reverse=reverse)):
@@ -259,21 +316,21 @@ class Database:
             yield page
 
     def count(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> int:
-        """How many keys `items` would give, in one moment; a node walks through them."""
+        """Count the keys that begin with ``start``, in one snapshot. A node scans them. See `items` for the options."""
         return self._run(self.db.count(start, begin=begin, end=end, prefix=prefix))
 
     def clear(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> None:
-        """Delete all keys that `items` would give, in one moment, however many there are."""
+        """Atomically delete all keys that begin with ``start``, however many. See `items` for the options."""
         self._run(self.db.clear(start, begin=begin, end=end, prefix=prefix))
 
     def watch(
         self, start: Key = (), *, prefix: Key = None, initial: bool = False, from_version: int | None = None
     ) -> Changes:
         """
-        Follow every change of keys that begin with ``start``, and of that key itself, from now on.
+        Watch the key ``start`` and all keys that begin with it; returns an iterator of their changes from now on.
 
-        With ``initial`` it begins with the keys that are there. ``from_version`` is `Changes.version` of an earlier
-        watch, to go on after it.
+        With ``initial``, the watch first yields the existing keys. To resume an earlier watch, pass its
+        `Changes.version` as ``from_version``.
         """
 
         async def begun() -> AsyncChanges:
@@ -282,7 +339,11 @@ class Database:
         return Changes(self._thread.call(begun()), self._thread)
 
     def mirror(self, start: Key = (), *, prefix: Key = None, max_bytes: int = MIRROR_BYTES) -> Mirror:
-        """Load the keys that `watch` would follow, and keep them current; a `TooLargeError` above ``max_bytes``."""
+        """
+        Return an in-memory copy of the keys that `watch` selects, which a watch keeps up to date.
+
+        If the keys and values need more than ``max_bytes``, loading and reading raise `TooLargeError`.
+        """
         mirror = Mirror(self.db, start, prefix, max_bytes)
         mirror.refresh()
         return mirror
@@ -291,10 +352,10 @@ class Database:
 
     def run(self, body: Callable[[Transaction], T], *, timeout: Seconds | None = None) -> T:
         """
-        Run a function in a transaction, commit, and start it again if others changed what it read.
+        Call ``body(tr)`` in a transaction, commit, and return its result. Retries on conflict.
 
-        It runs in the calling thread. It may run several times, so it must have no other effects. ``timeout`` is how
-        long, in seconds, it is begun again: a minute by default.
+        ``body`` runs in the calling thread. It may run several times, so it must have no side effects outside the
+        transaction. Retries stop after ``timeout`` seconds: by default four times the URL's ``timeout``, so a minute.
         """
         thread, db = OneAtATime(self._thread), self.db
 
@@ -343,11 +404,22 @@ class Database:
     # --- what ends by itself ------------------------------------------------------------------------------------------
 
     def lease(self, ttl: Seconds = 10.0) -> Lease:
-        """Make a lease: keys that are set with it are deleted soon after this program stopped living."""
+        """
+        Return a lease, which is renewed while its ``with`` block runs. Its keys are deleted when it ends.
+
+        If this process dies, the lease expires after ``ttl`` seconds.
+        """
         return Lease(self.db.lease(ttl), self._thread)
 
     def lock(self, name: Key, *, ttl: Seconds = 10.0, timeout: Seconds | None = None) -> Lock:
-        """Make a lock that one program holds at a time; a TimeoutError ends the wait for it. 0: only if it is free."""
+        """
+        Return a distributed lock, to acquire with a ``with`` block or with `Lock.acquire`. It is not reentrant.
+
+        Args:
+            name: The name of the lock, independent of any key with that name.
+            ttl: Seconds after which the lock is released if its holder dies or cannot reach the cluster.
+            timeout: Seconds to wait for the lock before TimeoutError is raised. 0 does not wait; None waits forever.
+        """
         return Lock(self.db.lock(name, ttl=ttl, timeout=timeout), self._thread)
 
 
@@ -362,7 +434,7 @@ def _must_have_run(body: object, result: object) -> None:
 
 
 class Changes:
-    """The changes that `Database.watch` gives, each when it comes."""
+    """A watch: a blocking iterator of `Change` events. `Database.watch` returns one."""
 
     def __init__(self, changes: AsyncChanges, thread: LoopThread) -> None:
         self.changes = changes
@@ -371,7 +443,7 @@ class Changes:
 
     @property
     def version(self) -> int | None:
-        """Every change up to here was handed out; a later watch goes on from it."""
+        """The version up to which all changes were yielded. Pass it as ``from_version`` to resume the watch."""
         return self.changes.version
 
     def __enter__(self) -> Self:
@@ -383,7 +455,7 @@ class Changes:
         self.close()
 
     def close(self) -> None:
-        """End the iteration, also one that waits in another thread."""
+        """Close the watch. This ends the iteration, also one that is waiting in another thread."""
         self._thread.loop.call_soon_threadsafe(self.changes.close)
         self._closed = True
 
@@ -395,7 +467,7 @@ class Changes:
         return self.next()
 
     def next(self, timeout: Seconds | None = None) -> Change:
-        """Like ``next(changes)``, but raises TimeoutError after ``timeout`` seconds. The watch stays usable."""
+        """Wait for the next change. Raises TimeoutError after ``timeout`` seconds; the watch then stays usable."""
         changes, thread = self.changes, self._thread
         wait_s = timeout_of(timeout)
         began = thread.loop.time()

@@ -32,7 +32,7 @@ class _Held:
 
     @property
     def lost(self) -> bool:
-        """Whether it has ended although the block still runs: stop what must not be done twice."""
+        """Whether the lease or lock may have expired while still in use. If so, stop the work that it protects."""
         return self._held.lost
 
     def __enter__(self) -> Self:
@@ -58,7 +58,7 @@ class _Held:
     def __exit__(
         self, kind: type[BaseException] | None, problem: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        """End it; raises LeaseLostError if it was lost before, unless the block failed for another reason."""
+        """Release the lock or lease. Raises LeaseLostError if it was lost, unless the block raised another error."""
         try:
             self._finish(self._holding)
         except BaseException as error:
@@ -79,7 +79,12 @@ def _is_unfinished(error: BaseException) -> bool:
 
 
 class Lease(_Held):
-    """A lease that is renewed for as long as the ``with`` block runs; see `Database.lease`."""
+    """
+    A lease that is renewed for as long as its ``with`` block runs. `Database.lease` returns one.
+
+    At the end of the block the lease is revoked, and its keys are deleted. Losing the lease does not interrupt the
+    block: check `lost`. The end of the block then raises `LeaseLostError`.
+    """
 
     def __init__(self, lease: AsyncLease, thread: LoopThread) -> None:
         super().__init__(lease, Holding(lease._take), thread)  # noqa: SLF001 - one class in two faces
@@ -87,17 +92,22 @@ class Lease(_Held):
 
     @property
     def id(self) -> int:
-        """Its name in the cluster, once the block has begun."""
+        """The id of the lease. Raises RuntimeError before the block is entered."""
         return self.lease.id
 
     @property
     def ttl(self) -> float:
-        """Seconds that the cluster waits for a renewal."""
+        """The lease's time to live: it expires after this many seconds without a renewal."""
         return self.lease.ttl
 
 
 class Lock(_Held):
-    """A lock that one program holds at a time; see `Database.lock`."""
+    """
+    A distributed lock, granted in the order of the requests. `Database.lock` returns one.
+
+    Losing the lock does not interrupt its ``with`` block: check `lost`, and make protected writes in a transaction that
+    calls `confirm`. The end of the block then raises `LeaseLostError`.
+    """
 
     def __init__(self, lock: AsyncLock, thread: LoopThread) -> None:
         super().__init__(lock, lock._holding(), thread)  # noqa: SLF001 - one class in two faces
@@ -105,16 +115,28 @@ class Lock(_Held):
 
     @property
     def token(self) -> int:
-        """Larger for every later holder: other systems can refuse whoever shows a smaller one."""
+        """The fencing token, set on acquiring. Later holders get larger ones, so others can reject smaller ones."""
         return self.lock.token
 
     @property
     def lease_id(self) -> int | None:
-        """The lease that keeps it, for keys that shall end with it; None before it was asked for."""
+        """The id of the lock's lease, for keys that should end with the lock. None until the lock is requested."""
         return self.lock.lease_id
 
     def acquire(self, blocking: bool = True, timeout: Seconds | None = None) -> bool:  # noqa: FBT001, FBT002 - as in threading
-        """Take it until `release`; False if somebody else holds it for too long. See `AsyncLock.acquire`."""
+        """
+        Acquire the lock and hold it until `release`. Nothing is interrupted if the lock is lost: check `lost`.
+
+        Args:
+            blocking: If False, acquire the lock only if it is free.
+            timeout: Seconds to wait; by default the timeout that the lock was made with.
+
+        Returns:
+            True if the lock was acquired, False if another holder kept it for the whole wait.
+
+        Raises:
+            TimeoutError: The cluster did not answer in time whether the lock is free.
+        """
         lock, holding = self.lock, None
         try:
             with lock._acquiring(blocking=blocking, timeout=timeout) as holding:  # noqa: SLF001 - one class in two faces
@@ -128,7 +150,7 @@ class Lock(_Held):
             raise
 
     def release(self) -> None:
-        """End what `acquire` began, from any thread; raises LeaseLostError if the lock was lost before."""
+        """Release the lock after `acquire`, from any thread. Raises LeaseLostError if the lock was lost."""
         holding = self.lock._acquired  # noqa: SLF001 - one class in two faces
         try:
             self._finish(self.lock._let_go())  # noqa: SLF001 - as above
@@ -138,18 +160,18 @@ class Lock(_Held):
             raise
 
     def holder(self) -> LockHolder | None:
-        """Who holds it now, this program or another one; None if it is free."""
+        """Return the current holder of the lock, in any process, or None if the lock is free."""
         return self._thread.here().call(self.lock.holder())
 
     def holders(self) -> list[LockHolder]:
-        """Who holds it now, the oldest first: several only if it is the permit of a semaphore."""
+        """Return the current holders, oldest first. Only a semaphore has more than one."""
         return self._thread.here().call(self.lock.holders())
 
     def locked(self) -> bool:
-        """Whether anybody holds it now."""
+        """Return whether any process holds the lock. For a semaphore, return whether all permits are taken."""
         return self._thread.here().call(self.lock.locked())
 
     def confirm(self, tr: Transaction) -> None:
-        """Have a transaction commit only if this program holds the lock; raises LeaseLostError if it does not."""
+        """Make a transaction commit only if this lock is still held. Raises LeaseLostError if it is not."""
         must_be_transaction(tr, Transaction)
         tr._thread.run(self.lock.confirm(tr.transaction))  # noqa: SLF001 - in turn with its reads and its commit

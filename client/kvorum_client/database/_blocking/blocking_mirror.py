@@ -11,7 +11,11 @@ from kvorum_client.errors import KvorumError
 
 
 class Mirror(BaseMirror):
-    """The read-only mapping that `Database.mirror` gives. Any thread may read it, and so may a forked child."""
+    """
+    A read-only, in-memory mapping of keys that a watch keeps up to date. `Database.mirror` returns one.
+
+    Any thread may read the mirror, and so may a forked child.
+    """
 
     def __enter__(self) -> Self:
         return self

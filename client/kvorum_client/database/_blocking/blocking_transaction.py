@@ -33,14 +33,14 @@ class OneAtATime:
 
 
 class ReadTransaction:
-    """The reads of a transaction. It depends on what they show, unless they are those of its ``snapshot``."""
+    """The read methods of a transaction. Reads can cause conflicts, except those made through ``tr.snapshot``."""
 
     def __init__(self, reads: AsyncReadTransaction, thread: OneAtATime | LoopThread) -> None:
         self._reads = reads
         self._thread = thread
 
     def get(self, key: Key, default: Any = None) -> Any:
-        """Value of a key; ``default`` if there is none."""
+        """Return the value of a key, or ``default`` if the key does not exist."""
         return self._thread.run(self._reads.get(key, default))
 
     def items(
@@ -53,38 +53,42 @@ class ReadTransaction:
         limit: int | None = None,
         reverse: bool = False,
     ) -> list[tuple[Any, Any]]:
-        """Keys that begin with ``start``, and their values, in order; see `Database.items`."""
+        """Return the (key, value) pairs whose keys begin with ``start``, in key order; see `Database.items`."""
         return self._thread.run(
             self._reads.items(start, begin=begin, end=end, prefix=prefix, limit=limit, reverse=reverse)
         )
 
 
 class Transaction(ReadTransaction):
-    """One attempt of a transaction; each name means what it does in `AsyncTransaction`."""
+    """
+    One attempt of a transaction, which `Database.run` passes to its function.
+
+    All reads see one snapshot, plus the transaction's own writes. All writes take effect atomically at the commit.
+    """
 
     def __init__(self, transaction: AsyncTransaction, thread: OneAtATime | LoopThread) -> None:
         super().__init__(transaction, thread)
         self.transaction = transaction
 
     def __truediv__(self, part: Key) -> Transaction:
-        """The same transaction for the subspace whose keys begin like this."""
+        """Return a view of this transaction for the subspace of the keys that begin with ``part``."""
         return Transaction(self.transaction / part, self._thread)
 
     def with_codec(self, codec: Codec | str) -> Transaction:
-        """The same transaction with other values; see `Database.with_codec`."""
+        """Return a view of this transaction with another codec: a `Codec`, or a built-in one's name."""
         return Transaction(self.transaction.with_codec(codec), self._thread)
 
     @property
     def snapshot(self) -> ReadTransaction:
-        """The same reads, of the same moment, but the transaction commits also if others change what they show."""
+        """Snapshot reads: they see the same data as other reads of the transaction, but cause no conflicts."""
         return ReadTransaction(self.transaction.snapshot, self._thread)
 
     def exists(self, key: Key) -> bool:
-        """Whether there is such a key; its value is not fetched."""
+        """Return whether a key exists, without fetching its value."""
         return self._thread.run(self.transaction.exists(key))
 
     def get_many(self, keys: Iterable[Key], default: Any = None) -> list[Any]:
-        """The values of a list of keys, in its order; ``default`` for each that is missing."""
+        """Return the values of ``keys`` in the same order; ``default`` for each missing key."""
         return self._thread.run(self.transaction.get_many(keys_of(keys), default))
 
     def keys(
@@ -97,17 +101,17 @@ class Transaction(ReadTransaction):
         limit: int | None = None,
         reverse: bool = False,
     ) -> list[Any]:
-        """The keys of `items`; their values are not fetched."""
+        """Return the keys that begin with ``start``, without fetching values. The options are those of `items`."""
         return self._thread.run(
             self.transaction.keys(start, begin=begin, end=end, prefix=prefix, limit=limit, reverse=reverse)
         )
 
     def count(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> int:
-        """How many keys `items` would give."""
+        """Count the keys that begin with ``start``. The options are those of `items`."""
         return self._thread.run(self.transaction.count(start, begin=begin, end=end, prefix=prefix))
 
     def set_if_absent(self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: HasId | None = None) -> bool:
-        """Like `set`, unless there is such a key; returns whether it wrote. This reads the key."""
+        """Set a key only if it does not exist, and return whether it was set. Reads the key, so it can conflict."""
         return self._thread.run(self.transaction.set_if_absent(key, value, ttl=ttl, lease=lease))
 
     def compare_and_set(
@@ -120,60 +124,71 @@ class Transaction(ReadTransaction):
         lease: HasId | None = None,
         keep_ttl: bool = False,
     ) -> bool:
-        """See `Database.compare_and_set`. This reads the key."""
+        """
+        Set a key if its value equals ``expected``, and return whether it did. Reads the key, so it can conflict.
+
+        ``expected=None`` requires that the key does not exist. ``value=None`` deletes the key.
+        """
         swap = self.transaction.compare_and_set(key, expected, value, ttl=ttl, lease=lease, keep_ttl=keep_ttl)
         return self._thread.run(swap)
 
     def remove(self, key: Key) -> bool:
-        """Like `delete`; returns whether the key was there. This reads the key."""
+        """Delete a key, and return whether it existed. Reads the key, so it can conflict."""
         return self._thread.run(self.transaction.remove(key))
 
     def set(
         self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: HasId | None = None, keep_ttl: bool = False
     ) -> None:
-        """Write a key; see `Database.set`."""
+        """Set the value of a key at the commit. The options are those of `Database.set`."""
         self.transaction.set(key, value, ttl=ttl, lease=lease, keep_ttl=keep_ttl)
 
     def set_many(self, pairs: Pairs, *, ttl: Seconds | None = None, lease: HasId | None = None) -> None:
-        """Write several keys; none of them if one cannot be encoded."""
+        """Set several keys at the commit. If one pair cannot be encoded, none is set."""
         self.transaction.set_many(pairs, ttl=ttl, lease=lease)
 
     def set_versionstamped_key(self, start: Key, value: Any, *, ttl: Seconds | None = None) -> None:
-        """Write a new key below ``start``; see `Database.set_versionstamped_key`. Only the commit decides it."""
+        """Store a value under a new key made of ``start`` and a `Versionstamp`, which the commit assigns."""
         self.transaction.set_versionstamped_key(start, value, ttl=ttl)
 
     def delete(self, key: Key) -> None:
-        """Remove a key; a missing one is no error."""
+        """Delete a key at the commit. A missing key is not an error."""
         self.transaction.delete(key)
 
     def delete_many(self, keys: Iterable[Key]) -> None:
-        """Remove several keys."""
+        """Delete several keys at the commit."""
         self.transaction.delete_many(keys)
 
     def expire(self, key: Key, ttl: Seconds) -> None:
-        """Have a key end this long after the commit, if there is such a key then."""
+        """Make a key expire ``ttl`` seconds after the commit, if the key exists then."""
         self.transaction.expire(key, ttl)
 
     def persist(self, key: Key) -> None:
-        """Take a key's time or lease away at the commit."""
+        """Remove a key's TTL or lease at the commit, so that the key never expires."""
         self.transaction.persist(key)
 
     def increment(self, key: Key, amount: int = 1, *, ttl: Seconds | None = None) -> None:
         """
-        Have the commit do `Database.increment`, up to 30 times; it fails as a whole if one of them does.
+        Add ``amount`` to an integer value at the commit, without reading the key.
 
-        The sum is not known before, unless `get` reads it; only then does the transaction depend on the key.
+        A missing key counts as 0, and expires after ``ttl`` seconds. An existing key keeps its TTL or lease. `get`
+        returns the new value, but that read can conflict.
+
+        A transaction may have up to 30 increments. If one of them fails, the whole commit fails.
         """
         self.transaction.increment(key, amount, ttl=ttl)
 
     def add(self, key: Key, amount: int = 1) -> None:
-        """Add to an integer: no other transaction has to start again because of this."""
+        """
+        Add ``amount`` to an integer value at the commit, and remove its TTL.
+
+        Concurrent additions do not conflict.
+        """
         self.transaction.add(key, amount)
 
     def clear(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> None:
-        """Delete all keys that `items` would give."""
+        """Delete all keys that begin with ``start`` at the commit. The options are those of `items`."""
         self.transaction.clear(start, begin=begin, end=end, prefix=prefix)
 
     def cancel(self) -> None:
-        """Write nothing."""
+        """Cancel the transaction: none of its writes is committed."""
         self.transaction.cancel()

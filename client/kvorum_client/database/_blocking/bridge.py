@@ -28,7 +28,7 @@ _errands: ContextVar[asyncio.Queue[_Errand | None]] = ContextVar("errands")
 
 
 class Bridge:
-    """What the blocking face of a recipe has of its database. It goes on working in a forked child."""
+    """Runs a recipe's coroutines on a blocking `Database`, for callers without asyncio. Also works after a fork."""
 
     def __init__(self, db: Database) -> None:
         given: object = db
@@ -37,27 +37,27 @@ class Bridge:
             raise TypeError(msg)
         self._blocking = db
         self.db = db.db
-        """For the logic."""
+        """The `AsyncDatabase` for the recipe's coroutines."""
 
     @property
     def thread(self) -> LoopThread:
-        """The loop of this process."""
+        """The background thread that runs kvorum's event loop in this process."""
         return self._blocking._thread  # noqa: SLF001 - of this package
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
-        """Run logic that calls no handler: in this thread, where that is possible."""
+        """Run a coroutine that awaits no `handler`, and return its result. It runs in this thread where possible."""
         return self.thread.run(work)
 
     def call(self, work: Coroutine[Any, Any, T]) -> T:
-        """Run all of it on the loop; an interrupt cancels it."""
+        """Run a coroutine on the background event loop, and return its result. An interrupt cancels the coroutine."""
         return self.thread.call(work)
 
     async def arun(self, work: Coroutine[Any, Any, T]) -> T:
-        """Like `call`, for a caller on any event loop."""
+        """Run a coroutine on the background event loop, and await its result from any event loop."""
         return await asyncio.wrap_future(asyncio.run_coroutine_threadsafe(work, self.thread.loop))
 
     def iterate(self, items: AsyncIterator[T]) -> Iterator[T]:
-        """Go through an async iterator on the loop; it stays with this process."""
+        """Return a blocking iterator over an async one, which runs on the background loop. Not usable after a fork."""
         thread = self.thread
 
         async def following() -> list[T]:
@@ -69,11 +69,11 @@ class Bridge:
             yield found[0]
 
     def lock(self, lock: AsyncLock) -> Lock:
-        """The same lock for code without asyncio."""
+        """Wrap an `AsyncLock` as a blocking `Lock`."""
         return Lock(lock, self.thread)
 
     def drive(self, work: Coroutine[Any, Any, T]) -> T:
-        """Like `run`, for logic that awaits a `handler`; it must not do that inside of `on_loop`."""
+        """Run a coroutine that awaits a `handler`, and return its result. It must not await one inside `on_loop`."""
         thread = self.thread
         if thread.selector is not None:
             return thread.run(work)
@@ -95,7 +95,11 @@ class Bridge:
         return cast("T", result)
 
     def handler(self, function: Callable[..., T]) -> Callable[..., Coroutine[Any, Any, T]]:
-        """A program's function as logic awaits it. It runs in the thread of `drive`, with blocking transactions."""
+        """
+        Wrap a blocking function for a coroutine to await.
+
+        It runs in the thread of `drive`, with a blocking ``tr``.
+        """
 
         def blocking(*arguments: Any) -> T:
             result = function(
