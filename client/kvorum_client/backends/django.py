@@ -71,7 +71,7 @@ setting_changed.connect(_follow_settings)
 
 
 class KvorumCache(BaseCache):
-    """A cache whose ``LOCATION`` is a URL of `kvorum.connect`; without one, that in KVORUM_URL."""
+    """A Django cache back end. ``LOCATION`` is a URL of `kvorum.connect`; by default the URL in KVORUM_URL."""
 
     def __init__(self, location: object, params: dict[str, Any]) -> None:
         super().__init__(params)
@@ -128,14 +128,14 @@ class KvorumCache(BaseCache):
         return default if found is None else _unpickled(found)
 
     def get_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
-        """The keys that are there, with their values of one moment."""
+        """Return a dict of the keys that exist and their values, from one snapshot."""
         keys = [*keys]
         missing: list[bytes | None] = [None] * len(keys)
         found = self._run(self._values.get_many([self._key(key, version) for key in keys]), missing)
         return {key: _unpickled(value) for key, value in zip(keys, found, strict=True) if value is not None}
 
     def has_key(self, key: Any, version: int | None = None) -> bool:
-        """Whether a key is there."""
+        """Return whether a key exists."""
         return self._run(self._values.exists(self._key(key, version)), in_outage=False)
 
     def set(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> None:
@@ -145,7 +145,7 @@ class KvorumCache(BaseCache):
     def set_many(
         self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> list[Any]:
-        """Write keys; returns all of them if an outage was ignored, and else none."""
+        """Set several keys. Returns the keys that failed: none, or all if ``IGNORE_EXCEPTIONS`` hid an outage."""
         values = {self._key(key, version): _pickled(value) for key, value in data.items()}
         store, until = self._values, self._until(timeout)
 
@@ -156,16 +156,20 @@ class KvorumCache(BaseCache):
         return self._run(failed(), [*data])
 
     def add(self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
-        """Write a key unless it is there; of several who try at once, one succeeds."""
+        """Atomically set a key if it does not exist, and return whether it was set."""
         name, pickled = self._key(key, version), _pickled(value)
         return self._run(self._values.set_if(name, pickled, self._until(timeout), exists=False), in_outage=False)
 
     def touch(self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
-        """Give a key another timeout; returns whether it is there."""
+        """Set a new timeout for a key, and return whether the key exists."""
         return self._run(self._values.touch(self._key(key, version), self._until(timeout)), in_outage=False)
 
     def incr(self, key: Any, delta: Any = 1, version: int | None = None) -> Any:
-        """Add to a number, atomically, and return the sum. The key keeps its timeout; a missing one is a ValueError."""
+        """
+        Atomically add to a number, and return the sum.
+
+        The key keeps its timeout; a missing key raises ValueError.
+        """
         name, values = self._key(key, version), self._values
 
         async def added(tr: AsyncTransaction) -> Any:
@@ -182,7 +186,7 @@ class KvorumCache(BaseCache):
         return total
 
     def delete(self, key: Any, version: int | None = None) -> bool:
-        """Delete a key; returns whether it was there."""
+        """Delete a key, and return whether it existed."""
         return bool(self._run(self._values.remove_many([self._key(key, version)]), 0))
 
     def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
@@ -196,34 +200,34 @@ class KvorumCache(BaseCache):
     # Django's own versions of these go key by key, and its `aincr` is not atomic and resets the timeout.
 
     async def aincr(self, key: Any, delta: Any = 1, version: int | None = None) -> Any:
-        """See `incr`."""
+        """Atomically add to a number, and return the sum. Async version of `incr`."""
         return await sync_to_async(self.incr)(key, delta, version)
 
     async def ahas_key(self, key: Any, version: int | None = None) -> bool:
-        """See `has_key`."""
+        """Return whether a key exists. Async version of `has_key`."""
         return await sync_to_async(self.has_key)(key, version)
 
     async def aget_many(self, keys: Iterable[Any], version: int | None = None) -> dict[Any, Any]:
-        """See `get_many`."""
+        """Return a dict of the keys that exist and their values, from one snapshot. Async version of `get_many`."""
         return await sync_to_async(self.get_many)(keys, version)
 
     async def aset_many(
         self, data: Mapping[Any, Any], timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> list[Any]:
-        """See `set_many`."""
+        """Set several keys. Async version of `set_many`."""
         return await sync_to_async(self.set_many)(data, timeout, version)
 
     async def adelete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
-        """See `delete_many`."""
+        """Delete keys. Async version of `delete_many`."""
         await sync_to_async(self.delete_many)(keys, version)
 
 
 class SessionStore(SessionBase):
     """
-    Sessions in the database of the cache that ``SESSION_CACHE_ALIAS`` names, apart from its keys.
+    A Django session engine. It uses the database of the cache ``SESSION_CACHE_ALIAS``, apart from the cache's keys.
 
-    Unlike Django's sessions in a cache, they are signed and not pickled, an outage raises instead of logging the user
-    out, and a request that overlaps a logout cannot bring the session back.
+    Unlike with Django's cache sessions, the data is signed and not pickled. An outage raises an error instead of
+    logging the user out. A request that overlaps a logout cannot bring the session back.
     """
 
     _session_key: str | None
@@ -243,7 +247,7 @@ class SessionStore(SessionBase):
         return (fitting(session_key),)
 
     def load(self) -> Any:
-        """The data of the session; one that has ended gets a new key."""
+        """Return the session's data. An expired or missing session is empty, and gets a new key when it is saved."""
         found = self._run(self._values.get(self._key(self.session_key))) if self.session_key else None
         if found is None:
             self._session_key = None
@@ -251,7 +255,7 @@ class SessionStore(SessionBase):
         return self.decode(found.decode())
 
     def exists(self, session_key: str | None) -> bool:
-        """Whether there is such a session."""
+        """Return whether a session with this key exists."""
         return self._run(self._values.exists(self._key(session_key))) if session_key else False
 
     def create(self) -> None:
@@ -266,7 +270,7 @@ class SessionStore(SessionBase):
             return
 
     def save(self, must_create: bool = False) -> None:  # noqa: FBT001, FBT002 - Django's signature
-        """Write a new session, or one that still exists."""
+        """Save the session. Raises UpdateError if it was deleted, or CreateError if ``must_create`` finds it stored."""
         if self.session_key is None:
             self.create()
             return
@@ -282,4 +286,4 @@ class SessionStore(SessionBase):
 
     @classmethod
     def clear_expired(cls) -> None:
-        """Do nothing: the database deletes them."""
+        """Do nothing: the database deletes expired sessions by itself."""

@@ -29,11 +29,11 @@ __all__ = ["KvorumStore"]
 
 class KvorumStore(BaseEnumerateKeysStore, BaseEnumerateCollectionsStore, BaseDestroyCollectionStore, BaseDestroyStore):
     """
-    Collections of JSON objects.
+    A py-key-value store, which keeps collections of JSON objects in kvorum.
 
     Args:
         db: A URL or an open database; by default the URL in KVORUM_URL.
-        default_collection: For calls that name none.
+        default_collection: The collection for calls that name none.
     """
 
     def __init__(self, db: Source = None, *, default_collection: str | None = None) -> None:

@@ -62,11 +62,11 @@ async def _release(lock: AsyncLock) -> None:
 
 class KvorumSaver(BaseCheckpointSaver[str]):
     """
-    Keeps the threads of graphs; `BaseCheckpointSaver` says what its methods do.
+    A LangGraph checkpointer that stores the checkpoints of threads in kvorum. It implements `BaseCheckpointSaver`.
 
     Args:
         db: A URL or an open database; by default the URL in KVORUM_URL.
-        serde: How values become bytes; by default as LangGraph does it.
+        serde: The serializer for values; by default LangGraph's.
     """
 
     def __init__(self, db: Source = None, *, serde: SerializerProtocol | None = None) -> None:
@@ -86,7 +86,7 @@ class KvorumSaver(BaseCheckpointSaver[str]):
         return Checkpoints(self._values, self.serde, locks)
 
     def get_next_version(self, current: str | int | None, channel: None = None) -> str:  # noqa: ARG002 - deprecated
-        """A larger version, which no other branch of the thread has."""
+        """Return a channel version above ``current``, which no other branch of the thread has."""
         return f"{int(str(current or 0).partition('.')[0]) + 1:012}.{secrets.token_hex(8)}"
 
     # --- one run at a time --------------------------------------------------------------------------------------------
@@ -94,12 +94,14 @@ class KvorumSaver(BaseCheckpointSaver[str]):
     @contextlib.contextmanager
     def lock(self, thread_id: str, *, timeout: Seconds | None = None, ttl: Seconds = 10.0) -> Iterator[None]:
         """
-        Be the only block, in any process, that has this thread. If the lock is lost, saving raises LeaseLostError.
+        Lock a graph's thread across all processes for the duration of the block.
+
+        If the lock is lost, saving a checkpoint raises LeaseLostError.
 
         Args:
-            thread_id: Which thread.
-            timeout: Seconds to wait before a TimeoutError; 0: only if it is free. None: for ever.
-            ttl: Seconds after which the thread of a dead process is free.
+            thread_id: The id of the graph's thread.
+            timeout: Seconds to wait for the lock before TimeoutError is raised. 0 does not wait; None waits forever.
+            ttl: Seconds after which the lock of a dead process is released.
         """
         with self._noted(str(thread_id), timeout, ttl) as lock:
             try:
@@ -112,7 +114,7 @@ class KvorumSaver(BaseCheckpointSaver[str]):
     async def alock(
         self, thread_id: str, *, timeout: Seconds | None = None, ttl: Seconds = 10.0
     ) -> AsyncIterator[None]:
-        """See `lock`."""
+        """Lock a graph's thread across all processes for the duration of the block. Async version of `lock`."""
         with self._noted(str(thread_id), timeout, ttl) as lock:
             try:
                 await self._arun(_acquire(lock, thread_id))
@@ -133,7 +135,7 @@ class KvorumSaver(BaseCheckpointSaver[str]):
     # --- blocking -----------------------------------------------------------------------------------------------------
 
     def get_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
-        """The checkpoint that is named, or else the thread's latest."""
+        """Return the checkpoint that ``config`` names, or else the thread's latest."""
         return self._run(self._logic.get(config))
 
     def list(
@@ -144,7 +146,7 @@ class KvorumSaver(BaseCheckpointSaver[str]):
         before: RunnableConfig | None = None,
         limit: int | None = None,
     ) -> Iterator[CheckpointTuple]:
-        """Checkpoints, the newest first."""
+        """Iterate over the matching checkpoints, newest first."""
         search = self._logic.search(config, filter or {}, before, limit)
         while (found := self._run(next_of(search))) is not None:
             yield found
@@ -170,7 +172,7 @@ class KvorumSaver(BaseCheckpointSaver[str]):
         self._run(self._logic.delete(thread_id))
 
     def delete_for_runs(self, run_ids: Sequence[str]) -> None:
-        """Delete the checkpoints of runs; this reads those of all threads."""
+        """Delete the checkpoints of these runs. This scans the checkpoints of all threads."""
         self._run(self._logic.delete_runs(run_ids))
 
     def copy_thread(self, source_thread_id: str, target_thread_id: str) -> None:
@@ -178,13 +180,13 @@ class KvorumSaver(BaseCheckpointSaver[str]):
         self._run(self._logic.copy(source_thread_id, target_thread_id))
 
     def prune(self, thread_ids: Sequence[str], *, strategy: str = "keep_latest") -> None:
-        """Delete what the latest state of threads does not need; with the strategy ``"delete"``, all of them."""
+        """Delete the checkpoints that the threads' latest state does not need. ``strategy="delete"`` deletes all."""
         self._run(self._logic.prune(thread_ids, strategy))
 
     # --- async --------------------------------------------------------------------------------------------------------
 
     async def aget_tuple(self, config: RunnableConfig) -> CheckpointTuple | None:
-        """See `get_tuple`."""
+        """Return the checkpoint that ``config`` names, or else the thread's latest. Async version of `get_tuple`."""
         return await self._arun(self._logic.get(config))
 
     async def alist(
@@ -195,7 +197,7 @@ class KvorumSaver(BaseCheckpointSaver[str]):
         before: RunnableConfig | None = None,
         limit: int | None = None,
     ) -> AsyncIterator[CheckpointTuple]:
-        """See `list`."""
+        """Iterate over the matching checkpoints, newest first. Async version of `list`."""
         search = self._logic.search(config, filter or {}, before, limit)
         while (found := await self._arun(next_of(search))) is not None:
             yield found
@@ -207,27 +209,27 @@ class KvorumSaver(BaseCheckpointSaver[str]):
         metadata: CheckpointMetadata,
         new_versions: ChannelVersions,
     ) -> RunnableConfig:
-        """See `put`."""
+        """Save a checkpoint, in one commit. Async version of `put`."""
         return await self._arun(self._logic.put(config, checkpoint, metadata, new_versions))
 
     async def aput_writes(
         self, config: RunnableConfig, writes: Sequence[tuple[str, Any]], task_id: str, task_path: str = ""
     ) -> None:
-        """See `put_writes`."""
+        """Save the writes of a task, in one commit. Async version of `put_writes`."""
         await self._arun(self._logic.put_writes(config, writes, task_id, task_path))
 
     async def adelete_thread(self, thread_id: str) -> None:
-        """See `delete_thread`."""
+        """Delete a thread. Async version of `delete_thread`."""
         await self._arun(self._logic.delete(thread_id))
 
     async def adelete_for_runs(self, run_ids: Sequence[str]) -> None:
-        """See `delete_for_runs`."""
+        """Delete the checkpoints of these runs. Async version of `delete_for_runs`."""
         await self._arun(self._logic.delete_runs(run_ids))
 
     async def acopy_thread(self, source_thread_id: str, target_thread_id: str) -> None:
-        """See `copy_thread`."""
+        """Copy a thread, in several commits. Async version of `copy_thread`."""
         await self._arun(self._logic.copy(source_thread_id, target_thread_id))
 
     async def aprune(self, thread_ids: Sequence[str], *, strategy: str = "keep_latest") -> None:
-        """See `prune`."""
+        """Delete the checkpoints that the threads' latest state does not need. Async version of `prune`."""
         await self._arun(self._logic.prune(thread_ids, strategy))

@@ -67,48 +67,48 @@ class _Opened(TimestampedSlidingWindow):
 
 
 class KvorumStorage(_Opened, storage.Storage, storage.MovingWindowSupport, storage.SlidingWindowCounterSupport):
-    """For all strategies of ``limits.strategies``."""
+    """A rate-limit storage for the ``limits`` library. It supports all strategies of ``limits.strategies``."""
 
     STORAGE_SCHEME = [*SCHEMES]  # noqa: RUF012 - as limits wants it
 
     def incr(self, key: str, expiry: int, amount: int = 1) -> int:
-        """Count in a fixed window, and return the count."""
+        """Add ``amount`` hits to a key's fixed window, and return the new count."""
         return self._run(self._windows.incr(key, expiry, amount))
 
     def get(self, key: str) -> int:
-        """The count of a fixed window."""
+        """Return the number of hits in a key's fixed window."""
         return self._run(self._windows.fixed(key))[0]
 
     def get_expiry(self, key: str) -> float:
-        """When a fixed window ends."""
+        """Return the Unix timestamp at which a key's fixed window ends."""
         return self._run(self._windows.fixed(key))[1]
 
     def acquire_entry(self, key: str, limit: int, expiry: int, amount: int = 1) -> bool:
-        """Count in a moving window, if there is room."""
+        """Add ``amount`` hits to a key's moving window if they fit the limit, and return whether they did."""
         return self._run(self._windows.acquire_entry(key, limit, expiry, amount))
 
     def get_moving_window(self, key: str, limit: int, expiry: int) -> tuple[float, int]:  # noqa: ARG002 - as in limits
-        """The time of its oldest hit, and its count."""
+        """Return the time of the oldest hit in a key's moving window, and the number of hits."""
         return self._run(self._windows.moving(key, expiry))
 
     def acquire_sliding_window_entry(self, key: str, limit: int, expiry: int, amount: int = 1) -> bool:
-        """Count in a sliding window, if there is room."""
+        """Add ``amount`` hits to a key's sliding window if they fit the limit, and return whether they did."""
         return self._run(self._windows.acquire_sliding(key, limit, expiry, amount))
 
     def get_sliding_window(self, key: str, expiry: int) -> tuple[int, float, int, float]:
-        """Count and time left of the previous window, and of the present one."""
+        """Return the hit count and the seconds left of the previous window, then those of the current window."""
         return self._run(self._windows.sliding(key, expiry))
 
     def clear_sliding_window(self, key: str, expiry: int) -> None:  # noqa: ARG002 - as in limits
-        """Forget a limit."""
+        """Reset the rate limit of a key."""
         self.clear(key)
 
     def clear(self, key: str) -> None:
-        """Forget a limit."""
+        """Reset the rate limit of a key."""
         self._run(self._windows.clear(key))
 
     def reset(self) -> None:
-        """Forget all limits."""
+        """Reset the rate limits of all keys."""
         self._run(self._windows.reset())
 
     def check(self) -> bool:
@@ -117,48 +117,48 @@ class KvorumStorage(_Opened, storage.Storage, storage.MovingWindowSupport, stora
 
 
 class AsyncKvorumStorage(_Opened, aio.Storage, aio.MovingWindowSupport, aio.SlidingWindowCounterSupport):
-    """The same as `KvorumStorage` for ``limits.aio.strategies``, on any event loop."""
+    """A rate-limit storage for all strategies of ``limits.aio.strategies``, usable on any event loop."""
 
     STORAGE_SCHEME = [f"async+{scheme}" for scheme in SCHEMES]  # noqa: RUF012 - as limits wants it
 
     async def incr(self, key: str, expiry: int, amount: int = 1) -> int:
-        """Count in a fixed window, and return the count."""
+        """Add ``amount`` hits to a key's fixed window, and return the new count."""
         return await self._arun(self._windows.incr(key, expiry, amount))
 
     async def get(self, key: str) -> int:
-        """The count of a fixed window."""
+        """Return the number of hits in a key's fixed window."""
         return (await self._arun(self._windows.fixed(key)))[0]
 
     async def get_expiry(self, key: str) -> float:
-        """When a fixed window ends."""
+        """Return the Unix timestamp at which a key's fixed window ends."""
         return (await self._arun(self._windows.fixed(key)))[1]
 
     async def acquire_entry(self, key: str, limit: int, expiry: int, amount: int = 1) -> bool:
-        """Count in a moving window, if there is room."""
+        """Add ``amount`` hits to a key's moving window if they fit the limit, and return whether they did."""
         return await self._arun(self._windows.acquire_entry(key, limit, expiry, amount))
 
     async def get_moving_window(self, key: str, limit: int, expiry: int) -> tuple[float, int]:  # noqa: ARG002 - as in limits
-        """The time of its oldest hit, and its count."""
+        """Return the time of the oldest hit in a key's moving window, and the number of hits."""
         return await self._arun(self._windows.moving(key, expiry))
 
     async def acquire_sliding_window_entry(self, key: str, limit: int, expiry: int, amount: int = 1) -> bool:
-        """Count in a sliding window, if there is room."""
+        """Add ``amount`` hits to a key's sliding window if they fit the limit, and return whether they did."""
         return await self._arun(self._windows.acquire_sliding(key, limit, expiry, amount))
 
     async def get_sliding_window(self, key: str, expiry: int) -> tuple[int, float, int, float]:
-        """Count and time left of the previous window, and of the present one."""
+        """Return the hit count and the seconds left of the previous window, then those of the current window."""
         return await self._arun(self._windows.sliding(key, expiry))
 
     async def clear_sliding_window(self, key: str, expiry: int) -> None:  # noqa: ARG002 - as in limits
-        """Forget a limit."""
+        """Reset the rate limit of a key."""
         await self.clear(key)
 
     async def clear(self, key: str) -> None:
-        """Forget a limit."""
+        """Reset the rate limit of a key."""
         await self._arun(self._windows.clear(key))
 
     async def reset(self) -> None:
-        """Forget all limits."""
+        """Reset the rate limits of all keys."""
         await self._arun(self._windows.reset())
 
     async def check(self) -> bool:

@@ -32,17 +32,17 @@ if TYPE_CHECKING:
 
 
 class Leader(NamedTuple):
-    """Who leads an election."""
+    """The leader of an election."""
 
     value: Any
-    """What it has campaigned with, or proclaimed since; the stored bytes if the codec cannot decode them."""
+    """The value that the leader campaigned with or last proclaimed; raw bytes if the codec cannot decode it."""
     token: int
-    """Larger for every later leader."""
+    """The leader's fencing token. Each later leader has a larger one."""
 
 
 class AsyncElection:
     """
-    One candidate in an election, or one who only asks who leads. Candidates lead in the order in which they came.
+    A leader election, as one candidate or observer sees it. Candidates lead in the order in which they campaign.
 
     ::
 
@@ -50,8 +50,8 @@ class AsyncElection:
             ...  # cancelled if the leadership is lost
 
     Args:
-        db: Where it is; its codec encodes the values.
-        name: Which election; it has nothing to do with keys or locks of that name.
+        db: The database that stores the election. Its codec encodes the candidates' values.
+        name: The name of the election, independent of any key or lock with that name.
         ttl: Seconds after which a dead leader is replaced.
     """
 
@@ -100,24 +100,32 @@ class AsyncElection:
 
     @property
     def token(self) -> int:
-        """Larger for every later leader, so that other systems can refuse a smaller one; 0 unless it was elected."""
+        """The fencing token; 0 unless elected. Later leaders get larger ones, so others can reject smaller ones."""
         return self._candidacy.token
 
     @property
     def is_leader(self) -> bool:
-        """Whether it was elected, and nobody else can have been since. This asks no node."""
+        """Whether this candidate was elected and cannot have been replaced since. Sends no request."""
         lock = self._candidacy
         return bool(lock.token) and not lock.lost and self._process == os.getpid()
 
     @contextlib.asynccontextmanager
     async def leading(self, value: Any, *, timeout: Seconds | None = None) -> AsyncGenerator[Self, None]:  # noqa: ASYNC109 - as of a lock
-        """Campaign, and resign at the end of the block; it waits and is cancelled as that of `AsyncDatabase.lock`."""
+        """
+        Campaign, run the ``async with`` block as the leader, and resign at its end.
+
+        The block is cancelled if the leadership is lost. ``timeout`` is as for `AsyncDatabase.lock`.
+        """
         with self._stand(value, timeout, stay=False) as lock:
             async with lock:
                 yield self
 
     async def campaign(self, value: Any, *, timeout: Seconds | None = None) -> bool:  # noqa: ASYNC109 - as of a lock
-        """Wait until it leads, which lasts until `resign`; False if others led for all that time. See `is_leader`."""
+        """
+        Wait until this candidate is elected, and return True; or False if others led for ``timeout`` seconds.
+
+        The leadership lasts until `resign`, unless it is lost: check `is_leader`.
+        """
         with self._stand(value, timeout, stay=True) as lock:
             return await lock.acquire()
 
@@ -127,7 +135,7 @@ class AsyncElection:
             await lock.release()
 
     def confirm(self, tr: AsyncTransaction) -> Coroutine[Any, Any, None]:
-        """Have a transaction commit only if this candidate leads; see `AsyncLock.confirm`."""
+        """Make a transaction commit only if this candidate is the leader. Raises LeaseLostError if it is not."""
         return self._candidacy.confirm(tr)
 
     async def proclaim(self, value: Any) -> None:
@@ -142,7 +150,7 @@ class AsyncElection:
         await self._db.run(rewrite)
 
     async def leader(self) -> Leader | None:
-        """Who leads now; None if there is no candidate."""
+        """Return the current leader, or None if there is no candidate."""
         first = await self._db.client.run(lambda tr: tr.get_range(*self._queue.range(), limit=1, family=LOCKS))
         return self._decoded(self._head(dict(first)))
 
@@ -161,7 +169,7 @@ class AsyncElection:
             return Leader(value, token)
 
     async def observe(self) -> AsyncGenerator[Leader | None, None]:
-        """What `leader` gives now, and then each change of it, in order. Once begun, it outlasts any outage."""
+        """Yield the current leader or None, and then each change in order. Once started, it waits out outages."""
         outage = Outage(self._db.client, "the observer of election %s waits for the cluster: %s", repr(self._name))
         told: object = ()
         while True:
@@ -198,7 +206,11 @@ class AsyncElection:
 
 
 class Election:
-    """The same as `AsyncElection` for code without asyncio. Nothing interrupts a leader: look at `is_leader`."""
+    """
+    A leader election for code without asyncio. See `AsyncElection` for the arguments.
+
+    Losing the leadership does not interrupt the leader's code: check `is_leader`.
+    """
 
     def __init__(self, db: Database, name: Key, *, ttl: Seconds = 10.0) -> None:
         self._bridge = Bridge(db)
@@ -206,22 +218,30 @@ class Election:
 
     @property
     def token(self) -> int:
-        """Larger for every later leader, so that other systems can refuse a smaller one; 0 unless it was elected."""
+        """The fencing token; 0 unless elected. Later leaders get larger ones, so others can reject smaller ones."""
         return self._logic.token
 
     @property
     def is_leader(self) -> bool:
-        """Whether it was elected, and nobody else can have been since. This asks no node."""
+        """Whether this candidate was elected and cannot have been replaced since. Sends no request."""
         return self._logic.is_leader
 
     @contextlib.contextmanager
     def leading(self, value: Any, *, timeout: Seconds | None = None) -> Iterator[Self]:
-        """Campaign, and resign at the end of the block; it waits and ends as that of `Database.lock`."""
+        """
+        Campaign, run the ``with`` block as the leader, and resign at its end.
+
+        If the leadership was lost, the end of the block raises LeaseLostError. ``timeout`` is as for `Database.lock`.
+        """
         with self._logic._stand(value, timeout, stay=False) as lock, self._bridge.lock(lock):  # noqa: SLF001 - one class in two faces
             yield self
 
     def campaign(self, value: Any, *, timeout: Seconds | None = None) -> bool:
-        """Wait until it leads, which lasts until `resign`; False if others led for all that time."""
+        """
+        Wait until this candidate is elected, and return True; or False if others led for ``timeout`` seconds.
+
+        The leadership lasts until `resign`, unless it is lost: check `is_leader`.
+        """
         with self._logic._stand(value, timeout, stay=True) as lock:  # noqa: SLF001 - one class in two faces
             self._campaigned = self._bridge.lock(lock)
             return self._campaigned.acquire()
@@ -232,7 +252,7 @@ class Election:
             self._campaigned.release()
 
     def confirm(self, tr: Transaction) -> None:
-        """Have a transaction commit only if this candidate leads; raises LeaseLostError if it does not."""
+        """Make a transaction commit only if this candidate is the leader. Raises LeaseLostError if it is not."""
         self._bridge.lock(self._logic._candidacy).confirm(tr)  # noqa: SLF001 - one class in two faces
 
     def proclaim(self, value: Any) -> None:
@@ -240,9 +260,9 @@ class Election:
         self._bridge.run(self._logic.proclaim(value))
 
     def leader(self) -> Leader | None:
-        """Who leads now; None if there is no candidate."""
+        """Return the current leader, or None if there is no candidate."""
         return self._bridge.run(self._logic.leader())
 
     def observe(self) -> Iterator[Leader | None]:
-        """What `leader` gives now, and then each change of it, in order. Once begun, it outlasts any outage."""
+        """Yield the current leader or None, and then each change in order. Once started, it waits out outages."""
         return self._bridge.iterate(self._logic.observe())

@@ -58,7 +58,7 @@ def new_id() -> str:
 
 
 class JobLostError(KvorumError):
-    """The worker does not hold this job any more: it was finished, or went back to the queue. Nothing was written."""
+    """The worker no longer holds the job, which was finished or requeued. Nothing was written."""
 
 
 @dataclass
@@ -85,18 +85,18 @@ class Job:
 
     def __init__(self, record: Record, stored: bytes, codec: Codec, claim: Claim | None = None) -> None:
         self.id: str = record["id"]
-        """What `Queue.put` returned."""
+        """The id of the job, as `Queue.put` returned it."""
         self.attempt: int = record["attempts"]
-        """How often it was taken, this time included."""
+        """The number of times that the job was taken, including this time."""
         self.due_at: float = record["due"]
-        """When it was put, plus its delay; or the due time of its schedule. As `time.time` counts."""
+        """The job's due time as a Unix timestamp: the enqueue time plus the delay, or the schedule's due time."""
         self.error: str | None = record.get("error")
         """Why the latest attempt failed."""
         self._stored, self._codec, self._claim = stored, codec, claim
 
     @cached_property
     def value(self) -> Any:
-        """What was put; raises ValueError if the database's codec cannot read it."""
+        """The payload that was passed to ``put``. Raises ValueError if the database's codec cannot decode it."""
         return decode_value(self._codec, self.id, self._stored)
 
     def __repr__(self) -> str:
@@ -104,18 +104,18 @@ class Job:
 
 
 class QueueStats(NamedTuple):
-    """A queue at one moment."""
+    """The job counts of a queue, and its oldest waiting job."""
 
     waiting: int
     delayed: int
-    """Those that wait for a retry too. One that is due counts as delayed until a worker sees it."""
+    """The number of delayed jobs, retries included. A job that is due counts until a worker notices it."""
     running: int
     dead: int
     done: int
-    """Since the queue was made."""
+    """The number of jobs finished since the queue was created."""
     workers: int
     oldest: Job | None
-    """The first of those that wait."""
+    """The first waiting job, or None."""
 
 
 class Jobs:

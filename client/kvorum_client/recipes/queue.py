@@ -33,7 +33,7 @@ KEY_BYTES_MAX: Final = 1000
 
 class AsyncQueue:
     """
-    A queue of jobs, for any number of producers and workers.
+    A durable job queue for any number of producers and workers, for asyncio.
 
     ::
 
@@ -46,12 +46,12 @@ class AsyncQueue:
         await orders.work(ship)
 
     Args:
-        db: Holds it, under ``("kvorum.queues", name)``; its codec is that of the jobs' values.
-        name: Which queue.
+        db: The database that stores the queue, under ``("kvorum.queues", name)``. Its codec encodes the jobs' values.
+        name: The name of the queue.
         attempts: How often a job is tried before it becomes a dead letter.
-        backoff: Seconds before the second attempt; they double for each further one, up to an hour.
-        ttl: Seconds after which the jobs of a dead worker come back. Make it longer than any call that blocks
-            the event loop or keeps the interpreter lock.
+        backoff: Seconds before the second attempt. The delay doubles with each further attempt, up to an hour.
+        ttl: Seconds after which the jobs of a dead worker are requeued. Make it longer than any call that blocks the
+            event loop or holds the GIL.
     """
 
     def __init__(
@@ -71,7 +71,7 @@ class AsyncQueue:
 
     @staticmethod
     async def names(db: AsyncDatabase) -> list[str]:
-        """The queues of a database."""
+        """Return the names of the queues in a database."""
         space = must_be_async(db).space / QUEUES
         begin, end = space.range()
         names: list[str] = []
@@ -89,7 +89,7 @@ class AsyncQueue:
         await self.close()
 
     async def close(self) -> None:
-        """Do `stop`, and put back the jobs of `take` that are not finished."""
+        """Call `stop`, and requeue the unfinished jobs that `take` has returned."""
         self._closed = True
         self.stop()
         while (taker := self._idle_taker()) is not None:
@@ -97,9 +97,9 @@ class AsyncQueue:
 
     def stop(self) -> None:
         """
-        Have `work` return after its present job, and `take` give None; for good, with this object.
+        Stop consuming: `work` returns after its current job, and `take` returns None.
 
-        Any thread may call it, and so may a signal handler.
+        This queue object stays stopped. Any thread or signal handler may call this.
         """
         self._stop.set()
 
@@ -125,14 +125,14 @@ class AsyncQueue:
         tr: AsyncTransaction | None = None,
     ) -> Coroutine[Any, Any, str | None]:
         """
-        Add a job; returns its id, or None if it is a duplicate.
+        Enqueue a job, and return its id, or None if its ``key`` makes it a duplicate.
 
         Args:
-            value: What the worker gets.
-            delay: Seconds before it may run: from now by this machine's clock, until then by a worker's.
-            key: Add nothing while a job with this key waits, runs or is a dead letter.
-            remember: Nor for so many seconds after this one was finished.
-            tr: Add it if and when this transaction commits.
+            value: The payload, which the worker gets as `Job.value`.
+            delay: Seconds before the job may run. This machine's clock sets the due time, and a worker's checks it.
+            key: A deduplication key. No job is added while a job with this key waits, runs or is a dead letter.
+            remember: Seconds for which ``key`` still rejects duplicates after this job has finished.
+            tr: A transaction; the job is enqueued if and when that transaction commits.
         """
         if value is None:
             msg = "a job needs a value other than None"
@@ -162,9 +162,10 @@ class AsyncQueue:
 
     async def take(self, timeout: Seconds | None = None) -> Job | None:  # noqa: ASYNC109 - None is an answer
         """
-        Wait for a job, and hold it until `finish`, `fail` or `close`. `work` does all that, and is faster.
+        Wait for a job and claim it until `finish`, `fail` or `close`. `work` does all of that, and is faster.
 
-        Returns None after ``timeout`` seconds without one; 0 only looks. Without a timeout it outlasts any outage.
+        Returns None if no job arrives within ``timeout`` seconds; 0 does not wait. Without a timeout, the wait
+        continues through outages.
         """
         wait_s = timeout_of(timeout)
         taker = self._idle_taker() or self._new_taker(ahead=False)
@@ -177,10 +178,10 @@ class AsyncQueue:
 
     def finish(self, job: Job, *, tr: AsyncTransaction | None = None) -> Coroutine[Any, Any, None]:
         """
-        End a job; with ``tr``, together with the writes of that transaction.
+        Acknowledge a job as done. With ``tr``, this commits together with that transaction's writes.
 
         Raises:
-            JobLostError: From the commit, which wrote nothing: the job was finished, or went back to the queue.
+            JobLostError: The job was already finished or requeued. The commit raises this, and writes nothing.
         """
         claim = self._jobs.claim_of(job)
         if claim.transaction is not None and claim.transaction is not getattr(tr, "client", None):
@@ -192,10 +193,11 @@ class AsyncQueue:
         self, job: Job, error: BaseException | str, *, retry: bool = True, tr: AsyncTransaction | None = None
     ) -> None:
         """
-        Have a job tried again later; after its last attempt, or without ``retry``, it becomes a dead letter.
+        Mark a job's attempt as failed, so that the job is retried later.
 
-        With ``tr`` that commits together with the writes of this transaction. A handler of `work` may call it too;
-        unless it passes its ``tr``, its writes are dropped, with a warning.
+        After its last attempt, or with ``retry=False``, the job becomes a dead letter. With ``tr``, the failure commits
+        together with that transaction's writes. A handler of `work` that calls this must pass its ``tr``, or its writes
+        are dropped with a warning.
         """
         claim = self._jobs.claim_of(job)
         handled = claim.transaction
@@ -216,14 +218,16 @@ class AsyncQueue:
 
     async def work(self, handler: Handler, *, idle: Seconds | None = None, job_timeout: Seconds | None = None) -> int:
         """
-        Run jobs, one at a time, until `stop`; returns how many were finished. It outlasts any outage.
+        Await ``handler(tr, job)`` for one job at a time until `stop`, and return the number of finished jobs.
+
+        The worker keeps running through outages.
 
         Args:
-            handler: Gets a transaction and the job. Its writes commit with the end of the job, exactly once; its other
-                effects may be repeated. If it raises, nothing is written, and the job is tried again later. Only
-                KeyboardInterrupt, SystemExit and the cancellation of this call end the worker too.
-            idle: Return once no job came for so many seconds; 0: as soon as none waits.
-            job_timeout: A handler that runs for longer is cancelled, and has failed with `JobLostError`.
+            handler: The async function that runs a job. Its writes commit exactly once, together with the job's
+                completion; other side effects may be repeated. If it raises, nothing is written, and the job is retried
+                later. Only KeyboardInterrupt, SystemExit and the cancellation of this call also end the worker.
+            idle: Seconds without a job after which to return; 0 returns as soon as no job waits.
+            job_timeout: Seconds after which a handler is cancelled, and its attempt fails with `JobLostError`.
         """
         if not inspect.iscoroutinefunction(handler) and not inspect.iscoroutinefunction(type(handler).__call__):
             msg = f"{handler!r} is no async function: write async def, or use connect and Queue"
@@ -243,19 +247,19 @@ class AsyncQueue:
     # --- operators ----------------------------------------------------------------------------------------------------
 
     async def stats(self) -> QueueStats:
-        """How many jobs there are, and the oldest that waits. It takes no longer for a long queue."""
+        """Return the queue's job counts and its oldest waiting job. The cost does not grow with the queue."""
         return await self.db.client.run(self._jobs.stats)
 
     async def dead(self, *, after: str | None = None, limit: int = 100) -> list[Job]:
-        """Dead letters in the order in which they were put; ``after`` is the id of the last one of the page before."""
+        """Return dead letters in enqueue order. For the next page, pass the last job's id as ``after``."""
         return await self.db.client.run(partial(self._jobs.dead, after=after, limit=limit))
 
     async def retry(self, job_id: str) -> bool:
-        """Put a dead letter at the end of the queue, with all its attempts; returns whether there was such a one."""
+        """Requeue a dead letter at the end of the queue, with its attempts reset. Returns whether it existed."""
         return await self.db.client.run(partial(self._jobs.unbury, name=job_id, retry=True))
 
     async def discard(self, job_id: str) -> bool:
-        """Delete a dead letter; returns whether there was such a one. It passes the quota."""
+        """Delete a dead letter, and return whether it existed. This also works while the store is over its quota."""
         step = partial(self._jobs.unbury, name=job_id, retry=False)
         with contextlib.suppress(QuotaExceededError):
             return await self.db.client.run(step)

@@ -22,7 +22,11 @@ if TYPE_CHECKING:
 
 
 class Queue:
-    """A queue of jobs; each name means what it does in `AsyncQueue`. It may be shared as its database may."""
+    """
+    A durable job queue for any number of producers and workers, for code without asyncio.
+
+    `AsyncQueue` describes the arguments. Threads and forked children may share a queue, as they may its database.
+    """
 
     def __init__(
         self, db: Database, name: str, *, attempts: int = 5, backoff: Seconds = 1.0, ttl: Seconds = 10.0
@@ -34,7 +38,7 @@ class Queue:
 
     @staticmethod
     def names(db: Database) -> list[str]:
-        """The queues of a database."""
+        """Return the names of the queues in a database."""
         bridge = Bridge(db)
         return bridge.run(AsyncQueue.names(bridge.db))
 
@@ -47,29 +51,58 @@ class Queue:
         self.close()
 
     def close(self) -> None:
-        """Do `stop`, and put back the jobs of `take` that are not finished."""
+        """Call `stop`, and requeue the unfinished jobs that `take` has returned."""
         self._bridge.run(self._queue.close())
 
     def stop(self) -> None:
-        """Have `work` return after its present job, and `take` give None; also from a signal handler."""
+        """
+        Stop consuming: `work` returns after its current job, and `take` returns None.
+
+        This queue object stays stopped. Any thread or signal handler may call this.
+        """
         self._queue.stop()
 
     def put(
         self, value: Any, *, delay: Seconds = 0, key: Key = None, remember: Seconds = 0, tr: Transaction | None = None
     ) -> str | None:
-        """Add a job, perhaps as a part of a transaction; returns its id, or None if its ``key`` is taken."""
+        """
+        Enqueue a job, and return its id, or None if its ``key`` makes it a duplicate.
+
+        Args:
+            value: The payload, which the worker gets as `Job.value`.
+            delay: Seconds before the job may run. This machine's clock sets the due time, and a worker's checks it.
+            key: A deduplication key. No job is added while a job with this key waits, runs or is a dead letter.
+            remember: Seconds for which ``key`` still rejects duplicates after this job has finished.
+            tr: A transaction; the job is enqueued if and when that transaction commits.
+        """
         return self._bridge.run(self._queue.put(value, delay=delay, key=key, remember=remember, tr=_inner(tr)))
 
     def take(self, timeout: Seconds | None = None) -> Job | None:
-        """Wait for a job, and hold it until `finish`, `fail` or `close`; None after ``timeout`` seconds."""
+        """
+        Wait for a job and claim it until `finish`, `fail` or `close`. `work` does all of that, and is faster.
+
+        Returns None if no job arrives within ``timeout`` seconds; 0 does not wait. Without a timeout, the wait
+        continues through outages.
+        """
         return self._bridge.run(self._queue.take(timeout))
 
     def finish(self, job: Job, *, tr: Transaction | None = None) -> None:
-        """End a job, perhaps together with a transaction; the commit raises JobLostError if it is not held."""
+        """
+        Acknowledge a job as done. With ``tr``, this commits together with that transaction's writes.
+
+        Raises:
+            JobLostError: The job was already finished or requeued. The commit raises this, and writes nothing.
+        """
         self._bridge.run(self._queue.finish(job, tr=_inner(tr)))
 
     def fail(self, job: Job, error: BaseException | str, *, retry: bool = True, tr: Transaction | None = None) -> None:
-        """Have a job tried again later, or make it a dead letter; with ``tr``, together with that one's writes."""
+        """
+        Mark a job's attempt as failed, so that the job is retried later.
+
+        After its last attempt, or with ``retry=False``, the job becomes a dead letter. With ``tr``, the failure commits
+        together with that transaction's writes. A handler of `work` that calls this must pass its ``tr``, or its writes
+        are dropped with a warning.
+        """
         self._bridge.run(self._queue.fail(job, error, retry=retry, tr=_inner(tr)))
 
     def work(
@@ -80,9 +113,13 @@ class Queue:
         job_timeout: Seconds | None = None,
     ) -> int:
         """
-        Run ``handler(tr, job)`` for each job, in this thread, until `stop`; returns how many were finished.
+        Call ``handler(tr, job)`` for each job in this thread until `stop`, and return the number of finished jobs.
 
-        After ``job_timeout`` the job has failed, and others may take it; the handler goes on, and writes nothing.
+        The handler's writes commit exactly once, together with the job's completion. With ``idle``, the call returns
+        after that many seconds without a job.
+
+        After ``job_timeout`` seconds the attempt fails, and other workers may take the job. The handler keeps running,
+        but its writes are dropped.
         """
         if inspect.iscoroutinefunction(handler) or inspect.isgeneratorfunction(handler):
             msg = f"{handler!r} is async or a generator: pass an ordinary function, or use connect_async and AsyncQueue"
@@ -92,24 +129,24 @@ class Queue:
         return self._bridge.drive(work)
 
     def stats(self) -> QueueStats:
-        """How many jobs there are, and the oldest that waits."""
+        """Return the queue's job counts and its oldest waiting job. The cost does not grow with the queue."""
         return self._bridge.run(self._queue.stats())
 
     def dead(self, *, after: str | None = None, limit: int = 100) -> list[Job]:
-        """Dead letters in the order in which they were put; ``after`` is the id of the last one of the page before."""
+        """Return dead letters in enqueue order. For the next page, pass the last job's id as ``after``."""
         return self._bridge.run(self._queue.dead(after=after, limit=limit))
 
     def retry(self, job_id: str) -> bool:
-        """Put a dead letter at the end of the queue; returns whether there was such a one."""
+        """Requeue a dead letter at the end of the queue, with its attempts reset. Returns whether it existed."""
         return self._bridge.run(self._queue.retry(job_id))
 
     def discard(self, job_id: str) -> bool:
-        """Delete a dead letter; returns whether there was such a one."""
+        """Delete a dead letter, and return whether it existed. This also works while the store is over its quota."""
         return self._bridge.run(self._queue.discard(job_id))
 
 
 class Schedule:
-    """Puts one job at each due time of a cron line; each name means what it does in `AsyncSchedule`."""
+    """Enqueues one job at each due time of a cron line, for code without asyncio. See `AsyncSchedule` for arguments."""
 
     def __init__(
         self,
@@ -127,15 +164,15 @@ class Schedule:
         self.name = name
 
     def tick(self) -> float:
-        """Put the jobs that are due now; returns the next due time, as `time.time` counts."""
+        """Enqueue the jobs that are due now, and return the next due time as a Unix timestamp."""
         return self._bridge.run(self._schedule.tick())
 
     def run(self) -> None:
-        """Do `tick` at each due time, in this thread, until `stop`."""
+        """Enqueue a job at each due time, in this thread, until `stop`."""
         self._bridge.run(self._schedule.run())
 
     def stop(self) -> None:
-        """Have `run` return; also from a signal handler."""
+        """Make `run` return. This object stays stopped. Any thread or signal handler may call this."""
         self._schedule.stop()
 
 

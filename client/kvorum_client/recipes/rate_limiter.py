@@ -21,13 +21,13 @@ LIMIT_MAX: Final = 10**12
 
 
 class Hit(NamedTuple):
-    """The answer of a rate limiter. It is true if the hit is allowed."""
+    """The result of one hit on a rate limiter. It is truthy if the hit is allowed."""
 
     allowed: bool
     remaining: int
-    """What is left of the limit in this window."""
+    """The number of hits still allowed in the current window."""
     retry_after: float
-    """Seconds until the next window if it was refused, else 0."""
+    """Seconds until the next window if the hit was refused; otherwise 0."""
     reset_after: float
     """Seconds until the next window."""
 
@@ -37,7 +37,7 @@ class Hit(NamedTuple):
 
 class AsyncRateLimiter:
     """
-    Allows each key ``limit`` hits in every window of ``per`` seconds, in all programs together.
+    A fixed-window rate limiter: allows each key ``limit`` hits every ``per`` seconds, across all processes.
 
     ::
 
@@ -45,13 +45,13 @@ class AsyncRateLimiter:
         if not (hit := await logins.hit(address)):
             ...  # answer 429, with hit.retry_after
 
-    Windows begin at multiples of ``per`` on the callers' clocks, so twice the limit can pass around the end of one.
+    Windows begin at multiples of ``per`` on the callers' clocks. So twice the limit can pass around a window's end.
 
     Args:
-        db: Where it is.
-        name: Which limiter; it has nothing to do with keys of that name.
-        limit: 1 to a trillion.
-        per: 0.1 s to ten years.
+        db: The database that stores the counters.
+        name: The name of the limiter, independent of any key with that name.
+        limit: The number of hits allowed for each key in a window, from 1 to a trillion.
+        per: The length of a window in seconds, from 0.1 s to ten years.
     """
 
     def __init__(self, db: AsyncDatabase, name: Key, limit: int, *, per: Seconds) -> None:
@@ -70,9 +70,10 @@ class AsyncRateLimiter:
 
     async def hit(self, key: Key = (), *, cost: int = 1) -> Hit:
         """
-        Count ``cost`` against the limit of a key, if that much is left.
+        Count ``cost`` hits against a key's limit if they fit, and return whether they are allowed, as a `Hit`.
 
-        It takes one request; a second one gives back a refused cost above 1, so that cheaper hits can still pass.
+        A hit takes one request. A refused cost above 1 is refunded with a second request, so that cheaper hits can
+        still pass.
         """
         _counted("cost", cost, self._limit)
         counter, left_s = self._window(key)
@@ -84,23 +85,27 @@ class AsyncRateLimiter:
         return Hit(False, max(0, self._limit - (count - cost)), left_s, left_s)
 
     async def reset(self, key: Key = ()) -> None:
-        """Give a key its whole limit again."""
+        """Reset a key's count in the current window to zero."""
         await self._client.delete(self._window(key)[0], family=FAMILY)
 
 
 class RateLimiter:
-    """The same as `AsyncRateLimiter` for code without asyncio. Threads may share it."""
+    """
+    A fixed-window rate limiter: allows each key ``limit`` hits every ``per`` seconds, across all processes.
+
+    This is `AsyncRateLimiter` for code without asyncio. Threads may share it.
+    """
 
     def __init__(self, db: Database, name: Key, limit: int, *, per: Seconds) -> None:
         self._bridge = Bridge(db)
         self._logic = AsyncRateLimiter(self._bridge.db, name, limit, per=per)
 
     def hit(self, key: Key = (), *, cost: int = 1) -> Hit:
-        """Count ``cost`` against the limit of a key, if that much is left."""
+        """Count ``cost`` hits against a key's limit if they fit, and return whether they are allowed, as a `Hit`."""
         return self._bridge.run(self._logic.hit(key, cost=cost))
 
     def reset(self, key: Key = ()) -> None:
-        """Give a key its whole limit again."""
+        """Reset a key's count in the current window to zero."""
         self._bridge.run(self._logic.reset(key))
 
 

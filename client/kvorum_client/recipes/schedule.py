@@ -31,23 +31,23 @@ COMMIT_BYTES: Final = 1024 * 1024
 
 class AsyncSchedule:
     """
-    Puts a job into a queue at each due time of a cron line. Run it in every replica: each time puts one job.
+    Enqueues a job at each due time of a cron line. However many processes run it, each due time gets one job.
 
     ::
 
         await kvorum.AsyncSchedule(reports, "nightly", "30 2 * * *", timezone="Europe/Oslo").run()
 
     Args:
-        queue: Gets the jobs; `Job.due_at` is the due time.
-        name: Which schedule of that queue. It begins when it first runs.
+        queue: The queue that gets the jobs. Their `Job.due_at` is the due time.
+        name: The name of the schedule within that queue. Due times count from the schedule's first run.
         cron: Five fields as in Debian's cron, or six with seconds first, or a word such as ``@daily``.
-        value: Of each job; by default the name.
-        timezone: Such as ``"Europe/Oslo"``. A fixed time that daylight saving skips is due when the gap ends; one that
-            it repeats is due the first time.
-        catch_up: Of the due times that passed while nobody ran it, the latest so many get their jobs; 1 to 1,000.
+        value: The payload of each job; by default the schedule's name.
+        timezone: The time zone of the cron line, such as ``"Europe/Oslo"``. A fixed time that daylight saving skips is
+            due when the gap ends. A fixed time that occurs twice is due the first time.
+        catch_up: How many of the latest missed due times still get a job, from 1 to 1,000.
 
     Raises:
-        ValueError: The line or the time zone cannot be understood.
+        ValueError: The cron line or the time zone is invalid.
         ImportError: The extra ``cron`` is not installed.
     """
 
@@ -103,14 +103,14 @@ class AsyncSchedule:
         return following, following <= now
 
     async def tick(self) -> float:
-        """Put the jobs that are due now; returns the next due time, as `time.time` counts."""
+        """Enqueue the jobs that are due now, and return the next due time as a Unix timestamp."""
         while True:
             following, is_due = await self._client.run(self._put_due)
             if not is_due:
                 return following
 
     async def run(self) -> None:
-        """Do `tick` at each due time, until `stop`. It outlasts any outage, and the quota."""
+        """Enqueue a job at each due time until `stop`. Waits out outages and an exceeded quota."""
         outage = Outage(self._client, "schedule %r waits: %s", self.name)
         following = 0.0
         while not self._stop.is_set:
@@ -125,5 +125,5 @@ class AsyncSchedule:
                 await on_loop(self._stop.wait(outage.pause_s(problem)))
 
     def stop(self) -> None:
-        """Have `run` return; for good, with this object. Any thread may call it, and so may a signal handler."""
+        """Make `run` return. This object stays stopped. Any thread or signal handler may call this."""
         self._stop.set()

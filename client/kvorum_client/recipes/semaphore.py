@@ -19,7 +19,7 @@ PERMITS_MAX: Final = 1000
 
 class AsyncSemaphore:
     """
-    Lets a number of programs do something at a time, in the order in which they ask. Tasks may share it.
+    A distributed semaphore, which grants its permits in the order of the requests. asyncio tasks may share it.
 
     ::
 
@@ -28,10 +28,10 @@ class AsyncSemaphore:
             ...  # cancelled if the permit is lost
 
     Args:
-        db: Where it is.
-        name: Which semaphore; it has nothing to do with keys or locks of that name.
-        permits: How many, 1 to 1,000. Each program goes by its own number, so give all of them the same.
-        ttl: Seconds after which the permit of a dead holder comes back.
+        db: The database that stores the semaphore.
+        name: The name of the semaphore, independent of any key or lock with that name.
+        permits: The number of permits, from 1 to 1,000. It is not stored, so pass the same number in all processes.
+        ttl: Seconds after which the permit of a dead holder is released.
     """
 
     def __init__(self, db: AsyncDatabase, name: Key, permits: int, *, ttl: Seconds = 10.0) -> None:
@@ -46,25 +46,25 @@ class AsyncSemaphore:
         """Never taken. Making it refuses a bad name or ttl here."""
 
     def permit(self, *, timeout: Seconds | None = None) -> AsyncLock:
-        """One permit: it is taken, fenced and given back as a lock is; ``timeout`` is as for `AsyncDatabase.lock`."""
+        """Return a permit, to acquire, confirm and release like a lock. ``timeout`` is as for `AsyncDatabase.lock`."""
         return self._new_lock(timeout=timeout)
 
     async def holders(self) -> list[LockHolder]:
-        """Who has a permit now, the oldest first."""
+        """Return the current holders of permits, oldest first."""
         return await self._spare.holders()
 
 
 class Semaphore:
-    """The same as `AsyncSemaphore` for code without asyncio. Threads may share it."""
+    """A distributed semaphore for code without asyncio. Threads may share it. See `AsyncSemaphore` for arguments."""
 
     def __init__(self, db: Database, name: Key, permits: int, *, ttl: Seconds = 10.0) -> None:
         self._bridge = Bridge(db)
         self._logic = AsyncSemaphore(self._bridge.db, name, permits, ttl=ttl)
 
     def permit(self, *, timeout: Seconds | None = None) -> Lock:
-        """One permit: it is taken, fenced and given back as a lock is; ``timeout`` is as for `Database.lock`."""
+        """Return a permit, to acquire, confirm and release like a lock. ``timeout`` is as for `Database.lock`."""
         return self._bridge.lock(self._logic.permit(timeout=timeout))
 
     def holders(self) -> list[LockHolder]:
-        """Who has a permit now, the oldest first."""
+        """Return the current holders of permits, oldest first."""
         return self._bridge.run(self._logic.holders())

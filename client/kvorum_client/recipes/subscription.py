@@ -57,7 +57,7 @@ _log: Final = logging.getLogger("kvorum")
 
 class AsyncSubscription:
     """
-    Hands each change of some keys to a function, in order, and commits its writes once, also over restarts.
+    A durable watch: calls a handler for each change in order, and commits the handler's writes exactly once.
 
     ::
 
@@ -66,17 +66,20 @@ class AsyncSubscription:
 
         await kvorum.AsyncSubscription(db, "search index", "product").run(index)
 
-    It begins with a change that has ``cleared`` and the key ``start``, which means: forget all. Then come the keys that
-    are there. It begins again if its position is older than the history, if it was given other keys, or if many keys
-    were cleared at once.
+    The position is stored, so the subscription resumes after a restart. Of all processes that run the subscription, one
+    is active and the others stand by.
+
+    The first change has ``cleared`` set and the key ``start``: the handler should drop all that it has derived. One
+    change for each existing key follows. The subscription starts over in this way if its position is older than the
+    retained history, if it is given other keys, or if a range of keys is cleared.
 
     Args:
-        db: Where the keys are.
-        name: Of its position. Of all programs that run it one works, and the others stand by.
-        start: Which keys, as for `AsyncDatabase.watch`.
-        prefix: As for `AsyncDatabase.watch`.
-        batch: How many changes may share a transaction, if they are there already; fewer if that is beyond a limit.
-        ttl: Seconds after which another program takes over from a dead one.
+        db: The database whose keys to watch.
+        name: Identifies the subscription, and its stored position.
+        start: Whole elements that the watched keys begin with, as for `AsyncDatabase.watch`.
+        prefix: A text prefix of the watched keys, as for `AsyncDatabase.watch`.
+        batch: The maximum number of pending changes in one transaction; fewer if the transaction exceeds a limit.
+        ttl: Seconds after which a standby process takes over from a dead one.
     """
 
     def __init__(
@@ -107,10 +110,10 @@ class AsyncSubscription:
 
     async def run(self, handler: Callable[[AsyncTransaction, Change], Awaitable[object]]) -> None:
         """
-        Call ``handler(tr, change)`` until `stop`, through any outage, and while the quota is reached.
+        Await ``handler(tr, change)`` for each change until `stop`. Waits out outages and an exceeded quota.
 
-        It may be called again for a change, as any function of a transaction. What it raises ends the run; the next
-        run begins with the first change of that transaction.
+        Like any transaction function, the handler may be called again for the same change. If the handler raises, `run`
+        raises too. The next run then starts with the first change of the failed transaction.
         """
         outage = Outage(self._db.client, "subscription %s waits: %s", repr(self._name))
         while not self._stop.is_set:
@@ -131,7 +134,7 @@ class AsyncSubscription:
             await on_loop(self._stop.wait(pause_s))
 
     def stop(self) -> None:
-        """Have `run` return once its transaction is over, and from then on at once. Any thread may call it."""
+        """Make `run` return after its current transaction; later runs return at once. Any thread may call this."""
         self._stop.set()
 
     async def _follow(self, lock: AsyncLock, handler: _Handler) -> None:
@@ -250,7 +253,11 @@ async def _let_go(lock: AsyncLock) -> None:
 
 
 class Subscription:
-    """The same as `AsyncSubscription` for code without asyncio."""
+    """
+    A durable watch: calls a handler for each change in order, and commits the handler's writes exactly once.
+
+    This is `AsyncSubscription` for code without asyncio, with the same arguments.
+    """
 
     def __init__(
         self, db: Database, name: Key, start: Key = (), *, prefix: Key = None, batch: int = 100, ttl: Seconds = 10.0
@@ -263,5 +270,5 @@ class Subscription:
         self._bridge.drive(self._logic.run(self._bridge.handler(handler)))
 
     def stop(self) -> None:
-        """Have `run` return once its transaction is over, and from then on at once. Any thread may call it."""
+        """Make `run` return after its current transaction; later runs return at once. Any thread may call this."""
         self._logic.stop()

@@ -35,19 +35,23 @@ class _Raised:
 
 
 class EagerWorker:
-    """What the pytest fixture ``kvorum_tasks`` gives. It runs no schedules, and enforces only soft timeouts."""
+    """
+    A worker for tests, which runs jobs one by one in the calling thread. The fixture ``kvorum_tasks`` is one.
+
+    It runs no schedules, and enforces only soft timeouts.
+    """
 
     def __init__(self) -> None:
         self._claims = 0
 
     def run(self, app: Tasks, *, delayed: bool = True, most: int = ATTEMPTS_MAX) -> list[JobInfo]:
         """
-        Run jobs until none is left, also those that they enqueue; returns each job as it was after each attempt.
+        Run jobs until none is left, including those that they enqueue. Returns a `JobInfo` for each attempt.
 
         Args:
-            app: Whose jobs; those of paused queues and of unknown tasks stay.
+            app: The application whose jobs to run. Jobs of paused queues and of unknown tasks are skipped.
             delayed: Whether to run delayed jobs and retries too, in their order, without waiting.
-            most: After so many attempts it raises RuntimeError: a task may enqueue itself for ever.
+            most: The number of attempts after which RuntimeError is raised, in case a task enqueues itself forever.
         """
         hooks, loop = app._hooks, contextlib.AsyncExitStack()  # noqa: SLF001 - of this package
         with hooks.process():
@@ -70,7 +74,11 @@ class EagerWorker:
         return seen
 
     async def arun(self, app: Tasks, *, delayed: bool = True, most: int = ATTEMPTS_MAX) -> list[JobInfo]:
-        """See `run`. Async tasks run on the caller's loop; those that take ``tr``, on the loop of the database."""
+        """
+        Run jobs until none is left. Async version of `run`.
+
+        Async tasks run on the caller's event loop. Those that take ``tr`` run on the database's event loop.
+        """
         hooks = app._hooks  # noqa: SLF001 - of this package
         with hooks.process():
             async with hooks.loop():

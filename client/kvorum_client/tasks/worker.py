@@ -86,17 +86,19 @@ def main(arguments: Sequence[str]) -> int:
 
 def work(app: Tasks, settings: Settings, *, load: Loader | None = None) -> None:
     """
-    Be a worker until SIGTERM or SIGINT. Call it in the main thread, with no connection open that a fork must not share.
+    Run a worker in this process until SIGTERM or SIGINT.
+
+    Call this in the main thread. The worker may fork, so first close connections that a child must not share.
 
     Args:
-        app: Has the tasks.
-        settings: The options.
-        load: How a child that is no fork gets the app: ``"module:name"``, or a function that sets up the program and
-            returns the app. The function must stand at the top of a module; `functools.partial` may give it arguments.
+        app: The application whose tasks to run.
+        settings: The worker's options.
+        load: How a spawned child process loads the app: ``"module:name"``, or a function that sets up the program and
+            returns the app. The function must be defined at module level; `functools.partial` may bind its arguments.
 
     Raises:
-        UsageError: The settings or the app's database do not fit.
-        KvorumError: No waiting can mend it, as with missing rights.
+        UsageError: The settings or the app's database are not suitable for a worker.
+        KvorumError: A permanent error occurred, such as a missing permission.
     """
     _work(app, settings, Program.guessed(app) if load is None else Program.named(load))
 

@@ -60,7 +60,7 @@ log: Final = logging.getLogger("kvorum")
 
 
 class Task(Generic[P, R]):
-    """A function that workers run. `Tasks.task` makes it."""
+    """A function that workers run in the background. ``@app.task`` creates one, and `enqueue` adds a job for it."""
 
     def __init__(self, app: Tasks, function: Callable[..., Any], name: str, options: Options) -> None:
         given: object = function
@@ -76,7 +76,7 @@ class Task(Generic[P, R]):
             raise TypeError(msg)
         self.takes_tr = first == "tr"
         self.signature = signature_of(function, skip=self.takes_tr)
-        """Of the arguments that a job has."""
+        """The signature that a job's arguments must fit: that of the function, without ``tr``."""
         self._using: dict[str, Any] = {}
         self._plain = function
 
@@ -84,7 +84,7 @@ class Task(Generic[P, R]):
         return f"Task({self.name!r})"
 
     def __call__(self, *args: Any, **kwargs: Any) -> Any:
-        """Call the plain function, here and now."""
+        """Call the function directly in this process, without enqueuing a job."""
         if self._using:
             msg = f"this would call {self.name} now, without its options: write using(...).enqueue(...)"
             raise TypeError(msg)
@@ -105,20 +105,21 @@ class Task(Generic[P, R]):
         timeout: Seconds | None = None,
     ) -> Self:
         """
-        The same task, with options for the jobs that are enqueued through it.
+        Return a copy of the task that enqueues its jobs with these options.
 
         Args:
-            tr: Enqueue if and when this transaction commits.
-            delay: Seconds before the job may run; less than 0 counts as 0.
-            at: When it may run: a datetime with a time zone, or as `time.time` counts.
-            key: While a job of this task with this key is unfinished, enqueue nothing and give that one.
-                That job itself may enqueue its successor.
-            priority: Instead of the task's.
-            queue: Instead of the task's.
-            meta: A little JSON for `JobInfo.meta`.
-            after: Jobs, or their ids, that must be done first. The task finds `JobInfo.results` in `current_job`.
-            expires: Seconds after the enqueue, or a datetime with a time zone, by which it must have begun.
-            timeout: Instead of the task's.
+            tr: A transaction; the job is enqueued if and when that transaction commits.
+            delay: Seconds before the job may run. A negative delay counts as 0.
+            at: The earliest time at which the job may run: a datetime with a time zone, or a Unix timestamp.
+            key: A deduplication key. While a job of this task with this key is unfinished, enqueuing returns that job
+                and adds none. That job itself may enqueue its successor.
+            priority: The job's priority, overriding the task's.
+            queue: The name of the job's queue, overriding the task's.
+            meta: A small JSON object, stored as `JobInfo.meta`.
+            after: Jobs, or their ids, that must succeed first. The task finds their results in `JobInfo.results`,
+                through `current_job`.
+            expires: The deadline for the job to start: seconds after the enqueue, or a datetime with a time zone.
+            timeout: Seconds after which an attempt is stopped, overriding the task's timeout.
         """
         given: dict[str, tuple[Any, Callable[[Any], object]]] = {
             "tr": (tr, lambda tr: tr),
@@ -141,7 +142,7 @@ class Task(Generic[P, R]):
         return other
 
     def job_for(self, args: Sequence[Any], kwargs: Mapping[str, Any], codec: Any) -> tuple[Record, bytes]:
-        """The fields and the stored arguments of a new job; raises TypeError if the function cannot take these."""
+        """Return the record and the encoded arguments of a new job. Raises TypeError if the arguments do not fit."""
         self.check(args, kwargs)
         _must_hold_jobs(codec)
         using: dict[str, Any] = {"queue": self.options.queue, "priority": self.options.priority, **self._using}
@@ -188,14 +189,18 @@ class Task(Generic[P, R]):
         return JobHandle(self.app, await store.put(tr.client, *job))
 
     def enqueue(self, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
-        """Have a worker call it with these arguments."""
+        """Enqueue a job that calls the task with these arguments on a worker, and return the job's handle."""
         job, tr = self.job_for(args, kwargs, self.app.store.codec), self._using.get("tr")
         if tr is not None:
             must_be(tr, Transaction, "enqueue needs the tr of a blocking db.run; in async code, await aenqueue")
         return self.app.connection.run(self._put(job, tr and tr.transaction))
 
     def aenqueue(self, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, JobHandle[R]]:
-        """See `enqueue`. A transaction does not commit if ``await`` is forgotten."""
+        """
+        Enqueue a job and return its handle. Async version of `enqueue`.
+
+        With ``using(tr=tr)``, the transaction does not commit unless this call is awaited.
+        """
         job, tr = self.job_for(args, kwargs, self.app.store.codec), self._using.get("tr")
 
         async def aenqueue() -> JobHandle[R]:  # Python's warning of a forgotten await names it
@@ -240,7 +245,7 @@ class Decorator(Protocol):
 
 class Tasks(ScheduleCalls):
     """
-    The tasks and schedules of a program.
+    A task application: the registry of a program's tasks and schedules, and their database.
 
     ::
 
@@ -253,11 +258,11 @@ class Tasks(ScheduleCalls):
         add.enqueue(1, 2).result()
 
     Args:
-        source: A URL, which is opened at the first use, or a database. By default KVORUM_URL.
+        source: A database, or a URL, which is opened at the first use. By default the URL in KVORUM_URL.
     """
 
     task_class: type[Task[..., Any]] = Task
-    """What `task` makes; a framework has its own."""
+    """The class of the tasks that `task` creates. A framework integration may replace it."""
 
     def __init__(self, source: Source = None) -> None:
         if not isinstance(source, Database | AsyncDatabase | None):
@@ -269,9 +274,13 @@ class Tasks(ScheduleCalls):
         self.around: list[
             Callable[[JobInfo], AbstractContextManager[object] | AbstractAsyncContextManager[object]]
         ] = []
-        """Each attempt runs inside of what these give, the first outermost; they see what the task raises."""
+        """
+        Middleware: functions that take a job and return a context manager, inside which each attempt runs.
+
+        The first is the outermost. The context managers see the task's exceptions.
+        """
         self.resolve: Callable[[str], Task[..., Any] | None] = lambda _: None
-        """Asked for a task that is not registered; None leaves its jobs to other workers."""
+        """A function that looks up an unregistered task by name. If it returns None, other workers get the jobs."""
         self._hooks = Hooks(self.tasks)
         self._store: tuple[AsyncDatabase, Store] | None = None
         self._scheduled: dict[str, object] = {}
@@ -280,12 +289,12 @@ class Tasks(ScheduleCalls):
 
     @property
     def db(self) -> Database:
-        """The blocking database of the tasks, for the program's own keys and transactions."""
+        """The blocking `Database` that holds the jobs. The program may use it for its own keys and transactions."""
         return self.connection.blocking
 
     @property
     def store(self) -> Store:
-        """The stored jobs."""
+        """The storage layer that reads and writes the jobs."""
         db, known = self.connection.db, self._store
         if known is None or known[0] is not db:
             known = self._store = db, Store(db.space, db.codec, self._hooks.stamp)
@@ -297,20 +306,21 @@ class Tasks(ScheduleCalls):
 
     def _task(self, function: Any = None, /, *, name: str | None = None, **options: Any) -> Any:
         """
-        Make a function a task, as ``@app.task`` or ``@app.task(attempts=3)``.
+        Register a function as a task: ``@app.task``, or ``@app.task(attempts=3)``.
 
         Args:
-            function: A plain or an async one. If its first parameter is ``tr``, it commits with the job's end.
-            name: By default the function's module and name.
-            **options: These, with times in seconds:
+            function: A plain or async function. If its first parameter is ``tr``, it gets a transaction that commits
+                together with the job's completion.
+            name: The name of the task; by default the function's module and name.
+            **options: The task's options, with times in seconds:
 
                 - ``queue="default"``, and ``priority=0`` from -100 to 100
-                - ``attempts=5``, and ``backoff=1`` before the second attempt
+                - ``attempts=5`` at most, and ``backoff=1``, the delay before the second attempt
                 - ``final``: exception classes that are not retried
-                - ``timeout`` stops an attempt, and ``soft_timeout`` raises inside of it
-                - ``limit``: how many of its jobs may run at once, on all workers
-                - ``expires``: the time within which a job must begin
-                - ``keep=86400``: how long a result stays
+                - ``timeout`` stops an attempt, and ``soft_timeout`` raises an exception inside the attempt
+                - ``limit``: how many jobs of the task may run at once, across all workers
+                - ``expires``: the time within which a job must start
+                - ``keep=86400``: how long a result is kept
         """
         rules = options_of(**options)
         if function is None:
@@ -325,17 +335,17 @@ class Tasks(ScheduleCalls):
 
     @functools.cached_property
     def task(self) -> Decorator:
-        """Makes a task, as ``@app.task`` or ``@app.task(attempts=3)``. ``help(app.task)`` has the options."""
+        """Register a function as a task: ``@app.task(attempts=3)`` or ``@app.task``. See ``help(app.task)``."""
         return self._task
 
     def on_process_start(self, hook: F) -> F:
-        """A decorator: call this in each process that runs jobs, before its first job."""
+        """Decorate a function to be called in each process that runs jobs, before the first job."""
         must_take(hook, "on_process_start")
         self._hooks.starts.append(hook)
         return hook
 
     def on_process_stop(self, hook: F) -> F:
-        """A decorator: call this in each process that runs jobs, after its last job, unless it is killed."""
+        """Decorate a function to be called in each process that runs jobs, when it stops without being killed."""
         must_take(hook, "on_process_stop")
         self._hooks.stops.append(hook)
         return hook
@@ -343,7 +353,11 @@ class Tasks(ScheduleCalls):
     def on_failure(
         self, hook: Any = None, /, *, name: str | None = None, attempts: int = 5, timeout: Seconds | None = 60
     ) -> Any:
-        """A decorator: each new dead letter gets a job that calls ``hook(job)`` or ``hook(tr, job)``."""
+        """
+        Decorate a function to be called for each job that fails for good and becomes a dead letter.
+
+        The hook runs as a job of its own, as ``hook(job)`` or ``hook(tr, job)``.
+        """
         rules = options_of(attempts=attempts, timeout=timeout)
         if hook is None:
             return functools.partial(self.on_failure, name=name, attempts=attempts, timeout=timeout)
@@ -360,11 +374,20 @@ class Tasks(ScheduleCalls):
         source: ContextVar[Any] | Callable[[], Mapping[str, Any]],
         bind: Callable[..., AbstractContextManager[Any]] | None = None,
     ) -> None:
-        """Have a context variable travel with each job; or what ``source()`` gives, for ``with bind(**that)``."""
+        """
+        Propagate context from the code that enqueues a job to the task that runs it.
+
+        Pass a `ContextVar`, or two functions. With functions, ``source()`` returns a dict at the enqueue, and each
+        attempt runs inside ``with bind(**that_dict)``.
+        """
         self._hooks.carry(source, bind)
 
     def named(self, name: str) -> Task[..., Any]:
-        """A task to enqueue by its name alone. If this program lacks it, only the worker checks the arguments."""
+        """
+        Return a task by name, for enqueuing.
+
+        If the task is not registered here, only the worker checks arguments.
+        """
 
         def elsewhere(*_args: Any, **_kwargs: Any) -> None:
             msg = f"this program has only the name of the task {name}: call enqueue"
@@ -375,7 +398,7 @@ class Tasks(ScheduleCalls):
         return known or self.task_class(self, elsewhere, name, Options())
 
     def find(self, name: str) -> Task[..., Any] | None:
-        """The task of this name, if this program has it."""
+        """Return the task of this name, or None if this program does not have it."""
         return self.tasks.get(name) or self._hooks.failures.get(name) or self.resolve(name)
 
     def schedule(
@@ -391,9 +414,11 @@ class Tasks(ScheduleCalls):
         overlap: bool = False,
     ) -> None:
         """
-        Declare a schedule, in a module that the workers import. Anywhere else, as in a view, call `set_schedule`.
+        Declare a periodic task: workers enqueue a job for ``task`` by a ``cron`` line, or ``every`` so many seconds.
 
-        The workers of the task's queue enqueue it at each due time; with ``overlap`` also beside the last job.
+        Call this in a module that the workers import. Anywhere else, such as in a view, call `set_schedule`. The
+        workers of the task's queue do the enqueuing. They skip a due time while the previous job is unfinished, unless
+        ``overlap`` is set.
         """
         found = self._rule_of(name, task, cron=cron, every=every, args=args, kwargs=kwargs, overlap=overlap)
         if found is None:
@@ -441,27 +466,27 @@ class Tasks(ScheduleCalls):
         return task if given["overlap"] else task.using(key=("kvorum.schedule", name)), when
 
     def job(self, job_id: str) -> JobHandle[Any]:
-        """The job with this id; nothing is read yet."""
+        """Return a handle for the job with this id, without checking that the job exists."""
         must_be(job_id, str, "this needs job.id, which is a string")
         return JobHandle(self, job_id)
 
     def queue(self, name: str = "default") -> TaskQueue:
-        """The queue of this name."""
+        """Return a handle for the queue of this name, to inspect, pause or purge it."""
         return TaskQueue(self, must_be_name(name))
 
     async def _workers(self) -> list[WorkerInfo]:
         return [each for each in await self.connection.db.client.run(self.store.workers) if each.alive]
 
     def workers(self) -> list[WorkerInfo]:
-        """The workers whose lease lasts, oldest first."""
+        """Return the live workers, whose leases have not expired. The oldest comes first."""
         return self.connection.run(self._workers())
 
     async def aworkers(self) -> list[WorkerInfo]:
-        """See `workers`."""
+        """Return the live workers, whose leases have not expired. Async version of `workers`."""
         return await self.connection.arun(self._workers())
 
     async def check_database(self, tr: AsyncTransaction) -> None:
-        """Refuse a transaction of another connection unless it sees what this one writes: the job would be lost."""
+        """Raise ValueError if a transaction belongs to another database than the tasks, where a job would be lost."""
         key = schema.PROBE.key(self.store.space, self._probe)
         if tr.client not in self._checked and await tr.client.ttl_many([key]) == [None]:
             write = self.connection.db.client.set(key, b"true", ttl_s=3600)

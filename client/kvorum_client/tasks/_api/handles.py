@@ -32,7 +32,7 @@ EXPIRY_S: Final = 0.5
 
 
 class JobFailedError(KvorumError):
-    """The job has no result: it is a dead letter, or was cancelled."""
+    """The job has no result: it failed for good (a dead letter), or it was cancelled."""
 
 
 class _App(Protocol):
@@ -64,7 +64,7 @@ def _why_no_result(info: JobInfo) -> str:
 
 
 class JobHandle(Generic[R]):
-    """One call of a task; `Task.enqueue` and `Tasks.job` give it."""
+    """A handle to one job, to get its result, cancel it or retry it. `Task.enqueue` and `Tasks.job` return one."""
 
     def __init__(self, app: _App, job_id: str) -> None:
         self.id = job_id
@@ -133,40 +133,61 @@ class JobHandle(Generic[R]):
         return None
 
     def info(self) -> JobInfo:
-        """Its state, attempts, error, times and result; raises JobNotFoundError."""
+        """Return the job's current state, attempts, error, times and result. May raise JobNotFoundError."""
         return self._app.connection.run(self._info())
 
     async def ainfo(self) -> JobInfo:
-        """See `info`."""
+        """Return the job's current state, attempts, error, times and result. Async version of `info`."""
         return await self._app.connection.arun(self._info())
 
     def result(self, timeout: Seconds | None = None) -> R:
-        """Wait for what the task returns, through outages; raises JobFailedError, JobNotFoundError or TimeoutError."""
+        """
+        Wait for the job to finish, and return the task's return value.
+
+        The wait continues through outages. Inside a task, ``timeout`` is required.
+
+        Raises:
+            JobFailedError: The job is a dead letter, or was cancelled.
+            JobNotFoundError: The job does not exist.
+            TimeoutError: The job has not finished within ``timeout`` seconds.
+        """
         return self._app.connection.run(on_loop(self._result(_patience(timeout))))
 
     async def aresult(self, timeout: Seconds | None = None) -> R:  # noqa: ASYNC109 - the twin of `result`
-        """See `result`."""
+        """Wait for the job to finish, and return the task's return value. Async version of `result`."""
         return await self._app.connection.arun(self._result(_patience(timeout)))
 
     def cancel(self) -> bool:
-        """End it, unless it has finished; after True it gets no result, and no write to its ``tr`` commits."""
+        """
+        Cancel the job unless it has finished, and return whether it was cancelled.
+
+        A cancelled job gets no result, and the writes to its ``tr`` are not committed.
+        """
         return self._app.connection.run(_step(self._app, Store.cancel, self.id))
 
     async def acancel(self) -> bool:
-        """See `cancel`."""
+        """Cancel the job unless it has finished, and return whether it was cancelled. Async version of `cancel`."""
         return await self._app.connection.arun(_step(self._app, Store.cancel, self.id))
 
     def retry(self) -> bool:
-        """Requeue a dead, cancelled or delayed job now, unless another job has its key. Returns whether it did."""
+        """
+        Requeue a dead, cancelled or delayed job now, and return whether it was requeued.
+
+        The job is not requeued while another job has its deduplication key.
+        """
         return self._app.connection.run(_step(self._app, Store.retry, self.id))
 
     async def aretry(self) -> bool:
-        """See `retry`."""
+        """
+        Requeue a dead, cancelled or delayed job now, and return whether it was requeued.
+
+        Async version of `retry`.
+        """
         return await self._app.connection.arun(_step(self._app, Store.retry, self.id))
 
 
 class TaskQueue:
-    """The jobs that workers take under one name; `Tasks.queue` gives it."""
+    """A handle to a named queue of jobs, to inspect, pause or purge it. `Tasks.queue` returns one."""
 
     def __init__(self, app: _App, name: str) -> None:
         self.name = name
@@ -189,49 +210,58 @@ class TaskQueue:
         return (await _step(self._app, Store.listing, self.name, state, limit or 1))[:limit]
 
     def stats(self) -> TaskQueueStats:
-        """How many jobs there are in each state."""
+        """Return the number of the queue's jobs in each state."""
         return self._app.connection.run(_step(self._app, Store.stats, self.name))
 
     async def astats(self) -> TaskQueueStats:
-        """See `stats`."""
+        """Return the number of the queue's jobs in each state. Async version of `stats`."""
         return await self._app.connection.arun(_step(self._app, Store.stats, self.name))
 
     def jobs(self, state: str, limit: int = 100) -> list[JobInfo]:
-        """The first jobs in a state; of finished ones, the latest."""
+        """Return up to ``limit`` of the queue's jobs in a state. These are the first jobs, or the latest finished."""
         return self._app.connection.run(self._jobs(state, limit))
 
     async def ajobs(self, state: str, limit: int = 100) -> list[JobInfo]:
-        """See `jobs`."""
+        """Return up to ``limit`` of the queue's jobs in a state. Async version of `jobs`."""
         return await self._app.connection.arun(self._jobs(state, limit))
 
     def pause(self) -> None:
-        """Have workers claim no more of its jobs; those that they have go on."""
+        """Pause the queue, so that workers claim no more of its jobs. Jobs already claimed continue."""
         self._app.connection.run(_step(self._app, Store.pause, self.name))
 
     async def apause(self) -> None:
-        """See `pause`."""
+        """Pause the queue, so that workers claim no more of its jobs. Async version of `pause`."""
         await self._app.connection.arun(_step(self._app, Store.pause, self.name))
 
     def resume(self) -> None:
-        """Undo `pause`."""
+        """Resume a paused queue, so that workers claim its jobs again."""
         self._app.connection.run(_step(self._app, Store.pause, self.name, paused=False))
 
     async def aresume(self) -> None:
-        """See `resume`."""
+        """Resume a paused queue, so that workers claim its jobs again. Async version of `resume`."""
         await self._app.connection.arun(_step(self._app, Store.pause, self.name, paused=False))
 
     def purge(self, *states: str) -> int:
-        """Delete the jobs in these states, by default waiting and delayed; returns how many. It works at the quota."""
+        """
+        Delete the queue's jobs in these states, and return their number.
+
+        The default states are ``waiting`` and ``delayed``. Purging also works while the store is over its quota.
+        """
         return self._app.connection.run(on_loop(self._purge(states)))
 
     async def apurge(self, *states: str) -> int:
-        """See `purge`."""
+        """Delete the queue's jobs in these states, and return their number. Async version of `purge`."""
         return await self._app.connection.arun(self._purge(states))
 
     def delete(self) -> None:
-        """Remove it from lists and metrics, with its results; ValueError if it has unfinished jobs or dead letters."""
+        """
+        Delete the queue and its results, and remove it from lists and metrics.
+
+        Raises:
+            ValueError: The queue has unfinished jobs or dead letters.
+        """
         self._app.connection.run(on_loop(self._delete()))
 
     async def adelete(self) -> None:
-        """See `delete`."""
+        """Delete the queue and its results, and remove it from lists and metrics. Async version of `delete`."""
         await self._app.connection.arun(self._delete())

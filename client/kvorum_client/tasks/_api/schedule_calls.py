@@ -60,7 +60,12 @@ class ScheduleCalls:
         overlap: bool = False,
         tr: Transaction | None = None,
     ) -> None:
-        """Store a schedule, or replace the stored one of this name; running workers follow. A pause stays."""
+        """
+        Create or replace a periodic schedule that is stored in the database.
+
+        Running workers pick up the change. A paused schedule stays paused. With ``tr``, the change takes effect if and
+        when that transaction commits. The other arguments are those of `Tasks.schedule`.
+        """
         self._now(self._setting(name, task, cron, every, args, kwargs, timezone, overlap=overlap), tr)
 
     def aset_schedule(
@@ -76,52 +81,60 @@ class ScheduleCalls:
         overlap: bool = False,
         tr: AsyncTransaction | None = None,
     ) -> Coroutine[Any, Any, None]:
-        """See `set_schedule`."""
+        """Create or replace a periodic schedule that is stored in the database. Async version of `set_schedule`."""
         step = self._setting(name, task, cron, every, args, kwargs, timezone, overlap=overlap)
         return self._later("aset_schedule", step, tr)
 
     def pause_schedule(self, name: str, *, tr: Transaction | None = None) -> None:
-        """Have a schedule enqueue nothing until it is resumed; raises ScheduleNotFoundError."""
+        """Pause a schedule, so that it enqueues no jobs. Raises ScheduleNotFoundError for an unknown name."""
         self._now(partial(stored_schedules.pause, name=_name(name)), tr)
 
     def apause_schedule(self, name: str, *, tr: AsyncTransaction | None = None) -> Coroutine[Any, Any, None]:
-        """See `pause_schedule`."""
+        """Pause a schedule, so that it enqueues no jobs. Async version of `pause_schedule`."""
         return self._later("apause_schedule", partial(stored_schedules.pause, name=_name(name)), tr)
 
     def resume_schedule(self, name: str, *, tr: Transaction | None = None) -> None:
-        """Undo `pause_schedule`. No job makes up for the due times of the pause."""
+        """Resume a paused schedule. Due times that passed during the pause are skipped."""
         self._now(partial(stored_schedules.pause, name=_name(name), paused=False), tr)
 
     def aresume_schedule(self, name: str, *, tr: AsyncTransaction | None = None) -> Coroutine[Any, Any, None]:
-        """See `resume_schedule`."""
+        """Resume a paused schedule. Async version of `resume_schedule`."""
         return self._later("aresume_schedule", partial(stored_schedules.pause, name=_name(name), paused=False), tr)
 
     def run_schedule(self, name: str, *, tr: Transaction | None = None) -> JobHandle[Any]:
-        """Enqueue a schedule's job now, also during a pause. Without ``overlap``, it may give an unfinished one."""
+        """
+        Enqueue a schedule's job now, and return the job's handle.
+
+        This works for a paused schedule too. A schedule without ``overlap`` returns its unfinished job, if it has one.
+        """
         return self._now(partial(self._run_schedule, name=_name(name), caller=self._carried()), tr)
 
     def arun_schedule(self, name: str, *, tr: AsyncTransaction | None = None) -> Coroutine[Any, Any, JobHandle[Any]]:
-        """See `run_schedule`."""
+        """Enqueue a schedule's job now, and return the job's handle. Async version of `run_schedule`."""
         return self._later("arun_schedule", partial(self._run_schedule, name=_name(name), caller=self._carried()), tr)
 
     def delete_schedule(self, name: str, *, tr: Transaction | None = None) -> bool:
-        """Remove a schedule, but not its jobs; returns whether there was one."""
+        """Delete a schedule, and return whether it existed. The jobs that it has enqueued remain."""
         return self._now(partial(stored_schedules.delete, name=_name(name)), tr)
 
     def adelete_schedule(self, name: str, *, tr: AsyncTransaction | None = None) -> Coroutine[Any, Any, bool]:
-        """See `delete_schedule`."""
+        """Delete a schedule, and return whether it existed. Async version of `delete_schedule`."""
         return self._later("adelete_schedule", partial(stored_schedules.delete, name=_name(name)), tr)
 
     def list_schedules(
         self, prefix: str = "", *, after: str | None = None, limit: int = 100, tr: Transaction | None = None
     ) -> list[ScheduleInfo]:
-        """Schedules whose names begin with ``prefix``, by name. For the next page, pass the last name as ``after``."""
+        """
+        Return the schedules whose names begin with ``prefix``, sorted by name.
+
+        For the next page, pass the last name as ``after``.
+        """
         return self._now(_listing(prefix, after, limit), tr)
 
     def alist_schedules(
         self, prefix: str = "", *, after: str | None = None, limit: int = 100, tr: AsyncTransaction | None = None
     ) -> Coroutine[Any, Any, list[ScheduleInfo]]:
-        """See `list_schedules`."""
+        """Return the schedules whose names begin with ``prefix``, sorted by name. Async version of `list_schedules`."""
         return self._later("alist_schedules", _listing(prefix, after, limit), tr)
 
     async def _run_schedule(self, store: Store, tr: Any, name: str, caller: Record) -> JobHandle[Any]:

@@ -20,7 +20,7 @@ UNITS_S: Final = {"ms": 0.001, "s": 1, "m": 60, "h": 3600}
 
 
 class UsageError(ValueError):
-    """A worker cannot start like this; the text says why."""
+    """A worker cannot start with these options or this app. The message says why."""
 
 
 def _option(default: Any, text: str, *, short: str = "", within: tuple[float, float] | None = None) -> Any:
@@ -29,7 +29,7 @@ def _option(default: Any, text: str, *, short: str = "", within: tuple[float, fl
 
 @dataclasses.dataclass(frozen=True)
 class Settings:
-    """Each field is an option of the command, and has the type of its default."""
+    """The options of a worker. Each field is an option of ``kvorum worker``, and has the type of its default."""
 
     queue: Sequence[str] = _option(
         (), "Run the jobs of this queue. May be repeated. Default: every queue that the app names.", short="-q"
@@ -74,12 +74,12 @@ class Settings:
 
     @property
     def level(self) -> str:
-        """The `log_level` as `logging` writes it."""
+        """The log level as `logging` names it, such as ``INFO``."""
         return ALIASES.get(self.log_level.lower(), self.log_level).upper()
 
     @classmethod
     def of(cls, options: Mapping[str, Any]) -> Self:
-        """From what a parser has found, among which others may be."""
+        """Build settings from parsed command-line options. Unknown options and None values are ignored."""
         return cls(**{f.name: options[f.name] for f in dataclasses.fields(cls) if options.get(f.name) is not None})
 
 
@@ -100,7 +100,7 @@ def flags(option: dataclasses.Field[Any]) -> list[str]:
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
-    """Declare the options, for `Settings.of`."""
+    """Add the worker's options to an argument parser. `Settings.of` reads the parsed result."""
     actions: dict[type, dict[str, Any]] = {tuple: {"action": "append"}, bool: {"action": "store_true"}}
     actions[float] = {"type": number_or_text}
     for each in dataclasses.fields(Settings):

@@ -37,9 +37,10 @@ log: Final = logging.getLogger("kvorum")
 
 def report_progress(value: Any) -> None:
     """
-    Set `JobInfo.progress` of the running job to a little JSON. The call never waits.
+    Report the running job's progress, which appears as `JobInfo.progress`. The call never blocks.
 
-    A value that is no JSON or too long is skipped with a warning. Only outside of jobs and workers does it raise.
+    ``value`` must fit into 1,000 bytes of JSON. In a job, an invalid value is skipped with a warning. Only outside of
+    jobs and workers does an invalid value raise.
     """
     progress = present.get()
     try:

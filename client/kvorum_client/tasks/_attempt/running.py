@@ -41,7 +41,7 @@ OnFailure: TypeAlias = "Callable[[Outcome, BaseException], Outcome]"
 
 
 class RetryTask(Exception):  # noqa: N818 - a request, no error
-    """Raise it in a task to have the next attempt ``after`` so many seconds, if one is left."""
+    """Raise this in a task to retry the job in ``after`` seconds, if the job has an attempt left."""
 
     after: float | None = None
 
@@ -51,7 +51,7 @@ class RetryTask(Exception):  # noqa: N818 - a request, no error
 
 
 def current_job() -> JobInfo | None:
-    """The job whose task is running here; None outside of one."""
+    """Return the job that the calling task is running, or None outside of a task."""
     return current.get()
 
 

@@ -31,7 +31,11 @@ _on_loop: Final[set[SoftTimeout]] = set()
 
 
 class SoftTimeoutError(Exception):
-    """A task has run for its ``soft_timeout``. It is no TimeoutError, which code around sockets would swallow."""
+    """
+    Raised inside a task that has exceeded its ``soft_timeout``.
+
+    It is not a TimeoutError, because networking code would swallow that.
+    """
 
 
 def credit_others(seconds: float) -> None:

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 
 class JobNotFoundError(KvorumError):
-    """There is no such job: it was deleted or purged, or its transaction has not committed."""
+    """The job does not exist: it was deleted or purged, or the transaction that enqueues it has not committed."""
 
 
 class Record(TypedDict, total=False):
@@ -110,7 +110,7 @@ def urgency(record: Record) -> tuple[int, float, str]:
 
 @dataclass(frozen=True)
 class Options:
-    """The rules of a task; see `Tasks.task`."""
+    """The options of a task, as given to `Tasks.task`. Times are in seconds."""
 
     queue: str = "default"
     priority: int = 0
@@ -174,17 +174,17 @@ class FailedAttempt(NamedTuple):
     """An attempt of a job that has failed."""
 
     number: int
-    """1 for the job's first failure. The numbers go on after a retry by hand."""
+    """The number of the failure, from 1. A manual retry does not reset the numbering."""
     at: float | None
-    """When it failed; None if a worker of 0.4.0 has stored it."""
+    """The Unix timestamp of the failure; None if a 0.4.0 worker stored it."""
     error: str
 
 
 class Interruption(NamedTuple):
-    """A start of a job that was cut short, and has used no attempt."""
+    """A start of a job that was interrupted, and does not count as an attempt."""
 
     number: int
-    """1 for the job's first interruption."""
+    """The number of the interruption, from 1."""
     at: float
     reason: str
 
@@ -224,54 +224,54 @@ _IN_JSON: Final = (
 
 
 class JobInfo:
-    """A job at one moment. Times are as `time.time` counts."""
+    """A snapshot of a job: its state, attempts, errors and result. Attributes ending in ``_at`` are Unix timestamps."""
 
     def __init__(self, record: Record, codec: Codec, arguments: bytes | None, result: bytes | None = None) -> None:
         self.id: str = record["id"]
         self.task: str = record["task"]
         self.queue: str = record["queue"]
         self.state: str = record["state"]
-        """``waiting``, ``delayed``, ``running``, ``done``, ``dead`` or ``cancelled``."""
+        """The job's state: ``waiting``, ``delayed``, ``running``, ``done``, ``dead`` or ``cancelled``."""
         self.priority: int = record["priority"]
         self.attempts: int = record["attempts"]
-        """How many have begun. Inside a task, the number of the present one."""
+        """The number of attempts that have started. Inside a task, the number of the current attempt."""
         self.attempts_max: int | None = record.get("attempts_max")
-        """How many its task allows; None until a worker has claimed it."""
+        """The maximum number of attempts that the task allows; None until a worker has claimed the job."""
         self.error: str | None = record.get("error")
-        """Why the latest failed attempt failed."""
+        """The error of the latest failed attempt, or the reason why kvorum cancelled the job."""
         self.error_type: str | None = record.get("error_type")
-        """The module and name of its exception, if there was one."""
+        """The module and class name of the exception in `error`; None if there was no exception."""
         self.enqueued_at: float = record["enqueued"]
         self.due_at: float = record.get("held", record["due"])
-        """When the next or the latest attempt is or was due."""
+        """The time at which the next attempt is due, or the latest attempt was due."""
         self.started_at: float | None = record.get("started")
         """When the latest attempt was claimed."""
         self.finished_at: float | None = record.get("finished")
         self.worker: str | None = record.get("worker")
-        """Which has claimed the latest attempt."""
+        """The worker that claimed the latest attempt."""
         self.trace: dict[str, str] = record.get("trace", {})
         """The producer's trace context, for ``opentelemetry.propagate.extract``."""
         self.meta: dict[str, Any] = record.get("meta", {})
         self.context: dict[str, Any] = record.get("context", {})
-        """What `Tasks.carry` has taken from the caller."""
+        """The context that `Tasks.carry` captured when the job was enqueued."""
         self.progress: Any = None
-        """What its task last gave to `report_progress`."""
+        """The latest value that the task passed to `report_progress`."""
         self.after: list[str] = record.get("after", [])
-        """The ids of the jobs that it waits or has waited for."""
+        """The ids of the jobs that this job depends on, from ``using(after=...)``."""
         self.expires_at: float | None = record.get("expires")
-        """When it is cancelled, unless it has begun."""
+        """The time at which the job is cancelled if it has not started; None if the job never expires."""
         self.soft_timed_out = False
-        """Inside a task: whether its soft timeout has come. If not, a CancelledError is a stop by the worker."""
+        """Inside a task: whether the soft timeout has passed. If not, a CancelledError means a stop by the worker."""
         self._results: tuple[bytes, ...] = ()
         self.stored_arguments = arguments
-        """As the codec wrote them; None if they are large and were not loaded. The same holds for the result."""
+        """The encoded arguments; None if they are large and were not loaded. ``stored_result`` works alike."""
         self.stored_result = result
         self._codec = codec
         self._record = record
 
     @property
     def arguments(self) -> tuple[list[Any], dict[str, Any]]:
-        """Those by position, and those by name."""
+        """The job's arguments, as ``(args, kwargs)``."""
         found = self._decoded("arguments", self.stored_arguments)
         match found:
             case [[*_], {}]:
@@ -281,35 +281,35 @@ class JobInfo:
 
     @property
     def result(self) -> Any:
-        """What the task has returned; None until it is done."""
+        """The task's return value; None until the job is done."""
         if self.stored_result is None and self.state != "done":
             return None
         return self._decoded("result", self.stored_result)[0]
 
     @property
     def errors(self) -> list[FailedAttempt]:
-        """Its first failed attempt and the latest four, oldest first. All but the last error are shortened."""
+        """The job's first failed attempt and its latest four, oldest first. All but the last error are shortened."""
         return failed_attempts(self._record)
 
     @property
     def interruptions(self) -> list[Interruption]:
-        """The starts that have used no attempt: the first and the latest four, oldest first."""
+        """The job's interrupted starts, which count as no attempt: the first and the latest four, oldest first."""
         return [Interruption(*each[:3]) for each in self._record.get("interrupted", ())]
 
     @property
     def starts(self) -> int:
-        """How often it has begun: all attempts, also those before a retry by hand, and all interruptions."""
+        """How often the job has started: all attempts, also those before a manual retry, plus all interruptions."""
         interrupted = max((each.number for each in self.interruptions), default=0)
         return attempts_begun(self._record) + interrupted
 
     @property
     def run_s(self) -> float | None:
-        """How long the task's function took; None unless it is done, or if a worker of 0.4.0 ran it."""
+        """The run time of the task's function in seconds; None unless the job is done, or if a 0.4.0 worker ran it."""
         return self._record["run_us"] / 1e6 if "run_us" in self._record else None
 
     @property
     def results(self) -> list[Any]:
-        """What the jobs of `after` have returned, in that order. Only `current_job` has them."""
+        """The return values of the jobs in `after`, in that order. Available only through `current_job`."""
         if len(self._results) != len(self.after):
             msg = f"only the task of job {self.id} has these results, as current_job().results"
             raise ValueError(msg)
@@ -356,53 +356,53 @@ class JobInfo:
 
 
 class TaskQueueStats(NamedTuple):
-    """A queue of tasks at one moment."""
+    """The job counts of a task queue."""
 
     waiting: int
     delayed: int
-    """One that is due counts as delayed until a worker sees it."""
+    """The number of delayed jobs. A job that is due counts as delayed until a worker notices it."""
     running: int
     dead: int
     done: int
-    """Since the queue was made, as are `cancelled` and `failures`."""
+    """The number of jobs done since the queue was created. `cancelled` and `failures` are such totals too."""
     cancelled: int
     failures: int
-    """Attempts that have failed."""
+    """The number of failed attempts."""
     paused: bool
     oldest_due_at: float | None
-    """The earliest due time of a job that is next in line, or is delayed and overdue."""
+    """The earliest due time, as a Unix timestamp, of the jobs that are next in line or are delayed and overdue."""
 
     def to_dict(self) -> dict[str, Any]:
-        """The fields by name, for a view to return. As JSON, the tuple itself would be a list without names."""
+        """Return the fields as a dict, for a JSON response. The tuple itself would serialize as a list."""
         return self._asdict()
 
 
 class WorkerInfo(NamedTuple):
-    """A worker that has not left."""
+    """A worker that is registered in the database."""
 
     id: str
     name: str
-    """Its host and process."""
+    """The worker's host and process id."""
     queues: list[str]
     slots: int
     started_at: float
     alive: bool
-    """If not, the next worker removes it and brings its jobs back."""
+    """Whether the worker's lease is still valid. If not, another worker removes it and requeues its jobs."""
 
 
 class ScheduleInfo(NamedTuple):
-    """A schedule at one moment; a declared one as the last worker that ran it knew it."""
+    """A snapshot of a schedule. A schedule declared in code appears as the last worker that ran it knew it."""
 
     name: str
     task: str
     queue: str
     when: str
     last_at: float | None
-    """When it last enqueued a job."""
+    """The Unix timestamp at which the schedule last enqueued a job."""
     next_at: float | None
-    """None while it is paused. It stays in the past while the schedule is late."""
+    """The next due time as a Unix timestamp; None while the schedule is paused, and in the past while it is late."""
     job: str | None
-    """The id of its latest job."""
+    """The id of the schedule's latest job."""
     paused: bool = False
     stored: bool = False
-    """True for one of `Tasks.set_schedule`, and False for one of `Tasks.schedule`."""
+    """True if `Tasks.set_schedule` stored the schedule, False if `Tasks.schedule` declared it."""

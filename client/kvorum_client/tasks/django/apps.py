@@ -13,7 +13,7 @@ if "kvorum_worker" in sys.argv:  # from now on SIGTERM also ends process 1, whil
 
 
 class KvorumConfig(AppConfig):
-    """Without it, the app's label would be "django"."""
+    """The Django app of kvorum's tasks. Its label is ``kvorum``, because the default would be ``django``."""
 
     name = "kvorum_client.tasks.django"
     label = "kvorum"

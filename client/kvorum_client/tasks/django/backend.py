@@ -49,7 +49,7 @@ NO_EXCEPTION: Final = f"{JobFailedError.__module__}.{JobFailedError.__qualname__
 
 @dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
 class KvorumTask(Task):
-    """Since Django 6.1, ``@task`` passes on these options of `Tasks.task`."""
+    """A Django task with the options of `Tasks.task`, which ``@task`` accepts since Django 6.1."""
 
     attempts: int | None = None
     backoff: Seconds | None = None
@@ -61,7 +61,11 @@ class KvorumTask(Task):
 
 
 class KvorumBackend(BaseTaskBackend):
-    """Its ``OPTIONS`` are ``URL``, ``ON_COMMIT``, and ``DEFAULTS`` for the options of a `KvorumTask`."""
+    """
+    The back end for ``django.tasks``, which stores jobs in kvorum.
+
+    Its ``OPTIONS`` are ``URL``, ``ON_COMMIT``, and ``DEFAULTS``, which holds default options for each `KvorumTask`.
+    """
 
     task_class = KvorumTask
     supports_defer = supports_async_task = supports_get_result = supports_priority = True
@@ -99,7 +103,7 @@ class KvorumBackend(BaseTaskBackend):
         return self._known.get(path)
 
     def task_for(self, task: Any) -> SiteTask[..., Any]:
-        """What kvorum enqueues for a task of Django."""
+        """Return the kvorum task that runs a Django task, with that task's queue, priority and ``run_after``."""
         self.validate_task(task)
         if (found := self._resolve(task.module_path)) is None:
             msg = f"no worker could find this task: {task.module_path} must be the Task itself, as @task makes it"
@@ -110,7 +114,7 @@ class KvorumBackend(BaseTaskBackend):
         return found.using(at=max(task.run_after.timestamp(), 0), meta={"run_after": task.run_after.isoformat()})
 
     def enqueue(self, task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
-        """Store a job, or have the commit of the present SQL transaction store it."""
+        """Enqueue a job and return its ``TaskResult``. By default, an open SQL transaction must commit first."""
 
         def tell(job: JobInfo) -> None:
             task_enqueued.send(type(self), task_result=self._result(task, job))
@@ -118,7 +122,7 @@ class KvorumBackend(BaseTaskBackend):
         return self._result(task, self.task_for(task).submit(normalize_json(args), normalize_json(kwargs), tell))
 
     def get_result(self, result_id: str) -> Any:
-        """The job with this id, as it is now."""
+        """Return the current ``TaskResult`` of the job with this id, or raise TaskResultDoesNotExist."""
         try:
             job = self.app.job(str(result_id)).info()
         except JobNotFoundError:

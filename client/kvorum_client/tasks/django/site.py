@@ -50,7 +50,7 @@ _keyed: Final = weakref.WeakValueDictionary[str, JobInfo]()
 
 
 class SiteTask(Task[P, R]):
-    """Its jobs have working SQL connections, and are enqueued when the caller's SQL transaction commits."""
+    """A task of a Django site. Its jobs can use the ORM, and are enqueued when the caller's SQL transaction commits."""
 
     app: SiteTasks
 
@@ -59,7 +59,7 @@ class SiteTask(Task[P, R]):
         self.function = sql.renewing(function)
 
     def submit(self, args: Sequence[Any], kwargs: Mapping[str, Any], then: Callable[[JobInfo], object]) -> JobInfo:
-        """Enqueue now or on commit, and ``then`` tell; returns the job at once."""
+        """Enqueue a job now or at the SQL commit, and then call ``then(job)``. Returns the job at once."""
         codec = self.app.store.codec
         fields, stored = self.job_for(args, kwargs, codec)
         if len(stored) > ARGUMENTS_BYTES_MAX:
@@ -84,7 +84,7 @@ class SiteTask(Task[P, R]):
         return job
 
     def enqueue(self, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
-        """See `Task.enqueue`. With ``tr``, that transaction alone decides."""
+        """Enqueue a job, by default when the open SQL transaction commits. With ``using(tr=tr)``, when ``tr`` does."""
         if "tr" in self._using:
             return super().enqueue(*args, **kwargs)
         handle = self.app.job("")
@@ -92,7 +92,7 @@ class SiteTask(Task[P, R]):
         return handle
 
     def aenqueue(self, *args: P.args, **kwargs: P.kwargs) -> Coroutine[Any, Any, JobHandle[R]]:
-        """See `enqueue`. It runs in the thread that has the caller's SQL connections."""
+        """Enqueue a job, in the thread that has the caller's SQL connections. Async version of `enqueue`."""
         if "tr" in self._using:
             return super().aenqueue(*args, **kwargs)
         return sync_to_async(self.enqueue)(*args, **kwargs)
@@ -103,7 +103,7 @@ class SiteTask(Task[P, R]):
 
 
 class SiteTasks(Tasks):
-    """What `site_tasks` gives."""
+    """The task application of one entry of ``settings.TASKS``. `site_tasks` returns it."""
 
     task_class = SiteTask
 
@@ -111,13 +111,13 @@ class SiteTasks(Tasks):
         super().__init__()
         self.alias = alias
         self.named_queues: set[str] = set()
-        """Those that tasks of ``django.tasks`` have named in this process."""
+        """The queues that tasks of ``django.tasks`` have named in this process."""
         self.without_defaults: dict[str, list[str]] = {}
         """The options in ``DEFAULTS`` that its own tasks lack, as they do since Django 6."""
         self.configure()
 
     def configure(self) -> None:
-        """Follow the settings."""
+        """Read the URL and the options from ``settings.TASKS``."""
         self.params: dict[str, Any] = getattr(settings, "TASKS", {}).get(self.alias, {})
         self.options: dict[str, Any] = self.params.get("OPTIONS", {})
         if (url := self.options.get("URL") or None) is not None:
@@ -140,7 +140,7 @@ class SiteTasks(Tasks):
         return task
 
     def report_dead_letter(self, failure: Failure) -> None:
-        """Log it below the logger ``django``, whose errors go to the site's admins."""
+        """Log a dead letter below the logger ``django``, whose errors go to the site's admins."""
         with contextlib.suppress(RuntimeError):  # no loop runs here, or the process is ending
             asyncio.get_running_loop()
             _reports.submit(contextvars.copy_context().run, self._report, failure)

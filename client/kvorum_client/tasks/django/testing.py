@@ -20,21 +20,29 @@ else:
 
 
 class TasksMixin(_Base):
-    """Put it before ``TestCase``. In each test, tasks and kvorum's other back ends have empty databases in memory."""
+    """
+    A test mixin that gives tasks and kvorum's other back ends empty in-memory databases in each test.
+
+    List it before ``TestCase`` among the base classes.
+    """
 
     @classmethod
     def setUpClass(cls) -> None:
-        """What ``setUpTestData`` enqueues reaches neither the site's database nor a test."""
+        """Set up the class with in-memory databases, so that jobs of ``setUpTestData`` reach no site and no test."""
         cls.enterClassContext(in_memory())
         super().setUpClass()
 
     def run(self, result: Any = None) -> Any:
-        """Unlike ``setUp``, no subclass forgets to call this."""
+        """Run one test with empty in-memory databases, even if a subclass overrides ``setUp``."""
         with in_memory():
             return super().run(result)
 
     def run_tasks(self, alias: str = "default", *, delayed: bool = True, most: int = ATTEMPTS_MAX) -> list[JobInfo]:
-        """Do `EagerWorker.run`. The jobs that wait for a commit, which a ``TestCase`` never makes, are included."""
+        """
+        Run the enqueued jobs in this thread, as `EagerWorker.run` does.
+
+        This includes jobs that wait for an SQL commit, which a ``TestCase`` never makes.
+        """
         worker, app, seen = EagerWorker(), site_tasks(alias), list["JobInfo"]()
         while True:
             for connection in connections.all(initialized_only=True):
