@@ -10,30 +10,33 @@ if TYPE_CHECKING:
 
 class Observer:
     """
-    Override what you want to hear of, and pass the observer to `connect`, `connect_async` or `KvorumClient`.
+    Callbacks for a client's calls, for tracing and metrics.
 
-    The methods run on the client's event loop: they must return soon and not raise. One `get` or `set` is one call; a
-    transaction is several. A call is attempted again, perhaps at another node, until it succeeds or its time is over.
+    Override the methods that you need, and pass an instance to `connect`, `connect_async` or `KvorumClient`. The
+    methods run on the client's event loop: they must return quickly and not raise.
+
+    One `get` or `set` is one call; a transaction is several. A call is retried, perhaps on another node, until it
+    succeeds or times out.
     """
 
     def call_begun(self, method: str, family: str | None) -> Any:  # noqa: ARG002 - for those who override it
         """
-        Hear that a call begins.
+        Called when a call begins.
 
         Args:
-            method: Its name in the contract, such as ``setKey``.
-            family: Column family; None is the default one.
+            method: The name of the Thrift method, such as ``setKey``.
+            family: The column family; None is the default family.
 
         Returns:
-            Anything; the other methods get it back for this call.
+            Any object. `attempted` and `call_ended` receive it as ``call``.
         """
         return None
 
     def attempted(self, call: Any, endpoint: str, problem: KvorumError | None) -> None:
-        """Hear how an attempt at one node has ended; after a problem there may be another attempt."""
+        """Called after each attempt on a node. ``problem`` is None on success; a failed attempt may be retried."""
 
     def call_ended(self, call: Any, problem: BaseException | None) -> None:
-        """Hear that a call has ended, and why if it failed; it may also have been cancelled."""
+        """Called when a call ends. ``problem`` is its error or cancellation, or None on success."""
 
     def leader_changed(self, endpoint: str) -> None:
-        """Hear which node leads from now on, as far as this client knows."""
+        """Called when the client learns of a new leader, with the leader's endpoint."""

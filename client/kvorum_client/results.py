@@ -7,14 +7,14 @@ from typing import Any, NamedTuple
 
 
 class KeyValue(NamedTuple):
-    """One pair of a range."""
+    """A key and its value, as a range read returns them."""
 
     key: bytes
     value: bytes
 
 
 class WatchRange(NamedTuple):
-    """Keys with begin <= key < end of one family; ``end`` None is no upper bound, ``family`` None the default one."""
+    """A range to watch: begin <= key < end. ``end=None`` is unbounded, and ``family=None`` is the default family."""
 
     begin: bytes = b""
     end: bytes | None = None
@@ -25,21 +25,22 @@ class WatchEvent(NamedTuple):
     """What one commit did to one key, or to a whole range of keys."""
 
     version: int
-    """Of the commit; all its events have the same."""
+    """The version of the commit, which all events of that commit share."""
     type: str
     """
-    ``set``, ``delete``, or ``clear``: all keys from ``key`` up to but without ``end`` are deleted, in the whole range
-    that was cleared, also outside what is watched.
+    The kind of change: ``set``, ``delete`` or ``clear``.
+
+    ``clear`` deletes the keys from ``key`` up to, but excluding, ``end``. That range may exceed the watched one.
     """
     family: str
-    """``default`` for the default one."""
+    """The column family of the key; ``default`` for the default family."""
     key: bytes
     value: bytes | None = None
-    """What was written, if it is a ``set``."""
+    """The new value for a ``set``; otherwise None."""
     end: bytes | None = None
-    """For ``clear``; None is the end of the family."""
+    """The exclusive end of the range of a ``clear``; None is the end of the column family."""
     expired: bool = False
-    """Nobody deleted the key: its lease or its time had ended."""
+    """True if the key was deleted because its TTL or its lease ended."""
 
 
 class LeaseInfo(NamedTuple):
@@ -47,9 +48,9 @@ class LeaseInfo(NamedTuple):
 
     lease_id: int
     ttl_s: float
-    """Its whole time to live, not what is left of it."""
+    """The lease's full time to live in seconds, not the remaining time."""
     keys: int
-    """Bound to it; may count some that somebody has written since."""
+    """The number of keys attached to the lease. It may include keys that were overwritten since."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,22 +62,22 @@ class Member:
     peer_endpoint: str | None
     voter: bool
     last_contact_ms: int | None
-    """Age of the last contact as seen there; None if never."""
+    """Milliseconds since the answering node last heard from this member; None if it never has."""
     sickness: str | None = None
-    """See `NodeStatus.sickness`."""
+    """What makes the member slower than its peers, or None; `NodeStatus.sickness` lists the values."""
     aside: bool = False
-    """See `NodeStatus.aside`."""
+    """Whether the member has stepped aside: it is sick, and leaves its work to a healthy majority."""
 
 
 @dataclass(frozen=True, slots=True)
 class NodeStatus:
-    """What one node says of itself."""
+    """The status of one node, as that node reports it."""
 
     endpoint: str
     """The endpoint that was asked."""
     node_id: int
     role: str
-    """``leader``, ``follower``, ``candidate`` or ``learner``."""
+    """The node's Raft role: ``leader``, ``follower``, ``candidate`` or ``learner``."""
     term: int
     leader_id: int | None
     leader_endpoint: str | None
@@ -87,9 +88,9 @@ class NodeStatus:
     server_version: str
     uptime_seconds: int
     cluster_id: str | None = None
-    """Empty while the node belongs to no cluster; None from releases before 0.3.0."""
+    """The id of the node's cluster; empty while the node belongs to none, and None from releases before 0.3.0."""
     cluster_version: int = 0
-    """What all members can do, as far as this node has applied it; 0 from releases before 0.3.0."""
+    """The feature level that all members support, as this node has applied it; 0 from releases before 0.3.0."""
     sickness: str | None = None
     """What makes the node slower than its peers: ``disk``, ``full``, ``store``, ``cpu`` or ``network``."""
     aside: bool = False
@@ -132,7 +133,7 @@ class NodeHealth:
     node_id: int
     endpoint: str
     status: str
-    """``healthy``, ``degraded``, ``unreachable`` or ``unknown``."""
+    """The member's health: ``healthy``, ``degraded``, ``unreachable`` or ``unknown``."""
     is_leader: bool
     last_seen_timestamp: int
     """Unix seconds of the last contact."""
@@ -142,12 +143,12 @@ class NodeHealth:
 
 @dataclass(frozen=True, slots=True)
 class ClusterHealth:
-    """The cluster as one node sees it."""
+    """The health of the cluster, as one node sees it."""
 
     nodes: tuple[NodeHealth, ...]
     healthy_nodes_count: int
     total_nodes_count: int
     leader: NodeHealth | None
     cluster_status: str
-    """``healthy``: all members; ``degraded``: a majority; ``unhealthy``: no majority."""
+    """``healthy`` if all members are healthy, ``degraded`` if only a majority is, and otherwise ``unhealthy``."""
     current_term: int

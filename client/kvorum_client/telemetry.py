@@ -37,13 +37,13 @@ class _Call:
 
 class Telemetry(Observer):
     """
-    Make a span of each call, and count it in ``db.client.operation.duration``.
+    An `Observer` for OpenTelemetry: records a span for each call, and the metric ``db.client.operation.duration``.
 
     ::
 
         db = kvorum.connect(url, observer=Telemetry())
 
-    A span has an event for each attempt that failed. Without providers, the global ones are taken.
+    A span has an event for each failed attempt. The providers default to the global ones.
     """
 
     def __init__(
@@ -58,7 +58,7 @@ class Telemetry(Observer):
         )
 
     def call_begun(self, method: str, family: str | None) -> _Call:
-        """Begin a span below the caller's own."""
+        """Start the call's span, as a child of the current span."""
         attributes: dict[str, str | int] = {"db.system.name": "kvorum", "db.operation.name": method}
         if family is not None:
             attributes["db.collection.name"] = family
@@ -66,7 +66,7 @@ class Telemetry(Observer):
         return _Call(self._tracer.start_span(name, kind=SpanKind.CLIENT, attributes=attributes), attributes)
 
     def attempted(self, call: _Call, endpoint: str, problem: KvorumError | None) -> None:
-        """Note the node, and what went wrong there."""
+        """Record the node's address, and add an event to the span if the attempt failed."""
         host, port = split_endpoint(endpoint)
         call.attributes["server.address"] = host
         if port != DEFAULT_PORT:
@@ -77,7 +77,7 @@ class Telemetry(Observer):
             )
 
     def call_ended(self, call: _Call, problem: BaseException | None) -> None:
-        """End the span, and measure."""
+        """End the call's span, and record the call's duration."""
         attributes = call.attributes
         if problem is not None:
             attributes["error.type"] = _type(problem)

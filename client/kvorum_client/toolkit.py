@@ -71,17 +71,17 @@ T = TypeVar("T")
 
 
 async def sleep(seconds: float) -> None:
-    """Do `asyncio.sleep`, for an async or a blocking caller."""
+    """Sleep like `asyncio.sleep`, in a recipe that may run for an async or a blocking caller."""
     await on_loop(asyncio.sleep(seconds))
 
 
 def monotonic() -> float:
-    """The time of the event loop, for an async or a blocking caller."""
+    """Return the event loop's time in seconds, in a recipe that may run for an async or a blocking caller."""
     return the_loop().time()
 
 
 def current_task() -> asyncio.Task[Any] | None:
-    """The task that runs this coroutine; None in the thread of a blocking caller."""
+    """Return the current asyncio task, or None if the coroutine runs in the thread of a blocking caller."""
     return asyncio.current_task() if here.host is None else None
 
 
@@ -96,12 +96,20 @@ def values_of(url: str | None) -> str:
 
 
 async def changes_since(client: KvorumClient, ranges: Sequence[tuple[bytes, bytes]], version: int, limit: int) -> Any:
-    """The reply of a watch that does not wait, with its ``events``, ``resume_version`` and ``has_more``."""
+    """
+    Return the changes of ``ranges`` after ``version`` without waiting, as the raw reply of a watch.
+
+    The reply has the fields ``events``, ``resume_version`` and ``has_more``.
+    """
     return await Inspector(client).changes(ranges, version, limit)
 
 
 def must_be_awaited(tr: AsyncTransaction, name: str, write: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
-    """Return a coroutine that writes; `AsyncDatabase.run` refuses to commit without it, and calls it ``name``."""
+    """
+    Register the coroutine ``write`` with a transaction, and return it.
+
+    `AsyncDatabase.run` refuses to commit if the coroutine was never awaited. The error calls it ``name``.
+    """
     if tr.client.on_read is not None and (around := _toolkit.around_write.get()) is not None:
         write = around(write)
     cast("Any", write).__name__ = name
@@ -120,10 +128,11 @@ def new_lock(
     value: bytes | None = None,
 ) -> AsyncLock:
     """
-    Like `AsyncDatabase.lock`, for up to ``permits`` holders at a time.
+    Return a lock like that of `AsyncDatabase.lock`, for up to ``permits`` holders at a time.
 
-    ``kind`` is `SEMAPHORE`, `ELECTION` or `SUBSCRIPTION`; each has names of its own. Holders and waiters are keys of
-    ``kind.queue(db.space / name)`` in the family `LOCKS`, with ``value`` or else `holder_name` as JSON.
+    ``kind`` is `SEMAPHORE`, `ELECTION` or `SUBSCRIPTION`; each kind has its own namespace. Holders and waiters are keys
+    of ``kind.queue(db.space / name)`` in the column family `LOCKS`. Each key stores ``value``, by default `holder_name`
+    as JSON.
     """
     kind = kind._replace(permits=permits)
     return AsyncLock(db.client, db.space / name, ttl_of(ttl, LEASE_TTL), timeout_of(timeout), kind, value)

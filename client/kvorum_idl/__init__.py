@@ -15,7 +15,7 @@ if TYPE_CHECKING:
     from types import ModuleType
 
 IDL_PATH = Path(__file__).with_name("kvstore.thrift")
-"""Where the IDL file lies; hand it to any Thrift compiler."""
+"""The path of the Thrift IDL file, for any Thrift compiler."""
 
 
 @lru_cache(maxsize=1)

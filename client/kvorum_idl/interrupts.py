@@ -6,7 +6,11 @@ import inspect
 
 
 def is_interrupt(error: BaseException) -> bool:
-    """Whether a signal handler has raised it: only such a function is given the frame below its own."""
+    """
+    Return whether a signal handler raised the error.
+
+    A handler is recognized in the traceback: only a handler gets its caller's frame as an argument.
+    """
     step = error.__traceback__
     while step is not None and (above := step.tb_next) is not None:
         names, rest, _, values = inspect.getargvalues(above.tb_frame)

@@ -52,7 +52,9 @@ T = TypeVar("T")
 
 class KvorumClient(Reads, Inquiries):
     """
-    A client of one kvorum cluster, for use on one event loop: make one inside each ``asyncio.run``, and after a fork.
+    The byte-level asyncio client of one kvorum cluster. Most programs use `kvorum.connect` instead.
+
+    A client belongs to one event loop: create one inside each ``asyncio.run``, and after a fork.
 
     ::
 
@@ -62,32 +64,30 @@ class KvorumClient(Reads, Inquiries):
     Keys and values may also be ``str`` (written as UTF-8), ``bytearray`` or ``memoryview``; results are ``bytes``.
 
     Args:
-        endpoints: ``host:port`` of one or more nodes; the others of their cluster are found through them.
-        timeout_s: Time budget of one call with all its attempts; keep it above the server's own bound (10 s).
-        attempt_timeout_s: Longest wait for a node that sends nothing, where the call may be repeated elsewhere.
-        connect_timeout_s: Longest wait for a connection.
-        consistency: Read level for get, get_range, scan and get_read_version; None leaves it to the node.
-        connections_max: Connections to one node; renewals may have one more, and watches two.
-        in_flight_max: Calls on one connection whose reply has not come yet.
-        request_bytes_max: Largest request that is sent; a larger one is a `TooLargeError` at once. Nodes hang up on
-            requests above their ``[limits] max_message_bytes``, so give the same number here.
+        endpoints: ``host:port`` of one or more nodes; the other nodes are discovered through them.
+        timeout_s: Seconds for one call with all its attempts; keep it above the server's own timeout (10 s).
+        attempt_timeout_s: Seconds to wait for a silent node, if the call can be retried on another node.
+        connect_timeout_s: Seconds to wait for a connection.
+        consistency: The consistency level of reads outside transactions; None uses the node's default.
+        connections_max: The maximum number of connections to a node, plus one for renewals and two for watches.
+        in_flight_max: The maximum number of unanswered calls on one connection.
+        request_bytes_max: The maximum size of a request; a larger one raises `TooLargeError` without being sent. Use
+            the nodes' ``[limits] max_message_bytes``, above which they close the connection.
         strategy: Which node answers reads: the ``leader``, each in turn (``round_robin``), the ``nearest``, or
             always the same (``sticky``). Writes and renewals go to the leader.
-        max_age_s: How old the answers of get, get_range and scan may be unless a call says otherwise; see `get`.
-        exactly_once: Give every write an identity, so that it is repeated after a lost reply and still takes effect
-            once. Without, a write whose reply is lost ends as `OutcomeUnknownError` at once.
-        tls: Files for encrypted connections; None: they are plain.
-        token: Says who this client is, for clusters that ask. By default that of the environment: KVORUM_TOKEN_FILE,
-            KVORUM_TOKEN, or in a pod of Kubernetes the mounted one of its ServiceAccount. It is sent only over
-            connections that are encrypted or do not leave the machine.
+        max_age_s: Seconds by which get, get_range and scan may be stale by default; see `get`.
+        exactly_once: Give each write an id, so that it can be retried after a lost reply and takes effect once. If
+            False, a lost reply raises `OutcomeUnknownError` at once.
+        tls: The certificate files for TLS; None connects without encryption.
+        token: The authentication token. The default is KVORUM_TOKEN_FILE, KVORUM_TOKEN, or the ServiceAccount token of
+            a Kubernetes pod. It is sent only over connections that are encrypted or local to the machine.
         connector: Opens connections; default TCP on the running loop, with or without TLS.
         random: Source of jitter and of choices among equal nodes; a seeded one makes a run repeatable.
-        new_client_id: Draws the 16 bytes that identify this client to the cluster. No two clients may share them, so
-            leave it alone outside of simulations.
-        on_wait: Called with a reason, such as ``no quorum: 1 of 3 nodes answers; b:9090 and c:9090 do not``, once no
-            call has succeeded for a second because the cluster serves nobody, and again whenever the reason changes.
-            The calls go on meanwhile. It runs on the event loop: it must return soon and not raise.
-        observer: Is told of each call, of its attempts, and of the leader.
+        new_client_id: Generates the client's 16-byte id, which must be unique. Override it only in simulations.
+        on_wait: Called with a reason, such as ``no quorum: 1 of 3 nodes answers; b:9090 and c:9090 do not``, when the
+            cluster has served no call for a second, and again whenever the reason changes. Calls keep retrying
+            meanwhile. The callback runs on the event loop: it must return quickly and not raise.
+        observer: Receives each call, its attempts, and leader changes.
     """
 
     def __init__(
@@ -164,7 +164,7 @@ class KvorumClient(Reads, Inquiries):
         """
         Close all connections. Calls in flight fail; a write among them with `OutcomeUnknownError`.
 
-        In a child process, which inherited the client, it does nothing: the connections are its parent's.
+        In a forked child this does nothing, because the connections belong to the parent.
         """
         await self._caller.close()
 
@@ -183,22 +183,21 @@ class KvorumClient(Reads, Inquiries):
         timeout_s: float | None = None,
     ) -> None:
         """
-        Write a key; returns once the write is durable on a quorum.
+        Set the value of a key. Returns once the write is durable on a quorum.
 
         Args:
-            key: 1 to 10,240 bytes.
-            value: May be empty.
-            family: Column family; None is the default one.
-            lease: Delete the key when this lease ends (`grant_lease`), unless somebody writes it before.
-            ttl_s: Delete the key after this time, unless somebody writes it before; 0.1 s to ten years.
-            keep_ttl: Leave the key the lease or the time that it has; any other write takes them away.
-            retry_unknown: Matters only without ``exactly_once``: repeat the write also if an attempt may have been
-                done. Harmless unless somebody else writes the key in between: then the repetition overwrites theirs.
-            timeout_s: Time budget instead of the client's.
+            key: The key, of 1 to 10,240 bytes.
+            value: The value, which may be empty.
+            family: The column family; None is the default family.
+            lease: A lease id from `grant_lease`. The key is deleted when the lease ends, unless it is written again.
+            ttl_s: Seconds after which the key expires, unless it is written again; 0.1 s to ten years.
+            keep_ttl: Keep the key's current TTL or lease, which a write otherwise removes.
+            retry_unknown: Without ``exactly_once``, retry even if an attempt may have taken effect. The retry may
+                overwrite what another client wrote in between.
+            timeout_s: Seconds for this call, overriding the client's timeout.
 
         Raises:
-            OutcomeUnknownError: No attempt said in time what became of the write: it may have been done, or may
-                still be, once.
+            OutcomeUnknownError: No reply arrived in time. The write may have taken effect, or may still do so, once.
             LeaseNotFoundError: The lease has ended; nothing was written.
         """
         key = as_bytes("key", key)
@@ -214,7 +213,7 @@ class KvorumClient(Reads, Inquiries):
     async def delete(
         self, key: Data, *, family: str | None = None, retry_unknown: bool = False, timeout_s: float | None = None
     ) -> None:
-        """Remove a key; a missing key is no error. ``retry_unknown`` and errors as for `set`."""
+        """Delete a key. A missing key is not an error. The options and errors are those of `set`."""
         key = as_bytes("key", key)
         check_family(family)
         fields: dict[str, object] = {"key": key, "column_family": family}
@@ -254,14 +253,14 @@ class KvorumClient(Reads, Inquiries):
         timeout_s: float | None = None,
     ) -> int:
         """
-        Add to a counter and return the sum; any number of clients may do so at once.
+        Atomically add ``amount`` to a counter, and return the new value.
 
-        A counter is a signed integer in eight bytes, the lowest first. A missing key counts as 0 and gets ``ttl_s``;
-        one that exists keeps its lease or its time.
+        A counter is a signed 64-bit little-endian integer. A missing key counts as 0, and expires after ``ttl_s``
+        seconds. An existing key keeps its TTL or lease.
 
         Raises:
-            NotACounterError: The key has another value.
-            CounterOverflowError: The sum does not fit.
+            NotACounterError: The key's value is not a counter.
+            CounterOverflowError: The sum does not fit into 64 bits.
         """
         check_family(family)
         step = operation("INCREMENT", as_bytes("key", key), as_amount(amount), family, **binding(None, ttl_s))
@@ -277,7 +276,7 @@ class KvorumClient(Reads, Inquiries):
         ttl_s: float | None = None,
         timeout_s: float | None = None,
     ) -> bool:
-        """Like `set`, unless the key exists; returns whether it was written."""
+        """Set a key only if it does not exist, and return whether it was set. The options are those of `set`."""
         value = as_bytes("value", value)
         return await self.compare_and_set(
             key, None, value, family=family, lease=lease, ttl_s=ttl_s, timeout_s=timeout_s
@@ -295,7 +294,11 @@ class KvorumClient(Reads, Inquiries):
         keep_ttl: bool = False,
         timeout_s: float | None = None,
     ) -> bool:
-        """Like `set` if the key has the ``expected`` bytes; returns whether it had. On both sides None is no key."""
+        """
+        Atomically set a key if its value equals ``expected``, and return whether it did.
+
+        ``expected=None`` requires that the key does not exist. ``value=None`` deletes the key.
+        """
         key = as_bytes("key", key)
         check_family(family)
         ends = binding(lease, ttl_s, keep_ttl=keep_ttl)
@@ -310,13 +313,13 @@ class KvorumClient(Reads, Inquiries):
         return not (await self._commit([condition, write], timeout_s)).unmet
 
     async def remove(self, key: Data, *, family: str | None = None, timeout_s: float | None = None) -> bool:
-        """Like `delete`; returns whether the key was there."""
+        """Delete a key, and return whether it existed."""
         return bool(await self.remove_many([key], family=family, timeout_s=timeout_s))
 
     async def remove_many(
         self, keys: Iterable[Data], *, family: str | None = None, timeout_s: float | None = None
     ) -> int:
-        """Delete keys at one version, up to 10,000 as in any transaction; returns how many of them were there."""
+        """Atomically delete up to 10,000 keys, and return how many of them existed."""
         check_family(family)
         steps = [operation("REMOVE", key, None, family) for key in as_keys(keys)]
         return int((await self._commit(steps, timeout_s)).existed or 0) if steps else 0
@@ -325,9 +328,9 @@ class KvorumClient(Reads, Inquiries):
         self, key: Data, ttl_s: float | None, *, family: str | None = None, timeout_s: float | None = None
     ) -> bool:
         """
-        Have a key end after this time from now, or with None never; returns whether there is such a key.
+        Make a key expire in ``ttl_s`` seconds, or never if that is None. Returns whether the key exists.
 
-        It leaves its lease. The value is not written: no transaction conflicts, and no watch hears of it.
+        The key is detached from its lease. The value is not rewritten, so this causes no conflict and no watch event.
         """
         check_family(family)
         step = operation("EXPIRE", as_bytes("key", key), None, family, **binding(None, ttl_s))
@@ -348,21 +351,22 @@ class KvorumClient(Reads, Inquiries):
         from_version: int | None = None,
     ) -> Watch:
         """
-        Follow what changes: every commit, in order, without a gap, on whichever node serves.
+        Watch a prefix or key ranges; returns an async iterator of their changes, in commit order and without gaps.
 
         ::
 
             async for event in client.watch(b"config/"):
                 print(event.key, event.value)
 
-        To begin with what is there, read after this call: at any consistency, the answer is not older than the start.
+        The watch fails over between nodes. To get the existing keys too, read them after this call: at any consistency
+        level, that read is not older than the start of the watch.
 
         Args:
-            prefix: Keys that begin like this; empty: all of them.
-            family: Column family of ``prefix``; None is the default one.
-            ranges: What to watch instead of a prefix, up to 100 ranges.
-            from_version: Changes above this version are wanted, for example `Watch.version` of an earlier watch. None:
-                changes from now on; the watch starts before any later call of this client.
+            prefix: The prefix of the keys to watch; an empty prefix matches all keys.
+            family: The column family of ``prefix``; None is the default family.
+            ranges: Up to 100 key ranges to watch instead of a prefix.
+            from_version: The version after which to start, such as `Watch.version` of an earlier watch. By default the
+                watch starts now, before any later call of this client.
         """
         if ranges is None:
             prefix = as_bytes("prefix", prefix)
@@ -381,11 +385,11 @@ class KvorumClient(Reads, Inquiries):
 
     async def grant_lease(self, ttl_s: float, *, timeout_s: float | None = None) -> int:
         """
-        Make a lease and return its id. Unless it is renewed in time it ends, and every key that was set with it.
+        Create a lease and return its id. Unless it is renewed in time, the lease expires and its keys are deleted.
 
         Args:
-            ttl_s: How long it lives without being renewed, a second to a year. Renew it three times as often.
-            timeout_s: Time budget instead of the client's.
+            ttl_s: Seconds that the lease lives without a renewal, from a second to a year. Renew three times per TTL.
+            timeout_s: Seconds for this call, overriding the client's timeout.
         """
         fields: dict[str, object] = {"ttl_ms": milliseconds("ttl_s", ttl_s)}
         reply = await self._caller.call("grantLease", fields, timeout_s=timeout_s)
@@ -393,15 +397,16 @@ class KvorumClient(Reads, Inquiries):
 
     async def renew_lease(self, lease: int, *, timeout_s: float | None = None, attempt_s: float = math.inf) -> float:
         """
-        Give a lease its whole time again. A node that is silent for ``attempt_s`` is given up for another one.
+        Reset a lease to its full time to live.
 
-        Renewals have a connection of their own, and never wait for this client's other calls.
+        If a node is silent for ``attempt_s`` seconds, another node is tried. Renewals have a connection of their own,
+        and never wait for this client's other calls.
 
         Returns:
-            For how many seconds it lives at least, counted from this call's beginning.
+            The seconds that the lease lives at least, counted from the start of this call.
 
         Raises:
-            LeaseNotFoundError: It has ended.
+            LeaseNotFoundError: The lease has ended.
         """
         check_seconds("attempt_s", attempt_s)
         reply = await self._caller.call("renewLease", {"lease_id": lease}, timeout_s=timeout_s, attempt_s=attempt_s)
@@ -409,15 +414,15 @@ class KvorumClient(Reads, Inquiries):
 
     async def revoke_lease(self, lease: int, *, timeout_s: float | None = None) -> None:
         """
-        End a lease at once, and delete its keys, all at one version.
+        Revoke a lease, and atomically delete its keys.
 
         Raises:
-            LeaseNotFoundError: It has ended already.
+            LeaseNotFoundError: The lease has already ended.
         """
         await self._caller.call("revokeLease", {"lease_id": lease}, timeout_s=timeout_s)
 
     async def list_leases(self, *, timeout_s: float | None = None) -> list[LeaseInfo]:
-        """All leases that have not ended, oldest first; each page is of its own moment."""
+        """Return all live leases, oldest first. A long list is read in pages, each from its own snapshot."""
         found: list[LeaseInfo] = []
         while True:
             fields: dict[str, object] = {
@@ -442,7 +447,7 @@ class KvorumClient(Reads, Inquiries):
         return self._caller.nodes.cluster_version
 
     def owns(self, transaction: Transaction) -> bool:
-        """Whether this client has begun that transaction, in this process."""
+        """Return whether this client began the transaction, in this process."""
         return transaction._caller is self._caller  # noqa: SLF001 - of this package
 
     async def run(
@@ -454,25 +459,23 @@ class KvorumClient(Reads, Inquiries):
         timeout_s: float | None = None,
     ) -> T:
         """
-        Run a function in a transaction, commit, and start it again on conflict for as long as there is time.
+        Await ``body(tr)`` in a transaction, commit, and return its result. Retries on conflict.
 
-        Who has tried for the longest goes first, so many may change the same key at once. Returning means that the
-        commit took effect, or that ``body`` cancelled the transaction; errors that ``body`` caught count nevertheless,
-        see `Transaction`.
+        Under contention, the transaction that has been retrying longest goes first. A normal return means that the
+        commit took effect, or that ``body`` cancelled the transaction. A failed read fails the commit even if ``body``
+        caught the error; see `Transaction`.
 
         Args:
-            body: Called with a new transaction each time; must have no effects that may not happen twice. What it
-                returns is returned after the commit.
-            attempts: How often to try at most; None leaves it to the time.
-            retry_unknown: Start again also if a commit may have been done; ``body`` must then find its own earlier
-                writes harmless.
-            timeout_s: Time after which no further attempt begins, and at most what each single call may take. By
-                default four times the client's budget, and the client's budget for each call.
+            body: An async function, called with a new transaction for each attempt. Its side effects may be repeated.
+            attempts: The maximum number of attempts; None retries until the timeout.
+            retry_unknown: Retry even if a commit may have taken effect. ``body`` must then be idempotent.
+            timeout_s: Seconds after which no further attempt begins; also the timeout of each call. By default the
+                attempts have four times the client's timeout, and each call has the client's timeout.
 
         Raises:
-            TypeError: ``body`` is no async function; nothing was committed.
-            ConflictError: Still in conflict after the last attempt.
-            OutcomeUnknownError: A commit may have been done, and ``retry_unknown`` is off.
+            TypeError: ``body`` is not an async function; nothing was committed.
+            ConflictError: The last attempt conflicted too.
+            OutcomeUnknownError: A commit may have taken effect, and ``retry_unknown`` is off.
         """
         with self.attempts(attempts=attempts, retry_unknown=retry_unknown, timeout_s=timeout_s) as tries:
             while True:
@@ -498,7 +501,7 @@ class KvorumClient(Reads, Inquiries):
     def attempts(
         self, *, attempts: int | None = None, retry_unknown: bool = False, timeout_s: float | None = None
     ) -> Attempts:
-        """Do what `run` does step by step, for whoever cannot hand over an async function; arguments as there."""
+        """Return the retry loop of `run` as an object, to drive step by step. The arguments are those of `run`."""
         return Attempts(
             self._caller, self._contention, attempts=attempts, retry_unknown=retry_unknown, timeout_s=timeout_s
         )

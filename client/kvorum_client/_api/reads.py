@@ -34,7 +34,7 @@ AGE_MAX_S: Final = 60.0
 
 
 class Reads:
-    """See the module text."""
+    """The read methods of `KvorumClient`."""
 
     _caller: Caller
     _moments: Moments
@@ -51,16 +51,15 @@ class Reads:
         timeout_s: float | None = None,
     ) -> bytes | None:
         """
-        Value of a key, or None.
+        Return the value of a key, or None if the key does not exist.
 
         Args:
-            key: 1 to 10,240 bytes.
-            family: Column family; None is the default one.
-            consistency: Read level instead of the client's.
-            max_age_s: Instead of a level: the answer shows whatever was acknowledged longer ago than this many
-                seconds, and everything that this client has seen or written. So it never goes back in time, whichever
-                node gives it, and most answers need only that one node.
-            timeout_s: Time budget instead of the client's.
+            key: The key, of 1 to 10,240 bytes.
+            family: The column family; None is the default family.
+            consistency: The consistency level, overriding the client's.
+            max_age_s: Seconds by which the value may be stale; an alternative to ``consistency``. The value is never
+                older than what this client has already read or written. Most such reads involve only one node.
+            timeout_s: Seconds for this call, overriding the client's timeout.
         """
         key = as_bytes("key", key)
         check_family(family)
@@ -117,14 +116,14 @@ class Reads:
         consistency: str | None = None,
         timeout_s: float | None = None,
     ) -> list[bytes | None]:
-        """Value or None for each key, all of one moment; one request for a thousand keys or 8 MiB."""
+        """Return the value or None for each key, from one snapshot. Takes one request per 1,000 keys or 8 MiB."""
         ask, fields = self._reader(family, consistency, timeout_s)
         return [found.value for found in await look_up(ask, as_keys(keys), fields)]
 
     async def exists(
         self, key: Data, *, family: str | None = None, consistency: str | None = None, timeout_s: float | None = None
     ) -> bool:
-        """Whether a key has a value, which is not fetched."""
+        """Return whether a key exists, without fetching its value."""
         ask, fields = self._reader(family, consistency, timeout_s)
         (found,) = await look_up(ask, as_keys([key]), fields | {"keys_only": True})
         return bool(found.found)
@@ -132,7 +131,12 @@ class Reads:
     async def ttl(
         self, key: Data, *, family: str | None = None, consistency: str | None = None, timeout_s: float | None = None
     ) -> float | None:
-        """Seconds that a key has left: None if there is no such key, ``math.inf`` if it stays, or all of its lease."""
+        """
+        Return the remaining time to live (TTL) of a key, in seconds.
+
+        Returns ``math.inf`` for a key without expiry, and None for a missing key. For a key that is attached to a
+        lease, returns the full TTL of the lease.
+        """
         ask, fields = self._reader(family, consistency, timeout_s)
         return (await times_left(ask, as_keys([key]), fields))[0]
 
@@ -147,7 +151,7 @@ class Reads:
         consistency: str | None = None,
         timeout_s: float | None = None,
     ) -> list[bytes]:
-        """The keys of `get_range`, all of one moment; one request for 10,000 of them or 256 KiB."""
+        """Return the keys with begin <= key < end, from one snapshot. Takes one request per 10,000 keys or 256 KiB."""
         ask, fields = self._reader(family, consistency, timeout_s)
         pages = key_pages(ask, fields | _bounds(begin, end, limit, reverse=reverse), limit, one_moment=True)
         return [key async for page in pages for key in page.keys]
@@ -163,7 +167,7 @@ class Reads:
         consistency: str | None = None,
         timeout_s: float | None = None,
     ) -> AsyncIterator[bytes]:
-        """Like `get_keys`, key by key, with one page in memory at a time; each page is of its own moment."""
+        """Iterate over the keys with begin <= key < end. Reads one page at a time, each from its own snapshot."""
         pages = self.scan_key_pages(
             begin, end, limit=limit, reverse=reverse, family=family, consistency=consistency, timeout_s=timeout_s
         )
@@ -180,7 +184,7 @@ class Reads:
         consistency: str | None = None,
         timeout_s: float | None = None,
     ) -> AsyncIterator[list[bytes]]:
-        """Like `scan_keys`, with the keys of one reply at a time."""
+        """Iterate over the keys with begin <= key < end in pages: one list for each reply."""
         ask, fields = self._reader(family, consistency, timeout_s)
         pages = key_pages(ask, fields | _bounds(begin, end, limit, reverse=reverse), limit, one_moment=False)
         return (page.keys async for page in pages)
@@ -194,7 +198,7 @@ class Reads:
         consistency: str | None = None,
         timeout_s: float | None = None,
     ) -> int:
-        """How many keys `get_keys` would find; they are walked through on the node, and not sent."""
+        """Count the keys with begin <= key < end. The node scans the keys, but does not send them."""
         ask, fields = self._reader(family, consistency, timeout_s)
         pages = key_pages(ask, fields | _bounds(begin, end) | {"count_only": True}, None, one_moment=True)
         return sum([page.count async for page in pages])
@@ -223,11 +227,11 @@ class Reads:
         timeout_s: float | None = None,
     ) -> list[KeyValue]:
         """
-        Pairs with begin <= key < end, ascending, or descending with ``reverse``.
+        Return the key-value pairs with begin <= key < end, ascending, or descending with ``reverse``.
 
-        One reply holds at most about 8 MiB; a longer result is fetched in pages, each of its own moment. Where all
-        must be of one moment, read in a transaction, or with ``max_age_s``, which means what it does in `get`.
-        ``end`` None means ``ff``: keys that start with the byte ff lie after it.
+        A result above about 8 MiB is read in pages, each from its own snapshot. For a single snapshot, read in a
+        transaction or pass ``max_age_s`` (see `get`). ``end=None`` stands for the byte ``ff``, so it excludes keys that
+        begin with that byte.
         """
         request = self._range_request(begin, end, limit, reverse=reverse, family=family, consistency=consistency)
         age_s = self._age(consistency, max_age_s)
@@ -244,7 +248,7 @@ class Reads:
         consistency: str | None = None,
         max_age_s: float | None = None,
     ) -> AsyncIterator[KeyValue]:
-        """Like `get_range`, pair by pair, with one page in memory at a time."""
+        """Iterate over the key-value pairs that `get_range` returns, with one page in memory at a time."""
         pages = self.scan_pages(
             begin, end, limit=limit, reverse=reverse, family=family, consistency=consistency, max_age_s=max_age_s
         )
@@ -261,7 +265,7 @@ class Reads:
         consistency: str | None = None,
         max_age_s: float | None = None,
     ) -> AsyncIterator[list[KeyValue]]:
-        """Like `scan`, with the pairs of one reply at a time."""
+        """Iterate over the key-value pairs that `get_range` returns in pages: one list for each reply."""
         # The arguments are checked at once, not when the first page is wanted.
         request = self._range_request(begin, end, limit, reverse=reverse, family=family, consistency=consistency)
         return self._pages(request, limit, self._age(consistency, max_age_s))

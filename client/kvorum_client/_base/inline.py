@@ -61,13 +61,17 @@ def run(work: Coroutine[Any, Any, T], host: Host) -> T:
 
 
 async def on_loop(work: Coroutine[Any, Any, T]) -> T:
-    """Await a coroutine that needs the event loop."""
+    """Await a coroutine that needs the event loop, in a recipe that may run in a blocking caller's thread."""
     host = here.host
     return await work if host is None else host.call(work)
 
 
 async def next_of(items: AsyncIterator[T]) -> T | None:
-    """The next item, or None. An event loop of the caller's thread must not learn of generators: its end ends them."""
+    """
+    Return the next item of an async iterator, or None at its end.
+
+    In a blocking caller's thread, the generator is hidden from that thread's event loop, which would close it on exit.
+    """
     if here.host is None:
         return await anext(items, None)
     hooks = sys.get_asyncgen_hooks()
@@ -79,5 +83,5 @@ async def next_of(items: AsyncIterator[T]) -> T | None:
 
 
 def the_loop() -> asyncio.AbstractEventLoop:
-    """The running one, or that which serves a coroutine that runs `inline`."""
+    """Return the running event loop, or the background loop if the coroutine runs in a blocking caller's thread."""
     return asyncio.get_running_loop() if here.host is None else here.host.loop

@@ -18,7 +18,7 @@ T = TypeVar("T")
 
 
 class Inquiries:
-    """See the module text."""
+    """The methods of `KvorumClient` that ask single nodes for their status."""
 
     _caller: Caller
 
@@ -28,13 +28,13 @@ class Inquiries:
         return self._caller.nodes.configured
 
     async def status(self, endpoint: str | None = None) -> NodeStatus:
-        """What a node says of itself; without ``endpoint`` the first node that answers."""
+        """Return the status of the node at ``endpoint``; by default of the first node that answers."""
         if endpoint is not None:
             return await self._caller.status(endpoint)
         return await self._first(self._caller.status)
 
     async def status_all(self) -> dict[str, NodeStatus | KvorumError]:
-        """Ask every configured endpoint at once; what could not be reached gives its error."""
+        """Return the status of each configured endpoint, or its error if it is unreachable. Asks all concurrently."""
         self._caller.check_process()
         endpoints = self.endpoints
         answers = await asyncio.gather(*(self._status_or_error(endpoint) for endpoint in endpoints))
@@ -47,7 +47,7 @@ class Inquiries:
             return problem
 
     async def cluster_health(self, endpoint: str | None = None) -> ClusterHealth:
-        """The cluster as one node sees it; without ``endpoint`` the first node that answers."""
+        """Return the cluster's health as the node at ``endpoint`` sees it; by default the first node that answers."""
         if endpoint is None:
             return await self._first(self._health)
         return await self._health(endpoint)

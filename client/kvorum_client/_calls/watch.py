@@ -91,15 +91,15 @@ class Backlog:
 
 class Watch:
     """
-    An asynchronous iterator of events, made by `KvorumClient.watch`.
+    An async iterator of `WatchEvent`, which `KvorumClient.watch` returns.
 
-    It goes on until it is closed, or the client is: by ``async with``, by `close`, or by leaving it to the garbage
-    collector. While no node serves, it waits and tries again. It holds at most two replies, however slowly it is read.
+    A watch ends with `close`, its ``async with`` block, its garbage collection, or the closing of its client. During an
+    outage it waits and retries. It buffers at most two replies, however slowly it is read.
 
     Raises (from the iteration):
-        HistoryGoneError: The first changes that are wanted are not kept any more, or the cluster was restored.
-        UnavailableError: It could not start: the cluster was out of reach for the client's time for one call.
-        FutureVersionError: ``from_version`` is above what every node has; is it of another cluster?
+        HistoryGoneError: The requested changes are older than the retained history, or the cluster was restored.
+        UnavailableError: The watch could not start within the client's timeout.
+        FutureVersionError: ``from_version`` is ahead of every node; it may come from another cluster.
         InvalidRequestError: The ranges cannot be watched.
     """
 
@@ -127,9 +127,9 @@ class Watch:
     @property
     def version(self) -> int | None:
         """
-        Every event up to this version was handed out: where another watch has to go on once you are done with it.
+        The version up to which all events were yielded. Pass it as ``from_version`` to resume the watch.
 
-        None before the first step if no version was given.
+        Without ``from_version``, it is None until the iteration has started.
         """
         return self._backlog.position[0]
 
@@ -181,11 +181,13 @@ class Watch:
 
     async def poll(self, ranges: Sequence[WatchRange], from_version: int, wait_s: float) -> tuple[list[Any], int]:
         """
-        Instead of iterating: one reply about any ranges.
+        Long-poll for the changes of ``ranges`` after ``from_version``, as an alternative to iterating.
 
-        Returns the events as they arrive, none if ``wait_s`` has passed, and the version up to which they are complete.
-        A call that was cancelled is taken up again if it covers this one. It may then end early, without events.
-        `close` also ends a call without events; a call after that raises `ClientClosedError`.
+        Returns the raw events, and the version up to which they are complete. There are no events if ``wait_s`` seconds
+        pass without a change, or if `close` is called meanwhile. Polling a closed watch raises `ClientClosedError`.
+
+        The request of a cancelled poll is reused if it covers this poll. This poll may then return early, without
+        events.
         """
         if self._closed:
             text = "the watch is closed"
@@ -235,7 +237,7 @@ class Watch:
         self._caller.nodes.keep_probing()
 
     def hang_up(self) -> None:
-        """Give up the call under way. The watch stays usable, and its next step makes another call."""
+        """Abandon the request in flight. The watch stays usable, and sends a new request when it is next read."""
         if self._connection is not None:
             self._connection.leave(self._reply)
         self._connection = self._reply = None

@@ -76,10 +76,10 @@ class Connector(Protocol):
 
 def split_endpoint(endpoint: str) -> tuple[str, int]:
     """
-    Host and port of ``host:port`` or ``[v6]:port``.
+    Split ``host:port`` or ``[v6]:port`` into the host and the port.
 
     Raises:
-        ValueError: Not of that form.
+        ValueError: The endpoint has neither form.
     """
     scheme, separator, _ = endpoint.partition("://")
     if separator:

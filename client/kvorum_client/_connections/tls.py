@@ -58,21 +58,21 @@ def _new_context(side: ssl._SSLMethod) -> ssl.SSLContext:
 
 @dataclass(frozen=True, slots=True)
 class Tls:
-    """PEM files for encrypted connections. They are read for every new connection, so they may change."""
+    """The PEM files for TLS connections. They are read for each new connection, so they can be rotated."""
 
     ca_file: str | None = None
-    """The CAs that sign the certificates of nodes; None: those that the system trusts."""
+    """The file of the CAs that sign the nodes' certificates; None uses the system's trust store."""
     cert_file: str | None = None
-    """The client's own certificate; None: it shows none."""
+    """The file of the client's certificate; None presents no certificate."""
     key_file: str | None = None
-    """Its key, without a password; None: it is in the file of the certificate."""
+    """The file of the client's private key, without a password; None if the key is in ``cert_file``."""
 
     def context(self) -> ssl.SSLContext:
         """
-        Read the files.
+        Read the files, and return an SSL context for a client.
 
         Raises:
-            OSError: One cannot be used; the text names it.
+            OSError: A file cannot be used; the message names the file.
         """
         return self._filled(_new_context(ssl.PROTOCOL_TLS_CLIENT))  # checks certificate and name
 

@@ -51,10 +51,10 @@ def _token_in(text: str) -> str:
 
 
 class Token:
-    """A token that may change; ask for it each time."""
+    """An authentication token, given as text or as a file. The file is re-read, so the token can be rotated."""
 
     def __init__(self, text: str | None = None, file: str | Path | None = None) -> None:
-        """Give the text, or the file that holds it."""
+        """Take the token from ``text``, or from ``file``."""
         self._text = _token_in(text or "")
         self._is_named = file is not None or bool(self._text)
         self._file = None if file is None else Path(file)
@@ -63,11 +63,11 @@ class Token:
         if not _may_be_token(self._text):
             self._text, self._flaw = "", _FLAW
         self.source = f"the file {file}" if file is not None else "the program"
-        """For people: where it comes from."""
+        """Where the token comes from, for error messages."""
 
     @classmethod
     def of_environment(cls) -> Token | None:
-        """That of the environment: KVORUM_TOKEN_FILE, KVORUM_TOKEN, or the pod's own; None if there is none."""
+        """Return the token from KVORUM_TOKEN_FILE, KVORUM_TOKEN or the pod's ServiceAccount, in that order; or None."""
         said = os.environ.get(FILE_VARIABLE, "")
         if file := said if os.path.exists(said) else clean(said):  # noqa: PTH110 - never raises
             return cls(file=file)
@@ -78,7 +78,7 @@ class Token:
         return cls(file=POD_FILE) if POD_FILE.exists() else None
 
     def current(self) -> str:
-        """The token; a file that cannot be read leaves the one before."""
+        """Return the current token. If its file cannot be read, return the previous token."""
         if self._file is not None and time.monotonic() - self._looked_at >= LOOK_S:
             self._looked_at = time.monotonic()
             try:
@@ -96,10 +96,10 @@ class Token:
 
     def check(self) -> None:
         """
-        Do nothing if there is a token, or none was named.
+        Check that the token can be used, if a text or a file was given.
 
         Raises:
-            PermissionDeniedError: It could not be read yet, or is no token; the text says where it comes from.
+            PermissionDeniedError: The token is unreadable or malformed; the message names its source.
         """
         if not self._is_named or self.current():
             return

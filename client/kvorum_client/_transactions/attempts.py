@@ -23,7 +23,7 @@ RUN_BUDGETS: Final = 4
 
 class Attempts:
     """
-    Makes the transaction of each attempt, and says after a failure whether there is another one.
+    The retry loop of a transaction: begins each attempt, and decides after a failure whether to retry.
 
     ::
 
@@ -39,11 +39,11 @@ class Attempts:
                     return
 
     Args:
-        caller: Makes the calls.
-        contention: What transactions of this client collide on.
-        attempts: How often to try at most; None leaves it to the time.
-        retry_unknown: Whether to begin again also if a commit may have been done.
-        timeout_s: Time after which no further attempt begins; None is `RUN_BUDGETS` times that of a call.
+        caller: Sends the transaction's requests.
+        contention: The keys on which this client's transactions conflict.
+        attempts: The maximum number of attempts; None retries until the timeout.
+        retry_unknown: Whether to retry even if a commit may have taken effect.
+        timeout_s: Seconds after which no further attempt begins; None is `RUN_BUDGETS` times a call's timeout.
     """
 
     def __init__(
@@ -68,14 +68,14 @@ class Attempts:
         self._transaction: Transaction | None = None
 
     def begin(self) -> Transaction:
-        """Make the next attempt."""
+        """Return a new transaction for the next attempt."""
         if self._left is not None:
             self._left -= 1
         self._transaction = Transaction(self._caller, timeout_s=self._timeout_s, contender=self._contender)
         return self._transaction
 
     async def again(self, problem: KvorumError) -> None:
-        """Return when it is time for another attempt; raise the problem if there will be none."""
+        """Wait until the next attempt may begin, or raise ``problem`` if there will be no retry."""
         transaction = self._transaction
         assert transaction is not None, "an attempt was begun"
         if await self._is_void(problem):
@@ -96,7 +96,7 @@ class Attempts:
         return True
 
     def leave(self) -> None:
-        """End them, however it went: let others go on that wait for the same keys."""
+        """End the loop, whatever its outcome, so that transactions waiting for the same keys can proceed."""
         self._contender.leave()
         if self._transaction is not None:
             self._transaction._note_outcome()  # noqa: SLF001 - of this package

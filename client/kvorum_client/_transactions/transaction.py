@@ -83,23 +83,22 @@ def takes_one_request(caller: Caller) -> bool:
 
 class Transaction:
     """
-    One attempt of a transaction; get one from `KvorumClient.transaction`, or let `KvorumClient.run` repeat it.
+    One attempt of a byte-level transaction. `KvorumClient.transaction` returns one; `KvorumClient.run` adds retries.
 
-    What it promises:
-
-    - All reads show one moment, which includes every write acknowledged before the first of them, and on top of it the
-      transaction's own writes.
-    - The commit makes all writes take effect at one version, once, or none of them. It fails with `ConflictError` if
-      anything that was read has been written since; so committed transactions are as if each ran alone. Reads through
-      `snapshot` are exempt: they show the same, and the commit does not depend on them.
-    - A read that failed makes the commit fail with the same error, also if the caller caught it: what was written
-      after it may rest on a value that nobody read.
-    - It commits once. A second `commit`, also at the same time, raises `TransactionClosedError` and changes nothing.
-    - Without writes nothing is sent at the commit: what was read is right as it stands.
-
-    A write that is refused at the call, such as a key that is a number, is not part of the transaction; the rest is.
     As a context manager it commits at the end of the block, unless the block raised, committed or cancelled. Keys and
     values are as for `KvorumClient`.
+
+    - All reads see one snapshot, plus the transaction's own writes. The snapshot includes every write that was
+      acknowledged before the first read.
+    - The commit applies all writes once, at one version, or none of them.
+    - Transactions are serializable: the commit raises `ConflictError` if anything that was read has been written since.
+      Reads through `snapshot` are exempt.
+    - A failed read makes the commit fail with the same error, even if the caller caught the error.
+    - A transaction commits once. A second `commit`, even a concurrent one, raises `TransactionClosedError` and changes
+      nothing.
+    - A transaction without writes sends no commit request.
+
+    A write call that raises, for example because its key is a number, is left out. The other writes remain.
     """
 
     def __init__(self, caller: Caller, *, timeout_s: float | None, contender: Contender | None = None) -> None:
@@ -129,16 +128,16 @@ class Transaction:
         self._asking = 0
         """Reads whose answer has not come yet."""
         self.on_required: Callable[[bytes, bytes], Awaitable[None]] | None = None
-        """Gets each key of `require` that is read, with its value. It may still read and write."""
+        """A callback that gets the key and value of each `require` that is read. It may still read and write."""
         self.on_read: Callable[[Literal["wait", "resume"]], None] | None = None
-        """Is told when each read begins and ends."""
+        """A callback that gets ``"wait"`` when a read begins, and ``"resume"`` when the read ends."""
         self._all_read: asyncio.Future[None] | None = None
         """Set while the commit waits for them."""
         self.on_failure: Callable[[KvorumError], Awaitable[bool]] | None = None
         """
-        Is awaited with the error of a failed read or commit, and says whether to send it again.
+        An async callback that gets the error of a failed read or commit, and returns whether to resend the request.
 
-        A commit may then take effect twice, unless it conflicts with itself: let it read a key that it writes.
+        A resent commit may take effect twice. To prevent that, let the transaction read a key that it writes.
         """
         self.closed = False
         """True once a commit was begun or the transaction was cancelled."""
@@ -149,7 +148,7 @@ class Transaction:
         self.generated_values: tuple[bytes, ...] = ()
         """Final values of the versionstamped values, in the order of the calls, after the commit."""
         self.incremented: tuple[int, ...] = ()
-        """What the increments came to, in the order of the calls, after the commit."""
+        """The results of the increments, in the order of the calls, after the commit."""
 
     async def __aenter__(self) -> Self:
         return self
@@ -164,17 +163,17 @@ class Transaction:
 
     @property
     def snapshot(self) -> SnapshotReads:
-        """The same reads, without entering the conflict set."""
+        """Snapshot reads: they see the same data as other reads of the transaction, but cause no conflicts."""
         return SnapshotReads(self)  # not kept: in a cycle, all written values would wait for the garbage collector
 
     @property
     def cluster_version(self) -> int | None:
-        """See `KvorumClient.cluster_version`."""
+        """The cluster version, which says what calls the nodes offer; None until a node has answered."""
         return self._caller.nodes.cluster_version
 
     @property
     def has_writes(self) -> bool:
-        """Whether a commit would have anything to send."""
+        """Whether the transaction has any writes to commit."""
         return bool(self._operations)
 
     # --- reads --------------------------------------------------------------------------------------------------------
@@ -246,7 +245,7 @@ class Transaction:
                 self._all_read.set_result(None)
 
     async def get(self, key: Data, *, family: str | None = None) -> bytes | None:
-        """Value of a key, or None; the transaction will depend on it unless it wrote the key itself."""
+        """Return the value of a key, or None. The key joins the read conflict set, unless this transaction wrote it."""
         return await self._get(key, family, conflict=True)
 
     async def get_range(
@@ -259,20 +258,20 @@ class Transaction:
         family: str | None = None,
     ) -> list[KeyValue]:
         """
-        Pairs with begin <= key < end, ascending, or descending with ``reverse``.
+        Return the key-value pairs with begin <= key < end, ascending, or descending with ``reverse``.
 
-        The transaction will depend on the part that was read: all of the range, or, when ``limit`` was reached, up to
-        the last pair returned. ``end`` None means ``ff``.
+        The range joins the read conflict set; if ``limit`` was reached, only up to the last pair returned. ``end=None``
+        stands for the byte ``ff``.
         """
         return await self._get_range(begin, end, limit, family, reverse=reverse, conflict=True)
 
     async def get_many(self, keys: Iterable[Data], *, family: str | None = None) -> list[bytes | None]:
-        """Like `get` for each key, in their order, with one request for a thousand."""
+        """Return the value or None for each key, as `get` does. Takes one request per 1,000 keys."""
         check_family(family)
         return await self._get_many(as_keys(keys), family, keys_only=False)
 
     async def exists(self, key: Data, *, family: str | None = None) -> bool:
-        """Whether `get` would find a value, which is not fetched; the transaction depends on the key all the same."""
+        """Return whether a key exists, without fetching its value. The key joins the read conflict set."""
         key = as_bytes("key", key)
         check_family(family)
         keys_only = not self._overlay.needs_values(family_name(family), key, key + b"\x00")
@@ -287,16 +286,16 @@ class Transaction:
         reverse: bool = False,
         family: str | None = None,
     ) -> list[bytes]:
-        """Like `get_range`, without fetching the values."""
+        """Return the keys with begin <= key < end, as `get_range` does, without fetching their values."""
         pairs = await self._get_range(begin, end, limit, family, reverse=reverse, conflict=True, keys_only=True)
         return [pair.key for pair in pairs]
 
     async def count(self, begin: Data = b"", end: Data | None = None, *, family: str | None = None) -> int:
-        """How many keys `get_keys` finds."""
+        """Count the keys with begin <= key < end. The range joins the read conflict set."""
         return len(await self.get_keys(begin, end, family=family))
 
     async def ttl_many(self, keys: Iterable[Data]) -> list[float | None]:
-        """`KvorumClient.ttl` of each key as it is stored now, not at the read version; nothing depends on it."""
+        """Return the `KvorumClient.ttl` of each key as of now, not as of the read version. Causes no conflicts."""
         self._must_be_open()
         return await times_left(self._ask, as_keys(keys), {"consistency": "read_index"})
 
@@ -318,7 +317,7 @@ class Transaction:
         return [values[key] for key in keys]
 
     async def stored(self, key: Data, *, family: str | None = None) -> bytes | None:
-        """Value of a key at the read version, without own writes; the transaction does not depend on it."""
+        """Return a key's value at the read version, ignoring this transaction's writes. Causes no conflicts."""
         self._must_be_open()
         key = as_bytes("key", key)
         check_family(family)
@@ -330,11 +329,11 @@ class Transaction:
         return reply.value if reply is not None and reply.found else None
 
     def size(self) -> tuple[int, int]:
-        """How many writes it has so far, and the bytes of their keys and values."""
+        """Return the number of writes so far, and the total bytes of their keys and values."""
         return len(self._operations), sum(len(each.key) + len(each.value or b"") for each in self._operations)
 
     def written(self, key: Data, *, family: str | None = None) -> tuple[bool, bytes | None]:
-        """Whether the writes of this transaction alone decide the value of a key, and then that value."""
+        """Return whether this transaction's writes alone determine a key's value, and if so, that value."""
         key = as_bytes("key", key)
         check_family(family)
         return self._overlay.lookup(family_name(family), key)
@@ -409,7 +408,7 @@ class Transaction:
 
     @property
     def collides_on(self) -> Read | None:
-        """The first thing read that is also written: others that do the same are in conflict with this one."""
+        """The first read that the transaction also writes to, as (family, begin, end): a likely point of contention."""
         written = [(family_name(each.column_family), each.key) for each in self._operations]
         for family, begin, end in self._first_reads:
             if any(family == at and begin <= key < end for at, key in written):
@@ -428,7 +427,7 @@ class Transaction:
         ttl_s: float | None = None,
         keep_ttl: bool = False,
     ) -> None:
-        """Write a key at commit; own reads see it at once. What it ends with is given as for `KvorumClient.set`."""
+        """Set a key at the commit; this transaction's reads see it at once. See `KvorumClient.set` for the options."""
         self._must_be_open()
         key = as_bytes("key", key)
         value = as_bytes("value", value)
@@ -444,7 +443,7 @@ class Transaction:
         self._operations.append(struct_type("Operation")("set", key, value))
 
     def expire(self, key: Data, ttl_s: float | None, *, family: str | None = None) -> None:
-        """Do `KvorumClient.expire` at commit; nothing happens if there is no such key then."""
+        """Make a key expire ``ttl_s`` seconds after the commit, or never if that is None. Ignores a missing key."""
         self._must_be_open()
         key = as_bytes("key", key)
         check_family(family)
@@ -452,14 +451,15 @@ class Transaction:
 
     def increment(self, key: Data, amount: int = 1, *, family: str | None = None, ttl_s: float | None = None) -> None:
         """
-        Do `KvorumClient.increment` at commit, which fails if that does; see `incremented` afterwards.
+        Add ``amount`` to a counter at the commit, as `KvorumClient.increment` does; `incremented` has the result.
 
-        The key is not read, so it conflicts with nobody. A transaction has up to 30 of these; `add` has no limit.
+        The key is not read, so it causes no conflict. If the increment fails, the whole commit fails. A transaction may
+        have up to 30 increments; `add` has no such limit.
         """
         self._operate("INCREMENT", key, as_amount(amount), family, **binding(None, ttl_s))
 
     def delete(self, key: Data, *, family: str | None = None) -> None:
-        """Remove a key at commit; own reads see it at once."""
+        """Delete a key at the commit; this transaction's reads see the deletion at once."""
         self._must_be_open()
         key = as_bytes("key", key)
         check_family(family)
@@ -482,11 +482,11 @@ class Transaction:
 
     def add(self, key: Data, amount: int | bytes, *, family: str | None = None) -> None:
         """
-        Add to a number at commit, without reading it: two transactions that add to one key do not conflict.
+        Atomically add to a little-endian integer at the commit. Concurrent additions do not conflict.
 
-        The value is a little-endian integer; a missing key counts as 0, and what does not fit is dropped. So is the
-        operand of all atomic operations that take one: ``bytes`` as long as the value shall be, or an ``int``, which
-        becomes eight of them (a negative one as two's complement).
+        A missing key counts as 0, and an overflow wraps around. ``amount`` is little-endian ``bytes`` of the length
+        that the value should have, or an ``int``, which becomes eight bytes in two's complement. The same holds for the
+        operands of `min` and `max`.
         """
         self._operate("ADD", key, _number("amount", amount), family)
 
@@ -506,39 +506,39 @@ class Transaction:
         return True
 
     def min(self, key: Data, number: int | bytes, *, family: str | None = None) -> None:
-        """Keep the smaller of two numbers without a sign at commit; a missing key gets this one."""
+        """At the commit, store the smaller of the key's value and ``number``, both unsigned; ``number`` if missing."""
         self._operate("MIN", key, _number("number", number), family)
 
     def max(self, key: Data, number: int | bytes, *, family: str | None = None) -> None:
-        """Keep the larger of two numbers without a sign at commit; a missing key gets this one."""
+        """At the commit, store the larger of the key's value and ``number``, both unsigned; ``number`` if missing."""
         self._operate("MAX", key, _number("number", number), family)
 
     def bit_and(self, key: Data, operand: Data, *, family: str | None = None) -> None:
-        """Keep the bits that both have at commit; a missing key gets the operand."""
+        """At the commit, store the bitwise AND of the key's value and ``operand``. A missing key gets ``operand``."""
         self._operate("AND", key, operand, family)
 
     def bit_or(self, key: Data, operand: Data, *, family: str | None = None) -> None:
-        """Add bits at commit; a missing key gets the operand."""
+        """At the commit, store the bitwise OR of the key's value and ``operand``. A missing key gets ``operand``."""
         self._operate("OR", key, operand, family)
 
     def bit_xor(self, key: Data, operand: Data, *, family: str | None = None) -> None:
-        """Turn bits over at commit; a missing key gets the operand."""
+        """At the commit, store the bitwise XOR of the key's value and ``operand``. A missing key gets ``operand``."""
         self._operate("XOR", key, operand, family)
 
     def byte_min(self, key: Data, operand: Data, *, family: str | None = None) -> None:
-        """Keep the one that comes first in the order of bytes at commit; a missing key gets this one."""
+        """At the commit, store the lexicographically smaller of the value and ``operand``; ``operand`` if missing."""
         self._operate("BYTE_MIN", key, operand, family)
 
     def byte_max(self, key: Data, operand: Data, *, family: str | None = None) -> None:
-        """Keep the one that comes last in the order of bytes at commit; a missing key gets this one."""
+        """At the commit, store the lexicographically larger of the value and ``operand``; ``operand`` if missing."""
         self._operate("BYTE_MAX", key, operand, family)
 
     def append_if_fits(self, key: Data, operand: Data, *, family: str | None = None) -> None:
-        """Append to the value at commit, unless it would have more than 100,000 bytes then."""
+        """At the commit, append ``operand`` to the key's value, unless the result would exceed 100,000 bytes."""
         self._operate("APPEND_IF_FITS", key, operand, family)
 
     def compare_and_clear(self, key: Data, operand: Data, *, family: str | None = None) -> None:
-        """Delete the key at commit if it has this value."""
+        """At the commit, delete the key if its value equals ``operand``."""
         self._operate("COMPARE_AND_CLEAR", key, operand, family)
 
     def _operate(self, kind: str, key: Data, operand: Data, family: str | None, **ends: object) -> None:
@@ -579,14 +579,14 @@ class Transaction:
         self._operations.append(operation("SET_VERSIONSTAMPED_VALUE", key, value_buffer, family))
 
     def add_read_conflict_key(self, key: Data, *, family: str | None = None) -> None:
-        """Depend on a key without reading it."""
+        """Add a key to the read conflict set, as if the transaction had read it."""
         self._must_be_open()
         key = as_bytes("key", key)
         check_family(family)
         self._conflicts.add_key(family_name(family), key)
 
     def add_read_conflict_range(self, begin: Data, end: Data, *, family: str | None = None) -> None:
-        """Depend on begin <= key < end without reading it."""
+        """Add the range begin <= key < end to the read conflict set, as if the transaction had read it."""
         self._must_be_open()
         begin = as_bytes("begin", begin)
         end = as_bytes("end", end)
@@ -600,9 +600,10 @@ class Transaction:
         self, key: Data, *, family: str | None = None, otherwise: KvorumError, seen_at: int | None = None
     ) -> None:
         """
-        Write only if this key is stored, and stays unchanged until the commit; which raises ``otherwise`` if not.
+        Make the commit conditional on a key: it must exist, and stay unchanged until the commit.
 
-        ``seen_at`` is a version at which it was stored: a transaction that reads nothing else then needs no read.
+        If the key is missing, the commit raises ``otherwise``. ``seen_at`` is a version at which the key is known to
+        have existed. It saves the read of the key if the transaction reads nothing else.
         """
         key = as_bytes("key", key)
         self.add_read_conflict_key(key, family=family)
@@ -611,7 +612,7 @@ class Transaction:
             self._seen = key, seen_at
 
     async def check_required(self) -> None:
-        """Read the keys of `require` now. If one is missing nothing is written, also if its error is caught."""
+        """Check the keys of `require` now. A missing key raises its error and prevents the commit, even if caught."""
         for place, problem in [*self._required.items()]:
             await self._before_unchecked_read()
             found = await self._stored(*place)
@@ -689,16 +690,16 @@ class Transaction:
 
     async def commit(self) -> int:
         """
-        Make all writes take effect at one version, or none of them; reads under way are waited for.
+        Apply all writes atomically, at one version. Waits for reads that are still in flight.
 
         Returns:
-            The commit version; without writes the read version (0 if nothing was read), for nothing is sent then.
+            The commit version. Without writes, the read version, or 0 if nothing was read.
 
         Raises:
-            ConflictError: Something read was written since; nothing took effect.
-            OutcomeUnknownError: It may have taken effect.
-            KvorumError: What a read has raised before; nothing took effect.
-            TransactionClosedError: A commit was begun before; this call changed nothing.
+            ConflictError: Another commit changed data that the transaction read; nothing was written.
+            OutcomeUnknownError: The commit may have taken effect.
+            KvorumError: An earlier read failed with this error; nothing was written.
+            TransactionClosedError: The transaction was already committed or cancelled; this call changed nothing.
         """
         self._must_be_open()
         self.closed = True
@@ -777,7 +778,7 @@ class Transaction:
         ]
 
     async def finish(self) -> None:
-        """Commit unless that was done, or given up by `cancel`; an earlier commit that failed raises again."""
+        """Commit, unless the transaction is already committed or cancelled. Re-raises the error of a failed commit."""
         if not self.closed:
             await self.commit()
         elif self._failure is not None:
@@ -786,7 +787,7 @@ class Transaction:
             await self._confirm()
 
     def may_begin_again(self, problem: KvorumError, *, retry_unknown: bool) -> bool:
-        """Whether all of it may be done anew after this error, which need not come from this transaction."""
+        """Return whether the whole transaction may be retried after this error, which may come from elsewhere."""
         if self.committed_version is not None:
             return False
         if self._failure is not None and not self._failure.outcome_known:
@@ -794,7 +795,7 @@ class Transaction:
         return problem.retry_transaction or (retry_unknown and not problem.outcome_known)
 
     async def find_conflict(self) -> bytes | None:
-        """The first key that others wrote although this transaction depends on it; None if it cannot be found soon."""
+        """Return the first key of the read conflict set that another commit changed; None if not found quickly."""
         reply = await self._first_change(self._spans()[:WATCH_RANGES_MAX])
         events = () if reply is None else reply.events or ()
         key: bytes | None = next((event.key for event in events if event.type != "clear"), None)
@@ -814,7 +815,7 @@ class Transaction:
             return None
 
     def cancel(self) -> None:
-        """Drop everything, unless a commit was begun; nothing was sent that could take effect."""
+        """Cancel the transaction and discard its writes. Does nothing once a commit has begun."""
         if not self.closed:
             self.closed = True
             self._failure = None
@@ -827,18 +828,18 @@ class Transaction:
 
 
 class SnapshotReads:
-    """Reads of a transaction that it does not depend on."""
+    """The snapshot reads of a transaction, which cause no conflicts. `Transaction.snapshot` returns them."""
 
     def __init__(self, transaction: Transaction) -> None:
         self._transaction = transaction
 
     async def get(self, key: Data, *, family: str | None = None) -> bytes | None:
-        """Like `Transaction.get`, without entering the conflict set."""
+        """Return the value of a key, or None, without adding the key to the read conflict set."""
         await self._transaction._before_unchecked_read()  # noqa: SLF001 - one class in two faces
         return await self._transaction._get(key, family, conflict=False)  # noqa: SLF001 - one class in two faces
 
     async def get_many(self, keys: Iterable[Data], *, family: str | None = None) -> list[bytes | None]:
-        """Like `Transaction.get_many`, without entering the conflict set."""
+        """Return the value or None for each key, without adding the keys to the read conflict set."""
         check_family(family)
         await self._transaction._before_unchecked_read()  # noqa: SLF001 - one class in two faces
         return await self._transaction._get_many(as_keys(keys), family, keys_only=False, conflict=False)  # noqa: SLF001 - one class in two faces
@@ -852,14 +853,14 @@ class SnapshotReads:
         reverse: bool = False,
         family: str | None = None,
     ) -> list[KeyValue]:
-        """Like `Transaction.get_range`, without entering the conflict set."""
+        """Return the key-value pairs with begin <= key < end, without adding the range to the read conflict set."""
         await self._transaction._before_unchecked_read()  # noqa: SLF001 - one class in two faces
         return await self._transaction._get_range(  # noqa: SLF001 - one class in two faces
             begin, end, limit, family, reverse=reverse, conflict=False
         )
 
     async def count(self, begin: Data = b"", end: Data | None = None, *, family: str | None = None) -> int:
-        """Like `Transaction.count`, without entering the conflict set."""
+        """Count the keys with begin <= key < end, without adding the range to the read conflict set."""
         await self._transaction._before_unchecked_read()  # noqa: SLF001 - one class in two faces
         read = self._transaction._get_range  # noqa: SLF001 - one class in two faces
         return len(await read(begin, end, None, family, reverse=False, conflict=False, keys_only=True))

@@ -35,11 +35,11 @@ class Certificates:
         names = authority.CERTIFICATE, authority.KEY, authority.AUTHORITY
         self.certificate, self.key, self.ca = (str(directory / name) for name in names)
         self.context = ssl.create_default_context(cafile=self.ca)
-        """For clients."""
+        """An SSL context for clients, which trusts the CA."""
 
 
 class NodeProcess(Process):
-    """``kvorum serve`` with any arguments, which make it listen on this client port; by default on loopback."""
+    """A ``kvorum serve`` child process, on loopback by default. ``arguments`` must make it listen on ``port``."""
 
     def __init__(self, port: int, arguments: Sequence[str], output: Path) -> None:
         super().__init__([sys.executable, "-m", "kvorum"], arguments, output)
@@ -47,7 +47,7 @@ class NodeProcess(Process):
         self.endpoint = f"127.0.0.1:{port}"
         self.http_endpoint = f"127.0.0.1:{port - HTTP_PORT_DISTANCE}"
         self.tls: ssl.SSLContext | None = None
-        """With which the HTTP port is asked, if it needs TLS."""
+        """The SSL context for requests to the node's HTTP port; None if that port has no TLS."""
 
     def _command(self) -> list[str]:
         return [*self.program, "serve", *self.arguments]
@@ -74,7 +74,7 @@ class NodeProcess(Process):
         return body
 
     def status(self, timeout_s: float = 30.0) -> dict[str, Any]:
-        """Its page ``/status``."""
+        """Return the node's ``/status`` page as a dict."""
         page: dict[str, Any] = json.loads(self._page("/status", timeout_s))
         return page
 
@@ -84,18 +84,18 @@ class NodeProcess(Process):
         return {name: float(value) for name, _, value in (line.rpartition(" ") for line in lines)}
 
     def leads(self) -> bool:
-        """Whether it says so within a few seconds: a paused node does not."""
+        """Return whether the node reports within five seconds that it is the leader. False for a paused node."""
         with contextlib.suppress(OSError, HTTPException):
             return self.running and self.status(5.0)["role"] == "leader"
         return False
 
     def ready(self) -> bool:
-        """Whether ``/readyz`` says so. Raises OSError if the node does not answer."""
+        """Return whether ``/readyz`` reports the node as ready. Raises OSError if the node does not answer."""
         return self.http("/readyz")[0] == HTTPStatus.OK
 
 
 class LocalNode(NodeProcess):
-    """One node of a configuration file, with its data and logs below a directory."""
+    """One node of a `LocalCluster`: a child process with its data and logs below the cluster's directory."""
 
     detached = True
 
@@ -109,7 +109,7 @@ class LocalNode(NodeProcess):
 
 
 class LocalCluster:
-    """Nodes of one cluster below one directory. As a context manager it stops what still runs."""
+    """A cluster of real nodes on this machine, for tests. As a context manager, it stops the nodes at the end."""
 
     _is_starting = True
 
@@ -129,7 +129,7 @@ class LocalCluster:
             directory: Directory for all files; created if missing.
             size: Number of nodes.
             settings: More TOML, appended to the configuration file, whose last table is ``[database]``.
-            certificates: With them, all ports require TLS.
+            certificates: Certificates for the nodes; if given, all ports require TLS.
             ports: The client port of each node, instead of ``size`` free ones.
         """
         self.directory = _made(directory)
@@ -144,7 +144,7 @@ class LocalCluster:
         self.config.write_text(text, encoding="utf-8")
 
     def make_node(self, node_id: int, port: int) -> LocalNode:
-        """A node of this cluster, not started."""
+        """Return a new node of this cluster, without starting it."""
         node = LocalNode(node_id, port, self.directory, self.config)
         node.tls = self.certificates.context if self.certificates else None
         return node
@@ -160,7 +160,7 @@ class LocalCluster:
 
     @property
     def url(self) -> str:
-        """For `kvorum.connect`."""
+        """The URL of the cluster, for `kvorum.connect`."""
         hosts = ",".join(self.endpoints)
         return f"kvorums://{hosts}?ca_file={quote(self.certificates.ca)}" if self.certificates else f"kvorum://{hosts}"
 
@@ -173,11 +173,11 @@ class LocalCluster:
 
     def leader(self, timeout_s: float = START_S) -> LocalNode:
         """
-        The node that leads; waits while there is none, as `wait_for` does.
+        Wait until a node is the leader, and return that node. Raises the errors of `wait_for`.
 
-        The first call after `start` also waits until the cluster has settled: its version has risen, and all running
-        members vote. Until then the state changes by itself, and the loss of one node may stop the cluster.
-        A cluster that has a leader but does not settle in time is no error.
+        The first call after `start` also waits for the cluster to settle: its cluster version has risen, and all
+        running members are voters. Before that, the state changes by itself, and losing one node may stop the cluster.
+        If the cluster does not settle in time, the leader is returned anyway.
         """
         deadline = time.monotonic() + timeout_s
         leader = wait_for(self._leading, "leader", self.nodes, timeout_s)

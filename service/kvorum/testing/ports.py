@@ -19,8 +19,11 @@ PEER_PORT_DISTANCE: Final = 2000
 HTTP_PORT_DISTANCE: Final = 1000
 
 PORTS: Sequence[int] = range(14_000, 32_000)
-"""Client ports. Peer and HTTP ports are still above the well-known ones, and all are below those of outgoing
-connections."""
+"""
+The range from which client ports are chosen.
+
+With their peer and HTTP ports, they lie above the well-known ports and below the ephemeral ones.
+"""
 
 RESERVED_MAX: Final = 300
 RESERVATIONS: Final = "/tmp/kvorum-ports.lock"  # noqa: S108 - ports belong to the machine, whatever TMPDIR says
@@ -32,10 +35,12 @@ _given: Final[deque[int]] = deque()
 
 def find_free_ports(count: int) -> list[int]:
     """
-    Client ports whose peer and HTTP ports are free as well. Other processes are not given them while this one lives.
+    Return ``count`` free client ports whose peer and HTTP ports are free too.
+
+    While this process lives, the latest 100 of them are not returned to other processes.
 
     Raises:
-        OSError: There are not enough.
+        OSError: Not enough ports are free.
     """
     found: list[int] = []
     for port in random.SystemRandom().sample(PORTS, 1000):

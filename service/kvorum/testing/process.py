@@ -22,19 +22,19 @@ _TAIL_CHARACTERS: Final = 4000
 
 
 class Process:
-    """A program and the file of what it prints. Changes of its attributes count from the next start."""
+    """A restartable child process whose output goes to a file. Changed attributes apply from the next start."""
 
     detached = False
-    """Whether it gets a session of its own, so that Ctrl-C reaches only the caller, which then stops it."""
+    """Whether the process gets its own session, so that Ctrl-C reaches only the caller, which then stops it."""
     not_inherited: tuple[str, ...] = ("KVORUM_", "THRIFT_PORT")
-    """How the variables begin that would configure it by accident."""
+    """Prefixes of environment variables that the process does not inherit, as they would configure it."""
 
     def __init__(self, program: Sequence[str], arguments: Sequence[str], output: Path) -> None:
         self.program = program
         self.arguments = [*arguments]
         self.output = output
         self.environment: dict[str, str] = {}
-        """Variables in addition to the caller's."""
+        """Environment variables for the process, in addition to the inherited ones."""
         self.cwd: Path | None = None
         self.process: subprocess.Popen[bytes] | None = None
 
@@ -45,11 +45,11 @@ class Process:
 
     @property
     def pid(self) -> int | None:
-        """Process id while it runs."""
+        """The process id, or None if the process is not running."""
         return self.process.pid if self.process is not None and self.running else None
 
     def start(self, *arguments: str) -> None:
-        """Start the process and return at once; the arguments count for this time only."""
+        """Start the process without waiting for it. ``arguments`` are appended for this start only."""
         assert not self.running, "started twice"
         inherited = {name: value for name, value in os.environ.items() if not name.startswith(self.not_inherited)}
         environment = inherited | self._defaults() | self.environment
@@ -70,33 +70,33 @@ class Process:
         )  # fmt: skip
 
     def signal(self, number: int) -> None:
-        """Send a signal if it runs."""
+        """Send a signal to the process, if it is running."""
         if self.process is not None:
             self.process.send_signal(number)
 
     def pause(self) -> None:
-        """Send SIGSTOP: it stands still with open connections."""
+        """Freeze the process with SIGSTOP. Its connections stay open."""
         self.signal(signal.SIGSTOP)
 
     def resume(self) -> None:
-        """SIGCONT."""
+        """Resume a paused process with SIGCONT."""
         self.signal(signal.SIGCONT)
 
     def terminate(self) -> None:
-        """SIGTERM, without waiting."""
+        """Send SIGTERM to the process, without waiting for its exit."""
         self.signal(signal.SIGTERM)
 
     def wait(self, timeout_s: float | None = None) -> int | None:
-        """Wait for the end; the exit code. Raises `subprocess.TimeoutExpired`."""
+        """Wait for the process to exit, and return its exit code. May raise `subprocess.TimeoutExpired`."""
         return None if self.process is None else self.process.wait(timeout_s)
 
     def kill(self) -> None:
-        """SIGKILL, and wait until the process is gone."""
+        """Kill the process with SIGKILL, and wait for its exit."""
         self.signal(signal.SIGKILL)
         self.wait()
 
     def stop(self, timeout_s: float = STOP_S) -> int | None:
-        """SIGTERM, SIGKILL if that does not end it in time; returns the exit code."""
+        """Stop the process with SIGTERM, or with SIGKILL after ``timeout_s`` seconds. Returns the exit code."""
         self.resume()
         self.terminate()
         with contextlib.suppress(subprocess.TimeoutExpired):
@@ -106,19 +106,19 @@ class Process:
 
     @property
     def text(self) -> str:
-        """Everything that it has printed since its first start."""
+        """Everything that the process has printed since its first start."""
         return self.output.read_text(errors="replace") if self.output.exists() else ""
 
     def tail(self) -> str:
-        """The end of `text`."""
+        """Return the last 4,000 characters that the process has printed."""
         return self.text[-_TAIL_CHARACTERS:]
 
     def resident_mib(self) -> float:
-        """Resident memory now. Only on Linux, and while it runs."""
+        """Return the resident memory of the running process in MiB. Linux only."""
         return int(self._proc("statm").split()[1]) * os.sysconf("SC_PAGE_SIZE") / 2**20
 
     def cpu_seconds(self) -> float:
-        """CPU time since its start. Only on Linux, and while it runs."""
+        """Return the CPU seconds that the running process has used. Linux only."""
         fields = self._proc("stat").rpartition(")")[2].split()
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
@@ -138,11 +138,13 @@ def stop_all(processes: Sequence[Process], timeout_s: float = STOP_S) -> None:
 
 def wait_for(look: Callable[[], T | None], what: str, processes: Sequence[Process], timeout_s: float = START_S) -> T:
     """
-    Look again and again, also while nobody answers; the first result that is true.
+    Poll ``look`` until it returns a truthy value, and return that value. Connection errors are ignored.
+
+    ``what`` names the awaited thing in the timeout's message. Both errors include the processes' last output.
 
     Raises:
-        RuntimeError: All the processes have ended.
-        TimeoutError: Nothing was found in time. Both errors hold the last output of the processes.
+        RuntimeError: All the processes have exited.
+        TimeoutError: ``look`` returned nothing truthy within ``timeout_s`` seconds.
     """
     deadline = time.monotonic() + timeout_s
     while (running := any(process.running for process in processes)) and time.monotonic() < deadline:

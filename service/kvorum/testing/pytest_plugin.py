@@ -31,25 +31,25 @@ __all__ = [
 
 
 class ClusterOfTest:
-    """Three nodes on this machine."""
+    """A three-node cluster on this machine, which the fixture ``kvorum_cluster`` provides."""
 
     def __init__(self, cluster: LocalCluster, db: kvorum.Database) -> None:
         self.cluster = cluster
-        """Its nodes, which can be killed, paused, resumed and started one by one."""
+        """The `LocalCluster`, whose nodes can be killed, paused, resumed and started one by one."""
         self.db = db
-        """Connected to all of them."""
+        """A database that is connected to all nodes."""
 
     @property
     def url(self) -> str:
-        """For programs that connect by themselves."""
+        """The URL of the cluster, for code that opens its own connection."""
         return self.cluster.url
 
     def leader(self) -> LocalNode:
-        """The node that leads; waits while there is none."""
+        """Wait until a node is the leader, and return that node."""
         return self.cluster.leader()
 
     def kill_leader(self) -> LocalNode:
-        """Kill the leader as a power failure would; ``start`` of what this returns brings it back."""
+        """Kill the leader with SIGKILL, and return its node. The node's ``start`` restarts it."""
         node = self.leader()
         node.kill()
         return node
@@ -57,14 +57,14 @@ class ClusterOfTest:
 
 @pytest.fixture
 def kvorum_db() -> Iterator[kvorum.Database]:
-    """A `kvorum.Database` in memory that is empty."""
+    """An empty in-memory `kvorum.Database`."""
     with kvorum.connect("memory:") as db:
         yield db
 
 
 @pytest.fixture
 def kvorum_backends() -> Iterator[Callable[[str | None], kvorum.Database]]:
-    """Each URL of a framework's back end leads to an empty database in memory; this function gives that of a URL."""
+    """Redirect each URL of a framework back end to an empty in-memory database. Call it with a URL to get that one."""
     from kvorum_client.backends.connection import in_memory, shared_database  # noqa: PLC0415 - loads the client
 
     with in_memory():
@@ -73,7 +73,11 @@ def kvorum_backends() -> Iterator[Callable[[str | None], kvorum.Database]]:
 
 @pytest.fixture
 def kvorum_tasks(kvorum_backends: object) -> EagerWorker:  # noqa: ARG001 - for its effect
-    """Each `kvorum.Tasks` with a URL has an empty database in memory; ``kvorum_tasks.run(app)`` runs its jobs here."""
+    """
+    An `EagerWorker`: ``kvorum_tasks.run(app)`` runs the app's jobs inside the test.
+
+    Each `kvorum.Tasks` that has a URL gets an empty in-memory database instead.
+    """
     from kvorum_client.tasks.eager import EagerWorker  # noqa: PLC0415 - loads the client
 
     return EagerWorker()
@@ -87,14 +91,14 @@ except ImportError:
 
 @_async_fixture
 async def kvorum_async_db() -> AsyncIterator[kvorum.AsyncDatabase]:
-    """A `kvorum.AsyncDatabase` in memory that is empty; for tests that pytest-asyncio or AnyIO runs."""
+    """An empty in-memory `kvorum.AsyncDatabase`, for tests that pytest-asyncio or AnyIO runs."""
     async with kvorum.connect_async("memory:") as db:
         yield db
 
 
 @pytest.fixture
 def kvorum_cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterOfTest]:
-    """Three real nodes that serve; they end with the test."""
+    """A running cluster of three real nodes, which is stopped after the test."""
     with LocalCluster(tmp_path_factory.mktemp("kvorum")) as nodes:
         nodes.start()
         nodes.leader()
