@@ -78,15 +78,15 @@ _new_leases_of: Final = functools.cache(_NewLeases)
 
 class KeptLease:
     """
-    A lease that is renewed through any outage, until it is stopped or the cluster says that it has ended.
+    A lease that is renewed in the background, through outages, until it is stopped or has expired.
 
-    Unlike `AsyncLease` it has no block and cancels nothing: it is for programs whose commits check what it holds. Get
-    one from `grant`, and use it on that event loop.
+    Unlike `AsyncLease`, it has no block and cancels nothing, so your transactions must check that its keys still exist.
+    Create one with `grant`, and use it on the same event loop.
     """
 
     def __init__(self, client: KvorumClient, lease: int, ttl: float, sent: float) -> None:
         self.id = lease
-        """Its name in the cluster."""
+        """The id of the lease."""
         self._client = client
         self._ttl = ttl
         self._sent = sent
@@ -98,7 +98,7 @@ class KeptLease:
         self._timer: asyncio.TimerHandle | None = None
         """Starts that task; afterwards it stands in for the alarm of a block that has none."""
         self._due = math.inf
-        """When the next renewal is to be sent."""
+        """When the next renewal is to be sent, or the one under way must have ended."""
         self._stall = ""
         """For errors: that this process has kept a renewal from being sent."""
         self._refusal = ""
@@ -110,13 +110,13 @@ class KeptLease:
 
     @classmethod
     async def grant(cls, client: KvorumClient, ttl: float) -> Self:
-        """Get a new lease, with a time to live in seconds."""
+        """Create a lease with a time to live of ``ttl`` seconds, and start renewing it."""
         sent = asyncio.get_running_loop().time()
         return cls(client, await client.grant_lease(ttl), ttl, sent)
 
     @property
     def ended(self) -> bool:
-        """Whether it is not renewed any more."""
+        """Whether the lease is no longer being renewed."""
         return self._stopped or (self._task is not None and self._task.done())
 
     @property
@@ -125,7 +125,7 @@ class KeptLease:
 
     @property
     def certain_until(self) -> float:
-        """The time of the event loop before which the cluster does not let it run out."""
+        """The event loop's time, in seconds, before which the lease cannot expire."""
         return self._end
 
     def _plan_renewal(self) -> float:
@@ -169,7 +169,7 @@ class KeptLease:
         self._set_alarm(self._end)
 
     def stop(self) -> None:
-        """Let it run out."""
+        """Stop renewing the lease, so that it expires."""
         if not self._stopped:
             self._notice_stall()
         self._stopped = True
@@ -195,11 +195,16 @@ class KeptLease:
             await asyncio.sleep(self._plan_renewal() - self._loop.time())
 
     async def renew(self) -> None:
-        """Give it its whole time again; raises LeaseNotFoundError if it has ended."""
+        """Reset the lease to its full time to live. Raises LeaseNotFoundError if the lease has ended."""
         self._notice_stall()
-        sent, between_s, self._due = self._loop.time(), self._ttl / RENEWALS, math.inf
-        # Half of the time between two renewals for one node: another one takes over if the leader hangs.
-        await self._client.renew_lease(self.id, timeout_s=self._ttl - between_s, attempt_s=between_s / 2)
+        sent, between_s = self._loop.time(), self._ttl / RENEWALS
+        self._due = sent + self._ttl - between_s  # the call ends by then, unless this process stalls
+        try:
+            # Half of the time between two renewals for one node: another one takes over if the leader hangs.
+            await self._client.renew_lease(self.id, timeout_s=self._ttl - between_s, attempt_s=between_s / 2)
+        finally:
+            self._notice_stall()
+            self._due = math.inf
         self._sent, self._refusal = max(self._sent, sent), ""
         self._set_alarm(self._end)
 
@@ -207,7 +212,11 @@ class KeptLease:
         """Hear of the time until which it is certain to last."""
 
     def give_up(self) -> asyncio.Task[None]:
-        """Revoke it in the background: left alone, it would get its whole time again after an outage."""
+        """
+        Revoke the lease in a background task, and return that task.
+
+        A lease that is only stopped would get its full time to live again after an outage.
+        """
         self.stop()
         self._task = asyncio.create_task(self._revoke())
         return self._task

@@ -7,6 +7,7 @@ import contextlib
 import contextvars
 import ctypes
 import functools
+from types import SimpleNamespace
 
 import pytest
 
@@ -57,6 +58,17 @@ def test_long_call_into_c_is_named_as_the_cause_of_a_lost_lock(db, caplog):
     """The call keeps the interpreter lock, so that no renewal can be sent."""
     with pytest.raises(kvorum.LeaseLostError, match="one long call into C"), db.lock("job", ttl=1):
         hold_interpreter(db)
+    assert "one long call into C" in caplog.text
+
+
+async def test_stall_during_a_renewal_is_named_too(caplog):
+    """The renewal has been sent, so it is not late. Its end is."""
+
+    async def renew_lease(*_, **__):
+        ctypes.PyDLL(None).usleep(150_000)
+
+    lease = renewal.KeptLease(SimpleNamespace(renew_lease=renew_lease), 1, 0.1, asyncio.get_running_loop().time())
+    await lease.renew()
     assert "one long call into C" in caplog.text
 
 
