@@ -10,6 +10,7 @@ import asyncio
 import struct
 from typing import TYPE_CHECKING, Self
 
+from tests.support.waiting import PATIENCE_S
 from tests.support.wire import BINARY, I32, I64, LIST, STRUCT, Call, Fields, Incomplete, Reader, Value, encode
 
 if TYPE_CHECKING:
@@ -130,7 +131,7 @@ class OldClient:
         known = REPLIES[call.method]
         data = bytearray()
         while True:
-            part = await asyncio.wait_for(self.reader.read(1 << 20), 60)
+            part = await asyncio.wait_for(self.reader.read(1 << 20), PATIENCE_S)
             assert part, "the server hung up"
             data += part
             # Every reply ends with the end of two structs; only then is it worth a look.

@@ -18,14 +18,28 @@ from kvorum_client._calls.calls import Caller
 from tests.releases.released import FIFTH
 from tests.support.harness import Cluster, shared
 from tests.support.waiting import eventually
+from tests.support.wire import Incomplete, Reader
 
 LATE = b"comes late"
 FENCE = b"\0\0\0\x05fence"
 PATIENCE_S = 60
 
 
+def whole_requests(client):
+    """TCP may cut a request anywhere. A piece could hide a word, and the node would never answer it."""
+    data = bytearray()
+    while part := client.recv(1 << 20):
+        data += part
+        with contextlib.suppress(Incomplete):
+            while data:
+                reader = Reader(data, 4)
+                reader.bytes(), reader.take(">i"), reader.struct()
+                yield bytes(data[: reader.at])
+                del data[: reader.at]
+
+
 class Delay:
-    """Keeps what a client sends from the first of the ``words`` on, also after the client has hung up."""
+    """Keeps a client's requests from the first with one of the ``words`` on, also after the client has hung up."""
 
     def __init__(self, port):
         self.words = [LATE]
@@ -52,7 +66,7 @@ class Delay:
 
     def _requests(self, client, node):
         with contextlib.suppress(OSError):
-            while data := client.recv(1 << 20):
+            for data in whole_requests(client):
                 if node in self.kept or any(word in data for word in self.words):
                     self.kept[node] = self.kept.get(node, b"") + data
                     if self.hangs_up:

@@ -19,7 +19,7 @@ from kvorum.core.cluster import Configuration
 from kvorum.core.machine import Role
 from kvorum.core.ports import Greeting
 from kvorum.core.status import Health, MemberStatus, NodeReport
-from kvorum.kubernetes import client
+from kvorum.kubernetes import client, decision
 from kvorum.kubernetes import scaler as scaler_module
 from kvorum.kubernetes.api import KubernetesApi
 from kvorum.kubernetes.credentials import CredentialsApi
@@ -175,6 +175,8 @@ async def make(make_api, tmp_path, monkeypatch):
     for name in ("OTHERS_POLL_S", "LEADER_POLL_S", "KEEP_S", "BUSY_POLL_S"):
         monkeypatch.setattr(scaler_module, name, 0.02)
     monkeypatch.setattr(scaler_module, "BACK_OFF_S_MAX", 0.1)
+    for name in ("FRESH_S", "PATIENCE_S"):  # a busy machine is no silent API server
+        monkeypatch.setattr(decision, name, PATIENCE_S)
     loop = asyncio.get_running_loop()
     made = []
 

@@ -10,7 +10,7 @@ import pytest
 from kvorum.core.errors import ErrorCode
 from kvorum.thrift import connection
 from tests.process.old_client import OldClient, get_range, keys, snapshot_get_range
-from tests.support.waiting import eventually
+from tests.support.waiting import PATIENCE_S, eventually
 from tests.support.wire import encode
 
 MIB = 1024 * 1024
@@ -22,8 +22,9 @@ def key(number: int) -> bytes:
 
 
 @pytest.fixture
-async def full(edge):
+async def full(edge, monkeypatch):
     """A listening edge with 66 MiB in 66 pairs."""
+    monkeypatch.setattr(connection, "LARGE_REPLY_S", PATIENCE_S)
     for number in range(66):
         edge.routing.apply(b"\x01\x00\x00\x00\x00\x03" + key(number) + b"v" * MIB)
     edge.server.edge.later = asyncio.get_running_loop().call_later  # clients on real sockets wait in real time
