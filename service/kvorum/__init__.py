@@ -1,8 +1,8 @@
 """
 kvorum: a transactional key-value store kept by consensus.
 
-Programs begin with `connect`; ``__all__`` lists what else is theirs, and `kvorum.testing` is for their tests. All other
-modules of this package are the server's, and private. Who wants to know how it works begins to read at `kvorum.core`.
+Start with `connect`. ``__all__`` lists the public API, and `kvorum.testing` has helpers for tests. All other modules
+belong to the server and are private; to study the server, start at `kvorum.core`.
 """
 
 from __future__ import annotations
