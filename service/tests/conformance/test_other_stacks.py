@@ -11,6 +11,7 @@ import asyncio
 import json
 import subprocess
 import sys
+from contextlib import ExitStack
 from dataclasses import asdict
 from itertools import count
 from pathlib import Path
@@ -24,7 +25,7 @@ from tests.support.harness import Cluster
 from tests.support.tools import require
 
 if TYPE_CHECKING:
-    from collections.abc import Iterator
+    from collections.abc import Callable, Iterator
 
 IDL = Path(__file__).parents[3] / "client" / "kvorum_idl" / "kvstore.thrift"
 STACKS = Path(__file__).parent / "stacks"
@@ -36,33 +37,51 @@ DIALECTS = [
     for protocol in ("binary", "compact")
 ]
 runs = count()
+LONG_BYTES = 2**20
 
 pytestmark = [pytest.mark.process, pytest.mark.xdist_group("other stacks")]
 
 
-@pytest.fixture(scope="module")
-def made(tmp_path_factory: pytest.TempPathFactory) -> dict[str, list[str]]:
-    """The command of each stack, without its last arguments; filled when one is wanted first."""
-    return {"folder": [str(tmp_path_factory.mktemp("stacks"))]}
-
-
-def command(stack: str, made: dict[str, list[str]]) -> list[str]:
-    """Generate the code of a stack, once."""
-    if stack in made:
-        return made[stack]
-    (folder,) = made["folder"]
+def command(stack: str, folder: Path) -> list[str | Path]:
+    """Generate the code of a stack, and give the command of its client."""
     if stack == "thriftpy2":
-        made[stack] = [sys.executable, str(STACKS / "python_client.py"), stack, str(IDL)]
-    elif stack == "apache":
+        return [sys.executable, STACKS / "python_client.py", stack, IDL]
+    if stack == "apache":
         require("thrift")
-        subprocess.run(["thrift", "-out", folder, "--gen", "py", str(IDL)], check=True, timeout=60)
-        made[stack] = [sys.executable, str(STACKS / "python_client.py"), stack, folder]
-    else:
-        require("thrift", "node", "npm")
-        subprocess.run(["thrift", "-o", folder, "--gen", "js:node", str(IDL)], check=True, timeout=60)
-        Path(folder, "node_modules").symlink_to(downloaded("thrift") / "node_modules")
-        made[stack] = ["node", str(STACKS / "node_client.js"), folder]
-    return made[stack]
+        subprocess.run(["thrift", "-out", folder, "--gen", "py", IDL], check=True, timeout=60)
+        return [sys.executable, STACKS / "python_client.py", stack, folder]
+    require("thrift", "node", "npm")
+    subprocess.run(["thrift", "-o", folder, "--gen", "js:node", IDL], check=True, timeout=60)
+    (folder / "node_modules").symlink_to(downloaded("thrift") / "node_modules")
+    return ["node", STACKS / "node_client.js", folder]
+
+
+@pytest.fixture(scope="module")
+def ask(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Callable[..., Any]]:
+    """Gives a line to the client of a stack. A client that has answered stays: its start costs more than the cases."""
+    idle: dict[str, subprocess.Popen[str]] = {}
+
+    def start(stack: str) -> subprocess.Popen[str]:
+        words, pipe = command(stack, tmp_path_factory.mktemp(stack)), subprocess.PIPE
+        client = started.enter_context(subprocess.Popen(words, stdin=pipe, stdout=pipe, text=True))
+        started.callback(client.kill)
+        return client
+
+    def ask(stack: str, *line: object) -> Any:
+        client = idle.pop(stack, None) or start(stack)
+        assert client.stdin
+        assert client.stdout
+        print(json.dumps(line), file=client.stdin, flush=True)
+        answer = client.stdout.readline()
+        assert answer, f"the client has ended with {client.wait()}"
+        idle[stack] = client
+        return json.loads(answer)
+
+    with ExitStack() as started:
+        yield ask
+        for client in idle.values():
+            client.communicate()
+            assert client.returncode == 0
 
 
 @pytest.fixture(scope="module")
@@ -84,6 +103,8 @@ def endpoints(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, st
 
 def as_json(value: Any) -> Any:
     """As the clients in `stacks` read it."""
+    if isinstance(value, bytes) and len(value) > LONG_BYTES and value == value[:1] * len(value):
+        return {"hex": value[:1].hex(), "times": len(value)}
     if isinstance(value, bytes):
         return {"hex": value.hex()}
     if isinstance(value, Saved):
@@ -115,7 +136,7 @@ def fits(expected: Any, found: Any, saved: dict[str, int]) -> bool:
 @pytest.mark.parametrize("place", ["alone", "leader", "follower"])
 @pytest.mark.parametrize(("stack", "transport", "protocol"), DIALECTS)
 def test_contract_holds_for_other_stacks(
-    made: dict[str, list[str]], endpoints: dict[str, str], place: str, stack: str, transport: str, protocol: str
+    ask: Callable[..., Any], endpoints: dict[str, str], place: str, stack: str, transport: str, protocol: str
 ) -> None:
     """Every case in order, on one connection."""
     cases = [*steps(b"%04d/" % next(runs))]
@@ -124,12 +145,7 @@ def test_contract_holds_for_other_stacks(
         for step in cases
     ]
     host, port = endpoints[place].split(":")
-    ran = subprocess.run(
-        [*command(stack, made), host, port, transport, protocol],
-        input=json.dumps(sent), capture_output=True, text=True, timeout=250, check=False,
-    )  # fmt: skip
-    assert ran.returncode == 0, ran.stderr
-    replies = json.loads(ran.stdout)
+    replies = ask(stack, host, int(port), transport, protocol, sent)
 
     saved = {step.save[0]: reply[step.save[1]] for step, reply in zip(cases, replies, strict=True) if step.save}
     wrong = [

@@ -1,14 +1,14 @@
 """
 Carries out the cases of `contract_cases` with a Python Thrift library that is not ours, and prints the replies.
 
-Arguments: library (apache or thriftpy2), IDL or folder of generated code, host, port, transport (buffered or framed),
-protocol (binary or compact). The cases come as JSON on standard input.
+Arguments: library (apache or thriftpy2), IDL or folder of generated code. Each line of standard input asks for one
+connection, as a JSON list: host, port, transport (buffered or framed), protocol (binary or compact), cases.
 """
 
 import json
 import sys
 
-library, source, host, port, transport, protocol = sys.argv[1:]
+library, source = sys.argv[1:]
 
 if library == "apache":
     sys.path.insert(0, source)
@@ -17,12 +17,13 @@ if library == "apache":
 
     from kvorum_idl import TransactionalKV, ttypes
 
-    socket = TSocket.TSocket(host, int(port))
-    wire = {"buffered": TTransport.TBufferedTransport, "framed": TTransport.TFramedTransport}[transport](socket)
-    wire.open()
-    client = TransactionalKV.Client(
-        {"binary": TBinaryProtocol.TBinaryProtocol, "compact": TCompactProtocol.TCompactProtocol}[protocol](wire)
-    )
+    def connect(host, port, transport, protocol):
+        """A transport that is not open yet, and its client."""
+        transports = {"buffered": TTransport.TBufferedTransport, "framed": TTransport.TFramedTransport}
+        protocols = {"binary": TBinaryProtocol.TBinaryProtocol, "compact": TCompactProtocol.TCompactProtocol}
+        wire = transports[transport](TSocket.TSocket(host, port))
+        return wire, TransactionalKV.Client(protocols[protocol](wire))
+
 else:
     import thriftpy2
     from thriftpy2.protocol.binary import TBinaryProtocol
@@ -33,9 +34,14 @@ else:
     from thriftpy2.transport.framed import TFramedTransport
 
     ttypes = thriftpy2.load(source, module_name="kvstore_thrift")
-    wire = {"buffered": TBufferedTransport, "framed": TFramedTransport}[transport](TSocket(host, int(port)))
-    wire.open()
-    client = TClient(ttypes.TransactionalKV, {"binary": TBinaryProtocol, "compact": TCompactProtocol}[protocol](wire))
+
+    def connect(host, port, transport, protocol):
+        """A transport that is not open yet, and its client."""
+        transports = {"buffered": TBufferedTransport, "framed": TFramedTransport}
+        protocols = {"binary": TBinaryProtocol, "compact": TCompactProtocol}
+        wire = transports[transport](TSocket(host, port))
+        return wire, TClient(ttypes.TransactionalKV, protocols[protocol](wire))
+
 
 saved: dict[str, object] = {}
 
@@ -47,7 +53,7 @@ def decoded(value):
     if not isinstance(value, dict):
         return value
     if "hex" in value:
-        return bytes.fromhex(value["hex"])
+        return bytes.fromhex(value["hex"]) * value.get("times", 1)
     if "saved" in value:
         return saved[value["saved"]] + value["plus"]
     fields = {name: decoded(item) for name, item in value["fields"].items()}
@@ -65,11 +71,17 @@ def encoded(value):
     return value
 
 
-replies = []
-for step in json.load(sys.stdin):
-    reply = encoded(getattr(client, step["method"])(decoded(step["request"])))
-    if "save" in step:
-        saved[step["save"][0]] = reply[step["save"][1]]
-    replies.append(reply)
-wire.close()
-json.dump(replies, sys.stdout)
+for line in sys.stdin:
+    *dialect, steps = json.loads(line)
+    wire, client = connect(*dialect)
+    wire.open()
+    saved.clear()
+    replies = []
+    for step in steps:
+        reply = encoded(getattr(client, step["method"])(decoded(step["request"])))
+        if "save" in step:
+            saved[step["save"][0]] = reply[step["save"][1]]
+        replies.append(reply)
+    wire.close()
+    sys.stdout.write(json.dumps(replies) + "\n")
+    sys.stdout.flush()
