@@ -39,9 +39,12 @@ MODULES = """
     kvorum_client.database.blocking:Lock,Lease kvorum_client.database.leases:AsyncLock,AsyncLease
     kvorum_idl:IDL_PATH,load kvorum kvorum.cli.local_cluster kvorum.cli.pytest_plugin kvorum.testing
 """
-HANDED_OUT = re.compile(r"(Async)?(Database|Transaction|Changes|Lock|Lease)|SnapshotReads|Watch|ClusterOfTest")
+HANDED_OUT = re.compile(
+    r"(Async)?(Database|Transaction|Changes|Lock|Lease|Mirror)|MirrorSnapshot|SnapshotReads|Watch|ClusterOfTest"
+)
 """Programs get these from kvorum and never construct them."""
-PROTOCOLS = re.compile(r"__(a?enter|a?exit|a?iter|a?next|truediv|contains|call)__")
+PROTOCOLS = re.compile(r"__(a?enter|a?exit|a?iter|a?next|truediv|contains|call|await|getitem|len)__")
+INTERNAL_BASE = re.compile(r"_|BaseMirror")
 
 COMMANDS = """
     version; status; verify; check; member list; leader show; set k v; get k; range; delete k; get k; wal compact
@@ -77,6 +80,13 @@ COMMANDS_WITH_SCHEDULES = """
     tasks purge paused waiting --url {root}; tasks delete paused --url {root}
 """
 """For releases from 0.5.0 on, once there is a stored schedule too."""
+COMMANDS_WITH_STARTS = """
+    tasks show {interrupted} --url {root}; tasks enqueue echo --queue shell --args [1] --url {root}
+    tasks enqueue echo --queue shell --delay 600 --url {root}; tasks enqueue echo --args 1 --url {root}
+    tasks enqueue echo --after absent --url {root}; tasks purge shell waiting delayed --url {root}
+"""
+"""For releases from 0.6.0 on, once there is a job that was interrupted."""
+INTERRUPTED = f"{99:028}"
 FIXTURES = Path(__file__).parents[1] / "fixtures"
 
 
@@ -111,13 +121,14 @@ def exported(root):
 @functools.cache
 def members(kind, *, inherited=True):
     """Methods and attributes. Errors leave what they inherit to their base."""
-    found = set() if HANDED_OUT.fullmatch(kind.__name__) else {"__init__"}
+    found = set()
     for each in kind.__mro__ if inherited or not issubclass(kind, Exception) else [kind]:
         if each.__module__.startswith("kvorum"):
             found |= {*vars(each), *inspect.get_annotations(each)}
             with contextlib.suppress(KeyError, OSError, TypeError):
                 found |= set(re.findall(r"self\.(\w+)(?:: [^=]+)? = ", inspect.getsource(vars(each)["__init__"])))
-    return sorted(name for name in found if name[0] != "_" or name == "__init__" or PROTOCOLS.fullmatch(name))
+    constructor = [] if HANDED_OUT.fullmatch(kind.__name__) else ["__init__"]
+    return constructor + sorted(name for name in found if name[0] != "_" or PROTOCOLS.fullmatch(name))
 
 
 def signature(function):
@@ -148,7 +159,9 @@ def described(name):
     if last.startswith("__"):
         return signature(owner) if last == "__init__" else "value"
     if inspect.isclass(thing):
-        return " ".join(["class", *(base.__name__ for base in thing.__mro__[1:-1] if base.__name__[0] != "_")])
+        return " ".join(
+            ["class", *(base.__name__ for base in thing.__mro__[1:-1] if not INTERNAL_BASE.match(base.__name__))]
+        )
     return signature(thing) if inspect.isfunction(thing) or inspect.ismethod(thing) else "value"
 
 
@@ -216,6 +229,7 @@ def outcomes(lines, known, config, endpoints):
         places = {"folder": folder, "file": f"{folder}/file", "config": config, "url": f"kvorum://{endpoints[0]}/app"}
         places["export"] = FIXTURES / "0.3.0/shop.jsonl"
         places |= {"root": f"kvorum://{endpoints[0]}", "done": f"{1:028}", "dead": f"{2:028}"}
+        places["interrupted"] = INTERRUPTED
         places |= {"archive": f"{FIXTURES}/archive_format_1/backups/", "key": Path(folder, "key")}
         places["key"].write_text(json.loads((FIXTURES / "archive_format_1/expected.json").read_text())["identity"])
         places["absent"] = f"127.0.0.1:{absent.getsockname()[1]}"
@@ -313,6 +327,35 @@ def with_tasks(root, known, config, endpoints):
             app = kvorum.Tasks(db)
             app.set_schedule("stored", app.named("echo"), every=3600, args=["stored"])
         yield from outcomes(COMMANDS_WITH_SCHEDULES, known, config, endpoints)
+    if "command kvorum tasks enqueue" in known:
+        yield from with_starts(known, config, endpoints)
+
+
+def with_starts(known, config, endpoints):
+    """What Python and the commands show of a job that was interrupted."""
+    with kvorum.connect(f"kvorum://{endpoints[0]}?timeout=120") as db:
+        app, stored = kvorum.Tasks(db), db / "kvorum.tasks"
+        record = stored.get(("job", app.named("echo").using(queue="model").enqueue(1).id))
+        stored.set(("job", INTERRUPTED), record | {"id": INTERRUPTED, "interrupted": [[1, record["due"], "a deploy"]]})
+        yield from shape(app.job(INTERRUPTED).info().to_dict(), "json JobInfo.to_dict() $")
+        yield from shape(app.queue("model").stats().to_dict(), "json TaskQueueStats.to_dict() $")
+    yield from outcomes(COMMANDS_WITH_STARTS, known, config, endpoints)
+
+
+# --- the protocol ---
+
+
+def idl(root):
+    """What programs in other languages are generated from: namespaces, fields with their numbers, and methods."""
+    text = "".join(file.read_text() for file in root.glob("*/kvorum_idl/*.thrift"))
+    text = re.sub(r"(?s:/\*.*?\*/)|(//|#).*", "", text)
+    for language, name in re.findall(r"^namespace (\w+) (\S+)", text, re.MULTILINE):
+        yield f"idl namespace {language}", name
+    for owner, body in re.findall(r"^struct (\w+) \{(.*?)\}", text, re.MULTILINE | re.DOTALL):
+        for number, need, kind, name in re.findall(r"(\d+): (required|optional) (.+?) (\w+)(?: = .*)?,", body):
+            yield f"idl {owner}.{name}", f"{number} {need} {kind.replace(' ', '')}"
+    for result, name, request in re.findall(r"(\w+) (\w+)\(1: (\w+) request\)", text):
+        yield f"idl method {name}", f"takes={request} gives={result}"
 
 
 # --- configuration ---
@@ -340,7 +383,7 @@ def main(root, config, *pinned):
     endpoints.sort(key=lambda each: json.loads(ask(each, "GET", "/status")[1])["role"] != "leader")  # it knows most
     found = dict(flags(typer.main.get_command(app), "kvorum"))
     values = yaml.safe_load((root / "helm/kvorum/values.yaml").read_text())
-    parts = [python(root, pinned), settings(), chart(values, "chart "), metrics(root, endpoints)]
+    parts = [python(root, pinned), settings(), chart(values, "chart "), idl(root), metrics(root, endpoints)]
     parts += [*(routes(root, endpoint) for endpoint in endpoints), outcomes(COMMANDS, found, config, endpoints)]
     if "command kvorum tasks" in found:
         parts.append(with_tasks(root, found, config, endpoints))

@@ -25,12 +25,12 @@ TAKEN = {
 
 
 async def test_surface_of_every_release_is_kept(tmp_path) -> None:
-    """Python names and signatures, flags, exit codes, JSON output, routes, settings, chart values and metrics."""
+    """Python names and signatures, flags, exit codes, JSON output, routes, settings, chart values, metrics, the IDL."""
     facts = [(release.name, name, fact) for release in RELEASES for name, fact in pinned(release).items()]
 
     today = await surface_of(TODAY, tmp_path, {name for _, name, _ in facts})
     # The templates supply this default, to tell an omitted count from a given one. test_chart_upgrades.py renders it.
-    today["chart replicaCount"] = today["chart replicaCount"].replace("null", "3")
+    today["chart replicaCount"] += " default=3"
 
     broken = [(release, name, fact) for release, name, fact in facts if not keeps(fact, today.get(name))]
     taken = {(FIRST.name, name) for name in TAKEN}
@@ -39,7 +39,7 @@ async def test_surface_of_every_release_is_kept(tmp_path) -> None:
     ]
     assert not lost, "\n".join(lost)
     assert len(broken) == len(taken)
-    kinds = {"python", "command", "flag", "exit", "json", "route", "setting", "chart", "metric"}
+    kinds = {"python", "command", "flag", "exit", "json", "route", "setting", "chart", "metric", "idl"}
     assert {name.split()[0] for _, name, _ in facts} == kinds
 
 
