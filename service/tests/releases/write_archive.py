@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from pyrage import x25519
 
+from tests.releases import fences
 from tests.releases.old_archives import archiving, exported
 from tests.releases.released import output
 from tests.support.harness import Cluster
@@ -57,6 +58,8 @@ async def write_archive(release: Release, folder: Path) -> dict:
         await cluster.serve()
         command("set", "tea", "3", "--url", f"kvorum://{node.endpoint}/shop")
         with archiving(release, node, prefix, *promise):
+            if release.has_fences:
+                await fences.fence(node, fences.IN_LOG)
             change("plain", "set", "wine", "9")
         command("set", "elsewhere", "without an archiver")
         with archiving(release, node, prefix, *promise, *encrypted):

@@ -20,8 +20,10 @@ from pathlib import Path
 from pyrage import x25519
 
 from kvorum.testing import Process
+from tests.releases import fences
 from tests.releases.released import EARLIER, FIRST, FIXTURES, HERE, ROOT, Release, output
 from tests.releases.write_archive import write_archive
+from tests.support import fork_server
 from tests.support.harness import Cluster
 from tests.support.wire import get_read_version
 
@@ -87,11 +89,15 @@ async def write_nodes(release: Release, folder: Path, nodes: int) -> dict:
     try:
         await cluster.serve()
         begin(release, f"kvorum://{endpoints}")
+        if release.has_fences:
+            await fences.fence(first, fences.IN_STORE)
         command("wal compact")
         for node in cluster.nodes:
             node.stop()
         await cluster.serve()
         found = {"version_before_changes": (await first.call(get_read_version())).fields[1], "tokens": {}}
+        if release.has_fences:
+            await fences.fence(first, fences.IN_LOG)
         if release is not FIRST:
             found["tokens"]["ana"] = command("user add ana")
             for line in ("role add readers", "grant readers read app", "grant ana --role readers"):
@@ -146,6 +152,7 @@ def wanted(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
 
 def main(name: str) -> None:
     (release,) = (release for release in EARLIER if release.name == name)
+    fork_server.enabled = False  # the clock must be set back before the release is imported
     target = FIXTURES / name
     target.mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory() as temporary:
@@ -163,6 +170,8 @@ def main(name: str) -> None:
             expected["archive"] = asyncio.run(write_archive(release, folder / "archive"))
         if release.has_workflows:
             expected["workflows"] = write_tasks(release, folder / "workflows", "orders", slots=4)
+        if release.has_starts:
+            expected["restarts"] = write_tasks(release, folder / "restarts", "restarts", slots=2)
         for kind in expected:
             with tarfile.open(target / f"{kind}.tar.xz", "w:xz") as archive:
                 archive.add(folder / kind / "data", "data", filter=wanted)
