@@ -12,12 +12,14 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import kvorum
+from tests.support import fork_server
 from tests.support.harness import KVORUM
 from tests.support.tools import require, skip_without
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[2]
 FIXTURES = HERE.parent / "fixtures"
+RUN_FILE = "import runpy, sys; del sys.argv[0]; runpy.run_path(sys.argv[0], run_name='__main__')"
 
 
 @dataclass(frozen=True)
@@ -66,9 +68,13 @@ class Release:
         """Its `kvorum` command."""
         return KVORUM if self.commit is None else [*self.python, "-m", "kvorum"]
 
+    def code(self, text: str, *arguments: object) -> list[str]:
+        """The command that runs Python code with it. It shares a fork server with `program`."""
+        return [*self.program[:-2], "-c", text, *map(str, arguments)]
+
     def script(self, name: str, *arguments: object) -> list[str]:
         """The command that runs a script of this folder with it."""
-        return [*self.python, str(HERE / name), *map(str, arguments)]
+        return self.code(RUN_FILE, HERE / name, *arguments)
 
     @property
     def has_recipes(self) -> bool:
@@ -84,6 +90,16 @@ class Release:
     def has_workflows(self) -> bool:
         """Also stored schedules, hooks, progress and jobs that expire."""
         return self not in (FIRST, SECOND, THIRD, FOURTH)
+
+    @property
+    def has_starts(self) -> bool:
+        """Also the places of workers, a job's own timeout, and the gaps of schedules."""
+        return self not in (FIRST, SECOND, THIRD, FOURTH, FIFTH)
+
+    @property
+    def has_fences(self) -> bool:
+        """On nodes; a `file:` database stays at cluster version 8."""
+        return self.cluster_version >= 9
 
     def expected(self, kind: str) -> dict:
         """What it read in one kind of its data."""
@@ -101,13 +117,16 @@ class Release:
 
 
 def output(command: list[str], **environment: str) -> str:
-    """What a command prints; it must succeed."""
+    """What a command prints; it must succeed. It is forked unless the test has the marker `fresh_interpreter`."""
     inherited = {name: value for name, value in os.environ.items() if not name.startswith("KVORUM_")}
-    done = subprocess.run(
-        command, env=inherited | environment, capture_output=True, text=True, timeout=240, check=False
-    )
-    assert done.returncode == 0, done.stderr
-    return done.stdout
+    pipe = subprocess.PIPE
+    with fork_server.spawn(command, env=inherited | environment, stdout=pipe, stderr=pipe, text=True) as process:
+        try:
+            stdout, stderr = process.communicate(timeout=240)
+        finally:
+            process.kill()
+    assert process.returncode == 0, stderr
+    return stdout
 
 
 FIRST = Release("0.1.0", "68851957e1615b10471d7ec93d46cd6be315b238", 1)
@@ -115,7 +134,8 @@ SECOND = Release("0.2.0", "fff783d8b40dadbe8b7e3adea6b794319281b152", 5)
 THIRD = Release("0.3.0", "c43a29866b51cde0144fb3b49752e3dbf0aaa906", 8)
 FOURTH = Release("0.4.0", "95b1a683612bd086caf984f9365ebace1d35c255", 8)
 FIFTH = Release("0.5.0", "5649c85628442c83db3b011142deb52b1ec87ab7", 8)
-EARLIER = (FIRST, SECOND, THIRD, FOURTH, FIFTH)
+SIXTH = Release("0.6.0", "6c1f05f8ad36e4b0f5af1fa44d1d86dcfc369df5", 9)
+EARLIER = (FIRST, SECOND, THIRD, FOURTH, FIFTH, SIXTH)
 TODAY = Release(kvorum.__version__, None, None)
 
 

@@ -1,4 +1,4 @@
-"""Released clients don't know the code OUTCOME_FORGOTTEN."""
+"""Clients up to 0.5.0 don't know the code OUTCOME_FORGOTTEN."""
 
 from __future__ import annotations
 
@@ -29,4 +29,4 @@ def test_every_client_takes_a_forgotten_outcome_for_unknown(make_cluster):
     """The write is not applied again, and the client goes on."""
     endpoint = alone(make_cluster(1), TODAY).removeprefix("kvorum://")
     for release in (*EARLIER, TODAY):
-        assert output([*release.python, "-c", PROGRAM, endpoint]) == "unknown 129\n", release
+        assert output(release.code(PROGRAM, endpoint)) == "unknown 129\n", release

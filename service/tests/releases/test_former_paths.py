@@ -1,4 +1,4 @@
-"""The client's modules have moved into rooms, and every path of 0.5.0 still leads to them."""
+"""The client's modules have moved into rooms, and every path of a release still leads to them."""
 
 from __future__ import annotations
 
@@ -13,9 +13,10 @@ import pytest
 import kvorum
 from kvorum_client._calls import watch
 from kvorum_client._former import PRESENT_PATH
-from tests.releases.released import FIFTH, FIXTURES, TODAY, output
+from tests.releases.released import FIFTH, FIXTURES, SIXTH, TODAY, output
 
-NAMES = {line.split()[0]: line.split()[1:] for line in (FIXTURES / "0.5.0/modules.txt").read_text().splitlines()}
+LISTED = [line.split() for file in sorted(FIXTURES.glob("*/modules.txt")) for line in file.read_text().splitlines()]
+NAMES = {path: [name for other, *names in LISTED if other == path for name in names] for path, *_ in LISTED}
 NEED_A_FRAMEWORK = ("kvorum_client.backends.", "kvorum_client.tasks.django")
 IMPORT_ALL = """
 import importlib, sys
@@ -47,8 +48,9 @@ print(info.task, stats.waiting, change.value, *(f"{type(each).__module__}.{type(
 """
 
 
+@pytest.mark.fresh_interpreter
 @pytest.mark.parametrize("order", [sorted, lambda paths: sorted(paths, reverse=True)], ids=["forward", "backward"])
-def test_every_module_of_the_release_gives_every_name_that_it_had(order):
+def test_every_module_of_a_release_gives_every_name_that_it_had(order):
     """In a new interpreter, so that some former paths are imported before their module is loaded, and some after."""
     paths = order(path for path in NAMES if not path.startswith(NEED_A_FRAMEWORK))
     of_classes = {each.__module__ for name in kvorum.__all__ if inspect.isclass(each := getattr(kvorum, name))}
@@ -66,7 +68,10 @@ def test_modules_that_need_a_framework_have_not_moved():
     assert [file for file in files if not (file.is_dir() or file.with_suffix(".py").is_file())] == []
 
 
-@pytest.mark.parametrize(("writer", "reader"), [(FIFTH, TODAY), (TODAY, FIFTH)], ids=str)
+@pytest.mark.fresh_interpreter
+@pytest.mark.parametrize(
+    ("writer", "reader"), [(FIFTH, TODAY), (TODAY, FIFTH), (SIXTH, TODAY), (TODAY, SIXTH)], ids=str
+)
 def test_pickles_pass_between_the_releases(writer, reader):
     """As through a shared cache during a rollout. The classes have the same names in both."""
     pickled = output([*writer.python, "-c", DUMP])

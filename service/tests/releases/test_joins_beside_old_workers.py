@@ -1,4 +1,4 @@
-"""Jobs that wait for others, and jobs that expire, on a queue that a real worker of 0.4.0 or 0.5.0 serves too."""
+"""Jobs that wait for others, and jobs that expire, on a queue that a real worker of an earlier release serves too."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 
 import kvorum
 from tests.releases.old_data import working
-from tests.releases.released import FIFTH, FOURTH, TODAY, alone, output
+from tests.releases.released import EARLIER, FOURTH, TODAY, alone, output
 from tests.support.waiting import until
 
 
@@ -81,7 +81,8 @@ def enqueue_chord(app, first):
     return app.db.run(enqueue)
 
 
-def test_workers_of_the_fifth_release_share_a_busy_queue(make_cluster, tmp_path) -> None:
+@pytest.mark.parametrize("release", [each for each in EARLIER if each.has_workflows], ids=str)
+def test_workers_of_two_releases_share_a_busy_queue(release, make_cluster, tmp_path) -> None:
     """The old worker is alone, then both work, then the new one is alone. Both releases count each job once."""
     url = alone(make_cluster(1), TODAY) + "?timeout=120"
 
@@ -89,13 +90,13 @@ def test_workers_of_the_fifth_release_share_a_busy_queue(make_cluster, tmp_path)
         followers = [enqueue_chord(app, first) for first in firsts]
         assert [job.result(120) for job in followers] == [sum(range(n, n + 20)) for n in firsts]
 
-    def shown(release, *words):
-        return json.loads(output([*release.program, "tasks", *words, "--output", "json"], KVORUM_URL=url))
+    def shown(by, *words):
+        return json.loads(output([*by.program, "tasks", *words, "--output", "json"], KVORUM_URL=url))
 
     with kvorum.connect(url) as db, contextlib.ExitStack() as old_worker:
         app = kvorum.Tasks(db)
-        old_worker.enter_context(working(FIFTH, "joined:app", url, tmp_path))
-        dead, wide = map(app.job, output(FIFTH.script("joined.py"), KVORUM_URL=url).split())
+        old_worker.enter_context(working(release, "joined:app", url, tmp_path))
+        dead, wide = map(app.job, output(release.script("joined.py"), KVORUM_URL=url).split())
         work_off([0])
         until(lambda: dead.info().state == "dead", "the old worker's dead letter")
         with working(TODAY, "joined:app", url, tmp_path):
@@ -114,4 +115,4 @@ def test_workers_of_the_fifth_release_share_a_busy_queue(make_cluster, tmp_path)
         assert (wide.result(0), len(wide.info().after)) == (-1000, 1000)
         assert not any("damaged" in job.info()._record for job in (dead, wide))
         assert dead.info().meta == {"": "m" * 980}
-        assert shown(FIFTH, "show", dead.id).items() <= shown(TODAY, "show", dead.id).items()
+        assert shown(release, "show", dead.id).items() <= shown(TODAY, "show", dead.id).items()

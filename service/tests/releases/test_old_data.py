@@ -9,7 +9,7 @@ import pytest
 
 from kvorum.core.cluster_version import NEWEST
 from kvorum_client import KvorumClient
-from tests.releases import program, shop
+from tests.releases import fences, program, shop
 from tests.releases.old_data import command, has_its_users, is_whole, keeping_ttls, standalone
 from tests.releases.released import EARLIER, FIRST, SECOND, THIRD
 from tests.support.waiting import eventually
@@ -76,6 +76,20 @@ async def test_directories_of_a_cluster_open_whole_at_new_addresses(release, unp
     await has_its_users(cluster.nodes[2], expected, monkeypatch)
     await has_risen(cluster.nodes[0])
     await cluster.same_state()
+
+
+@pytest.mark.parametrize("release", [each for each in EARLIER if each.has_fences], ids=str)
+async def test_old_fences_still_exclude_their_writes(release, unpack, make_cluster) -> None:
+    """One fence is in the store, the other only in the log. The writes have no token, so access is opened first."""
+    cluster = make_cluster(1)
+    unpack(release, "standalone", cluster.folder)
+    node = standalone(cluster, cluster.data_directory(0))
+    node.start()
+    await has_risen(node)
+    command("access", "open", "--endpoints", node.endpoint)
+
+    for client in (fences.IN_STORE, fences.IN_LOG):
+        await fences.excludes(node, client)
 
 
 @each_release

@@ -66,9 +66,9 @@ def kind_of(key, kinds):
 
 
 def test_data_of_the_last_release_has_every_kind_of_key(tmp_path, monkeypatch) -> None:
-    """The format page lists the kinds. For a new one, extend `mailer.py` or `orders.py`."""
+    """The format page lists the kinds. For a new one, extend `orders.py` or `restarts.py`."""
     kinds, found = listed_kinds(released=True), set()
-    for data in ("tasks", "workflows"):
+    for data in ("tasks", "workflows", "restarts"):
         with kvorum.connect(url_of_tasks(EARLIER[-1], data, tmp_path / data, monkeypatch)) as db:
             keys = (db / "kvorum.tasks").keys()
             found |= {kind_of(key if isinstance(key, tuple) else (key,), kinds) for key in keys}

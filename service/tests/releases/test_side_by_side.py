@@ -11,7 +11,8 @@ import pytest
 
 from kvorum.core.cluster_version import NEWEST
 from tests.releases import program, shop
-from tests.releases.released import EARLIER, FOURTH, SECOND, TODAY, alone, output
+from tests.releases.released import EARLIER, FIFTH, FOURTH, SECOND, TODAY, alone, output
+from tests.support import fork_server
 from tests.support.harness import Writers
 from tests.support.waiting import eventually
 from tests.support.wire import get
@@ -24,7 +25,7 @@ REPORTED = {SECOND: "0.1.0"}
 @contextlib.contextmanager
 def running(command):
     """A program that goes on until its stdin is closed."""
-    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
+    with fork_server.spawn(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         try:
             yield process
         finally:
@@ -107,7 +108,7 @@ async def test_client_and_node_of_different_releases_work_together(release, old,
         assert by_old.get(part) == expected.get(part)
 
 
-@pytest.mark.parametrize("release", [FOURTH, EARLIER[-1]], ids=str)
+@pytest.mark.parametrize("release", [FOURTH, FIFTH, EARLIER[-1]], ids=str)
 async def test_previous_release_opens_what_today_wrote(release, make_cluster) -> None:
     """The way back stays open while the cluster version is pinned: for a node's files, and for the recipes' keys."""
     cluster = make_cluster(1)
@@ -130,12 +131,13 @@ async def test_previous_release_opens_what_today_wrote(release, make_cluster) ->
     assert json.loads(output(release.script("program.py", "show", url, release))) == contents
 
 
-def test_previous_release_opens_a_directory_of_today(tmp_path) -> None:
+@pytest.mark.parametrize("release", [FIFTH, EARLIER[-1]], ids=str)
+def test_previous_release_opens_a_directory_of_today(release, tmp_path) -> None:
     """`file:` has no setting for a pin, so it rises no further than it must."""
     url = f"file:{tmp_path}"
-    output([*TODAY.python, "-c", "import kvorum, sys; kvorum.connect(sys.argv[1]).set('k', 'today')", url])
+    output(TODAY.code("import kvorum, sys; kvorum.connect(sys.argv[1]).set('k', 'today')", url))
     read = "import kvorum, sys; print(kvorum.connect(sys.argv[1]).get('k'))"
-    assert output([*EARLIER[-1].python, "-c", read, url]).strip() == "today"
+    assert output(release.code(read, url)).strip() == "today"
 
 
 @pytest.mark.parametrize(

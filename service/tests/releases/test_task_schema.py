@@ -12,6 +12,7 @@ from tests.releases.released import EARLIER
 
 DATA = [(each, "tasks") for each in EARLIER if each.has_tasks]
 DATA += [(each, "workflows") for each in EARLIER if each.has_workflows]
+DATA += [(each, "restarts") for each in EARLIER if each.has_starts]
 FIELDS = dict.fromkeys(("due", "finished", "first_at", "time"), "time_us")
 FIELDS |= {"-priority": "negated_priority", "packed key": "packed_key"}
 """The schema's names for those of the page."""
@@ -44,7 +45,7 @@ def test_stored_keys_are_parsed_and_rebuilt_byte_for_byte(release, data, tmp_pat
         app = kvorum.Tasks(db)
         space = app.store.space
         pairs = app.connection.run(db.db.client.get_range(*space.range()))
-        assert len(pairs) > 30
+        assert len(pairs) > (20 if data == "restarts" else 30)
         for key, _ in pairs:
             record = app.store.parse(key)
             values = values_of(record)
