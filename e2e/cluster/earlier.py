@@ -10,7 +10,14 @@ from cluster.release import ROOT
 if TYPE_CHECKING:
     from pathlib import Path
 
-COMMITS: Final = {"0.1.0": "6885195", "0.2.0": "fff783d", "0.3.0": "c43a298", "0.4.0": "95b1a68", "0.5.0": "5649c85"}
+COMMITS: Final = {
+    "0.1.0": "6885195",
+    "0.2.0": "fff783d",
+    "0.3.0": "c43a298",
+    "0.4.0": "95b1a68",
+    "0.5.0": "5649c85",
+    "0.6.0": "6c1f05f",
+}
 
 
 def unpack(version: str, folder: Path, *parts: str) -> Path:

@@ -90,7 +90,13 @@ def earlier(version: str, folder: Path) -> tuple[Path, str]:
 
 @pytest.mark.timeout(2400)
 @pytest.mark.parametrize(
-    ("version", "way", "step"), [("0.1.0", "plain", None), ("0.2.0", "reuse", "require"), ("0.5.0", "reuse", "require")]
+    ("version", "way", "step"),
+    [
+        ("0.1.0", "plain", None),
+        ("0.2.0", "reuse", "require"),
+        ("0.5.0", "reuse", "require"),
+        ("0.6.0", "reuse", "require"),
+    ],
 )
 def test_upgrade_from_an_earlier_release_costs_no_call(
     release: Release, writers: Callable[..., Writers], tmp_path: Path, version: str, way: str, step: str | None
@@ -111,7 +117,7 @@ def test_upgrade_from_an_earlier_release_costs_no_call(
     no_call_failed(running)
     assert {pod["spec"]["containers"][0]["image"] for pod in release.pods().values()} == {release.image}
     assert tls_step(release.kubectl.get("statefulset", NAME)) == step
-    assert "there is no way back" in notes
+    assert ("there is no way back" in notes) is (version != "0.6.0")  # which has today's cluster version
     assert ("running without TLS" in notes) is (step is None)
     before = pod_ids(release)
     assert "there is no way back" not in upgrade(release, "--reuse-values")
@@ -132,19 +138,26 @@ def follow(heading: str, release: Release, folder: Path, *flags: str) -> None:
 
 
 @pytest.mark.timeout(2400)
-def test_upgrade_and_rollback_by_the_manual(release: Release, tmp_path: Path) -> None:
-    """With the cluster version pinned, under writers of the earlier release. No call fails."""
-    tree, image = earlier("0.5.0", tmp_path)
+@pytest.mark.parametrize(
+    ("version", "pin", "cluster_version"),
+    [("0.5.0", "--set config.cluster.version_max=8", 8), ("0.6.0", "", 9)],
+    ids=["0.5.0", "0.6.0"],
+)
+def test_upgrade_and_rollback_by_the_manual(
+    release: Release, tmp_path: Path, version: str, pin: str, cluster_version: int
+) -> None:
+    """Under writers of the earlier release, no call fails. The previous release needs no pin of the cluster version."""
+    tree, image = earlier(version, tmp_path)
     old = Release(release.namespace, image)
     old.install({"closed": False}, chart=tree / "helm" / "kvorum")
     running = Writers(old, tmp_path, encrypted=True)
     running.start()
     shutil.copytree(CHART, tmp_path / "helm" / "kvorum")
 
-    follow("On Kubernetes", release, tmp_path, "--set config.cluster.version_max=8")
+    follow("On Kubernetes", release, tmp_path, pin)
     running.go_on()
     assert (tmp_path / "before.snapshot").stat().st_size
-    assert "cluster version 8\n" in release.kubectl("exec", f"{NAME}-0", "--", "kvorum", "status")
+    assert f"cluster version {cluster_version}\n" in release.kubectl("exec", f"{NAME}-0", "--", "kvorum", "status")
     follow("Roll back", old, tree)
 
     assert "3 voters" in old.test()
