@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
-from unittest.mock import patch
 
-from tests.support.wire import Reply, _binary, _call, _i64, get
+from tests.support.wire import _binary, _call, _i64, get
 
 if TYPE_CHECKING:
     from tests.support.harness import Node
@@ -16,8 +15,7 @@ REQUEST = 7
 
 
 async def fence(node: Node, client: bytes) -> None:
-    with patch.dict(Reply._SHAPES, fence=(1, 2, 3)):
-        reply = await node.call(_call("fence", _binary(1, client + REQUEST.to_bytes(8, "big"))))
+    reply = await node.call(_call("fence", _binary(1, client + REQUEST.to_bytes(8, "big"))))
     assert reply.ok, reply
 
 

@@ -21,7 +21,7 @@ TAKEN = {
     "exit kvorum status -e {absent}",
     "python kvorum_client.KvorumClient.run",
 }
-"""Facts of 0.1.0 that contradict those of 0.2.0, which count. docs/operations/upgrade.md lists them for users."""
+"""Facts of 0.1.0 that contradict those of 0.2.0, which count. docs/operations/upgrade-notes.md lists them for users."""
 
 
 async def test_surface_of_every_release_is_kept(tmp_path) -> None:

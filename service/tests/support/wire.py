@@ -209,6 +209,7 @@ class Reply:
         "getClusterHealth": (1, 3, 20),
         "ping": (0, 0, 20),
         "watch": (2, 3, 4),
+        "fence": (1, 2, 3),
     }
 
     def __init__(self, method: str, fields: Fields) -> None:
