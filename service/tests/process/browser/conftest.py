@@ -24,18 +24,26 @@ ops = {token_files = ["ops"], grants = [{rights = ["admin"]}]}
 shop = {token_files = ["shop"], grants = [{rights = ["read", "write"], subspace = "shop"}]}
 reader = {token_files = ["reader"], grants = [{rights = ["read"], subspace = "shop"}]}
 """
+FLAGS = [
+    "--disable-gpu",
+    "--disable-software-rasterizer",  # nor an emulated one
+    "--js-flags=--max-opt=1",  # no page lives long enough for an optimizing compiler to pay
+    "--renderer-process-limit=1",  # a new tab finds fonts loaded and scripts compiled
+]
 
 
 @pytest.fixture(scope="module")
 def browser():
-    require("chromium", "npm")
+    """The headless shell, if it is installed: the same engine without a window's interface, at half the cost."""
+    shell = shutil.which("chromium-headless-shell")
+    require(*([] if shell else ["chromium"]), "npm")
     with sync_playwright() as playwright:
-        yield playwright.chromium.launch(executable_path=shutil.which("chromium"), args=["--disable-gpu"])
+        yield playwright.chromium.launch(executable_path=shell or shutil.which("chromium"), args=FLAGS)
 
 
 @pytest.fixture(scope="module")
 def window(browser):
-    """It stays open for all tabs of a file: a new one costs Chromium a second."""
+    """It stays open for all tabs of a file, with a blank one that keeps the renderer: new ones cost a second."""
     context = browser.new_context(viewport=WIDE)
     context.new_page()
     return context

@@ -9,7 +9,12 @@ PATIENCE_MS = 60_000
 WIDE, NARROW = {"width": 1360, "height": 800}, {"width": 390, "height": 800}
 TOKENS = {"ops": "b7e1" * 16, "shop": "5a0c" * 16, "reader": "d94f" * 16}
 
-FINDINGS = """async (rules) => (await axe.run({ ...rules, preload: false, resultTypes: ["violations"] })).violations
+GRAVE_RULES_ONLY = """() => axe.configure({ rules: axe._audit.rules
+    .filter(({ impact }) => impact === "minor" || impact === "moderate").map(({ id }) => ({ id, enabled: false })) })"""
+"""A finding has the impact of its rule, so FINDINGS would drop all that the others find."""
+FINDINGS = """async (rules) => (await axe.run({
+        ...rules, preload: false, selectors: false, resultTypes: ["violations"],
+    })).violations
     .filter(({ impact }) => impact === "serious" || impact === "critical")
     .flatMap(({ id, nodes }) => nodes.map((node) => `${id}: ${node.html} ${node.failureSummary}`))"""
 TOO_WIDE = """() => [document.documentElement, ...document.querySelectorAll("dialog, .card")]
@@ -80,6 +85,7 @@ class Tab:
         """What is shown is accessible and fits the window. With SCREENSHOTS=FOLDER, pictures of it go there."""
         if not self.page.evaluate("'axe' in window"):
             self.page.evaluate(self._axe)  # through the debugger, so the page's policy stays in force
+            self.page.evaluate(GRAVE_RULES_ONLY)
         for colours, size, rules in LOOKS:
             look = f"{name}-{colours}-{size['width']}"
             self.page.emulate_media(color_scheme=colours)
