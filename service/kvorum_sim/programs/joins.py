@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 from kvorum_client import KvorumError
@@ -25,11 +26,23 @@ if TYPE_CHECKING:
     from kvorum_sim.world import World
 
 
+@dataclass(frozen=True, slots=True)
+class Groups:
+    """What the groups of a history are drawn from."""
+
+    sizes: tuple[int, ...] = (1, 3, 4)
+    expiries_s: tuple[float | None, ...] = (None,) * 8 + (0.1, 1)
+    pauses_s: tuple[float, ...] = (0, 0.1, 1, 2)
+    beat_s: float = 0.0
+    """If set, jobs end only at multiples of this time, and so together."""
+
+
 class Joins:
     """The followers of a history. Like the other jobs, each has one effect and returns its number negated."""
 
-    def __init__(self, world: World) -> None:
+    def __init__(self, world: World, groups: Groups) -> None:
         self._world = world
+        self._groups = groups
         self._chance = random.Random(f"{world.seed} joins")
         self._begun: set[str] = set()
         self._wrong: list[str] = []
@@ -48,7 +61,8 @@ class Joins:
         if job.attempts == 1 and job.id not in self._begun and jobs.wall() > (job.expires_at or jobs.wall()):
             self._wrong.append(f"job {job.id} began after it had expired")
         self._begun.add(job.id)
-        await asyncio.sleep(0.2 * (number % 2))
+        beat_s = self._groups.beat_s
+        await asyncio.sleep(-self._world.now() % beat_s if beat_s else 0.2 * (number % 2))
         return -number
 
     async def _part(self, tr: AsyncTransaction, number: int, expected: list[int]) -> int:
@@ -63,9 +77,9 @@ class Joins:
 
         async def group(tr: AsyncTransaction) -> list[tuple[JobHandle[Any], int]]:
             made, after, expected = [], [job for job, _ in before], [-number for _, number in before]
-            for number in range(chance.choice((1, 3, 4))):
+            for number in range(chance.choice(self._groups.sizes)):
                 task = app.tasks[chance.choice(("part", "plain part"))].using(tr=tr, queue=chance.choice("ab"))
-                task = task.using(after=after, expires=chance.choice((None,) * 8 + (0.1, 1)))
+                task = task.using(after=after, expires=chance.choice(self._groups.expiries_s))
                 made.append((await task.aenqueue(number, expected), number))
             return made
 
@@ -75,7 +89,7 @@ class Joins:
                 made = await app.connection.db.run(group)
             accepted.update(job.id for job, _ in made)
             before = made if chance.random() < 0.7 else []
-            await asyncio.sleep(chance.choice((0, 0.1, 1, 2)))
+            await asyncio.sleep(chance.choice(self._groups.pauses_s))
 
     def judge(self, reference: Reference) -> None:
         """Check each release, and each job that has expired."""

@@ -11,6 +11,7 @@ import asyncio
 import contextlib
 import itertools
 import random
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Final
 from unittest.mock import patch
 
@@ -23,7 +24,7 @@ from kvorum_client.tasks._parent import engine
 from kvorum_client.tasks._stored import stored_schedules
 from kvorum_client.tasks._stored.store import inline
 from kvorum_sim.programs.databases import CODEC, NEVER, SPACE, open_database, versions
-from kvorum_sim.programs.joins import Joins
+from kvorum_sim.programs.joins import Groups, Joins
 from kvorum_sim.programs.schedules import ScheduleChanges
 from kvorum_sim.programs.workers import DRAIN_S, EPOCH
 
@@ -41,18 +42,37 @@ STOPPING_S: Final = 0.1
 """How long a task takes to stop."""
 
 
+@dataclass(frozen=True, slots=True)
+class Odds:
+    """What a history of tasks draws from. Narrower ranges aim it at one situation."""
+
+    tasks: tuple[str, ...] = ("free", "limited")
+    batches: tuple[int, ...] = (1, 1, 8)
+    """How many jobs are enqueued at once."""
+    limited_s: tuple[float, ...] = (0, 0.1, 0.1, 3 * TTL_S)
+    """How long a job with the limit works."""
+    job_luck: tuple[float, float] = (0, 1)
+    """Below 0.1 a job fails; below 0.2 it is cancelled as it ends; below 0.25 it is cancelled and works on."""
+    strike_luck: tuple[float, float] = (0, 1)
+    """Below 0.25 a worker is drained; below 0.5 it is killed; otherwise it is cut off."""
+    cut_ttls: tuple[float, float] = (0.5, 2.5)
+    """How long it is cut off, in units of `TTL_S`."""
+    groups: Groups = field(default_factory=Groups)
+
+
 class TaskWorkers:
     """The tasks of a history."""
 
-    def __init__(self, world: World, *, revoking: bool) -> None:
+    def __init__(self, world: World, *, revoking: bool, odds: Odds | None = None) -> None:
         self._world = world
+        self._odds = odds or Odds()
         self._revoking = revoking
         """An operator who revokes a worker's lease frees its slots before that worker can know."""
         self._chance = random.Random(f"{world.seed} tasks")
         self._ids = itertools.count()
         self._stopping = False
         self._produced = asyncio.Event()
-        self._joins = Joins(world)
+        self._joins = Joins(world, self._odds.groups)
         self._producer = self._open("producer")
         self._schedules = ScheduleChanges(world, self._producer)
         self._workers: dict[int, tuple[str, engine.Engine, asyncio.Task[None]]] = {}
@@ -71,7 +91,7 @@ class TaskWorkers:
         return app
 
     async def _free(self, tr: AsyncTransaction, number: int) -> int:
-        job, luck = current_job(), 1.0 if self._stopping else self._chance.random()
+        job, luck = current_job(), 1.0 if self._stopping else self._chance.uniform(*self._odds.job_luck)
         assert job is not None
         tr.add(("effect", job.id))
         if luck < 0.1:
@@ -88,7 +108,7 @@ class TaskWorkers:
         if self._limited > LIMIT:  # raised here, it would only fail the job
             self._too_many = f"{self._limited} jobs ran at once at {self._world.now():.3f} s; their limit is {LIMIT}"
         try:
-            await asyncio.sleep(0 if self._stopping else self._chance.choice((0, 0.1, 0.1, 3 * TTL_S)))
+            await asyncio.sleep(0 if self._stopping else self._chance.choice(self._odds.limited_s))
             return await self._free(tr, number)
         except asyncio.CancelledError:
             await asyncio.sleep(STOPPING_S)
@@ -118,7 +138,7 @@ class TaskWorkers:
         app, chance, numbers = self._producer, self._chance, itertools.count()
 
         async def order(tr: AsyncTransaction) -> list[JobHandle[Any]]:
-            tasks = chance.choices([app.tasks["free"], app.tasks["limited"]], k=chance.choice((1, 1, 8)))
+            tasks = chance.choices([app.tasks[name] for name in self._odds.tasks], k=chance.choice(self._odds.batches))
             tasks = [task.using(queue=chance.choice("ab")) for task in tasks]
             return [await task.using(tr=tr, delay=chance.choice((0, 0, 0.5))).aenqueue(next(numbers)) for task in tasks]
 
@@ -153,7 +173,7 @@ class TaskWorkers:
     async def strike(self) -> bool:
         """Kill or drain a worker, whose place another takes; or cut it off for a while."""
         assert self._world.clients is not None
-        sockets, luck = self._world.clients.sockets, self._chance.random()
+        sockets, luck = self._world.clients.sockets, self._chance.uniform(*self._odds.strike_luck)
         await asyncio.sleep(self._chance.uniform(0, 2))
         workers = [*self._workers.values()]
         place, worker, task = self._chance.choice([each for each in workers if each[1].running] or workers)
@@ -166,7 +186,7 @@ class TaskWorkers:
             task.cancel()
             await asyncio.wait((task,))
         else:
-            await asyncio.sleep(self._chance.uniform(0.5, 2.5) * TTL_S)
+            await asyncio.sleep(self._chance.uniform(*self._odds.cut_ttls) * TTL_S)
         for node_id in self._world.node_ids:
             sockets.heal(place, node_id)
         return True

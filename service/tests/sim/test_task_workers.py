@@ -2,21 +2,91 @@
 
 from __future__ import annotations
 
+import asyncio
+import logging
 import re
+from typing import NamedTuple
+from unittest.mock import patch
 
 import pytest
 
+from kvorum_sim.calls import Violation
+from kvorum_sim.model import Reference
+from kvorum_sim.programs.joins import Groups
+from kvorum_sim.programs.tasks import TTL_S, Odds, TaskWorkers
+from kvorum_sim.restarts import is_upgraded
 from kvorum_sim.scenario import examine
 from kvorum_sim.seeded_bugs.tasks import BUGS
+from kvorum_sim.world import World
 
-FINDINGS = {
-    "cancelled job commits": (0, r"was cancelled, and then done|jobs are left"),
-    "cancelled job runs on": (1, r"still run|jobs ran at once"),
-    "two claims take the last slot": (5, r"jobs ran at once"),
-    "limited job outlives its lease": (8, r"jobs ran at once"),
-    "last two ends miss each other": (8, r"was released at"),
+
+class Aim(NamedTuple):
+    """A history of tasks alone, in which the situation that a bug needs is the rule."""
+
+    finding: str
+    odds: Odds
+    strikes: int = 0
+
+
+AIMS = {
+    "cancelled job commits": Aim(
+        r"was cancelled, and then done|jobs are left", Odds(tasks=("free",), batches=(4,), job_luck=(0.1, 0.2))
+    ),
+    "cancelled job runs on": Aim(
+        r"still run|jobs ran at once", Odds(tasks=("limited",), batches=(4,), limited_s=(0,), job_luck=(0.2, 0.25))
+    ),
+    "two claims take the last slot": Aim(
+        r"jobs ran at once", Odds(tasks=("limited",), batches=(8,), limited_s=(0.1,), job_luck=(1, 1))
+    ),
+    "limited job outlives its lease": Aim(
+        r"jobs ran at once",
+        Odds(
+            tasks=("limited",),
+            batches=(3,),
+            limited_s=(4 * TTL_S,),
+            job_luck=(1, 1),
+            strike_luck=(1, 1),
+            cut_ttls=(2, 2),
+            groups=Groups(pauses_s=(3,)),
+        ),
+        strikes=1,
+    ),
+    "last two ends miss each other": Aim(
+        r"was released at",
+        Odds(tasks=("free",), batches=(1,), groups=Groups(sizes=(2,), expiries_s=(None,), pauses_s=(0.1,), beat_s=1)),
+    ),
 }
-"""Each with the seed to try first; `make teeth` tries all."""
+"""Most seeds show the bug."""
+SEEDS = range(4)
+SYNC_S = 0.03
+"""Slow commits overlap, so the workers race."""
+
+
+def violation(seed: int, aim: Aim) -> str:
+    """What the checks say of an aimed history; empty if all is well."""
+    world = World(seed, edge=True)
+    for node_id in world.node_ids:
+        world.disk(node_id).log.sync_delay_s = SYNC_S
+
+    async def direct(workers: TaskWorkers) -> None:
+        await asyncio.sleep(2)
+        for _ in range(aim.strikes):
+            await workers.strike()
+        await workers.finish()
+
+    async def story() -> None:
+        world.start_all()
+        await world.until(lambda: is_upgraded(world), within_s=5, what="the newest cluster version")
+        workers = TaskWorkers(world, revoking=False, odds=aim.odds)
+        await asyncio.gather(workers.run(), direct(workers))
+        workers.judge(Reference(world.records))
+
+    try:
+        with patch.object(logging.getLogger("kvorum"), "handle", lambda _: None):
+            world.run(story())
+    except Violation as found:
+        return str(found)
+    return ""
 
 
 def test_tasks_keep_their_promises_and_a_seed_decides_the_history():
@@ -28,8 +98,10 @@ def test_tasks_keep_their_promises_and_a_seed_decides_the_history():
 
 @pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name)
 def test_bug_of_tasks_is_noticed(bug):
-    """Some short history shows the bug, and says what is wrong."""
-    first, finding = FINDINGS[bug.name]
-    reasons = (examine(seed, bug.kinds, short=True).reason for seed in range(first, first + 40))
+    """A history that is aimed at the bug shows it, and says what is wrong. Without the bug it is clean."""
+    aim = AIMS[bug.name]
     with bug.seeded():
-        assert any(re.search(finding, reason) for reason in reasons)
+        seed = next((seed for seed in SEEDS if re.search(aim.finding, violation(seed, aim))), None)
+
+    assert seed is not None
+    assert violation(seed, aim) == ""
