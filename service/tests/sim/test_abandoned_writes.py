@@ -8,11 +8,11 @@ from kvorum_sim.seeded_bugs.fences import BUGS
 
 KINDS = ("abandoned writes",)
 FINDINGS = {
-    "no fence after a timeout": "was given up, and took effect",
-    "read passes the fence": "after the read of",
-    "fence excludes an awaited write": "was awaited, and is refused",
+    "no fence after a timeout": (0, "was given up, and took effect"),
+    "read passes the fence": (1, "after the read of"),
+    "fence excludes an awaited write": (1, "was awaited, and is refused"),
 }
-"""One bug for each check; `make teeth` tries all."""
+"""One bug for each check, with the seed to try first; `make teeth` tries all."""
 
 
 @pytest.mark.parametrize("algorithm", ["raft", "paxos"])
@@ -33,5 +33,6 @@ def test_writes_arrive_after_their_fence_and_are_excluded(algorithm):
 def test_bug_of_the_fence_is_noticed_by_the_check_that_is_meant(name):
     """Some short history shows the bug, and says what is wrong."""
     (bug,) = (bug for bug in BUGS if bug.name == name)
+    first, finding = FINDINGS[name]
     with bug.seeded():
-        assert any(FINDINGS[name] in examine(seed, KINDS, short=True).reason for seed in range(20))
+        assert any(finding in examine(seed, KINDS, short=True).reason for seed in range(first, first + 20))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import cache
+from itertools import product
 
 import pytest
 
@@ -17,6 +18,8 @@ MIXES = (
     ("frozen cluster",),
     ("slow syncs",),
 )
+SITUATIONS = ((0, MIXES[0]), (2, MIXES[1]), (2, MIXES[0]))
+"""Histories that meet every situation between them. Others are played only if these miss one."""
 FINDINGS = {
     "revoked waiter enters": (1, "but did not hold it"),
     "one permit for two waiters": (1, "but did not hold it"),
@@ -41,7 +44,7 @@ def played(seed: int, kinds: tuple[str, ...]) -> Verdict:
 @with_played
 def test_programs_are_told_the_truth_and_get_what_is_due(kinds: tuple[str, ...]) -> None:
     """The faults take effect and cost no promise; see the verdict for the replay command."""
-    verdict = played(0, kinds)
+    verdict = played(next((seed for seed, mix in SITUATIONS if mix == kinds), 0), kinds)
 
     assert verdict.verdict == "counted", f"{verdict.reason}\nreplay with: {verdict.replay}"
 
@@ -50,7 +53,7 @@ def test_programs_are_told_the_truth_and_get_what_is_due(kinds: tuple[str, ...])
 def test_programs_meet_every_situation_that_their_checks_are_for() -> None:
     """A handful of seeds reaches each of them."""
     verdicts: list[Verdict] = []
-    for seed, kinds in ((seed, kinds) for seed in range(20) for kinds in MIXES[:2]):
+    for seed, kinds in (*SITUATIONS, *product(range(3, 20), MIXES[:2])):
         verdicts.append(played(seed, kinds))
         if not (unreached := missing(totals(verdicts)["probes"], OF_PROGRAMS)):
             break
