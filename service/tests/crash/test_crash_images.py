@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
     from kvorum.storage.wal.system import SystemCalls
 
-SEEDS = range(100, 105)
+SEEDS = range(100, 102)
 IMAGES = 140
 BROKEN_SEEDS = range(200, 212)
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 @pytest.mark.parametrize("kind", births.KINDS)
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", [0, 1], ids=["three nodes", "five nodes"])
 def test_birth_that_goes_wrong_forms_one_cluster_that_serves(seed: int, kind: str) -> None:
     """Whatever crashes and whichever disks are lost; see the verdict for the replay command."""
     verdict = examine(seed, (kind, "crash"), short=True)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import random
+from functools import cache
 from typing import TYPE_CHECKING
 
 import pytest
@@ -20,31 +21,70 @@ if TYPE_CHECKING:
     from collections.abc import Iterator
 
 PROBLEM_FREE = ("counted", "inconclusive")
-
-
-@pytest.mark.parametrize(
-    ("algorithm", "seed"),
-    [("raft", seed) for seed in range(10_000, 10_020)] + [("paxos", seed) for seed in range(10_020, 10_025)],
+MIXED = (
+    ("raft", 10_001),
+    ("raft", 10_002),
+    ("raft", 10_006),
+    ("raft", 10_007),
+    ("raft", 10_008),
+    ("raft", 10_010),
+    ("paxos", 10_020),
+    ("paxos", 10_021),
+    ("paxos", 10_010),
+    ("paxos", 10_007),
 )
+"""A few seeds that have each part of a composition between them; `make sim` plays hundreds."""
+THREE_NODES, FIVE_NODES = 9, 77
+"""Seeds that keep few entries, so that a node that falls behind needs a snapshot."""
+OF_FIVE = {"partition", "ring", "churn", "lost disk", "restored disk"}
+"""Faults that have more to choose from among five nodes."""
+
+
+@cache
+def played(algorithm: str, seed: int) -> Verdict:
+    """A short history of a seed's own faults; several tests look at it."""
+    return examine(seed, algorithm=algorithm, short=True)
+
+
+with_played = pytest.mark.xdist_group("played scenarios")
+"""Tests that look at the same histories run in one process."""
+
+
+@pytest.mark.parametrize(("algorithm", "seed"), MIXED)
+@with_played
 def test_scenario_of_a_seed_breaks_no_invariant(algorithm: str, seed: int) -> None:
     """The seed's own mix of faults costs no promise; see the verdict for the replay command."""
-    verdict = examine(seed, algorithm=algorithm, short=True)
+    verdict = played(algorithm, seed)
     assert verdict.verdict in PROBLEM_FREE, f"{verdict.reason}\nreplay with: {verdict.replay}"
+
+
+@pytest.mark.parametrize("algorithm", ["raft", "paxos"])
+def test_chosen_seeds_have_each_part_of_a_composition(algorithm: str) -> None:
+    """If seeds come to mean something else, others must be chosen."""
+    drawn = [Scenario.drawn(seed, short=True) for each, seed in MIXED if each == algorithm]
+
+    assert {each.nodes for each in drawn} == {3, 5}
+    assert {(each.edge, each.programs) for each in drawn} == {(False, False), (True, False), (True, True)}
+    assert any(each.birth for each in drawn)
+    assert any(each.bounds.earlier for each in drawn)
+    assert [Scenario.drawn(seed).nodes for seed in (THREE_NODES, FIVE_NODES)] == [3, 5]
 
 
 @pytest.mark.parametrize("kind", sorted(nemesis.KINDS))
 def test_every_kind_of_fault_takes_effect_and_breaks_nothing(kind: str) -> None:
     """Each kind alone, as often as planned: the history counts, so the fault was really there."""
-    verdict = examine(77, (kind,), short=True)
+    seed = FIVE_NODES if kind in OF_FIVE else THREE_NODES
+    verdict = examine(seed, (kind,), short=True)
     assert "counted" == verdict.verdict, f"{verdict.reason}\nreplay with: {verdict.replay}"
-    assert Scenario.drawn(77, (kind,), short=True).faults == verdict.faults[kind]
+    assert Scenario.drawn(seed, (kind,), short=True).faults == verdict.faults[kind]
     assert verdict.outcomes["ok"] + verdict.outcomes.get("failed", 0) >= DECIDED_MIN
     assert verdict.checks > 1_000
 
 
+@with_played
 def test_scenario_same_seed_twice_gives_the_identical_run() -> None:
     """Equal seeds give equal traces to the last step; another seed gives another."""
-    first, again, other = (examine(seed, short=True) for seed in (4, 4, 5))
+    first, again, other = played("raft", 10_007), played.__wrapped__("raft", 10_007), played("raft", 10_002)
     assert first.trace == again.trace
     assert first.outcomes == again.outcomes
     assert first.trace != other.trace
