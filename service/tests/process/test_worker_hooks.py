@@ -3,13 +3,13 @@
 import contextlib
 import os
 import signal
-import subprocess
 import sys
 import time
 
 import pytest
 
 import kvorum
+from tests.support.fork_server import spawn
 
 WAIT_S = 90
 WORKER = (
@@ -98,7 +98,7 @@ def app(tmp_path):
 def worker(directory, *options, **variables):
     command = [sys.executable, "-c", WORKER, "shop:app", "-c", "1", *options]
     environment = os.environ | {"KVORUM_URL": f"file:{directory}/data"} | variables
-    with subprocess.Popen(command, cwd=directory, env=environment) as process:
+    with spawn(command, cwd=directory, env=environment) as process:
         try:
             yield process
             process.terminate()

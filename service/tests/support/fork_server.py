@@ -1,5 +1,5 @@
 """
-Starts `python -m kvorum` and `python -c PROGRAM` in milliseconds: a server has imported everything, and forks.
+Starts `python -m kvorum`, `python -c PROGRAM` and scripts in milliseconds: a server has imported everything, and forks.
 
 Imports are most of what a node, a command or a program costs a test. The process is a real one, with its own id,
 directory, environment and streams. Only its parent differs, so the exit code comes by a socket. Each way of calling
@@ -8,13 +8,15 @@ Python, such as that of an earlier release, has a server of its own. A process i
 
 from __future__ import annotations
 
+import ast
 import atexit
+import builtins
 import contextlib
 import gc
 import importlib
-import json
 import os
 import pkgutil
+import re
 import runpy
 import select
 import shlex
@@ -23,6 +25,7 @@ import socket
 import subprocess
 import sys
 import threading
+import warnings
 import weakref
 from functools import cache
 from pathlib import Path
@@ -41,17 +44,27 @@ PACKAGES = (
     "kvorum_client",
 )
 IMPORTED = (
+    "_strptime",
     "aiohttp.web",
+    "cryptography.x509",
     "encodings.idna",
     "importlib.resources.readers",
     "kvorum.observe.http",
     "kvorum.observe.metering",
     "kvorum.storage.rocksdict_engine",
     "kvorum.raft.machine",
+    "kvorum_client._connections.structs",
+    "prometheus_client.core",
+    "pydantic.type_adapter",
     "rich.console",
     "rich.table",
+    "typer._adapters",
+    "typer._click.decorators",
+    "zstandard",
 )
 """Beside the modules of `PACKAGES`: what they import late."""
+AS_THE_COMMAND = "; import runpy; runpy.run_module('kvorum', run_name='__main__')"
+"""The end of a program that changes something, and then is the command."""
 MESSAGE_BYTES = 1 << 18
 READ_AT_START = ("PATH", "PYTHON", "LANG", "LC_", "TZ", "LD_", "SSL_", "TMPDIR", "TERM", "NO_COLOR", "FORCE_COLOR")
 """How the variables begin by which Python or a library sets itself up. Each set of their values has its own server."""
@@ -80,13 +93,13 @@ def run(command, *, input=None, text=True, **options):  # noqa: A002 - as in sub
 def kvorum_with(module, **constants):
     """The command, with other values for constants of one of its modules."""
     change = f"import {module} as module; vars(module).update({constants!r})"
-    return [sys.executable, "-c", f"{change}; import runpy; runpy.run_module('kvorum', run_name='__main__')"]
+    return [sys.executable, "-c", change + AS_THE_COMMAND]
 
 
 def hasty(program=KVORUM):
     """The command of a release, whose only node does not listen for other nodes for seconds at each start."""
     change = "from kvorum.cluster import birth, sole_voter; birth.ALONE_PATIENCE_S = sole_voter.ALONE_PATIENCE_S = 0"
-    return [*program[:-2], "-c", f"{change}; import runpy; runpy.run_module('kvorum', run_name='__main__')"]
+    return [*program[:-2], "-c", change + AS_THE_COMMAND]
 
 
 def for_a_shell():
@@ -103,7 +116,9 @@ def _read_at_start(env):
 
 
 def _interpreter(command):
-    """The words that call Python, if `-m kvorum` or `-c` follows them."""
+    """The words that call Python, if `-m kvorum`, `-c`, a filter of warnings, or a script in its directory follows."""
+    if command[0] == sys.executable and re.fullmatch(r"-W\w+:[^:]*:\w+|\w+\.py", "".join(command[1:2])):
+        return (sys.executable,)
     if command[0] in {sys.executable, "env"}:
         for at, word in enumerate(command):
             if word == "-c" or command[at : at + 2] == KVORUM[1:]:
@@ -129,7 +144,7 @@ class Forked(subprocess.Popen):
         streams = [own if given == -1 else given for own, given in enumerate((pipes[0], pipes[3], pipes[5]))]
         early = _read_at_start(env)
         late = dict(env.items() - early)
-        request = json.dumps([command[len(interpreter) :], late, str(Path(cwd or ".").absolute())]).encode()
+        request = ascii([command[len(interpreter) :], late, str(Path(cwd or ".").absolute())]).encode()
         self._line, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         weakref.finalize(self, self._line.close)  # in a cycle, the socket's own finalizer could come first, and warn
         with theirs, _starting:
@@ -157,9 +172,10 @@ class Forked(subprocess.Popen):
 
 
 def _import_everything():
-    own = [f"kvorum.{each.name}" for each in pkgutil.iter_modules(importlib.import_module("kvorum").__path__)]
+    tops = [importlib.import_module(name) for name in ("kvorum", "kvorum_client")]
+    own = [f"{top.__name__}.{each.name}" for top in tops for each in pkgutil.iter_modules(top.__path__)]
     for name in (*PACKAGES, *IMPORTED):
-        if name.startswith("kvorum.") and not name.startswith(tuple(own)):
+        if name.startswith(("kvorum.", "kvorum_client.")) and not name.startswith(tuple(own)):
             continue  # an editable install would give an earlier release today's package
         with contextlib.suppress(ModuleNotFoundError):  # an earlier release lacks some modules
             package = importlib.import_module(name)
@@ -210,9 +226,11 @@ def _serve():
         os.close(stream)
     signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     signal.signal(signal.SIGINT, signal.default_int_handler)
-    words, environment, directory = json.loads(request)
+    words, environment, directory = ast.literal_eval(request.decode())
     os.environ.update(environment)
     os.chdir(directory)
+    if environment.get("PYTHONUNBUFFERED"):  # a shell has exported it
+        sys.stdout.reconfigure(line_buffering=True)
     return words
 
 
@@ -241,13 +259,18 @@ def _main():
     _import_everything()
     gc.freeze()
     sys.argv = _serve()
-    if sys.argv[0] != "-m":
-        _run_program()
-        return
+    if sys.argv[0].startswith("-W"):
+        sys.warnoptions.append(sys.argv.pop(0).removeprefix("-W"))
+        action, message, category = sys.warnoptions[-1].split(":")
+        warnings.filterwarnings(action, re.escape(message), getattr(builtins, category))
+    is_command = sys.argv[0] == "-m" or (sys.argv[0] == "-c" and sys.argv[1].endswith(AS_THE_COMMAND))
     try:
-        runpy.run_module(sys.argv.pop(1), run_name="__main__")
+        if sys.argv[0] == "-m":
+            runpy.run_module(sys.argv.pop(1), run_name="__main__")
+        else:
+            _run_program()
     except SystemExit as end:
-        codes += [end.code] if isinstance(end.code, int) else []
+        codes += [end.code] if is_command and isinstance(end.code, int) else []
         raise
 
 
