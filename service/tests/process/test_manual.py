@@ -171,8 +171,6 @@ COPIED = {"LEADER": LEADER, "BEFORE": re.compile(r"delete; before: --at-version 
 """The variables that a reader sets from the output before."""
 
 
-@pytest.mark.fresh_interpreter
-@pytest.mark.timeout(900)  # some thirty interpreters start in turn
 def test_tutorial_prints_what_it_shows(reader):
     """Steps 1 to 7, without installing. The node that is killed is the leader, and no process logs a crash."""
     steps = blocks(with_free_ports(LOCAL))
@@ -180,6 +178,8 @@ def test_tutorial_prints_what_it_shows(reader):
     extras = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]["optional-dependencies"]
     assert set(re.search(r"\[(.+)\]", install.text)[1].split(",")) <= set(extras)
     steps.remove(install)
+    (check,) = (step for step in steps if step.text == "kvorum version\n")
+    steps[steps.index(check)] = check._replace(text=f"command {check.text}")  # the installed one, which is not forked
 
     for step in (IN_THE_CLONE, *steps):
         copied = COPIED.get(step.text.partition("=")[0])
