@@ -25,10 +25,11 @@ if TYPE_CHECKING:
 
     from tests.support.harness import Node
 
-ENTRIES = int(os.environ.get("KVORUM_TEST_BEHIND_ENTRIES", "12000"))
+ENTRIES = int(os.environ.get("KVORUM_TEST_BEHIND_ENTRIES", "6000"))
 """How far behind the follower falls."""
 CLIENTS = 6
-VALUE = b"v" * 300
+VALUE = b"v" * 800
+"""So large that a few thousand entries fill a segment beyond what a log retains."""
 WINDOW = 48
 """Writes that one connection has under way while the log is filled."""
 SHORT_LOG = "[wal]\nsegment_bytes = 1048576\nretain_entries = 1000\n"
@@ -38,7 +39,7 @@ def with_short_logs(make_cluster: Callable[..., Cluster]) -> Cluster:
     """A log is cut behind what the store has flushed, so these nodes flush often."""
     cluster = make_cluster(settings=SHORT_LOG)
     for node in cluster.nodes:
-        node.program = kvorum_with("kvorum.consensus.base.applier", FLUSH_BYTES=1 << 19)
+        node.program = kvorum_with("kvorum.app.node", FLUSH_BYTES=1 << 19)
     return cluster
 
 
@@ -68,7 +69,7 @@ async def test_follower_far_behind_catches_up_by_snapshot_while_writes_go_on(
     follower.kill()
 
     await fill(leader, ENTRIES)
-    await eventually(lambda: leader.metrics()["kvorum_wal_first_index"] > last_before, "the log is cut")
+    await eventually(lambda: leader.metrics()["kvorum_wal_first_index"] > last_before, "the log is cut", pause=0.5)
 
     async def caught_up() -> bool:
         figures = await asyncio.to_thread(follower.metrics)
@@ -78,7 +79,7 @@ async def test_follower_far_behind_catches_up_by_snapshot_while_writes_go_on(
 
     async with Writers([leader], 4, b"meanwhile") as writers:
         follower.start()
-        await eventually(caught_up, "the follower is level with the leader")
+        await eventually(caught_up, "the follower is level with the leader", pause=0.5)
     assert writers.outcomes.acknowledged
     assert not writers.outcomes.refused | writers.outcomes.unknown
     figures = await asyncio.to_thread(follower.metrics)
@@ -104,13 +105,13 @@ async def test_wiped_logs_are_not_needed_to_restart_the_whole_cluster(make_clust
     cluster = with_short_logs(make_cluster)
     leader = await cluster.serve()
     first = leader.metrics()["kvorum_raft_last_index"]
-    await fill(leader, 6000)
+    await fill(leader, 3000)
 
     async def cut() -> bool:
         figures = [await asyncio.to_thread(node.metrics) for node in cluster.nodes]
         return all(one["kvorum_wal_first_index"] > first for one in figures)
 
-    await eventually(cut, "every node has cut its log")
+    await eventually(cut, "every node has cut its log", pause=0.5)
     async with Writers(cluster.nodes) as writers:
         await writers.acknowledged(200)
         cluster.kill()
