@@ -22,7 +22,7 @@ import kvorum as library
 from kvorum.testing import Certificates, LocalCluster, Process
 from kvorum.testing.process import wait_for
 from tests.support.fork_server import KVORUM, kvorum_with, run
-from tests.support.harness import kvorum
+from tests.support.harness import SMALL_SEGMENTS, kvorum
 from tests.support.object_store import BUCKET, SECRET, Weed
 from tests.support.tunnel import tunnel
 
@@ -53,7 +53,7 @@ def weed(tmp_path_factory):
 @pytest.fixture(scope="module")
 def filled(tmp_path_factory):
     """Three nodes with `VALUES`, an overwritten and a deleted key, and one that will expire."""
-    with LocalCluster(tmp_path_factory.mktemp("filled")) as cluster:
+    with LocalCluster(tmp_path_factory.mktemp("filled"), settings=SMALL_SEGMENTS) as cluster:
         cluster.start()
         cluster.leader()
         with library.connect(cluster.url + "?values=bytes") as db:
@@ -115,7 +115,7 @@ def test_encrypted_backup_in_a_bucket_is_shown_proven_and_restored(weed, cluster
 
     assert done("snapshot", "prove", prefix, "--identity", key, "--scratch", tmp_path)["sha256"] == saved["sha256"]
     assert list(tmp_path.iterdir()) == [key]
-    with LocalCluster(tmp_path / "new", size=1) as new:
+    with LocalCluster(tmp_path / "new", size=1, settings=SMALL_SEGMENTS) as new:
         assert done("snapshot", "restore", prefix, "--identity", key, *new.nodes[0].arguments[:6])["rows"] > len(VALUES)
         new.start()
         assert new.leader().status()["last_backup"] is None

@@ -5,20 +5,24 @@ from __future__ import annotations
 import json
 import shutil
 import socket
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import pytest
 
 from kvorum.cli.commands import app
 from kvorum.testing import LocalCluster, LocalNode, find_free_ports
-from tests.support.harness import kvorum
-from tests.support.waiting import until
+from tests.support import waiting
+from tests.support.harness import SMALL_SEGMENTS, kvorum
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
     from pathlib import Path
 
 pytestmark = pytest.mark.process
+
+until = partial(waiting.until, pause=1.0)
+"""Most looks here start a command."""
 
 
 def done(*arguments: str) -> Any:
@@ -51,11 +55,11 @@ def rows(endpoints: str) -> str:
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[LocalCluster]:
     """Three nodes with a leader and some rows."""
-    with LocalCluster(tmp_path / "cluster") as made:
+    with LocalCluster(tmp_path / "cluster", settings=SMALL_SEGMENTS) as made:
         made.start()
         made.leader()
         endpoints = ",".join(made.endpoints)
-        for number in range(10):
+        for number in range(3):
             assert kvorum("set", "-e", endpoints, f"kept/{number}", f"value {number}").returncode == 0
         yield made
 
@@ -170,7 +174,7 @@ def test_operator_saves_a_snapshot_and_restores_it_into_a_new_cluster(cluster: L
     assert "cut short" in kvorum("snapshot", "status", str(damaged)).stderr
     cluster.stop()
 
-    with LocalCluster(tmp_path / "restored") as restored:
+    with LocalCluster(tmp_path / "restored", settings=SMALL_SEGMENTS) as restored:
         first, *others = restored.nodes
         flags = ["-c", str(restored.config), "-n", "0", "-d", str(first.data_directory)]
         assert "not a whole snapshot" in kvorum("snapshot", "restore", str(damaged), *flags).stderr
@@ -211,7 +215,7 @@ def test_operator_who_restores_on_every_node_is_told_that_these_are_several_clus
     assert f"node 1 at {cluster.endpoints[1]} serves another cluster" in capsys.readouterr().err
     done(*beside, "--force")
     cluster.stop()
-    with LocalCluster(tmp_path / "restored") as restored:
+    with LocalCluster(tmp_path / "restored", settings=SMALL_SEGMENTS) as restored:
         for node in restored.nodes:
             flags = ["-c", str(restored.config), "-n", str(node.node_id), "-d", str(node.data_directory)]
             done("snapshot", "restore", str(file), *flags)
