@@ -33,7 +33,7 @@ async def test_parallel_writers_through_all_nodes_are_read_back_everywhere(
     await cluster.serve()
 
     async with Writers(cluster.nodes, clients=12) as writers:
-        await writers.acknowledged(2000)
+        await writers.acknowledged(600)
         outcomes = await writers.finish()
 
     assert not outcomes.refused

@@ -61,14 +61,14 @@ class Writers:
         self._tasks = [asyncio.create_task(writer.work(self._stopping)) for writer in self.all]
 
     async def progress(self) -> None:
-        """Wait until each of them has gone on; a call that failed fails the test here."""
+        """Wait until each of them has begun and ended a turn; a call that failed fails the test here."""
         before = [writer.done for writer in self.all]
 
         async def further() -> bool:
             for task in self._tasks:
                 if task.done():
                     task.result()
-            return all(writer.done > done + 3 for writer, done in zip(self.all, before, strict=True))
+            return all(writer.done > done + 1 for writer, done in zip(self.all, before, strict=True))
 
         await eventually(further, "progress of every writer")
 

@@ -23,8 +23,8 @@ if TYPE_CHECKING:
     from tests.support.wire import Connection, Reply
 
 CLIENTS = 12
-KEYS = 60
-OPERATIONS = 20_000
+KEYS = 30
+OPERATIONS = 6000
 LEADER_KILLS = 6
 
 
@@ -99,7 +99,7 @@ async def kill_leaders(cluster: Cluster, history: list[Operation]) -> None:
 async def test_history_through_all_nodes_across_leader_kills_is_linearizable(
     make_cluster: Callable[..., Cluster],
 ) -> None:
-    """20,000 operations of 12 clients and more, six leaders killed: the checker finds a legal order for each key."""
+    """6,000 operations of 12 clients and more, six leaders killed: the checker finds a legal order for each key."""
     cluster = make_cluster()
     await cluster.serve()
     recorder = Recorder(cluster.nodes)

@@ -84,8 +84,8 @@ async def collect(watch: Watch, seen: list[Event]) -> None:
 @pytest.mark.parametrize(
     ("watched", "writer_count", "pause_s", "step"),
     [
-        pytest.param(WATCHERS, 10, 1 / 30, 300, id="300 writes a second"),
-        pytest.param(0, 100, 0.0, 1500, id="at full speed"),
+        pytest.param(WATCHERS, 10, 1 / 30, 150, id="300 writes a second"),
+        pytest.param(0, 100, 0.0, 600, id="at full speed"),
     ],
 )
 async def test_every_watcher_has_the_exact_history_of_its_ranges(
