@@ -238,7 +238,7 @@ def _tests(work: Work) -> Catch | None:
             status = pytest.main([*options, f"service/tests/{work.what}"], plugins=[listener])
     finally:
         os.chdir(before)
-    if not status:
+    if status in {pytest.ExitCode.OK, pytest.ExitCode.NO_TESTS_COLLECTED}:
         return None
     found = Work("tests", work.what)
     text = without_places(f"{listener.failed}: {listener.text}")[:TEXT_MAX]
