@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo tour tour-delete quick test conditions frameworks django languages oldest limits coverage e2e e2e-kind check fix bench programs failover sick fleet false-alarms queue queue-soak tasks tasks-soak moments archive strategies calls steady endurance restart sim crash teeth abuse lock docs metrics-docs aiorocksdb raftos clean
+.PHONY: help install demo tour tour-delete quick test test-rest test-all release-check conditions frameworks django languages install-oldest oldest oldest-frameworks limits coverage e2e e2e-kind check fix bench programs failover sick fleet false-alarms queue queue-soak tasks tasks-soak moments archive strategies calls steady endurance restart sim crash teeth teeth-sample abuse lock docs metrics-docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -21,7 +21,7 @@ PYTHON ?= $(shell command -v python3.11 || command -v python3)
 NEED_C = command -v cc >/dev/null || { echo "this compiles its load generator: install a C compiler (Debian: apt install gcc libc6-dev)" >&2; exit 1; }
 
 help: ## list these commands
-	@grep -E '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):.*## /  make \1\t/' | expand -t 18
+	@grep -E '^[a-z0-9-]+:.*## ' $(MAKEFILE_LIST) | sed -E 's/^([a-z0-9-]+):.*## /  make \1\t/' | expand -t 26
 
 install: $(READY) ## install everything into .venv
 
@@ -42,8 +42,23 @@ quick: $(READY) ## run the unit tests, the protocol transcripts and the tests of
 # Processes of pytest. auto follows the usable cores and memory: service/tests/support/scheduling.py.
 WORKERS ?= auto
 
-test: $(READY) ## run all tests
-	@$(BIN)/pytest --numprocesses=$(WORKERS) --dist=loadgroup $(TESTS)
+PYTEST = $(BIN)/pytest --numprocesses=$(WORKERS) --dist=loadgroup
+
+# service/tests/support/suites.py says which tests are short.
+test: $(READY) ## run the short tests, which cover every layer
+	@$(PYTEST) --suite=short $(TESTS)
+
+test-rest: $(READY) ## run the tests that make test leaves out
+	@$(PYTEST) --suite=long $(TESTS)
+
+test-all: $(READY) ## run all tests
+	@$(PYTEST) $(TESTS)
+
+release-check: ## run CI, and then the checks that are too long for CI
+	@.ci/run
+	@$(MAKE) --no-print-directory oldest-frameworks sim crash teeth abuse
+	@$(MAKE) --no-print-directory sim ALGORITHM=paxos
+	@source .ci/tools && .ci/e2e
 
 # RUN is all, user, shell, container, or conditions with commas between them. CORE is the core for one-core.
 RUN ?= all
@@ -89,16 +104,20 @@ languages: $(READY) ## test the examples in Go and Node.js; needs Go 1.26, Node.
 OLDEST := build/oldest
 OLDEST_LOCK := .ci/requirements-oldest.lock
 OLDEST_PYTHON ?= $(shell /usr/bin/python3.11 -c 'import ensurepip' 2>/dev/null && echo /usr/bin/python3.11 || echo $(PYTHON))
-OLDEST_CLUSTERS := $(patsubst %,service/tests/process/test_%.py,tls rights backups failover old_data_directory)
 OLDEST_BACKENDS := $(patsubst %,client/frameworks/tests/test_%.py,backends_surface django_suites django_5_tasks key_value_backend langgraph_backend limits_backend)
 # The back ends run on file: only. The other four need a newer LangGraph, or FastAPI.
 OLDEST_BACKENDS += -p no:randomly -k 'not (cluster or delta_channel or lost_its_lock or 50_mb or fastapi)'
 # Two tests expect the words of a new library: a refusal of PyJWT, and typer's notation in the manual.
-OLDEST_QUICK := $(QUICK) -k 'not (refusal_may_quote_characters or reference_of_commands)'
+OLDEST_TESTS := -k 'not (refusal_may_quote_characters or reference_of_commands)'
 
-oldest: ## run the quick tests, real clusters and the back ends with each library at its lower bound
+install-oldest:
+	@PIP_COMPILE=false $(MAKE) --no-print-directory install VENV=$(OLDEST) LOCK=$(OLDEST_LOCK) PYTHON=$(OLDEST_PYTHON)
+
+oldest: install-oldest ## run the tests of make test with each library at its lower bound
+	@$(OLDEST)/bin/pytest --numprocesses=$(WORKERS) --dist=loadgroup --suite=short $(OLDEST_TESTS) $(TESTS)
+
+oldest-frameworks: ## test the back ends with each library at its lower bound
 	@$(MAKE) --no-print-directory frameworks FRAMEWORKS=$(OLDEST) FRAMEWORKS_LOCK=$(OLDEST_LOCK) FRAMEWORKS_TESTS="$(OLDEST_BACKENDS)" PYTHON=$(OLDEST_PYTHON)
-	@$(OLDEST)/bin/pytest --numprocesses=3 --dist=loadfile $(OLDEST_CLUSTERS) $(OLDEST_QUICK) $(TESTS)
 
 limits: $(FRAMEWORKS)/limits/.ready ## run the strategy tests of limits on kvorum; they depend on timing
 	@cd $(<D) && PYTHONPATH=.:$(CURDIR)/client/frameworks ../bin/pytest -c /dev/null --rootdir=. --noconftest -p limits_suite -o asyncio_mode=auto -o asyncio_default_fixture_loop_scope=function tests/test_strategy.py tests/aio/test_strategy.py $(TESTS)
@@ -111,7 +130,7 @@ $(FRAMEWORKS)/limits/.ready: $(FRAMEWORKS)/django/.ready
 
 coverage: $(READY) ## run all tests, more slowly, and say how much of the code they reach
 	@$(BIN)/coverage erase
-	@COVERAGE_PROCESS_START=$(CURDIR)/pyproject.toml $(MAKE) --no-print-directory test
+	@COVERAGE_PROCESS_START=$(CURDIR)/pyproject.toml $(MAKE) --no-print-directory test-all
 	@$(BIN)/coverage combine --quiet
 	@echo "coverage, lines and branches: $$($(BIN)/coverage report --format=total)%"
 
@@ -208,6 +227,9 @@ TEETH ?=
 teeth: $(READY) ## put known bugs into kvorum, one at a time, and check that the tests notice them
 	@mkdir -p build
 	@PYTHONPATH=service:client $(BIN)/python -m kvorum_sim.seeded_bugs.campaign $(if $(TEETH_JSON),--json $(TEETH_JSON)) $(if $(TEETH_PAGE),--page $(TEETH_PAGE)) $(TEETH)
+
+teeth-sample: $(READY) ## the same for 40 random bugs, with only the tests of make test; TEETH=--help
+	@PYTHONPATH=service:client $(BIN)/python -m kvorum_sim.seeded_bugs.sample $(TEETH)
 
 # How many logs to crash, to flip bits in, and to let calls fail for; how often to kill a store; a file for the report.
 CRASH_SEEDS ?= 20

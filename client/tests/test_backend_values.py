@@ -46,6 +46,7 @@ async def test_small_values_that_exceed_a_commit_together_arrive_in_one(values):
     assert await values.get_many([*written]) == [*written.values()]
 
 
+@pytest.mark.slow
 async def test_readers_never_see_a_mix_of_writers(values):
     """Nor do writers that overlap leave chunks behind."""
 

@@ -230,6 +230,7 @@ async def test_slow_handshake_outlasts_its_callers(nodes):
         assert len(dials) <= 2  # a question about the node may open a second connection
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("strategy", ["leader", "round_robin"])
 async def test_calls_through_a_tunnel_never_wait_for_the_members_names(nodes, strategy):
     """The names drop packets, and the node refuses a call now and then."""

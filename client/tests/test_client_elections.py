@@ -116,6 +116,7 @@ async def test_writer_leaves_a_frozen_leader_with_the_election(cluster, election
     assert [node.count("setKey") for node in cluster.nodes] == [2, 1, 0]
 
 
+@pytest.mark.slow
 async def test_long_outage_slows_the_questions_down(cluster):
     """After the first seconds, a follower is asked about once a second."""
     async with cluster.client(timeout_s=30, attempt_timeout_s=30) as client:

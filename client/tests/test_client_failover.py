@@ -123,6 +123,7 @@ async def test_set_only_configured_node_lost_goes_to_the_members_it_had_named(no
     assert sum(node.count("setKey") for node in nodes[1:]) == 1
 
 
+@pytest.mark.slow
 async def test_client_follows_members_that_are_replaced_one_after_the_other(nodes, make_node, status_of):
     """Far more often than there are endpoints that a client remembers."""
     members = [*nodes]
@@ -377,6 +378,7 @@ async def test_request_above_what_nodes_take_is_not_sent(nodes, client):
     assert client._caller.nodes.leader is not None
 
 
+@pytest.mark.slow
 async def test_write_that_a_node_did_not_take_to_its_end_was_certainly_not_done(nodes):
     """A node that is configured to take less hangs up in the middle."""
     for node in nodes:
@@ -441,6 +443,7 @@ async def test_get_reply_without_a_code_but_with_an_error_is_a_failure(nodes, cl
         await client.get(b"k", timeout_s=1.0)
 
 
+@pytest.mark.slow
 async def test_client_pipelines_many_calls_over_few_connections(nodes):
     """Many calls at once share a bounded number of connections, and every reply reaches its call."""
     nodes[0].on("get", lambda request: {"value": request.key * 2, "found": True})
@@ -521,6 +524,7 @@ async def test_client_peer_that_is_no_kvorum_node_is_named():
     await server.wait_closed()
 
 
+@pytest.mark.slow
 async def test_client_close_fails_what_is_in_flight_and_leaves_no_task(nodes):
     """Closing ends calls at once: reads as failed, writes as unknown; afterwards nothing of the client runs."""
 

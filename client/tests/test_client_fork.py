@@ -63,6 +63,7 @@ asyncio.run(main())
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("loop", ["new loop", "same loop"])
 async def test_client_in_a_child_process_refuses_every_call_and_leaves_the_parent_alone(nodes, loop):
     """Also what was begun before the fork; closing it there takes no connection from the parent."""

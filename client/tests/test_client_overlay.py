@@ -41,6 +41,7 @@ def read_all(store, own, begin, end, *, limit, reverse, page_pairs):
     return read, requests
 
 
+@pytest.mark.slow
 @settings(suppress_health_check=[HealthCheck.too_slow])
 @given(STORES, WRITES, BOUNDS, BOUNDS, st.none() | st.integers(0, 8), st.booleans(), st.integers(1, 5))
 def test_range_read_any_writes_gives_what_the_merged_store_holds(store, own, begin, end, limit, reverse, page_pairs):
@@ -70,6 +71,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.slow
 @given(STORES, STEPS, BOUNDS, BOUNDS, st.none() | st.integers(0, 8), st.booleans(), st.integers(1, 5))
 def test_reads_show_any_steps_as_if_they_were_done(store, steps, begin, end, limit, reverse, page_pairs):
     """Sets, deletes, atomic operations and clears, in any order, on keys that the server has or not."""
@@ -103,6 +105,7 @@ def test_reads_show_any_steps_as_if_they_were_done(store, steps, begin, end, lim
     assert read.pairs == expected[:limit]
 
 
+@pytest.mark.slow
 @given(STORES, WRITES, BOUNDS, BOUNDS, st.none() | st.integers(0, 8), st.booleans(), STORES)
 def test_range_read_span_decides_the_result(store, own, begin, end, limit, reverse, other):
     """Changing the store outside the part read changes nothing, and the part ends at the last pair of a full limit."""
@@ -119,6 +122,7 @@ def test_range_read_span_decides_the_result(store, own, begin, end, limit, rever
         assert (begin, end) == (read.read_begin, read.read_end)
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.tuples(st.sampled_from(["default", "other"]), KEYS)),
     st.lists(st.tuples(st.sampled_from(["default", "other"]), BOUNDS, BOUNDS)),
@@ -179,6 +183,7 @@ def test_stamp_buffer_shorter_than_a_stamp_is_refused_before_sending():
         must_be_stampable(bytes(9))
 
 
+@pytest.mark.slow
 def test_a_write_costs_no_more_after_thousands_of_others():
     """Else a transaction beyond the limits would take minutes to be refused. Comparisons and memory stand for time."""
     compared = []

@@ -52,6 +52,7 @@ def general(name, data):
     return reply
 
 
+@pytest.mark.slow
 @SEEDED
 @given(st.sampled_from(SERVICE.thrift_services), st.data())
 def test_reply_is_taken_as_thriftpy2_reads_it_and_a_damaged_one_never_otherwise(name, data):
@@ -76,6 +77,7 @@ def test_reply_is_taken_as_thriftpy2_reads_it_and_a_damaged_one_never_otherwise(
                 assert taken == general(name, changed) or "nan" in repr(taken)
 
 
+@pytest.mark.slow
 @SEEDED
 @given(KEYS, st.binary(max_size=3))
 def test_keys_are_packed_and_unpacked_as_element_by_element(key, damage):
@@ -98,6 +100,7 @@ def test_keys_are_packed_and_unpacked_as_element_by_element(key, damage):
             assert repr(tuples.unpack(data)) == repr(tuple(items))
 
 
+@pytest.mark.slow
 @SEEDED
 @given(KEYS, st.lists(KEYS.filter(bool), max_size=3))
 def test_page_is_decoded_as_pair_by_pair(start, rests):
@@ -111,6 +114,7 @@ def test_page_is_decoded_as_pair_by_pair(start, rests):
         next(page)
 
 
+@pytest.mark.slow
 @SEEDED
 @given(st.recursive(st.text(max_size=3) | st.floats() | st.booleans(), containers, max_leaves=4))
 def test_json_has_the_text_of_the_standard_library(value):
@@ -161,6 +165,7 @@ def until_error(pairs):
     return repr(found)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("start", [(), ("user", 7)])
 def test_long_page_is_decoded_as_pair_by_pair(start):
     """Among the pairs are bad keys, counters, and values that are JSON only together with their neighbours."""

@@ -220,6 +220,7 @@ async def test_commit_waits_for_reads_under_way_and_depends_on_them(client, stor
 # --- many at once ---
 
 
+@pytest.mark.slow
 async def test_run_fifty_tasks_with_one_counter_all_succeed(client, store):
     """They take turns by age, so hardly any attempt is in vain and nobody gives up."""
     attempts = 0
@@ -240,6 +241,7 @@ async def test_run_fifty_tasks_with_one_counter_all_succeed(client, store):
     assert not client._contention.queues
 
 
+@pytest.mark.slow
 async def test_run_conflicts_with_others_go_on_until_the_time_is_over(client, store, nodes):
     """More than a few dozen conflicts are no reason to give up, the time is; and nobody spins."""
     conflict = {"success": False, "error": "conflict", "error_code": "CONFLICT"}

@@ -30,6 +30,7 @@ LACKS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("system", LACKS)
 async def test_client_works_without_the_names_that_a_system_lacks(nodes, system):
     """It is imported, connects, shows its token and writes."""

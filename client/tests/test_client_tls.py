@@ -43,6 +43,7 @@ async def reason(tls: Tls, shown: trustme.LeafCert | None, host: str = "localhos
     return str(found.value)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("idle_time")
 async def test_each_reason_has_its_sentence(tmp_path: Path) -> None:
     """No TLS there, another name, another CA, too old, a missing file; no plain connection is tried."""

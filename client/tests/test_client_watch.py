@@ -82,6 +82,7 @@ async def take(events, count: int) -> list[tuple[int, bytes]]:
     return [(event.version, event.key) for event in found]
 
 
+@pytest.mark.slow
 async def test_watch_goes_on_at_another_node_without_gap_or_repetition(nodes, changes, everybody) -> None:
     """Refusals, broken connections and dead nodes in between."""
     changes.write(b"before")
@@ -186,6 +187,7 @@ async def test_timeouts_share_one_request_and_lose_nothing(nodes, changes, timeo
         assert await watched.next(60) == kvorum.Change("k", "v")
 
 
+@pytest.mark.slow
 async def test_timeouts_in_an_outage_keep_the_pauses_between_attempts(nodes, changes) -> None:
     """A watch that is dropped meanwhile stops trying."""
     async with kvorum.connect_async(f"kvorum://{nodes[0].endpoint}?values=str&timeout=1") as db:

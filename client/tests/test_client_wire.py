@@ -29,6 +29,7 @@ def range_reply(pairs: list[tuple[bytes, bytes]]) -> bytes:
     return encode("getRange", kvorum_idl.TransactionalKV.getRange_result(success=reply))
 
 
+@pytest.mark.slow
 @given(
     st.lists(st.lists(st.tuples(st.binary(max_size=9), st.binary(max_size=300)), max_size=6), min_size=1, max_size=4),
     st.lists(st.integers(1, 40), min_size=1, max_size=8),

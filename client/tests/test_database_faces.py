@@ -56,6 +56,7 @@ def test_kvorum_is_the_way_in() -> None:
         kvorum.Conect  # noqa: B018
 
 
+@pytest.mark.slow
 def test_import_brings_little() -> None:
     """Thrift and what it needs take longer than the rest, so they wait until somebody connects."""
     program = "import sys, kvorum; kvorum.connect; print(*{'thriftpy2', 'ply', 'urllib.request'} & {*sys.modules})"

@@ -9,6 +9,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 import kvorum
 import kvorum_client
 from kvorum_client import _toolkit, database, errors, recipes, toolkit
@@ -52,6 +54,7 @@ def nodes_of(*, users):
     return [(path, node) for path in paths for node in ast.walk(ast.parse(path.read_text(encoding="utf-8")))]
 
 
+@pytest.mark.slow
 def test_recipes_and_back_ends_import_only_public_names_and_one_private_module():
     """Beside the names of their own package; tasks build on both others."""
     public = {module.__name__: module.__all__ for module in (kvorum_client, database, recipes, toolkit, _toolkit)}
@@ -68,6 +71,7 @@ def test_recipes_and_back_ends_import_only_public_names_and_one_private_module()
     assert not ours - {f"{module}.{name}" for module, names in public.items() for name in names}
 
 
+@pytest.mark.slow
 def test_recipes_and_back_ends_use_no_private_attribute_of_the_client():
     """Attributes are known by their names alone, so those of a recipe that the client has too are listed."""
     of_recipes = {"cache._connection", "queue._queue", "self._queue._work", "self._backend._result", "super()._task"}

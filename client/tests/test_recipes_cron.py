@@ -21,6 +21,7 @@ LINES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("name", "days"),
     [

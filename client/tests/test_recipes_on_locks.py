@@ -64,6 +64,7 @@ async def test_a_permit_whose_lease_has_ended_comes_back_and_writes_nothing(kvor
     await alive.release()
 
 
+@pytest.mark.slow
 def test_threads_share_a_semaphore(kvorum_db):
     """Two are inside together, and never three."""
     semaphore, inside = kvorum.Semaphore(kvorum_db, "pool", 2), []

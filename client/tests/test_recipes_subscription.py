@@ -149,6 +149,7 @@ async def test_the_position_moves_while_nothing_changes(kvorum_async_db, monkeyp
     assert await db.client.list_leases() == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", ["increments", "bytes"])
 def test_a_batch_beyond_a_limit_is_split(kvorum_db, limit):
     """Each part commits its own position, also in the middle of one commit's changes."""

@@ -41,6 +41,7 @@ def theirs(item: Element) -> Any:
     return tuple(map(theirs, item)) if isinstance(item, tuple) else item
 
 
+@pytest.mark.slow
 @given(TUPLES)
 def test_tuple_has_the_bytes_of_foundationdb_and_comes_back(items: tuple[Element, ...]) -> None:
     """For everything that a tuple can hold."""
@@ -58,6 +59,7 @@ def test_largest_integer_of_eight_bytes_follows_the_specification(number: int, p
     assert unpack(judge.pack((number,))) == judge.unpack(pack((number,))) == (number,)
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(-(1 << 70), 1 << 70)), st.lists(st.text()))
 def test_packed_tuples_sort_as_what_they_hold(numbers: list[int], texts: list[str]) -> None:
     """So a range of keys is a range of numbers, or of names."""

@@ -222,6 +222,7 @@ def test_links_between_two_started_nodes_come_up_with_greetings(world: World) ->
     world.run(story())
 
 
+@pytest.mark.slow
 def test_frames_of_all_sizes_arrive_in_order_and_intact(world: World) -> None:
     """Payloads from nothing to several mebibytes arrive whole, in order, with kind and sender."""
 
@@ -332,6 +333,7 @@ def test_urgent_frame_passes_waiting_bulk_and_bulk_keeps_its_order(world: World)
     world.run(story())
 
 
+@pytest.mark.slow
 def test_peer_that_falls_behind_the_bound_loses_its_link_and_gets_a_new_one(world: World) -> None:
     """Frames beyond the bound are refused, the link breaks once, from the loop, and comes back."""
 
@@ -464,6 +466,7 @@ async def take(items: AsyncIterator[bytes], into: list[bytes] | None = None) -> 
     return taken
 
 
+@pytest.mark.slow
 def test_stream_of_many_items_arrives_whole_and_in_order_beside_frames(world: World) -> None:
     """Items from empty to larger than every buffer come as they were made; frames pass meanwhile."""
 
@@ -563,6 +566,7 @@ def test_stream_of_a_node_that_stops_ends_with_an_error_there(world: World) -> N
     world.run(story())
 
 
+@pytest.mark.slow
 def test_more_streams_than_a_node_serves_at_once_are_refused_until_one_ends(world: World) -> None:
     """A fifth stream is refused by name; a place that becomes free is given away again."""
 

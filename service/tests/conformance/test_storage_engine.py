@@ -16,7 +16,7 @@ from kvorum.core.engines import ENGINES
 from kvorum.core.errors import LocalError
 from kvorum.storage.engines import open_engine
 from kvorum_sim.memory_engine import MemoryEngine
-from tests.support.tools import MODULES, require
+from tests.support.tools import as_params
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -25,10 +25,8 @@ if TYPE_CHECKING:
     from kvorum.core.ports import StorageEngine
 
 
-@pytest.fixture(params=[*ENGINES, "memory"])
+@pytest.fixture(params=[*as_params(ENGINES), "memory"])
 def engine(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[StorageEngine]:
-    if request.param in MODULES:
-        require(request.param)
     opened = MemoryEngine() if request.param == "memory" else open_engine(request.param, tmp_path / "state")
     yield opened
     opened.close()

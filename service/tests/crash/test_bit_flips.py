@@ -47,6 +47,7 @@ def test_bit_flipped_in_the_last_group_of_a_log_is_refused(seed: int) -> None:
     assert report.outcomes["refused"] > 300
 
 
+@pytest.mark.essential
 @pytest.mark.slow
 def test_bit_flipped_below_an_open_log_is_never_read_as_data() -> None:
     """A read returns what was appended, or stops the node."""
@@ -56,6 +57,7 @@ def test_bit_flipped_below_an_open_log_is_never_read_as_data() -> None:
     assert report.outcomes["refused"] > 1000
 
 
+@pytest.mark.essential
 @pytest.mark.slow
 def test_bit_flipped_anywhere_in_a_snapshot_is_refused() -> None:
     """Every bit of a small snapshot, and every place at which it may be cut short."""
@@ -85,6 +87,7 @@ def must_refuse_or_mean_the_same(file: Path, read: Callable[[], object]) -> None
     assert refused > 6 * len(data)
 
 
+@pytest.mark.essential
 @pytest.mark.slow
 def test_bit_flipped_in_the_identity_is_refused(tmp_path: Path) -> None:
     """Incarnation, cluster id and marks never come back as others."""
@@ -93,6 +96,7 @@ def test_bit_flipped_in_the_identity_is_refused(tmp_path: Path) -> None:
     must_refuse_or_mean_the_same(tmp_path / "kvorum.json", lambda: data_directory._read_identity(tmp_path))
 
 
+@pytest.mark.essential
 @pytest.mark.slow
 def test_bit_flipped_in_the_pointer_to_the_store_is_refused(tmp_path: Path) -> None:
     """Neither another directory nor another snapshot is ever taken for the store."""

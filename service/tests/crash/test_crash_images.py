@@ -28,6 +28,7 @@ IMAGES = 140
 BROKEN_SEEDS = range(200, 212)
 
 
+@pytest.mark.essential(cases=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", SEEDS)
 def test_crash_images_of_a_seed_give_back_what_was_durable(seed: int) -> None:

@@ -15,6 +15,7 @@ SEED = 5
 STEP = 6
 
 
+@pytest.mark.essential(cases=1)
 @pytest.mark.slow
 @pytest.mark.parametrize("kind", KINDS)
 def test_failed_call_loses_nothing_that_was_reported_durable(kind: str) -> None:

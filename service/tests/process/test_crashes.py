@@ -25,6 +25,7 @@ async def check_outcomes(cluster: Cluster, outcomes: Outcomes) -> None:
             assert (await connection.call(get(key))).value is None, f"{key!r} was refused for certain, yet is there"
 
 
+@pytest.mark.essential
 async def test_leader_killed_under_load_loses_no_acknowledged_write(make_cluster: Callable[..., Cluster]) -> None:
     """Writers go on after the failover, and the old leader comes back with the same state as the others."""
     cluster = make_cluster()
@@ -66,6 +67,7 @@ async def test_follower_killed_under_load_disturbs_nobody(make_cluster: Callable
     await check_outcomes(cluster, outcomes)
 
 
+@pytest.mark.essential
 async def test_all_three_killed_at_once_lose_no_acknowledged_write(make_cluster: Callable[..., Cluster]) -> None:
     """Twice in a row all nodes die under load; each time everything acknowledged is there again on every node."""
     cluster = make_cluster()

@@ -7,6 +7,7 @@ from tests.support.harness import says, write
 from tests.support.wire import get
 
 
+@pytest.mark.essential(cases=1)
 @pytest.mark.parametrize(("algorithm", "tls"), [("raft", True), ("paxos", False)])
 async def test_killed_leader_is_replaced_although_the_timeout_is_ten_minutes(make_cluster, tmp_path, algorithm, tls):
     """The followers see its connections close; what it had acknowledged is still there."""

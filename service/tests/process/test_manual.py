@@ -141,6 +141,7 @@ def from_a_stopped_node(name):
     return Block(INDENTED, commands)
 
 
+@pytest.mark.essential
 def test_readme_and_the_pages_for_operators_work(reader):
     """In this order. The README's programs also run on a directory and on three nodes, whichever they name."""
     steps = [

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import TYPE_CHECKING
 
+import pytest
+
 from tests.process.metrics_page import PAGE, documented, exported
 from tests.support.waiting import eventually
 
@@ -16,6 +18,7 @@ if TYPE_CHECKING:
 FAILURES = ("kvorum_raft_heartbeat_send_failures_total", "kvorum_peer_dial_failures_total")
 
 
+@pytest.mark.essential
 async def test_metrics_page_and_running_nodes_agree(make_cluster: Callable[..., Cluster]) -> None:
     """Every metric of a cluster stands on the page with its type and labels, and nothing else does."""
     cluster = make_cluster()

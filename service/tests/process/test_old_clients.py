@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+import pytest
+
 from tests.process.old_client import OldClient, commit, get_range, keys, snapshot_get_range
 from tests.support.wire import get_read_version
 
@@ -13,6 +15,7 @@ if TYPE_CHECKING:
     from tests.support.harness import Cluster
 
 
+@pytest.mark.essential
 async def test_old_client_reads_every_reply_to_versionstamped_commits_and_cut_ranges(
     make_cluster: Callable[..., Cluster],
 ) -> None:

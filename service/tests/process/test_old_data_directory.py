@@ -57,6 +57,7 @@ async def _assert_snapshots_are_as_they_were(node: Node) -> None:
                 assert (reply.error, found) == (None, wanted), (moment, key, reply)
 
 
+@pytest.mark.essential
 async def test_directory_of_the_first_release_opens_and_goes_on(node: Node) -> None:
     """Both read versions show what they showed, families too; new writes follow, also after a SIGKILL."""
     await _ready(node)

@@ -166,11 +166,13 @@ def closed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Closed]:
         cluster.end()
 
 
+@pytest.mark.essential
 def test_every_method_has_a_row() -> None:
     """Whoever adds a method says here who may call it."""
     assert {method for method, _, _ in REQUESTS} == set(SERVICE.thrift_services)
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("user", sorted(EVERYBODY))
 @pytest.mark.parametrize("number", [0, 1, 2])
 def test_methods(closed: Closed, user: str, number: int) -> None:

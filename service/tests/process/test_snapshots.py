@@ -12,6 +12,8 @@ import os
 from http.client import HTTPConnection
 from typing import IO, TYPE_CHECKING, cast
 
+import pytest
+
 from kvorum.backup.chunks import read_chunks
 from kvorum.backup.destination import Destination
 from tests.support.fork_server import kvorum_with
@@ -194,6 +196,7 @@ async def test_snapshot_of_a_node_without_a_quorum_is_refused_unless_a_stale_one
     assert (await node.call(get(b"k"))).value == b"v"
 
 
+@pytest.mark.essential
 async def test_snapshot_of_the_directory_of_a_killed_node_holds_every_acknowledged_write(
     make_cluster: Callable[..., Cluster], tmp_path: Path
 ) -> None:

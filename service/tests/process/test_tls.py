@@ -94,6 +94,7 @@ async def test_metrics_of_tls_are_documented(make_cluster: Callable[..., Cluster
     assert figures['kvorum_tls_handshakes_total{port="client",result="ok"}'] == 1
 
 
+@pytest.mark.essential
 async def test_client_and_commands_connect_with_tls(make_cluster: Callable[..., Cluster], tmp_path: Path) -> None:
     """Where plain connections are refused, a URL and a flag are enough; without them an error says what to do."""
     authority = Authority(tmp_path / "tls")
@@ -160,6 +161,7 @@ async def test_refused_certificate_is_named_on_every_path(make_cluster: Callable
         await asyncio.gather(*map(asyncio.wrap_future, running))
 
 
+@pytest.mark.essential
 async def test_certificate_says_who_a_client_is(make_cluster: Callable[..., Cluster], tmp_path: Path) -> None:
     """Until its user is removed, also on an open connection; one that belongs to nobody gives no rights."""
     authority = Authority(tmp_path / "tls")

@@ -109,6 +109,7 @@ def probe(port, path):
         return connection.getresponse().status
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("variables", [{}, {"OPENED": "1"}])
 def test_tasks_of_each_kind_run_in_children(site, variables):
     """With a URL, and with a database that the import has opened. Large values cross the sockets whole."""
@@ -209,6 +210,7 @@ def test_cancel_of_an_async_task_spares_its_neighbours(site):
     assert all_end(pids)
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize(("how", "said"), [("exit", "exited with code 3"), ("kill", "killed by SIGKILL")])
 def test_crash_costs_one_attempt_of_one_job(site, how, said):
     """What the child had started ends too."""

@@ -37,6 +37,7 @@ def test_backups_are_listed_and_proved(backups) -> None:
         assert (proved["cluster_id"], proved["index"]) == (each["cluster_id"], each["index"])
 
 
+@pytest.mark.essential
 async def test_newest_backup_is_restored_whole(release, backups, make_cluster, monkeypatch) -> None:
     """By its prefix alone."""
     cluster, expected = make_cluster(1), release.expected("cluster")

@@ -44,6 +44,7 @@ async def has_risen(node: Node) -> None:
     await eventually(so, "the newest cluster version")
 
 
+@pytest.mark.essential
 @each_release
 async def test_directory_of_a_killed_node_opens_whole(release, unpack, make_cluster, monkeypatch) -> None:
     """Half of it is in the store, half only in the log. It also survives a kill at the new cluster version."""
@@ -132,6 +133,7 @@ async def test_time_since_an_old_node_was_killed_counts(unpack, make_cluster) ->
     assert found == expected | {"values": expected["values"] | dict.fromkeys(expected["with a TTL"]), "with a TTL": []}
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("release", EARLIER[1:], ids=str)
 async def test_file_database_of_a_program_that_died_opens_whole(release, unpack, tmp_path, monkeypatch) -> None:
     """The program held a lock. The time before the upgrade ends nothing, at the first opening or the second."""

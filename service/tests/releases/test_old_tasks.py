@@ -25,6 +25,7 @@ def url(release, tmp_path, monkeypatch):
     return url_of_tasks(release, "tasks", tmp_path, monkeypatch)
 
 
+@pytest.mark.essential
 @each_release
 def test_old_jobs_show_what_they_showed(release, url) -> None:
     """There are jobs in every state, with large and CBOR values."""

@@ -60,6 +60,7 @@ def played(seed: int) -> Verdict:
     return examine(seed, edge=True, short=True)
 
 
+@pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("seed", SEEDS)
 @with_played
 def test_applications_of_a_seed_lose_nothing(seed: int) -> None:

@@ -30,6 +30,7 @@ class ReadBackup:
         return True
 
 
+@pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("third_is_empty", [True, False])
 def test_bare_majority_restores_no_cluster_over_a_recorded_one(third_is_empty) -> None:
     """The silent pod may hold newer data: the record may be replaced only once it has said that it does not."""

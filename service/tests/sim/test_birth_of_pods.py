@@ -11,6 +11,7 @@ from kvorum_sim.world import World
 from tests.support.worlds import grown, held, made, serving, votes, written
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("seed", range(4))
 def test_first_pod_forms_the_cluster_with_all_who_answered(seed: int) -> None:
     """They vote from the first moment on: no write is ever taken while one disk would hold all of it."""
@@ -35,6 +36,7 @@ def test_first_pod_forms_the_cluster_with_all_who_answered(seed: int) -> None:
     world.run(story())
 
 
+@pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("seed", range(8))
 def test_first_pod_crashes_at_any_moment_of_the_birth_and_still_one_cluster_is_formed(seed: int) -> None:
     """The record holds the id that the directory will always have: it goes on where it was."""
@@ -54,6 +56,7 @@ def test_first_pod_crashes_at_any_moment_of_the_birth_and_still_one_cluster_is_f
     world.run(story())
 
 
+@pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("seed", range(4))
 def test_first_pod_that_lost_its_disk_joins_and_forms_no_second_cluster(seed: int) -> None:
     """Its peers, or the record where no peer can be reached, say that there is a cluster."""
@@ -83,6 +86,7 @@ def test_first_pod_that_lost_its_disk_joins_and_forms_no_second_cluster(seed: in
     world.run(story())
 
 
+@pytest.mark.essential
 def test_first_pod_does_not_form_a_second_cluster_beside_an_empty_majority() -> None:
     """Two of three disks are lost, the third pod is down: the record says that there was a cluster."""
     world = World(3, pods=True)
@@ -102,6 +106,7 @@ def test_first_pod_does_not_form_a_second_cluster_beside_an_empty_majority() -> 
     world.run(story())
 
 
+@pytest.mark.essential
 def test_member_removed_while_it_was_down_learns_it_when_it_comes_back() -> None:
     """Nobody dials it any more, but whoever turns it away says by which configuration it lost its seat."""
     world = World(5)

@@ -19,6 +19,7 @@ if TYPE_CHECKING:
     from kvorum_sim.process import Process
 
 
+@pytest.mark.essential(cases=2)
 @pytest.mark.parametrize("kind", births.KINDS)
 @pytest.mark.parametrize("seed", [0, 1], ids=["three nodes", "five nodes"])
 def test_birth_that_goes_wrong_forms_one_cluster_that_serves(seed: int, kind: str) -> None:
@@ -28,6 +29,7 @@ def test_birth_that_goes_wrong_forms_one_cluster_that_serves(seed: int, kind: st
     assert verdict.verdict == "counted", f"{verdict.reason}\nreplay with: {verdict.replay}"
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("beginnings", [(1, 2001), (2001, 1)])
 def test_node_in_a_cluster_without_a_majority_follows_its_founder_into_the_next(
     beginnings: tuple[Index, Index], monkeypatch: pytest.MonkeyPatch
@@ -51,6 +53,7 @@ def test_node_in_a_cluster_without_a_majority_follows_its_founder_into_the_next(
     world.run(story())
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("algorithm", ["raft", "paxos"])
 def test_link_that_comes_up_while_a_node_changes_clusters_does_no_harm(algorithm: str) -> None:
     """The machine of the cluster that it leaves still hears of it; nothing that it does may reach disk or peers."""
@@ -100,6 +103,7 @@ def test_vote_binds_a_node_to_the_cluster_although_it_holds_no_entry(monkeypatch
     world.run(story())
 
 
+@pytest.mark.essential
 def test_founder_that_voted_forms_no_second_cluster_once_the_other_disks_are_lost(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -130,6 +134,7 @@ def test_founder_that_voted_forms_no_second_cluster_once_the_other_disks_are_los
     world.run(story())
 
 
+@pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("restored", [0, 1])
 @pytest.mark.parametrize("seed", range(5))
 def test_restored_node_takes_in_the_empty_ones_that_wait(seed: int, restored: NodeId) -> None:

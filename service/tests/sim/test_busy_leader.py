@@ -47,6 +47,7 @@ async def timed(world, call):
     return world.now() - began
 
 
+@pytest.mark.essential
 def test_slow_follower_syncs_in_groups_and_takes_over_from_a_paused_one():
     """One write waits for the reminder; the following ones are as fast as the other follower."""
     world = World(1)

@@ -17,6 +17,7 @@ TTL_S = 2.0
 ASKED_EVERY_S = 0.02
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("seed", range(3))
 def test_renewal_through_a_leader_that_was_replaced_is_worth_nothing_or_holds(seed: int) -> None:
     """It may believe to lead for a second; later, back among the others, it may hear that somebody leads."""

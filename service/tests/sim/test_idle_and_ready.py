@@ -32,6 +32,7 @@ def is_ready(process):
     return all(holds for _, holds in process.consensus.status.readiness())
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("seed", range(3))
 def test_idle_nodes_tick_once_per_heartbeat_and_keep_their_leader(seed):
     """No heartbeat is missed for it."""
@@ -85,6 +86,7 @@ def test_all_nodes_serve_while_keys_that_ran_out_in_downtime_are_deleted(seed, m
     world.run(story())
 
 
+@pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("algorithm", ["raft", "paxos"])
 @pytest.mark.parametrize("delay_s", [0.002, 0.02, 0.06])
 def test_additions_to_overdue_keys_begin_at_zero_although_the_leader_crashes(algorithm, delay_s, monkeypatch):
@@ -132,6 +134,7 @@ def test_no_node_is_ready_before_that_if_one_runs_another_release(seed, monkeypa
     world.run(story())
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("seed", range(4))
 def test_key_with_time_left_does_not_delay_readiness_after_a_failover(seed):
     """The new leader says at once that it serves, not with its next report."""
@@ -152,6 +155,7 @@ def test_key_with_time_left_does_not_delay_readiness_after_a_failover(seed):
     world.run(story())
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("seed", range(3))
 def test_key_with_time_left_does_not_delay_readiness_after_a_transfer(seed):
     """The new leader may serve before any of its ticks has seen it behind."""
@@ -172,6 +176,7 @@ def test_key_with_time_left_does_not_delay_readiness_after_a_transfer(seed):
     world.run(story())
 
 
+@pytest.mark.essential
 def test_node_that_stops_does_not_wait_for_the_next_change_of_a_watcher():
     """The watcher is told to go elsewhere."""
     world, told = World(1, nodes=1), []

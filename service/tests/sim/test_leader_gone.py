@@ -28,6 +28,7 @@ async def idle_with_a_lease(world):
     return leader, [each for each in world.node_ids if each != leader], grant.index
 
 
+@pytest.mark.essential(cases=1)
 @each_algorithm
 @pytest.mark.parametrize("nodes", [3, 5])
 @pytest.mark.parametrize("call", ["write", "read", "renew"])
@@ -50,6 +51,7 @@ def test_calls_that_went_to_a_killed_leader_are_answered_within_50_ms(algorithm,
     assert world.run(story()) < 0.05
 
 
+@pytest.mark.essential
 def test_power_failure_closes_nothing_and_costs_the_timeout():
     """Followers protect a silent leader for half of it."""
     world = World(1)
@@ -77,6 +79,7 @@ def test_broken_links_depose_nobody(algorithm):
     assert world.elections == 1
 
 
+@pytest.mark.essential
 @each_algorithm
 def test_leader_that_was_wrongly_taken_for_gone_confirms_nothing(algorithm):
     """It still believes that it leads while its successor takes a write: it serves no read and renews no lease."""

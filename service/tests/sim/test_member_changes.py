@@ -128,6 +128,7 @@ def test_newcomer_crashes_while_it_joins_and_the_leader_too(seed: int) -> None:
     world.run(story())
 
 
+@pytest.mark.essential
 def test_changes_that_would_stop_the_cluster_are_refused_unless_forced() -> None:
     """Of three voters one is down: the second must not be removed, the one that is down may."""
     world = World(1)
@@ -168,6 +169,7 @@ async def three_voters(world: World) -> tuple[NodeId, NodeId, NodeId]:
     return leader.node_id, one, other
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("seed", range(3))
 def test_removal_that_was_never_committed_takes_no_seat(seed: int) -> None:
     """A node returns while its removal stands in one log only: it is refused there, but it is no removed one."""
@@ -196,6 +198,7 @@ def test_removal_that_was_never_committed_takes_no_seat(seed: int) -> None:
     world.run(story())
 
 
+@pytest.mark.essential
 def test_node_that_was_removed_answers_what_it_was_asked_before() -> None:
     """It was cut off meanwhile: that it is removed is done, and any other change is for another node to make."""
     world = World(1)
@@ -220,6 +223,7 @@ def test_node_that_was_removed_answers_what_it_was_asked_before() -> None:
     world.run(story())
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("seed", range(3))
 def test_voter_that_died_a_moment_ago_does_not_count_for_a_removal(seed: int) -> None:
     """Of three one has just died and another is to be removed: the two that would be left could commit nothing."""
@@ -236,6 +240,7 @@ def test_voter_that_died_a_moment_ago_does_not_count_for_a_removal(seed: int) ->
     world.run(story())
 
 
+@pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("seed", range(5))
 def test_leadership_moves_once_whoever_is_asked(seed: int) -> None:
     """Without a target, each leader could pass the request on to the next one."""
@@ -259,6 +264,7 @@ def test_leadership_moves_once_whoever_is_asked(seed: int) -> None:
     world.run(story())
 
 
+@pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("seed", range(3))
 def test_node_that_lost_its_disk_is_taken_in_by_a_leader_outside_its_list(seed: int) -> None:
     """The leader came later than the list of nodes: an empty node hears of it from the others, and calls it."""
@@ -373,6 +379,7 @@ def test_directory_that_was_replaced_counts_for_nothing_when_it_comes_back() -> 
     world.run(story())
 
 
+@pytest.mark.essential
 def test_directory_that_was_replaced_learns_it_although_it_hears_the_leader() -> None:
     """In its own log it has its seat still, and the leader sends it nothing that would tell."""
     world = World(1)
@@ -395,6 +402,7 @@ async def lonely(world: World) -> Process:
     return process
 
 
+@pytest.mark.essential
 def test_node_of_another_cluster_is_neither_let_in_nor_heard() -> None:
     """Also when it was let in while it held nothing: what it says of a later term deposes nobody."""
     one, other = World(1), World(2)

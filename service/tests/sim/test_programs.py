@@ -40,6 +40,7 @@ def played(seed: int, kinds: tuple[str, ...]) -> Verdict:
     return examine(seed, kinds, short=True)
 
 
+@pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("kinds", MIXES, ids=" + ".join)
 @with_played
 def test_programs_are_told_the_truth_and_get_what_is_due(kinds: tuple[str, ...]) -> None:

@@ -12,6 +12,7 @@ from kvorum_sim.world import World
 from tests.support.worlds import held, made, serving, settled, votes, written
 
 
+@pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("seed", range(3))
 def test_node_on_an_older_copy_of_its_disk_catches_up_and_votes_again(seed: int) -> None:
     """The leader that remembers its acknowledgements makes it a learner, sends what it lacks, and lets it vote."""

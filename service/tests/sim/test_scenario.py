@@ -50,6 +50,7 @@ with_played = pytest.mark.xdist_group("played scenarios")
 """Tests that look at the same histories run in one process."""
 
 
+@pytest.mark.essential(cases=2)
 @pytest.mark.parametrize(("algorithm", "seed"), MIXED)
 @with_played
 def test_scenario_of_a_seed_breaks_no_invariant(algorithm: str, seed: int) -> None:

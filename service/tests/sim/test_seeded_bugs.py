@@ -42,6 +42,7 @@ def campaign(name: str, *options: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, capture_output=True, text=True, check=False, env=environment)
 
 
+@pytest.mark.essential
 def test_every_bug_still_fits_the_product() -> None:
     """An edit whose text has changed in the product is named here, not in the middle of `make teeth`."""
     assert [bug.stale for bug in BUGS if bug.stale] == []

@@ -31,6 +31,7 @@ def test_every_episode_keeps_its_limits(kind, algorithm, seed):
     assert_clean(seed, kind, algorithm)
 
 
+@pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("sickness", sicknesses.ALL)
 def test_leadership_and_calls_leave_a_leader_with_any_sickness(sickness, monkeypatch):
     """Calls pause briefly, are then as quick as before, and the node returns by itself."""

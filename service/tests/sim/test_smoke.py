@@ -34,6 +34,7 @@ def test_same_seed_in_another_process_gives_the_identical_run() -> None:
     assert {examine(7, short=True).trace} == traces
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize(
     ("seed", "kinds"), [(100, ("crash", "broken link", "one-way cut")), (103, ("power cut", "crash", "broken link"))]
 )

@@ -16,6 +16,7 @@ from tests.support.worlds import settled
 REQUEST = json.dumps({"stream": "snapshot"}).encode()
 
 
+@pytest.mark.essential
 def test_receiver_that_asks_again_takes_over_from_its_dead_connection() -> None:
     """It gets a whole snapshot although every stream is in use, and the old stream ends when it is read again."""
     world = World(1)

@@ -75,6 +75,7 @@ def installed(process: Process | None) -> int:
     return process.consensus.snapshots.installed_total if process and process.consensus.snapshots else 0
 
 
+@pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("seed", range(700, 708))
 def test_follower_behind_the_log_installs_a_snapshot_and_goes_on(seed: int) -> None:
     """It ends with the state of the others, while writes go on."""
@@ -113,6 +114,7 @@ def test_follower_that_returns_under_load_needs_one_snapshot(seed: int, monkeypa
     world.run(story())
 
 
+@pytest.mark.essential(cases=2)
 @pytest.mark.parametrize("seed", range(800, 816))
 def test_follower_dying_at_any_moment_of_an_install_finds_the_old_state_or_the_new(seed: int) -> None:
     """Killed again and again, sometimes with its power, it never starts with half a state and catches up in the end."""
@@ -195,6 +197,7 @@ def test_stream_that_breaks_is_gone_on_with_where_it_broke(seed: int) -> None:
     world.run(story())
 
 
+@pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("seed", range(1100, 1103))
 def test_log_is_not_cut_beyond_what_a_power_cut_leaves(seed: int) -> None:
     """Stores that lose what was not flushed get it back from the log, however little of the log is kept."""

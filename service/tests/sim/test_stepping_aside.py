@@ -88,6 +88,7 @@ def test_leader_that_hears_nobody_is_replaced_within_the_election_timeout(algori
     world.run(story())
 
 
+@pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("ends", ["crash", "power", "stop"])
 @pytest.mark.parametrize("seed", range(3))
 def test_sick_follower_does_not_follow_a_leader_that_ends(seed, ends):

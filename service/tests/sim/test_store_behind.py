@@ -2,6 +2,8 @@
 
 import asyncio
 
+import pytest
+
 from kvorum.consensus.upkeep.upkeep import LOOK_S, MEBIBYTE, UNMERGED_BYTES_FREE
 from kvorum.core.codec import encode_set
 from kvorum.core.errors import WriteStalledError
@@ -55,6 +57,7 @@ def test_leader_spreads_a_load_out_while_compactions_are_behind(monkeypatch):
     world.run(story())
 
 
+@pytest.mark.essential
 def test_large_write_is_seldom_staged_again_while_the_engine_stalls(monkeypatch):
     """Each attempt takes the processor from the compaction that ends the stall."""
     world = World(1)

@@ -34,6 +34,7 @@ async def formed(world: World, within_s: float = 20):
     return leader.node_id, [node_id for node_id in world.node_ids if node_id != leader.node_id]
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("survivor", ["leader", "follower"])
 def test_last_node_refuses_in_time_and_serves_local_reads_at_once(survivor):
     """A write that it may have proposed ends by its deadline; later calls wait for a leader, and no longer."""
@@ -63,6 +64,7 @@ def test_last_node_refuses_in_time_and_serves_local_reads_at_once(survivor):
     world.run(story())
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("seed", range(3))
 def test_long_election_timeout_delays_failover_by_no_more_than_twice_itself(seed, monkeypatch):
     """With the 5,000 ms of the predecessor's files, a survivor takes a write within 12 s."""
@@ -81,6 +83,7 @@ def test_long_election_timeout_delays_failover_by_no_more_than_twice_itself(seed
     assert world.run(story()) < 12
 
 
+@pytest.mark.essential
 @pytest.mark.parametrize("seed", range(3))
 def test_lease_ends_within_its_time_and_a_second_of_a_failover(seed):
     """The new leader gives it its whole time once, and no more."""

@@ -21,6 +21,8 @@ if TYPE_CHECKING:
     from collections.abc import Generator
 
 WORKERS_PER_CORE = 3
+SHORT_WORKERS_PER_CORE = 2
+"""The short tests wait less, and each worker must first collect them."""
 WORKERS_MAX = 16
 """So many get ports of their own."""
 BYTES_PER_WORKER = 2**30
@@ -31,7 +33,7 @@ CGROUP = Path("/sys/fs/cgroup")
 
 
 @pytest.hookimpl(optionalhook=True, tryfirst=True)  # xdist answers too
-def pytest_xdist_auto_num_workers() -> int:
+def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
     """As many as the cores and the memory of this process allow, also in a container."""
     cores, memory = len(os.sched_getaffinity(0)), os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     with contextlib.suppress(OSError, ValueError):  # "max" is no limit
@@ -39,7 +41,8 @@ def pytest_xdist_auto_num_workers() -> int:
         cores = min(cores, math.ceil(quota / period))
     with contextlib.suppress(OSError, ValueError):
         memory = min(memory, int((CGROUP / "memory.max").read_text()))
-    return max(1, min(cores * WORKERS_PER_CORE, memory // BYTES_PER_WORKER, WORKERS_MAX))
+    per_core = SHORT_WORKERS_PER_CORE if config.getoption("suite") == "short" else WORKERS_PER_CORE
+    return max(1, min(cores * per_core, memory // BYTES_PER_WORKER, WORKERS_MAX))
 
 
 @pytest.hookimpl(optionalhook=True, tryfirst=True)

@@ -19,7 +19,7 @@ CONDA = "bash .ci/tools, which needs micromamba"
 PROGRAMS = {
     "age": "apt install age",
     "cc": "apt install gcc libc6-dev",
-    "chromium": "apt install chromium",
+    "chromium": "apt install chromium-headless-shell",
     "git": "apt install git",
     "go": "install Go 1.26, or run .ci/languages, which needs micromamba",
     "helm": CONDA,
@@ -37,6 +37,11 @@ TITLES = {"cc": "a C compiler", "helm": "Helm", "weed": "SeaweedFS"}
 LOOPBACKS = ["127.0.0.1", pytest.param("::1", marks=pytest.mark.needs("IPv6"))]
 
 _MISSING = re.compile(r"missing: (.+)")
+
+
+def as_params(names) -> list:
+    """Parameters of a test; each needs the module of its name, if that module is optional."""
+    return [pytest.param(name, marks=[pytest.mark.needs(name)] if name in MODULES else []) for name in names]
 
 
 def skip_without(tool: str, remedy: str) -> NoReturn:

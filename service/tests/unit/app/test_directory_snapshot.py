@@ -71,6 +71,7 @@ def restored(chunks: Iterable[bytes]) -> tuple[Manifest, KvStoreExecutor]:
     return incoming.check.manifest, KvStoreExecutor(engine)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("applied", [0, APPLIED, WRITTEN])
 async def test_directory_snapshot_holds_the_whole_log(tmp_path: Path, applied: int) -> None:
     """However little of it the store had, every entry is in it, and the manifest describes the last one."""
@@ -84,6 +85,7 @@ async def test_directory_snapshot_holds_the_whole_log(tmp_path: Path, applied: i
         assert executor.get(b"", b"key%d" % index) == b"value%d" % index
 
 
+@pytest.mark.slow
 async def test_directory_snapshot_ends_where_it_is_told(tmp_path: Path) -> None:
     """So the state before an entry that no node can apply is not lost; what the store is beyond cannot be undone."""
     await fill(tmp_path)
@@ -97,6 +99,7 @@ async def test_directory_snapshot_ends_where_it_is_told(tmp_path: Path) -> None:
             next(directory_snapshot(tmp_path, beyond))
 
 
+@pytest.mark.slow
 async def test_directory_snapshot_leaves_store_and_log_as_they_were(tmp_path: Path) -> None:
     """The end of the log may never have been committed: a node that starts here again must not show it."""
     await fill(tmp_path)
@@ -127,6 +130,7 @@ async def test_directory_snapshot_of_a_directory_in_use_is_refused(tmp_path: Pat
     directory.close()
 
 
+@pytest.mark.slow
 async def test_directory_snapshot_without_a_lock_file_finds_the_node_that_runs(tmp_path: Path) -> None:
     """Somebody has removed the lock file as a stale one: the log that the node writes must stay as it is."""
     await fill(tmp_path)

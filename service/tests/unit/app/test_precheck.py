@@ -47,6 +47,7 @@ async def fill(path: Path) -> None:
     directory.close()
 
 
+@pytest.mark.slow
 async def test_directory_of_another_node_is_told_before_the_node_starts(tmp_path: Path) -> None:
     """The one of this node is good, wherever a node may make a new one as well; nothing is changed or made."""
     path = tmp_path / "data"

@@ -121,6 +121,7 @@ def old(tmp_path):
     return Original(tmp_path / "prefix")
 
 
+@pytest.mark.slow
 def test_each_moment_has_the_hash_that_the_cluster_had(old):
     """By time and by version, from whichever backup, and across a rise that changes what an entry does."""
     chance, hashes = random.Random(1), {}
@@ -249,6 +250,7 @@ def test_entry_of_a_newer_release_is_refused(old, tmp_path):
     assert (ended.exit_code, "log entry 101" in ended.stderr, [*tmp_path.glob("new/*")]) == (1, True, [])
 
 
+@pytest.mark.slow
 def test_a_time_means_the_cluster_that_ran_then(old, tmp_path):
     """Also after its successor has archived under the same prefix; a second successor begins above the first."""
     three_pieces(old)
@@ -282,6 +284,7 @@ def test_backups_that_a_refusal_names_can_be_typed_as_they_are(old):
         assert "is no file" in run("snapshot", "prove", source, "--at", "end").stderr
 
 
+@pytest.mark.slow
 def test_without_the_old_key_the_later_moments_are_named_and_listed(old, tmp_path):
     """History shows what it can read, and still fails."""
     saves, commits = {}, {}
@@ -350,6 +353,7 @@ def test_export_has_the_times_to_live_of_the_moment(old):
     assert line == {"key": "session", "text": "1", "ttl": 38.5}
 
 
+@pytest.mark.slow
 def test_history_lists_what_commits_did(old):
     """Not what they asked for: no refused commit, but expiry, the result of an operation, and a clear from outside."""
     old.rise()
@@ -403,6 +407,7 @@ def test_list_and_history_name_each_gap(old):
     assert all(each.count("gap after") == each.count("version 101, up to the next backup") == 1 for each in notes())
 
 
+@pytest.mark.slow
 def test_commands_hint_at_what_was_probably_meant(old, tmp_path):
     """A key without its subspace, a version for a time, and a backup's name for all that can be restored."""
     assert "--at end" not in run("snapshot", "prove", old.backup).stderr
@@ -422,6 +427,7 @@ def test_commands_hint_at_what_was_probably_meant(old, tmp_path):
         assert "--at end" not in run("snapshot", "prove", old.backup, *flags).stderr
 
 
+@pytest.mark.slow
 def test_long_log_is_swept_on_the_way(old, monkeypatch):
     """The store holds the history that the cluster kept, not all that was ever written."""
     monkeypatch.setattr(replay, "GARBAGE_BYTES_MIN", 1000)

@@ -13,6 +13,7 @@ from kvorum.backup.folders import Directory
 from tests.unit.backup.archives import CLUSTER, T0, archive, backup, entry, history
 
 
+@pytest.mark.slow
 def test_overlapping_pieces_give_each_entry_once(tmp_path, monkeypatch):
     """Two writers cut the log at other places, over several shelves; every span and time reads the same."""
     monkeypatch.setattr(archive_writer, "SHELF_PIECES", 2)
@@ -77,6 +78,7 @@ def test_a_gap_ends_a_window_and_a_backup_opens_the_next(tmp_path):
         found.version_at(T0 + 22_000)
 
 
+@pytest.mark.slow
 def test_a_bad_piece_is_refused_unless_another_has_its_entries(tmp_path):
     """Each flipped byte and each cut, a piece of another cluster, of another place, or of another log."""
     backup(tmp_path, 10)

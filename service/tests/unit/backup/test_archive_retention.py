@@ -28,6 +28,7 @@ def indexes(path):
     return [each.index for each in history(path).backups]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_every_moment_of_the_age_stays_restorable_and_little_else(tmp_path, monkeypatch, seed):
     """An entry a second. The archiver keeps an age, and a save with any other rule deletes before it does."""
@@ -113,6 +114,7 @@ def test_a_changed_policy_takes_effect_and_spares_other_clusters(tmp_path):
     assert [(piece.first, piece.last) for piece in history(tmp_path).pieces()] == [(26, 35)]
 
 
+@pytest.mark.slow
 def test_a_weekly_saves_age_outlasts_the_daily_saves_until_it_is_given_up(tmp_path):
     """Without an archive. The weekly job keeps 30 days and ends on day 63; the daily one keeps two days."""
     day_s, counts = 86_400, []

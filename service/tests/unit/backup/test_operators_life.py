@@ -21,6 +21,8 @@ def operator(monkeypatch):
     return Operator(0, monkeypatch)
 
 
+@pytest.mark.slow
+@pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("seed", SEEDS)
 def test_green_means_restorable_and_each_restore_is_a_state_that_its_cluster_had(seed, monkeypatch):
     """And no kept moment is lost, and fencing tokens rise."""
@@ -71,6 +73,7 @@ def prefix_has_no_highest_version(monkeypatch):
     monkeypatch.setattr(Catalogue, "highest_version", 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("bug", "said"),
     [
@@ -158,6 +161,7 @@ def test_retention_is_named_when_it_takes_the_files_of_a_restore(operator, reads
         list(backup.tail.batches(saved) if saved else backup.chunks())
 
 
+@pytest.mark.slow
 def test_idle_archive_follows_within_a_share_of_the_quiet_time_and_says_what_to_type(operator):
     """At few pieces: an hour of rounds every five seconds."""
     operator.does("start settle write rounds")

@@ -26,6 +26,7 @@ def save(tmp_path):
     return saved
 
 
+@pytest.mark.slow
 def test_cluster_formed_empty_by_mistake_is_not_restored(save, tmp_path):
     """Its save warns and deletes nothing of the other cluster; the refusal names the newest backup of both."""
     (good, _), (empty, warning) = save("real"), save("mistake")
@@ -36,6 +37,7 @@ def test_cluster_formed_empty_by_mistake_is_not_restored(save, tmp_path):
     assert run("restore", good, "-d", tmp_path / "new").exit_code == 0
 
 
+@pytest.mark.slow
 def test_chain_of_restores_needs_no_choice(save, tmp_path):
     """Also if the backups of a cluster in its middle are gone."""
     saves = [save("0")]
@@ -69,6 +71,7 @@ def save_directory(tmp_path, name, prefix, *flags):
     return run("save", f"{tmp_path}/{prefix}/", "--from-directory", tmp_path / name / "node_0", *flags)
 
 
+@pytest.mark.slow
 def test_copy_at_other_addresses_never_changes_what_is_restored(save, tmp_path):
     """Nor does a copy of the copy, at the first copy's addresses. Both may save elsewhere."""
     original, _ = save("real")
@@ -80,6 +83,7 @@ def test_copy_at_other_addresses_never_changes_what_is_restored(save, tmp_path):
         assert save_directory(tmp_path, name, "own").exit_code == 0
 
 
+@pytest.mark.slow
 def test_cluster_that_has_moved_takes_the_prefix_over_once(save, tmp_path):
     """Then it is the original: restored at its addresses it goes on, and at the former ones it is a copy."""
     original, _ = save("real")

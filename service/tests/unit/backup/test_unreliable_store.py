@@ -21,6 +21,7 @@ def age(seconds):
     return Retention(age=timedelta(seconds=seconds))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("saves_rule", [Retention(1), age(100)])
 def test_no_name_that_one_listing_omits_makes_retention_delete_more(operator, monkeypatch, saves_rule):
     """Each name of each listing of a save in turn: a policy, a backup, a shelf or a piece."""

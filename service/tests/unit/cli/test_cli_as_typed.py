@@ -26,6 +26,7 @@ def run(*arguments, stdin=None, **environment):
     return CliRunner().invoke(app, arguments, input=stdin, env=environment)
 
 
+@pytest.mark.slow
 def test_json_file_is_json_in_any_encoding(tmp_path):
     """It is not stored as a string that begins with a byte order mark."""
     url, encodings = f"file:{tmp_path}", ["utf-16", "utf-16-be", "utf-8-sig"]
@@ -54,6 +55,7 @@ def test_other_text_stays_a_string(text):
     assert read_json(text) == text
 
 
+@pytest.mark.slow
 def test_bad_value_is_named_and_ends_no_list(tmp_path):
     """The exit code tells that something is missing."""
     url = f"file:{tmp_path}"

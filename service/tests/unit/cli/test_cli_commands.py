@@ -27,6 +27,7 @@ def run(*arguments: str):
     return RUNNER.invoke(app, arguments)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("command", COMMANDS)
 def test_help_of_every_command_is_there(command):
     """Each command explains itself, and the front page names it."""
@@ -111,6 +112,7 @@ def test_check_config_says_what_a_node_would_be(tmp_path):
     assert f"{file} is not a directory; set [database] base_path to one" in unusable.stderr
 
 
+@pytest.mark.slow
 def test_check_config_reads_certificates_as_the_docs_make_them(tmp_path):
     """A certificate for another host is a warning; one that has only a common name is refused."""
     commands = markdown.code(ENCRYPT.read_text(encoding="utf-8"), "sh")[0]

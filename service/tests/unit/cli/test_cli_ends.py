@@ -28,6 +28,8 @@ def commands(group, path=()):
         yield from commands(command, (*path, name))
 
 
+@pytest.mark.slow
+@pytest.mark.essential(cases=3)
 @pytest.mark.parametrize("path", list(commands(typer.main.get_command(app))), ids=" ".join)
 def test_help_lists_the_exit_codes_of_its_command_and_no_value_for_a_flag(path):
     """Scripts rely on the numbers. The front page has them all, and a command those of its kind."""
@@ -86,6 +88,7 @@ def test_each_kind_of_error_has_its_exit_code(problem, code, capsys):
     assert capsys.readouterr().err.startswith("kvorum: ")
 
 
+@pytest.mark.slow
 def test_output_that_cannot_be_written_is_one_line():
     """A full disk is named; a reader that has seen enough is no reason to say anything."""
     with Path("/dev/full").open("wb") as full:
@@ -99,6 +102,7 @@ def test_output_that_cannot_be_written_is_one_line():
     assert (found.returncode, found.stderr) == (1, "")
 
 
+@pytest.mark.slow
 def test_value_from_a_closed_stdin_is_no_traceback():
     """A script that closed it is told so."""
     found = subprocess.run(

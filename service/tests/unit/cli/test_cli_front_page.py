@@ -46,6 +46,7 @@ def test_every_declared_command_can_be_called():
     assert sorted(declared) == sorted(callable_)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("line", "unwanted"),
     [
@@ -69,6 +70,7 @@ def test_command_loads_only_what_it_needs(line, unwanted):
     )
 
 
+@pytest.mark.slow
 def test_bash_completes_with_the_installed_script(tmp_path):
     """Commands, sub-commands and options; also of `lock`, whose line is not whole yet."""
     program = tmp_path / "kvorum"

@@ -4,13 +4,11 @@ from __future__ import annotations
 
 import subprocess
 import sys
-from typing import TYPE_CHECKING
+
+import pytest
 
 from kvorum.config.listening import listening_sockets
 from kvorum.testing import ports
-
-if TYPE_CHECKING:
-    import pytest
 
 
 def test_port_is_not_given_again_before_its_node_listens(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -20,6 +18,7 @@ def test_port_is_not_given_again_before_its_node_listens(monkeypatch: pytest.Mon
     assert len({ports.find_free_ports(1)[0] for _ in range(50)}) == 50
 
 
+@pytest.mark.slow
 def test_port_is_not_given_to_another_process_before_its_node_listens():
     """Two test runs on one machine. The other one has only the ports of this one to choose from."""
     mine = ports.find_free_ports(3)

@@ -32,6 +32,7 @@ values = st.recursive(
 )
 
 
+@pytest.mark.slow
 @settings(suppress_health_check=[HealthCheck.too_slow])
 @given(st.text() | st.lists(elements, max_size=3).map(tuple))
 def test_every_key_that_is_shown_can_be_given_back(key):
@@ -41,6 +42,7 @@ def test_every_key_that_is_shown_can_be_given_back(key):
     assert "\n" not in shown
 
 
+@pytest.mark.slow
 @settings(suppress_health_check=[HealthCheck.too_slow])
 @given(values | st.sampled_from(["5", "true", "null", "NaN", "[", '"', "{x}", "a b"]))
 def test_every_value_that_is_shown_can_be_given_back(value):

@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from kvorum.cli.text import Encoding, decode, encode, for_json, for_terminal, from_argument
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=40))
 def test_text_any_bytes_come_back_as_they_were(data):
     """In each encoding what is written is read as the same bytes, on stdin and, but for NUL, as an argument."""
@@ -22,6 +23,7 @@ def test_text_any_bytes_come_back_as_they_were(data):
         assert data == from_argument(os.fsdecode(shown), encoding)
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=20), st.binary(max_size=20))
 def test_text_json_says_how_it_is_written(key, value):
     """Whoever looks at "encoding" gets the bytes back, whatever they are."""

@@ -173,6 +173,8 @@ def longest_waits(role, sickness, addresses, seed=1):
     return simulate(story, role, addresses, seed)
 
 
+@pytest.mark.slow
+@pytest.mark.essential(cases=1)
 @pytest.mark.parametrize(
     ("role", "sickness", "addresses", "call_s", "turn_s"),
     [
@@ -198,6 +200,7 @@ def test_sick_node_costs_little(role, sickness, addresses, call_s, turn_s):
     assert longest["event"] < 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("sickness", "addresses"), [("hung log", ALL), ("cut from peers", ALL), ("mute", ONE)])
 def test_client_leaves_a_follower_that_does_not_step_aside(monkeypatch, sickness, addresses):
     """A node of release 0.5.0 never does."""
@@ -208,6 +211,7 @@ def test_client_leaves_a_follower_that_does_not_step_aside(monkeypatch, sickness
     assert longest["turn"] < 0.3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("addresses", "dialled"), [(ONE, {"one"}), (ALL, {"node-0", "node-1", "node-2"})])
 def test_healthy_cluster_moves_nothing(addresses, dialled):
     """The watch keeps its connection over several rounds, and one address stays the only one."""
@@ -257,6 +261,7 @@ def test_search_for_the_leader_ends_with_the_call():
     simulate(story, "leader", ALL)
 
 
+@pytest.mark.slow
 def test_idle_programs_cost_few_requests_and_connections(monkeypatch):
     """Behind one address. The time includes a round, which comes sooner here."""
     monkeypatch.setattr(core, "IDLE_REFRESH_S", 15)

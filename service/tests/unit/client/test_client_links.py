@@ -143,6 +143,7 @@ async def test_node_names_its_cluster(link):
 # --- slow links ---
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("what", ["write", "read", "behind a read", "watch"])
 @simulated(nodes=3)
 async def test_transfer_that_takes_most_of_the_timeout_is_made_once(link, what):
@@ -183,6 +184,7 @@ async def test_progress_does_not_lengthen_the_timeout(link):
 # --- dead connections ---
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [1, MB])
 @pytest.mark.parametrize("given", [(0,), (0, 1, 2)])
 @simulated(nodes=3)
@@ -217,6 +219,7 @@ async def test_dead_connections_are_found_although_the_program_cancels_its_calls
 # --- renewals ---
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("busy_with", ["large writes", "large reads", "a full connection"])
 @simulated(nodes=3)
 async def test_renewals_wait_for_no_other_call(link, busy_with):
@@ -270,6 +273,7 @@ async def test_watch_of_any_age_outlasts_an_outage(link, resumed, age_s):
         assert (await waiting).key == b"after"
 
 
+@pytest.mark.slow
 @simulated(nodes=1)
 async def test_watch_outlasts_an_outage_that_is_longer_than_history_is_kept(link):
     """Writes to other keys have moved the cluster beyond the watch's position just before."""
@@ -332,6 +336,7 @@ async def test_local_reads_need_no_leader_once_a_node_has_caught_up_with_a_watch
         assert await client.get(b"k") == b"v"
 
 
+@pytest.mark.slow
 @simulated(nodes=1)
 async def test_watch_that_is_not_read_holds_two_replies(link):
     """The rest waits in the cluster."""

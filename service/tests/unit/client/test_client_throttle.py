@@ -60,6 +60,7 @@ def play(programs):
     return World(1, nodes=1).run(run())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "recovery_s"), [(1, 4), (10, 4), (100, 4), (1000, 10)])
 def test_at_twice_the_capacity_half_is_in_time_and_recovery_is_quick(count, recovery_s):
     """Programs begin writes at a fixed rate, as web servers do."""
@@ -71,6 +72,7 @@ def test_at_twice_the_capacity_half_is_in_time_and_recovery_is_quick(count, reco
     assert cluster.refusals < 3 * len(cluster.done)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("at_once", "each"), [(2000, 1), (500, 10), (100, 40)])
 def test_batch_program_only_slows_down(at_once, each):
     """No write starves, and the cluster stays busy."""
@@ -86,6 +88,7 @@ def test_batch_program_only_slows_down(at_once, each):
     assert cluster.free_at - cluster.start < 1.2 * at_once * each / CAPACITY
 
 
+@pytest.mark.slow
 def test_long_timeout_lets_a_flood_wait():
     """The timeout is how a program says that it has time."""
     assert not play(lambda cluster: [cluster.offer([(2 * CAPACITY, 8)], timeout_s=300)]).failed

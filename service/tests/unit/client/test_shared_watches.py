@@ -38,6 +38,7 @@ def connections(db):
     return [each for pool in db.client._caller.nodes.pools.values() for each in pool.watches]
 
 
+@pytest.mark.slow
 @simulated
 async def test_many_watches_dial_as_one_also_in_an_outage(site, dials):
     """Each gets its own changes, once."""
@@ -57,6 +58,7 @@ async def test_many_watches_dial_as_one_also_in_an_outage(site, dials):
     assert len(connections(db)) == 1
 
 
+@pytest.mark.slow
 @simulated
 async def test_unread_old_and_refused_watches_leave_the_others_alone(site, dials):
     """The unread watch holds two replies, and loses nothing."""
@@ -83,6 +85,7 @@ async def test_unread_old_and_refused_watches_leave_the_others_alone(site, dials
     await site.until(lambda: seen == [*range(21)], within_s=0.5)
 
 
+@pytest.mark.slow
 @simulated
 async def test_closed_watches_leave_no_calls_and_at_last_no_connection(site, dials, monkeypatch):
     """Also if the first of them are closed before the connection stands."""
@@ -100,6 +103,7 @@ async def test_closed_watches_leave_no_calls_and_at_last_no_connection(site, dia
     await site.until(lambda: not connections(db), within_s=15)
 
 
+@pytest.mark.slow
 @simulated
 async def test_waiters_for_locks_share_a_connection(site, dials):
     """It also serves each later wait."""

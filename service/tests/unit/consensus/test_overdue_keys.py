@@ -121,6 +121,8 @@ def test_write_in_the_log_is_not_deleted_for_the_write_behind_it():
     assert outcome(node, Mutation(MutationKind.INCREMENT, b"", LAST, ONE)).numbers == (41,)
 
 
+@pytest.mark.slow
+@pytest.mark.essential(cases=2)
 @pytest.mark.parametrize("seed", range(6))
 def test_writes_during_a_backlog_keep_their_order_and_every_replica_agrees(seed):
     """They meet each other and the backlog's own entries. The replica knows of no backlog, like an earlier release."""
@@ -177,6 +179,7 @@ CHANGES = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", CHANGES)
 @pytest.mark.parametrize("count", [600, 1200])
 def test_version_of_a_backlog_stays_as_it_was_read(change, count):

@@ -61,6 +61,7 @@ def test_scheduler_gives_all_jobs_together_one_slice_per_turn():
     assert all(job.left == 0 for job in jobs)
 
 
+@pytest.mark.slow
 def test_scheduler_lets_a_short_job_pass_long_ones_and_forgets_none():
     """Ten steps are done within a few turns beside 500 jobs without end, all of which get on."""
     turns = Turns()

@@ -83,6 +83,7 @@ def node(tmp_path, monkeypatch):
     made.engine.close()
 
 
+@pytest.mark.slow
 def test_one_changing_value_has_nothing_rewritten_for_hours_and_is_erased_within_a_day(node):
     """Afterwards a store without garbage is left alone."""
     value = node.executor.get(b"", b"k00007")
@@ -114,6 +115,7 @@ def test_small_store_is_erased_once_per_retention(node, monkeypatch):
     assert not node.holds(value)
 
 
+@pytest.mark.slow
 def test_new_keys_are_no_garbage(node):
     """A bulk load is not rewritten."""
     for first in range(KEYS, 3 * KEYS, 2000):
@@ -122,6 +124,7 @@ def test_new_keys_are_no_garbage(node):
     assert node.upkeep.garbage_bytes < 0.03 * node.engine.files().bytes
 
 
+@pytest.mark.slow
 def test_overwrites_keep_the_store_within_its_bound_and_cost_by_what_was_written(node):
     """Also in processes that each live for a fraction of a round."""
     compact, largest, sweeps = node.engine.files().bytes, 0, 0
@@ -147,6 +150,8 @@ def test_store_that_was_just_rewritten_waits_for_more_garbage(node):
     assert node.settle() == 1
 
 
+@pytest.mark.slow
+@pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("how", ["deletes", "clear", "a few large values"])
 def test_space_of_what_was_deleted_comes_back_at_once(node, how):
     """If it is a good share of the store, however few changes that were."""
@@ -165,6 +170,7 @@ def test_space_of_what_was_deleted_comes_back_at_once(node, how):
     assert node.upkeep.garbage_bytes == 0
 
 
+@pytest.mark.slow
 def test_few_large_deletes_among_many_small_writes_are_counted(node):
     """A sample of all changes would miss them, or count one of them a hundred times."""
     node.overwrite(range(3), 400_000)
@@ -235,6 +241,7 @@ def test_range_that_is_cleared_again_and_again_is_counted_once(node):
     assert counted[3] - counted[2] == pytest.approx(counted[2] - counted[1], rel=0.1)
 
 
+@pytest.mark.slow
 def test_programs_that_live_for_one_slice_count_sweep_and_compact_together(node):
     """Each goes on where the last one has stopped."""
     full, value = node.engine.files().bytes, node.executor.get(b"", b"k00007")

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 
+import pytest
+
 from kvorum.console import api, coordination
 from kvorum_client.database._aio.leases import LOCKS, holder_name
 from kvorum_client.recipes.jobs import QUEUES
@@ -23,6 +25,7 @@ async def bury(db, name, value):
     return job.id
 
 
+@pytest.mark.slow
 async def test_pages_of_locks_leave_no_waiter_out(page, db, monkeypatch) -> None:
     """Also where a line straddles the end of a page, and among keys that no lock has written."""
 
@@ -65,6 +68,7 @@ async def test_dead_letters_are_retried_and_discarded(page, db, monkeypatch) -> 
     assert (counts["waiting"], counts["dead"], counts["oldest"]["preview"]) == (1, 1, "1")
 
 
+@pytest.mark.slow
 async def test_foreign_keys_in_a_queue_get_a_refusal(page, db) -> None:
     """Anybody who may write can put them there."""
     await AsyncQueue(db, "q").put(1)
@@ -79,6 +83,7 @@ async def test_foreign_keys_in_a_queue_get_a_refusal(page, db) -> None:
             await page.answer(name, queue=queue, id="x")
 
 
+@pytest.mark.slow
 async def test_subspace_of_the_url_is_all_that_is_seen_or_changed(url, db) -> None:
     """Its neighbours' keys, locks and queues are not."""
     ids = {name: await bury(db / name, "mail", 1) for name in ("shop", "shop2")}

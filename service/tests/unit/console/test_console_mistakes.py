@@ -40,6 +40,7 @@ NAMES = ["(", "()", "([1],)", "({1},)", "(1j,)", "('\\ud800',)", "(" * 500, f"({
 NAMES += ["(SingleFloat('a'),)", "(SingleFloat(1e99),)", "(UUID(bytes='0123456789abcdef'),)", "(Versionstamp(1),)"]
 
 
+@pytest.mark.slow
 async def test_any_argument_gets_an_answer_or_a_refusal(page, db) -> None:
     """Each bad value in some arguments of some requests."""
     await db.set(("a", 1), 1)

@@ -14,6 +14,7 @@ REQUESTS = ("task-queues", "jobs", "job", "workers", "schedules")
 CHANGES = ("retry-jobs", "cancel-jobs", "discard-jobs", "pause", "forget-schedule")
 
 
+@pytest.mark.slow
 async def test_jobs_workers_and_schedules_are_listed_and_changed(db, page):
     """Each change applies to the states that it is for, and counts only those."""
     async with busy_app(db / "shop") as (app, ids):

@@ -53,6 +53,7 @@ async def walk(page, name, requests, folders):
     return found
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 async def test_every_key_is_reached_and_a_folder_is_what_it_shows(page, db, requests, monkeypatch, seed) -> None:
     """Whatever the keys are: listing, count and deletion of a folder mean the same keys."""
@@ -78,6 +79,7 @@ async def test_a_page_skips_large_subspaces(page, db, requests) -> None:
     assert await page.code("clear") == "invalid"
 
 
+@pytest.mark.slow
 async def test_large_keys_and_values(page, db) -> None:
     """Answers stay small: a page lists all its keys, but reads no more than 8 MiB of their values."""
     long, deep = "k" * 10_000, tuple(range(1, 200))

@@ -7,6 +7,8 @@ import json
 import uuid
 from urllib.parse import urljoin
 
+import pytest
+
 import kvorum
 from kvorum.console import history
 from kvorum_client.tuples import pack
@@ -30,6 +32,7 @@ async def earlier(page):
     return [(each["type"], each.get("preview")) for each in (await page.ask("history", key=KEY))["values"]]
 
 
+@pytest.mark.slow
 async def test_what_is_shown_and_saved_keeps_its_bytes(page, db) -> None:
     """In the form that is shown first, and as hex; whoever has written it."""
     stored = [db.codec.encode(value) for value in VALUES] + [db.with_codec("cbor").codec.encode({1: b"\0"})]
@@ -42,6 +45,7 @@ async def test_what_is_shown_and_saved_keeps_its_bytes(page, db) -> None:
             assert await db.client.get(pack(("k",))) == value, form
 
 
+@pytest.mark.slow
 async def test_typed_json_is_stored_as_a_program_would(page, db) -> None:
     """What a program could not read is refused."""
     for value in VALUES:
@@ -80,6 +84,7 @@ async def test_edit_notices_another_one(page, db) -> None:
     assert await db.get("k") == codes.index(None) + 1
 
 
+@pytest.mark.slow
 async def test_history_has_every_kind_of_change(page, db) -> None:
     """A clear or delete that found nothing is none. The changes of a subspace tell the same."""
     start = (await page.ask("keys"))["version"]
@@ -103,6 +108,7 @@ async def test_history_has_every_kind_of_change(page, db) -> None:
     assert (await page.ask("changes", after=news["version"]))["events"] == []
 
 
+@pytest.mark.slow
 async def test_hot_key_shows_its_latest_values(page, db) -> None:
     """Its changes say that some were left out."""
     start = (await page.ask("keys"))["version"]
@@ -135,6 +141,7 @@ async def test_previews(page, db) -> None:
     ]
 
 
+@pytest.mark.slow
 async def test_a_url_with_cbor_shows_and_stores_it(url, db) -> None:
     """A value that JSON would change is marked, and one that is no CBOR keeps its other forms."""
     url, order = f"{url}?values=cbor", uuid.UUID(int=7)

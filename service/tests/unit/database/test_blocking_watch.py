@@ -84,6 +84,7 @@ def test_interrupt_at_any_line_loses_and_repeats_nothing(db, alarm, request):
     assert len(struck) > 20
 
 
+@pytest.mark.slow
 def test_threads_that_share_a_watch_get_each_change_once(db):
     """`close` ends all of them."""
     changes = db.watch("k")

@@ -54,6 +54,7 @@ def test_cbor_value_comes_back_as_it_was(db, value):
 KEYS = st.one_of(st.integers(), st.text(), st.binary(), st.datetimes(), st.uuids(), st.decimals(allow_nan=False))
 
 
+@pytest.mark.slow
 @settings(derandomize=True, max_examples=150, deadline=None, database=None)
 @given(st.recursive(KEYS | st.sets(KEYS), lambda inner: st.lists(inner) | st.dictionaries(KEYS, inner), max_leaves=8))
 def test_cbor_keeps_any_value(value):

@@ -228,6 +228,7 @@ def test_many_keys_are_read_and_deleted_at_once(db, call, once):
     assert once(db.ping) is True
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", [(THREAD, "blocking"), (HANDED, "blocking")], ids=", ".join, indirect=True)
 def test_keys_of_the_database_can_be_given_back_to_it(db):
     """The iterator runs in the caller's thread, also over several batches."""

@@ -16,6 +16,7 @@ import kvorum
 from kvorum_client.toolkit import ELECTION, SEMAPHORE, new_lock
 
 
+@pytest.mark.slow
 async def test_which_values_are_equal(kvorum_async_db):
     """Equal numbers match in any form, and a boolean or a string matches no number."""
     for codec, stored, expected, is_equal in [

@@ -16,6 +16,7 @@ async def add_one(tr):
     tr.set("n", await tr.get("n", 0) + 1)
 
 
+@pytest.mark.slow
 @simulated
 async def test_crowd_wastes_few_attempts_and_everybody_wins(site):
     """Afterwards a program that is left alone soon stops resting."""
@@ -39,6 +40,7 @@ async def test_crowd_wastes_few_attempts_and_everybody_wins(site):
     assert site.world.now() - begun < 0.1
 
 
+@pytest.mark.slow
 @simulated
 async def test_conflict_counts_recent_rivals_for_the_same_key(site):
     """Each connection counts once, and a key that all only read does not count."""

@@ -131,6 +131,7 @@ def is_new(frame, struck):
     return len(struck) > before
 
 
+@pytest.mark.slow
 def test_call_inside_a_call_ends_with_its_own_answer(db):
     """So does the interrupted one, and each inner write counts once."""
     start, answers, struck = db.increment("inner"), [], {}
@@ -170,6 +171,7 @@ def raise_at_new_line(call, struck):
     return next(iter(places), None)
 
 
+@pytest.mark.slow
 def test_exception_at_any_line_is_raised_and_leaves_the_client_usable(db):
     """No lock stays taken either."""
     struck = {}
@@ -217,6 +219,7 @@ def test_exception_ends_the_wait_for_a_lock_instead_of_passing_for_its_timeout(d
     assert raised.value is alarm
 
 
+@pytest.mark.slow
 def test_handler_may_close_the_database_at_any_line(tmp_path):
     """As on SIGTERM. The interrupted call ends with its answer, or says that it has none."""
     url, struck = f"file:{tmp_path}", {}
@@ -240,6 +243,7 @@ def test_handler_may_close_the_database_at_any_line(tmp_path):
     assert len(struck) > 50
 
 
+@pytest.mark.slow
 def test_connect_inside_connect(tmp_path):
     """Both open the same directory."""
     url, counts, struck = f"file:{tmp_path}", [], {}
@@ -334,6 +338,7 @@ if os.fork():
 """
 
 
+@pytest.mark.slow
 def test_finalizer_of_a_global_does_not_keep_the_program_from_ending():
     """Python has stopped the client's thread by then; a forked child has never had one."""
     ended = subprocess.run([sys.executable, "-c", AT_THE_END], capture_output=True, timeout=60, check=True)

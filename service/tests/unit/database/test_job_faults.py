@@ -183,6 +183,7 @@ def test_job_fails_together_with_its_writes(queue, caplog):
     assert (db.get("declined"), queue.stats().dead) == (3, 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("when", ["commit", "read", "reply"])
 @pytest.mark.usefixtures("clock")
 @simulated
@@ -213,6 +214,7 @@ async def test_job_that_meets_an_outage_runs_once(site, when):
     assert (await working, await waiting, runs, await other.db.get(("effect", 1))) == (1, 0, [1], 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("then", ["read", "commit", "raise"])
 @pytest.mark.usefixtures("clock")
 @simulated
@@ -253,6 +255,7 @@ def blocked(site, place, runs, seconds, *, reads=False):
     return handler
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("attempts", "seconds", "reads", "expected"),
     [(5, 2.5, False, [1, 2]), (5, 7, True, [1, 2, 3]), (1, 3, False, [1]), (1, 3, True, [1, 1])],

@@ -76,6 +76,7 @@ async def test_put_is_a_part_of_the_transaction(site):
     assert await queue.db.count() == 0
 
 
+@pytest.mark.slow
 @simulated
 async def test_key_keeps_duplicates_out(site):
     """Until the job is finished, or for as long after that as was asked."""
@@ -91,6 +92,7 @@ async def test_key_keeps_duplicates_out(site):
     assert await queue.put(2, key="kept")
 
 
+@pytest.mark.slow
 @simulated
 async def test_take_waits_without_polling(site, monkeypatch):
     """An idle worker has a new job at once, without any read, and a delayed one when it is due."""
@@ -114,6 +116,7 @@ async def test_take_waits_without_polling(site, monkeypatch):
     assert (await producer.stats())[:3] == (2, 0, 0)
 
 
+@pytest.mark.slow
 @simulated
 async def test_failed_job_backs_off_and_becomes_a_dead_letter(site):
     """Its writes never commit; an operator can put it back, or delete it."""
@@ -141,6 +144,7 @@ async def test_failed_job_backs_off_and_becomes_a_dead_letter(site):
     assert await queue.put(7, key="k")
 
 
+@pytest.mark.slow
 @simulated
 async def test_job_of_a_lost_worker_comes_back(site):
     """An idle worker gets it, and the first one cannot finish it any more."""
@@ -168,6 +172,7 @@ async def test_job_of_a_lost_worker_comes_back(site):
     assert await second.db.get(("effect", 1)) == 1
 
 
+@pytest.mark.slow
 @simulated
 async def test_job_that_kills_its_worker_takes_no_others_with_it(site):
     """It becomes a dead letter; those that were claimed ahead have lost no attempt."""
@@ -204,6 +209,7 @@ async def test_slow_job_holds_no_others_back(site):
     assert await working == 5
 
 
+@pytest.mark.slow
 @simulated
 async def test_cancelled_take_loses_no_job(site):
     """Wherever it is cancelled, the job is there for the next one, without a spent attempt."""
@@ -219,6 +225,7 @@ async def test_cancelled_take_loses_no_job(site):
         await queue.finish(job)
 
 
+@pytest.mark.slow
 @simulated
 async def test_many_workers_share_the_head_of_the_queue(site, commits):
     """Eight of them seldom conflict, need fewer than two commits for a job, and run no handler twice."""
@@ -242,6 +249,7 @@ async def test_later_format_is_refused(site):
             await call()
 
 
+@pytest.mark.slow
 @simulated
 async def test_each_due_time_puts_one_job(site, clock):
     """However many replicas run the schedule."""

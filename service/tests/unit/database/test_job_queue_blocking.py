@@ -26,6 +26,7 @@ def run(*arguments, code=0):
     return result.output
 
 
+@pytest.mark.slow
 def test_threads_work_until_they_are_stopped(db):
     """Handlers run in their workers' threads, and may put further jobs."""
     queue, done = kvorum.Queue(db, "q"), threading.Semaphore(0)
@@ -84,6 +85,7 @@ def test_mistakes_with_queues_are_named(db):
     assert db.count() == 0
 
 
+@pytest.mark.slow
 def test_queue_survives_export_and_import_and_the_cli_retries(tmp_path):
     """Jobs in every state arrive, and the one that ran comes back, since its worker's lease stays behind."""
     source, target, file = f"file:{tmp_path}/a", f"file:{tmp_path}/b", str(tmp_path / "export.jsonl")

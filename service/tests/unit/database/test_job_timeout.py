@@ -19,6 +19,7 @@ def clock(monkeypatch):
     monkeypatch.setattr(jobs, "wall", Clock())
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("clock")
 @simulated
 async def test_handler_is_cancelled_after_the_job_timeout(site):
@@ -63,6 +64,7 @@ def test_job_of_a_stuck_thread_goes_to_another_worker(caplog):
                 queue.work(stuck, job_timeout=wrong)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("clock")
 @simulated
 async def test_quick_job_costs_no_read(site, monkeypatch):

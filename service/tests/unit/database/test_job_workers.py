@@ -45,6 +45,7 @@ def test_handler_cannot_finish_its_job_without_its_writes(queue):
     assert (queue.work(handler, idle=0), queue.db.get("k"), queue.stats().done) == (1, 1, 1)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("clock")
 @simulated
 async def test_log_says_what_becomes_of_a_failed_job(site, caplog):
@@ -83,6 +84,7 @@ def test_mistakes_with_jobs_are_named(queue):
     assert caught.value.__context__ is None
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("clock")
 @simulated
 async def test_idle_worker_is_counted(site):
@@ -100,6 +102,7 @@ async def test_idle_worker_is_counted(site):
     assert [key[2] async for key, _ in operator.db.items()] == ["format"]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("clock")
 @simulated
 async def test_job_that_a_restore_leaves_running_is_done_again(site):
@@ -119,6 +122,7 @@ async def test_job_that_a_restore_leaves_running_is_done_again(site):
     assert await queue.db.get(("effect", 1)) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("trouble", ["quota", "outage"])
 @pytest.mark.usefixtures("clock")
 @simulated

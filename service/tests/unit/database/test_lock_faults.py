@@ -83,6 +83,7 @@ async def test_lock_lost_between_confirm_and_commit_writes_nothing(site):
     assert await db.get("k") is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("noticed_s", [0, 25], ids=["before its next renewal", "after it"])
 @simulated
 async def test_waiter_whose_lease_is_revoked_joins_again_at_the_end(site, noticed_s):
@@ -98,6 +99,7 @@ async def test_waiter_whose_lease_is_revoked_joins_again_at_the_end(site, notice
     await site.until(lambda: site.entered == ["A", "C", "B"], 2)
 
 
+@pytest.mark.slow
 @simulated
 async def test_waiters_outlast_an_outage_and_keep_their_order(site, caplog):
     """It lasts longer than their leases and their calls; one of them begins to ask in it."""
@@ -115,6 +117,7 @@ async def test_waiters_outlast_an_outage_and_keep_their_order(site, caplog):
         tasks[name].cancel()
 
 
+@pytest.mark.slow
 @simulated
 async def test_waiter_that_was_cut_off_for_longer_than_its_lease_gets_the_lock(site):
     """The cluster has ended its lease meanwhile."""
@@ -160,6 +163,7 @@ async def test_short_timeouts_get_a_free_lock_and_a_single_try_reports_an_outage
         await site.connect("B").lock("job", timeout=0).__aenter__()
 
 
+@pytest.mark.slow
 @simulated
 async def test_lock_lost_during_a_commit_does_not_say_that_nothing_was_written(site):
     """The commit arrives, and its reply does not."""
@@ -179,6 +183,7 @@ async def test_lock_lost_during_a_commit_does_not_say_that_nothing_was_written(s
     assert (error.value.outcome_known, await site.connect("B").get("k")) == (False, 1)
 
 
+@pytest.mark.slow
 @simulated
 async def test_acquire_tells_an_outage_from_a_lock_that_is_taken(site):
     """False would mean that somebody else does the work. Afterwards the same object gets the lock."""

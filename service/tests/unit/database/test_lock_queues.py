@@ -43,6 +43,7 @@ class Line:
         assert self.inside == set(self.tasks[: self.permits])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("waiters", [1, 2, 6])
 @simulated
 async def test_next_waiter_takes_a_lock_without_a_read(site, waiters):
@@ -75,6 +76,7 @@ async def test_waiter_whose_place_goes_with_the_holders_joins_again(site, permit
     await db.run(permit.confirm)
 
 
+@pytest.mark.slow
 @simulated
 async def test_returned_permit_wakes_few_of_many_waiters(site, monkeypatch):
     """A free permit is not announced, and all waiters get in quickly if all holders leave at once."""
@@ -89,6 +91,7 @@ async def test_returned_permit_wakes_few_of_many_waiters(site, monkeypatch):
     await line.leave(line.tasks[:30])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("permits", "silent"), [(1, 0), (3, 0), (10, 0), (10, 0.5), (10, 0.9)])
 @simulated
 async def test_permits_go_in_order_and_at_once_whoever_leaves(site, permits, silent):
@@ -102,6 +105,7 @@ async def test_permits_go_in_order_and_at_once_whoever_leaves(site, permits, sil
         await line.leave(chance.sample(among, chance.randint(1, permits)))
 
 
+@pytest.mark.slow
 @simulated
 async def test_frozen_waiters_keep_only_their_own_permits(site):
     """Those behind them hear no announcement, and find out by a look."""

@@ -65,6 +65,7 @@ async def stored_at(db, version):
     return [(db.space.unpack(key), db.codec.decode(value)) for key, value in pairs]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 @simulated
 async def test_mirror_shows_the_store_at_its_version_and_is_no_older_than_it_says(site, seed):
@@ -100,6 +101,7 @@ async def test_mirror_shows_the_store_at_its_version_and_is_no_older_than_it_say
     await site.until(lambda: ("m", "last") in mirror, 1)
 
 
+@pytest.mark.slow
 @simulated
 async def test_age_stays_low_when_nothing_changes_and_grows_in_an_outage(site):
     """Reads go on, and refreshes that wait together fail together."""
@@ -144,6 +146,7 @@ async def test_mirror_beyond_its_limit_raises_until_the_keys_fit_again(site):
     assert list(mirror) == ["b"]
 
 
+@pytest.mark.slow
 @simulated
 async def test_mirror_that_a_refresh_has_brought_back_refreshes_itself_again(site):
     """It does not sit out the long pause that followed its last failure."""
@@ -258,6 +261,7 @@ def test_large_clear_deletes_exactly_its_range(db):
     assert list(before.values()) == [*range(1500)]
 
 
+@pytest.mark.slow
 def test_thread_iterates_over_whole_commits(db):
     """Each commit replaces all keys, while the loop pauses between two of them."""
 

@@ -36,6 +36,7 @@ async def lost_replies(site):
     site.cut("a", "heal")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("trouble", [quota, downtime, lost_replies])
 @simulated
 async def test_a_schedule_and_a_subscription_go_on_after_trouble(site, trouble):
@@ -80,6 +81,7 @@ async def test_large_values_are_caught_up_with_in_several_commits(site, monkeypa
     assert (await queue.stats()).waiting == 7
 
 
+@pytest.mark.slow
 @simulated
 async def test_an_observer_that_must_read_anew_outlasts_an_outage(site):
     """History may end while the cluster is down; here a large clear has the same effect."""

@@ -43,6 +43,7 @@ async def test_first_read_brings_the_version_and_its_conflicts_count(site):
         assert seen == ["before", "after"]
 
 
+@pytest.mark.slow
 @simulated
 async def test_first_reads_at_once_show_one_moment(site):
     """Those that a write has come between ask again."""
@@ -105,6 +106,7 @@ async def test_codec_decides_what_can_be_added_to(site):
         await db.with_codec(Small()).add("large")
 
 
+@pytest.mark.slow
 @simulated
 async def test_free_lock_is_two_requests_and_no_task(site):
     """Also if many have held it before."""
@@ -122,6 +124,7 @@ async def test_free_lock_is_two_requests_and_no_task(site):
     assert not await site.queue()
 
 
+@pytest.mark.slow
 @simulated
 async def test_both_ways_to_join_share_a_lock(site):
     """A client whose writes have no identity joins with a transaction, as those of 0.2.0 do."""
@@ -139,6 +142,7 @@ async def test_both_ways_to_join_share_a_lock(site):
     assert ["atomicCommit" in counter.methods for _, counter in programs] == [True, False, True, False]
 
 
+@pytest.mark.slow
 @simulated
 async def test_lost_replies_add_once_and_join_once(site):
     """They are lost for longer than a call of the lock waits."""
@@ -155,6 +159,7 @@ async def test_lost_replies_add_once_and_join_once(site):
     assert (await lock.holder()).token == lock.token
 
 
+@pytest.mark.slow
 @simulated
 async def test_program_that_gives_up_before_the_reply_leaves_no_place(site):
     """It does not know its lease yet. Its further tries meanwhile leave no more requests to be undone."""
@@ -169,6 +174,7 @@ async def test_program_that_gives_up_before_the_reply_leaves_no_place(site):
     assert not await site.queue()
 
 
+@pytest.mark.slow
 @simulated
 async def test_acquired_lock_is_renewed_and_stays_lost(site):
     """It belongs to no task that could be cancelled."""

@@ -87,6 +87,8 @@ async def depose(site, changed):
     await site.connect("B").set_many(dict.fromkeys(changed, "new"))
 
 
+@pytest.mark.slow
+@pytest.mark.essential(cases=2)
 @pytest.mark.parametrize("ending", ENDINGS)
 @simulated
 async def test_function_that_read_from_a_deposed_leader_runs_again(site, ending):
@@ -133,6 +135,7 @@ async def test_unusual_ending_is_confirmed_once_and_runs_once(site, ending):
     assert await counter.of(run(db, ending)) == ["get"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", [only_reads, raises])
 @simulated
 async def test_unconfirmed_read_gives_no_result_without_a_quorum(site, ending):
@@ -143,6 +146,7 @@ async def test_unconfirmed_read_gives_no_result_without_a_quorum(site, ending):
         await run(db, ending)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ending", [raises, raises_ours])
 @simulated
 async def test_error_after_a_caught_outage_rests_on_no_outdated_read(site, ending):

@@ -159,6 +159,8 @@ def set_trouble(site, trouble, *, on):
         site.cut("program", "cut" if on else "heal")
 
 
+@pytest.mark.slow
+@pytest.mark.essential(cases=2)
 @pytest.mark.parametrize("trouble", ["start", "later", "quota"])
 @pytest.mark.parametrize("case", CASES)
 @simulated
@@ -185,6 +187,7 @@ async def test_waiting_call_outlasts_trouble(site, case, trouble, caplog, monkey
         await waiting
 
 
+@pytest.mark.slow
 @simulated
 async def test_result_keeps_its_timeout_in_an_outage_at_the_start(site):
     """The timeout is longer than that of one call."""
@@ -198,6 +201,7 @@ async def test_result_keeps_its_timeout_in_an_outage_at_the_start(site):
     assert site.world.now() - began == pytest.approx(40)
 
 
+@pytest.mark.slow
 @simulated
 async def test_quick_failures_slow_down_to_one_try_a_second(site):
     """A try that has waited for its whole timeout has paused enough."""
@@ -212,6 +216,7 @@ async def test_quick_failures_slow_down_to_one_try_a_second(site):
     assert pauses == pytest.approx([PAUSE_S * step for step in range(1, 11)] + [PAUSE_S_MAX] * 2 + later)
 
 
+@pytest.mark.slow
 @simulated
 async def test_calls_of_one_client_warn_once_a_minute(site, caplog):
     """Another client and another schedule have warnings of their own, and lost history needs none."""

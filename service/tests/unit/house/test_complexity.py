@@ -48,6 +48,7 @@ def complex_functions(path):
             yield f"{path.name} {node.name} {complexity(node)} {zlib.crc32(code.encode()):08x}"
 
 
+@pytest.mark.slow
 def test_new_and_changed_functions_are_plain():
     """The list only shrinks."""
     listed = set(Path(__file__).with_name("complex_functions.txt").read_text().splitlines())

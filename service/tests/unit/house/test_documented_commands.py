@@ -65,6 +65,7 @@ def complaint(words, *, whole):
     return None
 
 
+@pytest.mark.slow
 def test_every_documented_command_parses():
     """Commands, options, their order, and the types and number of arguments are right."""
     pages = subprocess.check_output(["git", "ls-files", "*.md", "*/NOTES.txt"], cwd=ROOT, text=True).split()

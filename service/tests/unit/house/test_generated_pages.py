@@ -28,6 +28,7 @@ def shown(markdown):
     return [html.unescape(re.sub("<.*?>", "", cell)) for cell in re.findall("<td>(.*?)</td>", page)]
 
 
+@pytest.mark.slow
 def test_tables_of_metrics_are_up_to_date(script):
     """The page is what `make metrics-docs` would write."""
     assert script("metrics_tables").main(["--check"]) == 0, "run make metrics-docs"
@@ -56,6 +57,7 @@ def test_text_stays_text_in_a_table(script, text):
     assert shown(f"| a | b |\n|---|---|\n| {script('markdown_text').as_text(text)} | end |") == [text, "end"]
 
 
+@pytest.mark.slow
 def test_reference_of_commands_has_every_command_and_option(script):
     """Each command has a heading, and below it a row for each of its parameters but --help."""
     reference = script("command_reference")

@@ -50,6 +50,7 @@ def offences(source):
     return {ast.unparse(node) for node in ast.walk(ast.parse(source)) if offends(node)}
 
 
+@pytest.mark.slow
 def test_house_keys_of_tasks_belong_to_the_schema() -> None:
     """This holds for tasks, and for all of the product that imports them. mypy refuses an index into a parsed key."""
     paths = [*(ROOT / "client/kvorum_client").rglob("*.py"), *(ROOT / "service/kvorum").rglob("*.py")]

@@ -141,6 +141,7 @@ def _functions(path: str) -> list[ast.FunctionDef | ast.AsyncFunctionDef]:
     return [node for node in nodes if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef)]
 
 
+@pytest.mark.slow
 def test_house_no_file_imports_from_a_test_file() -> None:
     """What tests share is in service/tests/support, or in a module beside them."""
     imports = re.compile(r"^\s*(from|import) (\.*|tests\b.*)\btest_\w+", re.MULTILINE)
@@ -148,6 +149,7 @@ def test_house_no_file_imports_from_a_test_file() -> None:
     assert [path for path in _files(".py") if imports.search(_text(path))] == []
 
 
+@pytest.mark.slow
 def test_house_functions_are_short() -> None:
     """No function of the product has more than 60 lines, decorators not counted."""
     too_long = {
@@ -160,6 +162,7 @@ def test_house_functions_are_short() -> None:
     assert too_long == {}
 
 
+@pytest.mark.slow
 def test_house_tasks_have_an_owner() -> None:
     """Only modules that keep and end their tasks make any; a forgotten task swallows its exception."""
     names = ("create_task", "ensure_future")
@@ -174,6 +177,7 @@ def test_house_tasks_have_an_owner() -> None:
     assert makers <= MAY_CREATE_TASKS, f"tasks without an owner: {sorted(makers - MAY_CREATE_TASKS)}"
 
 
+@pytest.mark.slow
 def test_house_pure_rooms_know_no_clock_and_no_chance() -> None:
     """In pure rooms no attribute of time or random is touched, however it got there; nor is hash order relied on."""
     forbidden = {"time", "random", "secrets", "uuid", "datetime", "os", "threading", "asyncio"}
@@ -188,6 +192,7 @@ def test_house_pure_rooms_know_no_clock_and_no_chance() -> None:
     assert touched == []
 
 
+@pytest.mark.slow
 def test_house_every_limit_is_used() -> None:
     """A constant of core.limits that nothing reads bounds nothing."""
     limits = "service/kvorum/core/limits.py"
@@ -202,6 +207,7 @@ def test_house_every_limit_is_used() -> None:
     assert [name for name in names if name not in used] == []
 
 
+@pytest.mark.slow
 def test_house_every_test_states_its_fact() -> None:
     """Every test of the repository has a docstring, and a name that says what happens."""
     silent = [
@@ -256,6 +262,7 @@ def _anchors(page: str) -> set[str]:
     return {re.sub(r"[^\w\- ]", "", heading.lower()).strip().replace(" ", "-") for heading in headings}
 
 
+@pytest.mark.slow
 def test_house_links_between_pages_lead_somewhere() -> None:
     """A relative link in a page names a file that exists, and a heading of it if it names one."""
     broken = []
@@ -272,6 +279,7 @@ def test_house_links_between_pages_lead_somewhere() -> None:
     assert broken == []
 
 
+@pytest.mark.slow
 def test_house_numbers_of_bugs_are_in_the_catalogue() -> None:
     """A comment that says "catalogue bug 18" leads to a row of the page."""
     page = _text("service/tests/bug-catalogue.md")
@@ -304,6 +312,7 @@ def test_house_sections_of_the_contract_exist() -> None:
     assert [test for test in re.findall(r"`(service/tests/[^`]+)`", page) if not (ROOT / test).exists()] == []
 
 
+@pytest.mark.slow
 def test_house_no_unfinished_business() -> None:
     """The repository holds no notes to self; what is missing is said in CHANGELOG.md or the pages."""
     words = re.compile(r"\b(TO" r"DO|FIX" r"ME|XX" r"X|HA" r"CK)\b")
@@ -319,6 +328,7 @@ def test_house_no_markers_of_a_merge_conflict() -> None:
     assert [path for path in _files(".md", ".txt", ".yaml") if marker.search(_text(path))] == []
 
 
+@pytest.mark.slow
 def test_house_no_paths_of_one_machine() -> None:
     """Nothing points outside the repository, to places that exist on one machine only."""
     foreign = re.compile(r"(?<![\w.])/wo" r"rk/|\.\./sha" r"red|/ro" r"ot/")

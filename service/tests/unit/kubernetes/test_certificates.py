@@ -48,6 +48,7 @@ def test_nodes_accept_each_other_with_it(run, tmp_path) -> None:
     assert Certificate.of(server.getpeercert()).covers(host)
 
 
+@pytest.mark.slow
 def test_a_good_certificate_is_kept(run, monkeypatch) -> None:
     """Another one is made for other names, and shortly before the end; the CA stays, because clients know it."""
     first = run()

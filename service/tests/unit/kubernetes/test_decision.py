@@ -398,6 +398,7 @@ likely = st.builds(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=600, deadline=None)
 @given(st.one_of(situations, likely))
 def test_no_situation_leads_to_harm(s) -> None:

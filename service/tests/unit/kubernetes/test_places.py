@@ -43,6 +43,7 @@ def test_usual_placements(letters, survives, critical):
     assert (spread["survives"], spread["critical"]) == (survives, list(critical))
 
 
+@pytest.mark.slow
 def test_the_count_agrees_with_trying_every_failure():
     """Five voters in every placement, of which some may be down."""
     for letters in map("".join, product("abcdeA", repeat=5)):

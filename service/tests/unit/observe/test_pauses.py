@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import gc
 
+import pytest
+
 from kvorum.observe.pauses import CollectorPauses
 
 
+@pytest.mark.slow
 def test_pauses_count_each_collection_while_watched() -> None:
     """Collections are timed between the beginning and the end of the watch only."""
     pauses = CollectorPauses()

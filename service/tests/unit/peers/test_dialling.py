@@ -31,6 +31,7 @@ def on_uvloop(work):
     return heard
 
 
+@pytest.mark.slow
 def test_dial_given_up_before_the_resolver_failed_leaves_nothing():
     """A lookup that fails after nobody waits for it any more is nobody's error: it must not end the process."""
 

@@ -32,6 +32,7 @@ def test_handshake_of_a_known_greeting_has_the_documented_bytes() -> None:
     assert head + body == frames.encode_handshake(HandshakeKind.HELLO, frames.encode_greeting(GREETING))
 
 
+@pytest.mark.slow
 @given(
     st.builds(
         Greeting,

@@ -410,6 +410,7 @@ async def test_links_name_nobody_knows_is_counted_as_such() -> None:
     assert sum(failures[2].values()) == 0
 
 
+@pytest.mark.slow
 async def test_links_unfinished_large_frames_share_one_budget() -> None:
     """A header alone reserves a buffer. The oldest caller is cut off, and the newest one is served."""
     owner = Owner(0)

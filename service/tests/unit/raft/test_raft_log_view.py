@@ -142,6 +142,7 @@ def test_view_above_a_base_knows_the_base_term_only() -> None:
     assert view.last_at_most(12, 2) == 10
 
 
+@pytest.mark.slow
 @settings(max_examples=300)
 @given(
     st.lists(st.integers(1, 4), min_size=1, max_size=30).map(sorted),

@@ -174,6 +174,8 @@ messages = st.one_of(
 frames = st.one_of(messages.map(lambda message: b"".join(encode(message))), st.binary(max_size=60))
 
 
+@pytest.mark.slow
+@pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("role", ROLES)
 @given(arrivals=st.lists(st.tuples(st.integers(0, 4), frames), min_size=1, max_size=6))
 def test_any_frame_is_handled_or_refused_without_a_trace(role: str, arrivals: Iterable[tuple[int, bytes]]) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import tracemalloc
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -32,6 +33,7 @@ def allowed(given_: list[Grant], right: str, family: bytes, key: bytes) -> bool:
     )
 
 
+@pytest.mark.slow
 @given(grants, st.sampled_from([Right.READ, Right.WRITE]), st.sampled_from(FAMILIES))
 def test_keys(given_, right, family) -> None:
     """The default family has two names."""
@@ -43,6 +45,7 @@ def test_keys(given_, right, family) -> None:
             assert (rights.key(right, b"default", key) is None) == wanted
 
 
+@pytest.mark.slow
 @given(grants, st.sampled_from(FAMILIES), keys, ends)
 def test_ranges(given_, family, begin, end) -> None:
     """A range is allowed if all its keys are. The first one that is not is its begin, or where a grant ends."""
@@ -52,6 +55,7 @@ def test_ranges(given_, family, begin, end) -> None:
     assert (Rights("ana", given_).range(Right.READ, family, begin, end) is None) == wanted
 
 
+@pytest.mark.slow
 @given(grants, grants)
 def test_covers(one, more) -> None:
     """Whoever gets more rights has lost nothing; whoever has lost something is told so."""

@@ -63,6 +63,7 @@ def test_outcomes_and_history_equal_the_models(make_store, operations, cuts, dat
         assert (wanted[len(page)][0] if len(page) < len(wanted) else None) == result.next_key
 
 
+@pytest.mark.slow
 @settings(max_examples=75, deadline=None)
 @given(LOGS, st.tuples(CUTS, CUTS), st.integers(0, 24), st.integers(0, 24))
 def test_groups_crashes_and_sweeps_leave_no_trace(make_store, operations, cuts, kept, watermark):

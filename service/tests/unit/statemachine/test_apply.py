@@ -338,6 +338,7 @@ operations = st.sampled_from(
 )
 
 
+@pytest.mark.slow
 @given(operations, st.data())
 def test_whatever_operation_has_no_flaw_can_be_applied(operation, data):
     """A peer may forward any bytes; those that pass must not stop a node at apply."""

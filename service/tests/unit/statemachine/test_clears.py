@@ -107,6 +107,7 @@ def test_clear_sees_what_stands_before_it_in_its_group_and_spares_what_follows(s
     assert [(b"b", b"v"), (b"c", b"v")] == store.scan().pairs
 
 
+@pytest.mark.slow
 def test_large_clear_looks_at_few_rows_and_so_does_the_next_one(store):
     """However many keys there are, and however often it is done."""
     for part in range(10):
@@ -147,6 +148,7 @@ def test_overlapping_clears_of_one_commit_look_at_each_row_once(store):
     assert store.engine.rows < 2000
 
 
+@pytest.mark.slow
 def test_live_clears_have_a_bound_that_ends_with_the_watermark(store, monkeypatch):
     """The refusal says what to do, and changes nothing."""
     monkeypatch.setattr("kvorum.statemachine.commits.clearing.TOMBSTONES_MAX", 0)

@@ -169,6 +169,7 @@ def check_reads(model, store, begin, end, low_watermark, newest):
                 assert found.has_more is (len(live) > 2)
 
 
+@pytest.mark.slow
 @settings(max_examples=400, deadline=None)
 @given(LOGS, st.integers(1, 9), st.integers(1, 9), st.integers(0, 25), st.sampled_from(BOUNDS), st.sampled_from(BOUNDS))
 def test_reads_outcomes_and_hash_are_right_whatever_is_cleared_and_swept(make_store, log, one, other, half, begin, end):

@@ -309,6 +309,7 @@ def long_key(number):
     return (b"%06d" % number).ljust(10_240, b"k")
 
 
+@pytest.mark.slow
 def test_long_keys_of_a_lease_have_a_bound_in_bytes(store):
     """From the cluster version that brought it. Deleted keys make room, and nothing is left of the count."""
 

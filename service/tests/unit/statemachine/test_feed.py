@@ -61,6 +61,7 @@ def events(executor, commits: Commits, ranges, after: int) -> list[tuple]:
     ]
 
 
+@pytest.mark.slow
 @settings(max_examples=200, deadline=None)
 @given(LOGS, CUTS, RANGES, st.integers(0, 24), st.integers(0, 24), st.sampled_from([1, 60, 100_000]), st.data())
 def test_feed_gives_every_change_once_and_in_order(make_store, log, cuts, ranges, after, watermark, size, data) -> None:

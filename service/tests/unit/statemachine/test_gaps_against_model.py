@@ -225,6 +225,8 @@ def lower_bounds(monkeypatch, chance):
         monkeypatch.setattr(module, name, chance.choice(values))
 
 
+@pytest.mark.slow
+@pytest.mark.essential(cases=3)
 @pytest.mark.parametrize("seed", range(24))
 def test_reads_are_right_whatever_happens_to_the_gaps(make_store, monkeypatch, seed):
     """Each read returns the keys of its version, and the sweep leaves no garbage."""

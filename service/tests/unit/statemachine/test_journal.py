@@ -121,6 +121,7 @@ def test_sessions_do_what_the_model_says_in_whatever_groups(
         assert one.hash() == many.hash()
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(STEPS, PLACES, BOUNDS)
 def test_journal_stays_within_its_bounds_and_knows_them_after_a_start(make_store, steps, cuts, bounds):
@@ -204,6 +205,7 @@ REQUESTS = st.one_of(st.integers(0, 12), st.sampled_from([0x20, 0x2000, 0x200000
 DIGESTS = st.one_of(st.binary(min_size=16, max_size=16), st.just(bytes(16)), st.just(b"\0\x20" * 8))
 
 
+@pytest.mark.slow
 @settings(max_examples=300, deadline=None)
 @given(st.lists(st.tuples(REQUESTS, st.sampled_from([0, 0x20, 300]), DIGESTS, st.sampled_from(["", "", "CONFLICT"]))))
 def test_session_remembers_its_latest_outcomes_and_nothing_else(noted):

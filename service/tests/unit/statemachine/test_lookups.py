@@ -123,6 +123,8 @@ def next_entry(chance, store, model, index, sent):
     return identified_entry(index, A, index, operation), outcome
 
 
+@pytest.mark.slow
+@pytest.mark.essential(cases=2)
 @pytest.mark.parametrize("seed", range(12))
 def test_store_and_model_agree_on_results_values_and_ends(make_store, seed):
     """A replica that applies each entry alone, and never restarts, has the same hash."""

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import random
 
+import pytest
+
 from kvorum.core.operations import KeyRange, Mutation, MutationKind
 from kvorum.statemachine.upkeep.sweep import sweep
 from kvorum.storage.rocksdict_engine import RocksdictEngine
@@ -42,6 +44,7 @@ def test_store_on_rocksdb_is_the_store_in_memory(make_store, tmp_path):
     reopened.engine.close()
 
 
+@pytest.mark.slow
 def test_clears_on_rocksdb_are_those_in_memory(make_store, tmp_path):
     """A range is removed and written again in one batch; before the sweep and after it, every version reads alike."""
     memory = make_store()
@@ -75,6 +78,7 @@ def test_clears_on_rocksdb_are_those_in_memory(make_store, tmp_path):
     rocks.engine.close()
 
 
+@pytest.mark.slow
 def test_sweep_gives_space_back_on_disk(make_store, tmp_path):
     """Forty versions of a thousand keys shrink to one each, by RocksDB's own compaction behind the deletions."""
     chance = random.Random(1)

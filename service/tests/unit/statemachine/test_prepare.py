@@ -49,6 +49,8 @@ def applied(store, entries):
     return outcomes
 
 
+@pytest.mark.slow
+@pytest.mark.essential(cases=1)
 @pytest.mark.parametrize("seed", range(5))
 def test_store_that_prepares_equals_one_that_does_not(make_store, seed):
     """What is prepared is the next group, a part of it, more than it, or other entries."""

@@ -85,6 +85,8 @@ def read(store, version=None, **query):
     return [key for key, _ in result.pairs]
 
 
+@pytest.mark.slow
+@pytest.mark.essential(cases=2)
 @pytest.mark.parametrize("then", ["nothing", "sweep", "restart"])
 @pytest.mark.parametrize("alive", [[], [0], [JOBS - 1], [2000, 4000]])
 def test_first_read_steps_over_no_deleted_keys(rocks, monkeypatch, alive, then):
@@ -130,6 +132,7 @@ def test_keys_that_ended_by_themselves_cost_nothing_either(rocks, leased):
     assert read(rocks) == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("priorities", [1, 3])
 def test_busy_queue_is_cheap_for_readers_some_commits_behind(rocks, priorities):
     """Jobs come and go between long runs of old ones, and each poll still sees those of its version."""

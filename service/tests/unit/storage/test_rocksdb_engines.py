@@ -21,7 +21,7 @@ from kvorum.core.errors import LocalError, StorageFailedError, WriteStalledError
 from kvorum.storage import rocksdb_compactor
 from kvorum.storage.engines import open_engine
 from kvorum.storage.rocksdb import DELETIONS_TRIGGER, DELETIONS_WINDOW, MEBIBYTE, EngineTuning, unmerged_bytes
-from tests.support.tools import MODULES, require
+from tests.support.tools import as_params
 from tests.support.waiting import until
 
 if TYPE_CHECKING:
@@ -67,10 +67,8 @@ for thread in sorted(map(int, os.listdir("/proc/self/task")), key=lambda thread:
 """
 
 
-@pytest.fixture(params=ENGINES)
+@pytest.fixture(params=as_params(ENGINES))
 def name(request: pytest.FixtureRequest) -> str:
-    if request.param in MODULES:
-        require(request.param)
     return str(request.param)
 
 

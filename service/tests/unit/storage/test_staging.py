@@ -96,6 +96,7 @@ async def install(path: Path, after_step: Callable[[str], None]) -> None:
     directory.close()
 
 
+@pytest.mark.slow
 def test_install_crashed_after_any_step_is_old_or_new(old: Path, tmp_path: Path) -> None:
     """Up to the commit the old store counts, with its log; from the commit on the new one, and the log follows it."""
     images: dict[str, Path] = {}

@@ -15,6 +15,7 @@ clock = programs.clock
 START = "2030-01-01T00:00:01+00:00"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(30))
 def test_no_clock_repeats_a_due_time_and_the_right_one_misses_none(seed):
     """Wrong clocks fire and edit at random. Then the right clock runs through the times that they have visited."""
@@ -39,6 +40,7 @@ def test_no_clock_repeats_a_due_time_and_the_right_one_misses_none(seed):
     assert {*range(int(now + 70) // 60 * 60, int(now + 4900), 60)} <= {*served}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("when", [{"every": 20}, {"cron": "*/20 * * * * *"}])
 @simulated
 async def test_schedules_go_on_when_their_workers_clock_is_right_again(site, clock, when, caplog, monkeypatch):
@@ -61,6 +63,7 @@ async def test_schedules_go_on_when_their_workers_clock_is_right_again(site, clo
     assert (sorted(program.begun), caplog.text.count("whose clock was ahead")) == (sorted("abcd" * 2), 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fails", [False, True])
 @simulated
 async def test_job_that_a_wrong_clock_has_delayed_stops_no_schedule(site, clock, fails):
@@ -88,6 +91,7 @@ async def test_job_that_a_wrong_clock_has_delayed_stops_no_schedule(site, clock,
     assert min(done.count("declared"), done.count("stored")) >= 2
 
 
+@pytest.mark.slow
 @simulated
 async def test_blocked_schedule_is_late_by_the_right_clock(site, clock):
     """A clock that was ahead has skipped its first due times."""
@@ -102,6 +106,7 @@ async def test_blocked_schedule_is_late_by_the_right_clock(site, clock):
     assert (await program.app.alist_schedules())[0].next_at < clock()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["change", "resume", "replace"])
 @simulated
 async def test_editor_whose_clock_is_ahead_stops_no_schedule(site, clock, how):
@@ -126,6 +131,7 @@ async def test_editor_whose_clock_is_ahead_stops_no_schedule(site, clock, how):
     assert program.begun == ["s", "s"]
 
 
+@pytest.mark.slow
 @simulated
 async def test_schedules_that_always_conflict_hold_up_no_other(site, clock, monkeypatch):
     """They fill more than the first batch. Once the edits end, they fire too."""
@@ -151,6 +157,7 @@ async def test_schedules_that_always_conflict_hold_up_no_other(site, clock, monk
     await site.until(lambda: sorted(program.begun) == [*"abcde"], within_s=10)
 
 
+@pytest.mark.slow
 @simulated
 async def test_jobs_of_a_schedule_have_the_context_of_their_caller(site, clock):
     """That is who has set the schedule, or who runs it by hand."""
@@ -179,6 +186,7 @@ async def test_long_interval_is_stored_as_older_workers_spell_it(site):
     assert (await program.app.alist_schedules())[0].when == "every 1209600 s"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("harm", [{"task": None}, {"key": "no hex"}, {"priority": "high"}])
 @simulated
 async def test_damaged_schedule_holds_up_no_other(site, clock, caplog, harm):

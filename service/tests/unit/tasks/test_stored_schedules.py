@@ -40,6 +40,7 @@ async def fill(program, names, **when):
     await program.db.run(put)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("when", [{"every": 10}, {"cron": "*/10 * * * * *", "timezone": ZoneInfo("Europe/Oslo")}])
 @simulated
 async def test_running_workers_follow_each_change(site, clock, when):
@@ -58,6 +59,7 @@ async def test_running_workers_follow_each_change(site, clock, when):
     assert not await web.parts() & {"stored", "due", "ended"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("stored", [False, True])
 @simulated
 async def test_pause_holds_and_resume_makes_up_for_nothing(site, clock, stored):
@@ -95,6 +97,7 @@ async def test_missed_times_get_one_job_though_the_schedule_is_set_again(site, c
     assert program.begun == ["s"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["change", "pause", "delete"])
 @simulated
 async def test_process_with_a_slow_clock_repeats_no_due_time(site, clock, how):
@@ -115,6 +118,7 @@ async def test_process_with_a_slow_clock_repeats_no_due_time(site, clock, how):
     assert program.begun == ["s"]
 
 
+@pytest.mark.slow
 @simulated
 async def test_stored_schedule_keeps_its_name_against_a_declared_one(site, clock, caplog):
     """And a declared one keeps its name against a later `set_schedule`."""
@@ -130,6 +134,7 @@ async def test_stored_schedule_keeps_its_name_against_a_declared_one(site, clock
         await fill(web, ["s"], every=5)
 
 
+@pytest.mark.slow
 @simulated
 async def test_schedules_that_a_worker_cannot_run_stop_no_other(site, clock, caplog, monkeypatch):
     """They stay late, and run once the worker can."""
@@ -152,6 +157,7 @@ async def test_schedules_that_a_worker_cannot_run_stop_no_other(site, clock, cap
     await site.until(lambda: {*program.begun} == {*"abcdefz"}, within_s=70)
 
 
+@pytest.mark.slow
 @simulated
 async def test_skipped_schedule_is_late_and_no_schedules_runs_none(site, clock, caplog):
     """Running it now gives the job that is in the way."""
@@ -168,6 +174,7 @@ async def test_skipped_schedule_is_late_and_no_schedules_runs_none(site, clock, 
     assert (await program.app.arun_schedule("s")).id == info.job
 
 
+@pytest.mark.slow
 async def test_ten_thousand_cost_what_ten_do_and_fire_in_batches(kvorum_tasks, app, clock, monkeypatch):
     """Requests and rows are counted; an idle worker has nothing to do until the next due time."""
     store, client, echo, seen = app.store, app.connection.db.client, app.tasks["echo"], Counter()

@@ -237,6 +237,7 @@ def test_keyed_job_follows_its_task_out_of_a_queue_without_workers(app, echo):
     assert (app.queue("old").stats().delayed, app.queue().stats().delayed) == (0, 1)
 
 
+@pytest.mark.slow
 def test_listing_has_large_values_or_says_where_they_are(kvorum_tasks, app, echo, monkeypatch):
     """It loads only so many bytes."""
     for _ in range(10):
@@ -249,6 +250,7 @@ def test_listing_has_large_values_or_says_where_they_are(kvorum_tasks, app, echo
         _ = app.queue().jobs("done")[-1].result
 
 
+@pytest.mark.slow
 def test_jobs_outlive_a_change_between_json_and_cbor(kvorum_tasks, app):
     """Old and new producers and workers meet during the rollout."""
     apps = [kvorum.Tasks(app.db.with_codec(name)) for name in ("json", "cbor")]
@@ -455,6 +457,7 @@ def test_fixture_logs_why_an_attempt_failed(kvorum_tasks, app, caplog):
     assert "ZeroDivisionError" in caplog.text
 
 
+@pytest.mark.slow
 def test_queue_is_paused_listed_and_purged(kvorum_tasks, app, echo):
     """Purging takes several commits, and frees keys and large arguments."""
     queue = app.queue()

@@ -21,6 +21,7 @@ async def crew_of(site, count, roster="blocking", **options):
     return sorted(workers, key=lambda each: each.engine._crew.idle.get(roster, each.engine._crew.chores).own)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("delay", "slots", "most"), [(0, 2, 20), (0.1, 2, 30), (0, 1, 40)])
 @simulated
 async def test_job_wakes_only_the_front_of_a_crew(site, sent, delay, slots, most):
@@ -35,6 +36,7 @@ async def test_job_wakes_only_the_front_of_a_crew(site, sent, delay, slots, most
     assert sent.total() - sent["ping"] <= 10 * most
 
 
+@pytest.mark.slow
 @simulated
 async def test_each_job_finds_the_next_free_worker(site):
     """A worker that is full passes its place on before anybody would glance."""
@@ -45,6 +47,7 @@ async def test_each_job_finds_the_next_free_worker(site):
         assert sum(len(each.inside) for each in workers) == number + 1
 
 
+@pytest.mark.slow
 @simulated
 async def test_backlog_reaches_all_workers(site):
     """Thirty resting workers need no more than a few rounds."""
@@ -53,6 +56,7 @@ async def test_backlog_reaches_all_workers(site):
     await site.until(lambda: all(each.inside for each in workers), 1.5)
 
 
+@pytest.mark.slow
 @simulated
 async def test_job_begins_while_the_whole_front_hangs(site):
     """The fourth worker glances at the queue long before any lease ends."""
@@ -61,6 +65,7 @@ async def test_job_begins_while_the_whole_front_hangs(site):
     assert await (await Program(site, "a").nap.aenqueue(1)).aresult(2) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("count", "ttl", "within_s"), [(FRONT - 1, 60, 3), (FRONT, 3, 6)])
 @simulated
 async def test_chores_pass_on_from_workers_that_hang(site, count, ttl, within_s):
@@ -70,6 +75,7 @@ async def test_chores_pass_on_from_workers_that_hang(site, count, ttl, within_s)
     assert await (await Program(site, "a").nap.using(delay=0.2).aenqueue(1)).aresult(within_s) == 1
 
 
+@pytest.mark.slow
 @simulated
 async def test_stopping_workers_hand_over_while_their_jobs_run_on(site):
     """The fourth worker lines up a delayed job, although the first three still have their leases."""
@@ -83,6 +89,7 @@ async def test_stopping_workers_hand_over_while_their_jobs_run_on(site):
     assert await (await program.nap.using(delay=0.2).aenqueue("late")).aresult(1) == "late"
 
 
+@pytest.mark.slow
 @simulated
 async def test_worker_with_another_task_relies_on_nobody(site):
     """Its crew is its own, however many older workers are idle."""
@@ -108,6 +115,7 @@ async def test_imported_places_hold_nobody_up(site):
     assert len(await program.db.client.get_range(*schema.PLACE.range(store.space))) == 1
 
 
+@pytest.mark.slow
 @simulated
 async def test_resumed_queue_reaches_resting_workers(site):
     """Delayed jobs became due during the pause."""
@@ -119,6 +127,7 @@ async def test_resumed_queue_reaches_resting_workers(site):
     await site.until(lambda: all(each.inside for each in workers), 1)
 
 
+@pytest.mark.slow
 @simulated
 async def test_limit_stays_filled_by_a_crew(site):
     """The limit exceeds the front. A stopping worker's share goes to another."""
@@ -133,6 +142,7 @@ async def test_limit_stays_filled_by_a_crew(site):
     await site.until(lambda: sum(len(each.inside) for each in others) == 5, 1)
 
 
+@pytest.mark.slow
 @simulated
 async def test_full_workers_do_the_chores_for_an_idle_one(site):
     """Only the last worker has room for the delayed job, and that worker does no chores."""

@@ -58,6 +58,7 @@ async def listed(program, states=STATES):
     return {job.id: job for state in states for job in await program.queue.ajobs(state)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2))
 @pytest.mark.parametrize("state", ["waiting", "delayed", "running", "held"])
 @simulated
@@ -81,6 +82,7 @@ async def test_damaged_job_runs_once_or_ends_with_a_reason(site, state, seed):
     assert (await program.queue.astats())[:3] == (0, 0, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("state", ["waiting", "delayed", "running", "held"])
 @simulated
 async def test_damaged_jobs_are_listed_and_cancelled(site, state):
@@ -108,6 +110,7 @@ def test_any_value_of_any_field_leaves_a_record_that_loads_unchanged():
             assert json.dumps(damage.load(once.encode())) == once, (field, value)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_watching", [False, True])
 @simulated
 async def test_job_under_another_key_than_its_fields_name_runs_once(site, is_watching):
@@ -141,6 +144,7 @@ async def enqueue_padded(program, value, size, **options):
     return program.app.job(job_id)
 
 
+@pytest.mark.slow
 @simulated
 async def test_huge_job_becomes_a_dead_letter(site, caplog):
     """The log says why, and the next job runs."""
@@ -152,6 +156,7 @@ async def test_huge_job_becomes_a_dead_letter(site, caplog):
     assert f"job {job.id} of plain is now a dead letter: its record is damaged: it takes" in caplog.text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("options", "end"), [({"delay": 1}, "done"), ({}, "done"), ({"expires": 1}, "cancelled")])
 @simulated
 async def test_batches_fit_the_limit_of_a_transaction(site, monkeypatch, options, end):
@@ -215,6 +220,7 @@ async def test_nearly_sound_job_holds_up_no_other(site, fields, reason):
     assert reason in info.error if reason else info.state == "waiting"
 
 
+@pytest.mark.slow
 def test_record_of_any_depth_can_be_stored_and_sent_to_a_child():
     """Python reads deeper values than it writes or pickles."""
     sound = {"id": "1", "task": "t", "queue": "q", "lane": "", "priority": 0, "arguments": "W10=", "state": "waiting"}
@@ -225,6 +231,7 @@ def test_record_of_any_depth_can_be_stored_and_sent_to_a_child():
         assert ("damaged" in record) == (depth >= 200)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("expires", [None, 0.1])
 @simulated
 async def test_large_context_is_not_multiplied_by_failure_hooks(site, monkeypatch, expires):

@@ -31,6 +31,7 @@ async def state_of(job):
     return info.state, info.attempts
 
 
+@pytest.mark.slow
 @simulated
 async def test_quick_jobs_share_commits_and_an_idle_worker_writes_nothing(site):
     """One worker keeps their order; and a stopped one leaves nothing behind."""
@@ -55,6 +56,7 @@ async def test_quick_jobs_share_commits_and_an_idle_worker_writes_nothing(site):
     assert await program.db.client.list_leases() == []
 
 
+@pytest.mark.slow
 @simulated
 async def test_idle_worker_hears_of_jobs_delays_and_resumption(site):
     """Of the jobs of one commit, the most urgent goes first."""
@@ -80,6 +82,7 @@ async def test_idle_worker_hears_of_jobs_delays_and_resumption(site):
     assert program.begun[3:] == ["urgent", "usual", "later", "paused"]
 
 
+@pytest.mark.slow
 @simulated
 async def test_unknown_task_waits_for_a_newer_worker_and_blocks_nothing(site):
     """Nor does one whose loading raises. They keep their attempts and their order."""
@@ -95,6 +98,7 @@ async def test_unknown_task_waits_for_a_newer_worker_and_blocks_nothing(site):
     assert new.begun[:20] == [*range(20)]
 
 
+@pytest.mark.slow
 @simulated
 async def test_limit_holds_over_workers_and_blocks_no_other_task(site):
     """The producer does not know of the limit. All slots are used, and a cancelled job keeps its own until it stops."""
@@ -117,6 +121,7 @@ async def test_limit_holds_over_workers_and_blocks_no_other_task(site):
     assert "slot" not in await producer.parts()
 
 
+@pytest.mark.slow
 @simulated
 async def test_cancel_stops_a_running_job_and_timeout_fails_one(site):
     """The slot is free at once; a cancelled job can be run again."""
@@ -131,6 +136,7 @@ async def test_cancel_stops_a_running_job_and_timeout_fails_one(site):
     assert (program.begun, await program.effects()) == (["slow"] * 3, {})
 
 
+@pytest.mark.slow
 @simulated
 async def test_jobs_of_a_dead_worker_come_back(site):
     """A job that ends every worker becomes a dead letter, also if it was claimed ahead at first."""
@@ -150,6 +156,7 @@ async def test_jobs_of_a_dead_worker_come_back(site):
     assert [each.alive for each in await producer.db.client.run(producer.app.store.workers)] == [True]
 
 
+@pytest.mark.slow
 @simulated
 async def test_jobs_claimed_ahead_of_a_slow_one_go_to_another_worker(site):
     """At no cost."""
@@ -162,6 +169,7 @@ async def test_jobs_claimed_ahead_of_a_slow_one_go_to_another_worker(site):
     assert (await behind.aresult(1), await state_of(behind)) == ("behind", ("done", 1))
 
 
+@pytest.mark.slow
 @simulated
 async def test_drain_finishes_what_it_can_and_gives_back_the_rest(site):
     """A second call may shorten the grace."""
@@ -176,6 +184,7 @@ async def test_drain_finishes_what_it_can_and_gives_back_the_rest(site):
     assert [await state_of(job) for job in (slow, unbegun)] == [("waiting", 0)] * 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", [None, 1])
 @simulated
 async def test_outage_costs_no_attempt(site, limit):
@@ -194,6 +203,7 @@ async def test_outage_costs_no_attempt(site, limit):
     assert len(program.begun) == 1 + bool(limit)
 
 
+@pytest.mark.slow
 @simulated
 async def test_worker_that_was_taken_for_dead_writes_nothing_and_goes_on(site):
     """Its job was another's meanwhile."""
@@ -209,6 +219,7 @@ async def test_worker_that_was_taken_for_dead_writes_nothing_and_goes_on(site):
     assert (await second.effects(), first.begun) == ({"job": 1, "next": 1}, ["job", "next"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("replies", range(1, 5))
 @simulated
 async def test_claim_or_end_whose_reply_is_lost_takes_effect_once(site, replies):
@@ -229,6 +240,7 @@ async def test_claim_or_end_whose_reply_is_lost_takes_effect_once(site, replies)
     assert (await producer.queue.astats())[:7] == (0, 0, 0, 0, 2, 0, 0)
 
 
+@pytest.mark.slow
 @simulated
 async def test_at_the_quota_workers_wait_and_purge_makes_room(site):
     """The counts are right afterwards."""
@@ -244,6 +256,7 @@ async def test_at_the_quota_workers_wait_and_purge_makes_room(site):
     assert (await program.queue.astats())[:5] == (0, 0, 0, 0, 1)
 
 
+@pytest.mark.slow
 @simulated
 async def test_store_that_goes_back_under_a_worker_is_followed(site):
     """As after a restore: the job that ran then runs again, and the one that came later is stopped."""
@@ -261,6 +274,7 @@ async def test_store_that_goes_back_under_a_worker_is_followed(site):
     assert (program.begun, await program.effects()) == (["earlier", "later", "earlier"], {"earlier": 1})
 
 
+@pytest.mark.slow
 @simulated
 async def test_finished_jobs_do_not_pile_up(site, clock):
     """Results expire without a worker; workers delete old dead letters, and what has lost its time to live."""
@@ -279,6 +293,7 @@ async def test_finished_jobs_do_not_pile_up(site, clock):
     assert (await program.queue.astats())[:5] == (0, 0, 0, 0, 2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("when", [{"every": 2}, {"cron": "*/2 * * * * *"}])
 @simulated
 async def test_schedule_enqueues_one_job_for_each_due_time(site, clock, when):
@@ -322,6 +337,7 @@ async def test_tasks_of_a_later_format_are_refused(site):
             await call
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("full", ["async", "blocking"])
 @simulated
 async def test_kind_of_task_without_a_free_slot_does_not_hold_up_the_other(site, full):
@@ -340,6 +356,7 @@ async def test_kind_of_task_without_a_free_slot_does_not_hold_up_the_other(site,
     assert begun == [0, "behind", "later", 1, 2]
 
 
+@pytest.mark.slow
 @simulated
 async def test_many_jobs_at_their_limit_are_passed_quickly(site):
     """Their producer does not know of the limit."""
@@ -350,6 +367,7 @@ async def test_many_jobs_at_their_limit_are_passed_quickly(site):
     assert await other.aresult(2) == "other"
 
 
+@pytest.mark.slow
 @simulated
 async def test_job_that_outlasts_the_history_causes_no_warning(site, caplog):
     """The worker had no free slot meanwhile, and so did not follow the queue."""
@@ -360,6 +378,7 @@ async def test_job_that_outlasts_the_history_causes_no_warning(site, caplog):
     assert "waits for the cluster" not in caplog.text
 
 
+@pytest.mark.slow
 @simulated
 async def test_conflict_after_a_long_wait_for_the_cluster_costs_no_attempt(site):
     """The wait has used up the time in which a transaction is begun again."""
@@ -381,6 +400,7 @@ async def test_conflict_after_a_long_wait_for_the_cluster_costs_no_attempt(site)
     assert await program.db.get("count") == 2
 
 
+@pytest.mark.slow
 @simulated
 async def test_old_keys_written_over_newer_ones_stop_no_worker(site, clock):
     """As by an import without ``--replace``: jobs run again, and the lists and their counts mend."""
@@ -406,6 +426,7 @@ async def test_old_keys_written_over_newer_ones_stop_no_worker(site, clock):
     assert program.begun == ["dead", "done", "later"] * 2
 
 
+@pytest.mark.slow
 @simulated
 async def test_worker_mends_the_count_that_an_interrupted_purge_has_left(site):
     """At the quota, a purge cannot lower it."""
@@ -418,6 +439,7 @@ async def test_worker_mends_the_count_that_an_interrupted_purge_has_left(site):
     assert (await program.queue.astats()).delayed == 50
 
 
+@pytest.mark.slow
 @simulated
 async def test_worker_puts_back_more_jobs_than_one_commit_moves(site, monkeypatch):
     """A restore says that it runs them, but it has finished them since."""
@@ -474,6 +496,7 @@ def count_calls(program):
     return counts
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("crowd", ["empty queues", "full queues", "paused queues", "limits", "unknown tasks"])
 @simulated
 async def test_cost_of_a_job_does_not_grow_with_queues_or_lanes(site, crowd):
@@ -503,6 +526,7 @@ async def test_cost_of_a_job_does_not_grow_with_queues_or_lanes(site, crowd):
     assert counts.total() / 50 < 5, counts
 
 
+@pytest.mark.slow
 @simulated
 async def test_cancel_on_a_busy_worker_meets_no_conflict(site):
     """The worker goes on claiming meanwhile."""
@@ -518,6 +542,7 @@ async def test_cancel_on_a_busy_worker_meets_no_conflict(site):
     assert counts["conflict"] <= 1  # of an end with the cancellation itself
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("busy", ["async", "blocking"])
 @simulated
 async def test_kind_whose_slots_turn_over_does_not_starve_the_other(site, busy):
@@ -530,6 +555,7 @@ async def test_kind_whose_slots_turn_over_does_not_starve_the_other(site, busy):
     assert [each for each in sleeper.begun if each != "other"] == [*range(len(sleeper.begun) - 1)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("after", "pause_s"),
     [(0, 0), (timedelta(seconds=30), 30), ("30", 30), (-1, 0), ("Fri, 31 Dec", None), (math.nan, None), (print, None)],
@@ -559,6 +585,7 @@ async def test_retry_takes_its_turn_whatever_its_time_is(site, after, pause_s):
         assert (info.state, 500 <= waits_s <= 1001 if pause_s is None else 30 <= waits_s < 31) == ("delayed", True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("reads", [0, 1, math.inf])
 @simulated
 async def test_timeout_counts_the_time_of_the_task_and_no_outage(site, reads):
@@ -582,6 +609,7 @@ async def test_timeout_counts_the_time_of_the_task_and_no_outage(site, reads):
     assert await program.effects() == ({} if reads > 1 else {"pay": 1})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["by themselves", "cut off", "stop"])
 @simulated
 async def test_limit_holds_until_the_leftovers_of_a_job_have_ended(site, end):
@@ -602,6 +630,7 @@ async def test_limit_holds_until_the_leftovers_of_a_job_have_ended(site, end):
     assert ended.done()
 
 
+@pytest.mark.slow
 @simulated
 async def test_job_runs_again_whose_end_a_restore_undoes_while_its_leftovers_last(site):
     """The worker has the claim still, but no run that would end it."""
@@ -623,6 +652,7 @@ async def test_job_runs_again_whose_end_a_restore_undoes_while_its_leftovers_las
     assert sleeper.begun == ["job", "job"]
 
 
+@pytest.mark.slow
 @simulated
 async def test_stats_of_many_lanes_take_few_requests(site):
     """The oldest job is in the last lane."""
@@ -634,6 +664,7 @@ async def test_stats_of_many_lanes_take_few_requests(site):
     assert counts.total() <= 7
 
 
+@pytest.mark.slow
 @simulated
 async def test_aworkers_lists_the_living_workers_oldest_first(site):
     """A worker that stops leaves at once, and one that is cut off when its lease expires."""

@@ -17,6 +17,7 @@ from tests.unit.tasks.workflows import Program
 clock, sent = programs.clock, programs.sent
 
 
+@pytest.mark.slow
 @simulated
 async def test_expired_job_is_cancelled_without_a_worker(site):
     """Its handle ends, its key is free, and a retry requeues it."""
@@ -34,6 +35,7 @@ async def test_expired_job_is_cancelled_without_a_worker(site):
     assert program.begun == ["retried", "fresh"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("expires", "state"), [(None, "done"), (60, "done"), (2, "cancelled")])
 @simulated
 async def test_holder_of_a_key_lasts_as_long_as_the_job_that_it_keeps_out(site, expires, state):
@@ -48,6 +50,7 @@ async def test_holder_of_a_key_lasts_as_long_as_the_job_that_it_keeps_out(site, 
     assert [job.id for job in await program.queue.ajobs(state)] == [holder.id]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("expiring", ["low", "high"])
 @simulated
 async def test_lanes_keep_the_order_of_priorities(site, expiring):
@@ -62,6 +65,7 @@ async def test_lanes_keep_the_order_of_priorities(site, expiring):
     assert program.begun.index("low") == 200
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", [None, 1])
 @simulated
 async def test_expired_backlog_takes_few_commits_and_leaves_a_trace(site, sent, caplog, limit):
@@ -80,6 +84,7 @@ async def test_expired_backlog_takes_few_commits_and_leaves_a_trace(site, sent, 
     assert number(await program.db.client.get(schema.COUNT.key(program.app.store.space, "default", "expired"))) == 450
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("expires", "state"), [(None, "done"), (60, "done"), (1, "cancelled")])
 @simulated
 async def test_running_holder_lasts_as_long_after_a_deploy(site, expires, state):
@@ -96,6 +101,7 @@ async def test_running_holder_lasts_as_long_after_a_deploy(site, expires, state)
     assert (await holder.ainfo()).state == state
 
 
+@pytest.mark.slow
 @simulated
 async def test_waiter_hears_of_a_job_that_the_last_worker_puts_back_expired(site):
     """No worker is left to cancel the job."""

@@ -37,6 +37,7 @@ def hear(app):
     return heard
 
 
+@pytest.mark.slow
 @simulated
 async def test_hook_hears_of_an_expired_job_although_the_line_outlasts_its_keep(site):
     """The hook's job stands behind a slow one."""
@@ -49,6 +50,7 @@ async def test_hook_hears_of_an_expired_job_although_the_line_outlasts_its_keep(
     assert heard == [(job.id, "cancelled")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cause", ["expires", "cancelled before", "cancelled later"])
 @simulated
 async def test_hook_hears_of_a_job_that_another_program_enqueues_and_cancels(site, cause):
@@ -72,6 +74,7 @@ async def test_hook_hears_of_a_job_that_another_program_enqueues_and_cancels(sit
     assert heard == [(job.id, "cancelled")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [2000, 100_000])
 @simulated
 async def test_follower_reads_large_results_together(site, size, monkeypatch):
@@ -154,6 +157,7 @@ def test_context_and_hooks_follow_a_failing_chain(app):
     assert sorted(seen) == sorted((job.id, number) for number, job in enumerate(jobs))
 
 
+@pytest.mark.slow
 @simulated
 async def test_successor_waits_for_its_caller_and_its_predecessor(site):
     """It has the key of its caller, which ends last."""
@@ -184,6 +188,7 @@ def test_name_that_no_worker_could_set_aside_or_that_hides_a_hook_is_refused(app
         app.task(name="hook")(lambda: 1)
 
 
+@pytest.mark.slow
 @simulated
 async def test_purge_at_the_quota_frees_copies_of_results_and_ends_followers_afterwards(site):
     """Workers can write no review at the quota, so the purge clears up."""
@@ -203,6 +208,7 @@ async def test_purge_at_the_quota_frees_copies_of_results_and_ends_followers_aft
     assert [store.parts(key)[1] for key in keys] == [last.id]
 
 
+@pytest.mark.slow
 @simulated
 async def test_schedule_is_deleted_after_a_minute_at_the_quota(site):
     """Until then, the delete would write the last due time."""
@@ -214,6 +220,7 @@ async def test_schedule_is_deleted_after_a_minute_at_the_quota(site):
     assert await program.app.adelete_schedule("often")
 
 
+@pytest.mark.slow
 @simulated
 async def test_workflow_goes_on_after_a_copy_of_its_keys(site):
     """As an import does: in pages, in the order of the keys, and without lifetimes."""

@@ -24,6 +24,7 @@ async def states(jobs):
     return [(await job.ainfo()).state for job in jobs]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("task", ["plain", "nap"])
 @pytest.mark.parametrize("state", ["waiting", "delayed", "running", "running for long", "same commit"])
 @simulated
@@ -71,6 +72,7 @@ async def test_task_enqueues_its_own_follower(site):
     assert commits[job.id, "done"] == commits[last.id, "waiting"]
 
 
+@pytest.mark.slow
 @simulated
 async def test_thousand_predecessors_on_busy_workers(site):
     """The follower comes while they end, and few tasks with ``tr`` run twice. Nothing of the join is left."""
@@ -88,6 +90,7 @@ async def test_thousand_predecessors_on_busy_workers(site):
     assert not await program.parts() & {"join", "follower", "review"}
 
 
+@pytest.mark.slow
 @simulated
 async def test_last_predecessors_end_at_one_moment(site):
     """Three workers race, and the last commit releases the follower once."""
@@ -103,6 +106,7 @@ async def test_last_predecessors_end_at_one_moment(site):
     assert program.begun.count("gather") == 2
 
 
+@pytest.mark.slow
 @simulated
 async def test_results_outlast_keep_up_to_their_limit(site):
     """Above the limit only a follower that reads them fails."""
@@ -125,6 +129,7 @@ async def test_results_outlast_keep_up_to_their_limit(site):
         await reader.aresult(30)
 
 
+@pytest.mark.slow
 @simulated
 async def test_more_followers_than_fit_a_commit(site):
     """A review releases the rest, each once."""
@@ -136,6 +141,7 @@ async def test_more_followers_than_fit_a_commit(site):
     assert len(program.begun) == 251
 
 
+@pytest.mark.slow
 @simulated
 async def test_dead_predecessor_fails_a_chain_and_retries_mend_it(site):
     """No follower's task is called until its predecessor is done."""
@@ -152,6 +158,7 @@ async def test_dead_predecessor_fails_a_chain_and_retries_mend_it(site):
     assert program.begun[2:] == ["bad"] + ["link"] * 15
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["cancel", "expire", "purge"])
 @simulated
 async def test_predecessor_that_never_runs_ends_a_chain(site, end):
@@ -168,6 +175,7 @@ async def test_predecessor_that_never_runs_ends_a_chain(site, end):
     assert (await program.queue.astats()).delayed == 0
 
 
+@pytest.mark.slow
 @simulated
 async def test_cancelled_follower_waits_again_after_a_retry_and_a_purged_one_leaves_nothing(site):
     """A result that came while it was cancelled is kept for it."""
@@ -184,6 +192,7 @@ async def test_cancelled_follower_waits_again_after_a_retry_and_a_purged_one_lea
     assert not await program.parts() & {"join", "follower", "review"}
 
 
+@pytest.mark.slow
 @simulated
 async def test_cancellation_reaches_followers_although_no_worker_runs_within_keep(site):
     """They would find their predecessor gone, and become dead letters."""
@@ -197,6 +206,7 @@ async def test_cancellation_reaches_followers_although_no_worker_runs_within_kee
         await last.aresult(30)
 
 
+@pytest.mark.slow
 @simulated
 async def test_expired_job_never_begins_until_it_is_retried(site):
     """A job that has begun keeps all its attempts."""
@@ -215,6 +225,7 @@ async def test_expired_job_never_begins_until_it_is_retried(site):
     assert sorted(program.begun) == ["bad", "bad", "late", "slow"]
 
 
+@pytest.mark.slow
 @simulated
 async def test_job_that_expires_after_its_claim_does_not_begin(site):
     """Its child may be slow to start."""
@@ -235,6 +246,7 @@ async def test_job_that_expires_after_its_claim_does_not_begin(site):
     assert ((await job.ainfo()).worker, program.begun) == (program.engine.id, [])
 
 
+@pytest.mark.slow
 @simulated
 async def test_limit_holds_for_jobs_that_expire(site):
     """They have a lane of their own, which a free slot must wake too."""

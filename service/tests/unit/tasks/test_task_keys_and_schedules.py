@@ -27,6 +27,7 @@ async def schedule_of(program):
     return (await program.db.client.run(program.app.store.schedules))[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("with_tr", [False, True])
 @simulated
 async def test_successor_begins_only_after_its_predecessor_has_finished(site, with_tr):
@@ -64,6 +65,7 @@ def polling(program, queue="default"):
     return poll
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["cancel", "purge", "cancel and retry"])
 @simulated
 async def test_key_goes_back_to_the_running_job_whose_successor_is_removed(site, how):
@@ -93,6 +95,7 @@ async def test_purge_of_a_job_and_its_successor_leaves_no_key(site):
     assert (await program.queue.apurge(), "key" in await program.parts()) == (2, False)
 
 
+@pytest.mark.slow
 @simulated
 async def test_chain_goes_on_after_its_task_has_moved(site):
     """The successor has the key, and waits for a job that the old worker gave back."""
@@ -125,6 +128,7 @@ async def test_keyed_jobs_are_purged_at_the_quota(site, state):
     assert (await program.queue.apurge(state), "key" in await program.parts()) == (3, False)
 
 
+@pytest.mark.slow
 @simulated
 async def test_keyed_job_stays_in_a_queue_that_has_a_worker(site):
     """Only a stranded job moves."""
@@ -134,6 +138,7 @@ async def test_keyed_job_stays_in_a_queue_that_has_a_worker(site):
     assert (await job.ainfo()).queue == "default"
 
 
+@pytest.mark.slow
 @simulated
 async def test_schedule_goes_on_after_its_task_has_moved(site):
     """The job that the old worker gave back runs in the new queue."""
@@ -145,6 +150,7 @@ async def test_schedule_goes_on_after_its_task_has_moved(site):
     assert new.begun == ["old", "new", "new"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("changed", "runs"),
     [
@@ -169,6 +175,7 @@ async def test_changed_rule_counts_from_its_deploy(site, clock, changed, runs):
     await site.until(lambda: len(new.begun) == runs + 1, within_s=70)
 
 
+@pytest.mark.slow
 @simulated
 async def test_both_rules_run_while_both_have_workers(site, clock):
     """Neither starts the other's count anew; and the rule that stays is soon the stored one."""
@@ -181,6 +188,7 @@ async def test_both_rules_run_while_both_have_workers(site, clock):
     assert (await schedule_of(new)).next_at > clock()
 
 
+@pytest.mark.slow
 @simulated
 async def test_due_time_of_two_rules_gets_one_job(site, clock):
     """Also with ``overlap``, where no key keeps a second job out."""
@@ -191,6 +199,7 @@ async def test_due_time_of_two_rules_gets_one_job(site, clock):
     assert len(old.begun + new.begun) == 6
 
 
+@pytest.mark.slow
 @simulated
 async def test_schedule_that_keeps_being_skipped_is_late(site, clock, caplog):
     """Its next time, which the alert reads, stays at the first skipped one until the job has finished."""
@@ -207,6 +216,7 @@ async def test_schedule_that_keeps_being_skipped_is_late(site, clock, caplog):
     assert (await schedule_of(program)).next_at > clock()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("operator_pauses", [False, True])
 @simulated
 async def test_purge_wins_against_busy_workers(site, operator_pauses):
@@ -228,6 +238,7 @@ async def test_purge_wins_against_busy_workers(site, operator_pauses):
     assert (await job.ainfo()).state == ("waiting" if operator_pauses else "done")
 
 
+@pytest.mark.slow
 @simulated
 async def test_queue_goes_on_if_the_purging_process_dies(site):
     """Its pause ends with its lease."""
@@ -244,6 +255,7 @@ async def test_queue_goes_on_if_the_purging_process_dies(site):
     await asyncio.wait([purging])
 
 
+@pytest.mark.slow
 @simulated
 async def test_purge_takes_over_the_pause_of_one_that_has_died(site):
     """Else that pause would end in the middle of the second purge, or outlast it."""
@@ -259,6 +271,7 @@ async def test_purge_takes_over_the_pause_of_one_that_has_died(site):
     await asyncio.wait([purging])
 
 
+@pytest.mark.slow
 @simulated
 async def test_purge_leaves_an_earlier_pause_and_outlasts_a_leader(site):
     """It counts each job once."""

@@ -27,6 +27,7 @@ async def call_often(program, times):
         assert await (await program.nap.aenqueue(number)).aresult(1) == number
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("workers", [1, 3])
 @simulated
 async def test_single_job_takes_three_commits_and_no_read(site, sent, workers):
@@ -47,6 +48,7 @@ async def test_single_job_takes_three_commits_and_no_read(site, sent, workers):
     assert sent.total() <= lost_races  # the loser reads the queue anew
 
 
+@pytest.mark.slow
 @simulated
 async def test_ends_of_a_backlog_wait_to_share_commits(site, sent, monkeypatch):
     """Simulated commits are slow, so the wait is longer than usual."""
@@ -66,6 +68,7 @@ async def test_ends_of_a_backlog_wait_to_share_commits(site, sent, monkeypatch):
     assert 2 * commits[1] < commits[0]
 
 
+@pytest.mark.slow
 @simulated
 async def test_patient_worker_takes_the_jobs_that_the_winner_leaves(site):
     """It does not wait for the end of the winner's lease."""
@@ -80,6 +83,7 @@ async def test_patient_worker_takes_the_jobs_that_the_winner_leaves(site):
     await call_often(program, 3)
 
 
+@pytest.mark.slow
 @simulated
 async def test_worker_watches_at_each_new_leader(site):
     """A follower would hear of a job one message later."""
@@ -94,6 +98,7 @@ async def test_worker_watches_at_each_new_leader(site):
         await asyncio.sleep(7)
 
 
+@pytest.mark.slow
 @simulated
 async def test_result_of_a_fresh_job_tells_no_end_that_was_undone(site, fresh):
     """The watch begins before the cancel or the purge, and reports both."""
@@ -112,6 +117,7 @@ async def test_result_of_a_fresh_job_tells_no_end_that_was_undone(site, fresh):
         await purged.aresult(1)
 
 
+@pytest.mark.slow
 @simulated
 async def test_result_of_a_fresh_job_that_has_ended_already(site, fresh):
     """Done with a small or a large result, or cancelled; also at the second call."""

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from functools import partial
 
+import pytest
+
 from kvorum_client.tasks._stored import totals
 from tests.unit.tasks import programs
 from tests.unit.tasks.programs import Program, simulated
@@ -12,6 +14,7 @@ from tests.unit.tasks.programs import Program, simulated
 clock = programs.clock
 
 
+@pytest.mark.slow
 @simulated
 async def test_run_time_leaves_out_the_wait_of_a_job_that_was_claimed_ahead(site):
     """With and without ``tr``."""

@@ -25,6 +25,7 @@ def app(monkeypatch):
         yield kvorum.Tasks(db)
 
 
+@pytest.mark.slow
 @simulated
 async def test_job_counts_all_deploys_and_keeps_five(site):
     """The count also outlasts a retry by hand."""
@@ -43,6 +44,7 @@ async def test_job_counts_all_deploys_and_keeps_five(site):
     assert [each.number for each in info.interruptions] == [1, 4, 5, 6, 7]
 
 
+@pytest.mark.slow
 @simulated
 async def test_task_that_catches_its_timeout_has_failed(site):
     """Only a soft timeout may end in a result."""

@@ -36,6 +36,7 @@ def dialled(monkeypatch):
     return connections
 
 
+@pytest.mark.slow
 @simulated
 async def test_waiters_come_and_go_on_a_few_connections(site, dialled):
     """More than a watch has ranges, two for some jobs; each hears of its own job, also over a failover."""
@@ -132,6 +133,7 @@ play(fork)
 """
 
 
+@pytest.mark.slow
 def test_threads_loops_and_a_fork_wait_together(tmp_path):
     """The child runs the jobs for which its parent has been waiting since before the fork."""
     command = [sys.executable, "-W", "ignore", "-c", PROGRAM, f"file:{tmp_path}"]

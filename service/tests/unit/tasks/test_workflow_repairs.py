@@ -15,6 +15,7 @@ from tests.unit.tasks.workflows import Program
 clock, sent = programs.clock, programs.sent
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("dies_after_s", [0, 1])
 @simulated
 async def test_dead_follower_keeps_all_results(site, dies_after_s):
@@ -33,6 +34,7 @@ async def test_dead_follower_keeps_all_results(site, dies_after_s):
     assert await last.aresult(5) == ["bad", 1, 2]
 
 
+@pytest.mark.slow
 @simulated
 async def test_follower_that_is_cancelled_before_a_worker_runs_keeps_all_results(site):
     """It has more predecessors than its enqueue marks."""
@@ -46,6 +48,7 @@ async def test_follower_that_is_cancelled_before_a_worker_runs_keeps_all_results
     assert await last.aresult(5) == values
 
 
+@pytest.mark.slow
 @simulated
 async def test_followers_wait_without_commits_and_find_an_end_that_told_nobody(site, sent):
     """A worker of 0.4.0 ends jobs so. The follower in question is on the second page, behind dead and waiting ones."""
@@ -68,6 +71,7 @@ async def test_followers_wait_without_commits_and_find_an_end_that_told_nobody(s
     assert await last.aresult(60) == [2]
 
 
+@pytest.mark.slow
 @simulated
 async def test_slow_checks_of_followers_take_a_small_share_of_the_time(site, monkeypatch):
     """New followers keep coming, and don't hurry the next page."""

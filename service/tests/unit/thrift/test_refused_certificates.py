@@ -85,6 +85,8 @@ def for_servers(rig):
     rig.show_signed_anew(rig.authority.ca, x509.ExtendedKeyUsage([x509.ExtendedKeyUsageOID.SERVER_AUTH]))
 
 
+@pytest.mark.slow
+@pytest.mark.essential(cases=2)
 @pytest.mark.parametrize("sends_alerts", [True, False])
 @pytest.mark.parametrize(
     ("flaw", "by_alert", "by_check"),
@@ -154,6 +156,7 @@ async def test_nodes_that_are_down_do_not_hide_the_refusal(rig):
     assert {type(each) for each in await asyncio.gather(*calls, return_exceptions=True)} == {CertificateRefusedError}
 
 
+@pytest.mark.slow
 async def test_watch_that_waits_for_a_renewal_logs_why(rig, caplog):
     """It has begun, so it raises nothing. It needs a connection of its own, and the certificate has expired since."""
     rig.show()

@@ -172,6 +172,7 @@ async def test_replies_that_clients_do_not_take_share_the_budget(edge, wire) -> 
     assert not lines[-1].transport.closed
 
 
+@pytest.mark.slow
 async def test_large_ranges_are_made_a_few_at_a_time(edge, wire, request) -> None:
     """Whoever must wait holds little, and gets the whole range in the end."""
     writer = edge.line()
@@ -197,6 +198,7 @@ async def test_large_ranges_are_made_a_few_at_a_time(edge, wire, request) -> Non
     assert {100} == {len((await line.replies(1))[0].response.key_values) for line in lines}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["pipelined reads", "tiny structs"])
 async def test_what_many_connections_send_at_once_is_taken_in_turns(edge, wire, monkeypatch, kind) -> None:
     """A turn of the loop takes a bounded number of steps, however many connections have brought too much for one."""
@@ -225,6 +227,7 @@ async def test_what_many_connections_send_at_once_is_taken_in_turns(edge, wire, 
     assert {expected} == {len(wire.replies_in(line.transport.sent)) for line in lines}
 
 
+@pytest.mark.slow
 async def test_large_messages_are_taken_from_a_few_connections_per_turn(edge, wire):
     """However many clients send one, the others wait for about a megabyte at most; each of them gets its turn."""
     message = wire.message("setKey", key=b"k", value=bytes(3_000_000))
@@ -272,6 +275,7 @@ async def test_unfinished_messages_are_received_at_a_limited_rate(edge, wire) ->
     assert pytest.approx(UNFINISHED_BYTES_PER_S / 4, rel=0.2) == await _offer(message, sent) - first
 
 
+@pytest.mark.slow
 async def test_messages_that_are_finished_have_no_limited_rate(edge, wire) -> None:
     """Three times the burst arrives while no time passes."""
     message = wire.message("setKey", key=b"k", value=bytes(BURST_BYTES // 8))

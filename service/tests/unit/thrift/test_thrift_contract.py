@@ -134,6 +134,7 @@ async def test_contract_range_parameters_reach_the_scan(line) -> None:
     assert ([*everything, b"\xff\x01"], False, None) == await keys(begin_key=b"a", end_key=b"b", end_offset=2147483647)
 
 
+@pytest.mark.slow
 async def test_contract_large_range_is_scanned_and_encoded_in_turns(edge, line, wire) -> None:
     """Ten thousand pairs come complete, and other connections are served meanwhile."""
     other = edge.line()

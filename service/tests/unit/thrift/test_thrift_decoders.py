@@ -62,6 +62,8 @@ def agreed(method: str, data: bytes) -> int:
     return bool(fields) + bool(hot)
 
 
+@pytest.mark.slow
+@pytest.mark.essential(cases=3)
 @pytest.mark.parametrize("method", codec.METHODS)
 @settings(max_examples=12)
 @given(seqid=SEQIDS, data=st.data())
@@ -79,6 +81,7 @@ def test_generated_decoders_take_usual_calls_and_never_differ_from_the_general(w
             agreed(method, whole[:at] + byte + whole[at + 1 :])
 
 
+@pytest.mark.slow
 @given(SEQIDS, st.binary(max_size=300), st.integers(0, 2**63 - 1))
 def test_reply_templates_equal_the_general_encoder(seqid: int, value: bytes, version: int) -> None:
     """A fixed reply is byte for byte what the encoder writes."""
@@ -110,6 +113,7 @@ def test_reply_templates_equal_the_general_encoder(seqid: int, value: bytes, ver
         assert codec.encode_reply("grantLease", raw, fields) == replies.place_reply(raw, version, 1000, 7, first=first)
 
 
+@pytest.mark.slow
 @given(
     st.sampled_from(["getRange", "snapshotGetRange"]),
     st.lists(st.tuples(st.binary(max_size=10), st.binary(max_size=10)), max_size=5),

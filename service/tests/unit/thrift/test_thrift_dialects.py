@@ -47,6 +47,7 @@ def compacted(data: bytes) -> bytes:
     return bytes(feed.out)
 
 
+@pytest.mark.slow
 @given(
     key=st.binary(min_size=1, max_size=300),
     number=st.integers(-(1 << 63), (1 << 63) - 1),
@@ -65,6 +66,7 @@ def test_message_survives_both_translations(key: bytes, number: int, seqid: int,
     assert translated(compact, cuts) == whole
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=60))
 def test_any_compact_bytes_are_translated_or_refused(data: bytes) -> None:
     """Nothing else is raised, and little comes out of little."""
@@ -92,6 +94,7 @@ DIALECTS = [
 ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("transport", "protocol"), DIALECTS)
 async def test_clients_of_every_dialect_get_the_same(port: int, transport: Any, protocol: Any) -> None:
     """Small calls, pages of pairs, changes, large values, errors and unknown methods."""
@@ -147,6 +150,7 @@ class UnreadTransport(RecordingTransport):
             self.protocol.pause_writing()
 
 
+@pytest.mark.slow
 async def test_compact_replies_that_clients_do_not_take_share_the_budget() -> None:
     """While they wait for their translation, and afterwards; who takes them holds nothing."""
     edge = EdgeUnderTest()

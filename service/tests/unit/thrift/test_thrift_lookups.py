@@ -77,6 +77,7 @@ async def test_get_many_fills_one_reply_and_goes_on_at_its_version(line):
     assert [(found.found, found.value) for found in bare.results] == [(True, None), (True, None), (False, None)]
 
 
+@pytest.mark.slow
 async def test_a_page_of_keys_is_bounded_by_their_number_and_their_bytes(line):
     """Values do not count."""
     await line.call("setKey", key=b"a", value=bytes(1_000_000))

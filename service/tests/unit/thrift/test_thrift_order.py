@@ -120,6 +120,7 @@ async def test_order_deadline_passed_in_the_queue_is_answered_when_the_turn_come
     assert [] == edge.routing.proposed
 
 
+@pytest.mark.slow
 async def test_order_backlog_is_bounded_and_reading_goes_on_afterwards(edge, line, wire) -> None:
     """A connection that outruns the server is read more slowly and loses nothing."""
     edge.routing.hold_writes = True
@@ -272,6 +273,7 @@ async def test_order_drain_answers_what_is_under_way_and_takes_no_more(edge, lin
     assert line.transport.closed
 
 
+@pytest.mark.slow
 async def test_order_defect_is_answered_internal_and_harms_nothing_else(edge, line, wire, monkeypatch) -> None:
     """An exception in a handler becomes code INTERNAL; the connection lives on."""
     monkeypatch.setattr(edge.executor, "get", lambda _family, _key: 1 // 0)
@@ -286,6 +288,7 @@ async def test_order_defect_is_answered_internal_and_harms_nothing_else(edge, li
 METHODS = ("get", "setKey", "deleteKey", "getReadVersion", "ping", "getRange", "nonsense")
 
 
+@pytest.mark.slow
 @settings(
     suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow], deadline=None, max_examples=60
 )
@@ -321,6 +324,7 @@ async def test_order_any_mixture_in_any_fragments_is_answered_in_order(make_edge
     assert expected == [(r.seqid, r.response.value if r.name == "get" and r.response.found else None) for r in replies]
 
 
+@pytest.mark.slow
 @settings(suppress_health_check=[HealthCheck.function_scoped_fixture, HealthCheck.too_slow], deadline=None)
 @given(
     data=st.binary(max_size=200), prefix=st.sampled_from([b"", b"\x80\x01\x00\x01", b"\x80\x01\x00\x01\0\0\0\x03get"])
@@ -345,6 +349,7 @@ def long_commit(wire, count: int, last: str = "set") -> bytes:
     return wire.message("atomicCommit", read_version=0, operations=operations, read_conflict_keys=[])
 
 
+@pytest.mark.slow
 async def test_long_commit_lets_others_be_served_and_keeps_its_place(edge, line, wire, monkeypatch):
     """While 10,000 operations are judged other connections go on; what follows on the same one takes effect later."""
     monkeypatch.setattr(scheduler, "STEPS_MAX", 1)

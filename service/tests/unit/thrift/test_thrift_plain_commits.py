@@ -37,6 +37,7 @@ def judged(operations, family, limits=LIMITS, cluster_version=7):
     return commit
 
 
+@pytest.mark.slow
 @settings(max_examples=400)
 @given(st.lists(OPERATIONS, max_size=4))
 def test_commit_is_judged_alike_whether_or_not_it_names_the_default_family(operations):

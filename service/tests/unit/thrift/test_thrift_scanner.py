@@ -93,6 +93,7 @@ MESSAGES = st.lists(st.tuples(value(3), st.integers(0, 30)), max_size=4).map(
 )
 
 
+@pytest.mark.slow
 @given(MESSAGES, st.binary(max_size=10))
 def test_scanner_any_message_ends_where_it_ends(data: bytes, behind: bytes) -> None:
     """Bytes behind a message change nothing about where it ends, its name and its sequence id."""
@@ -101,6 +102,7 @@ def test_scanner_any_message_ends_where_it_ends(data: bytes, behind: bytes) -> N
     assert (len(data), b"m", b"\0\0\0\x07", len(HEAD)) == (found.end, found.name, found.seqid, found.body)
 
 
+@pytest.mark.slow
 @given(MESSAGES, st.integers(1, 7), st.integers(1, 5))
 def test_scanner_fragments_give_the_same_end(data: bytes, step: int, steps: int) -> None:
     """However the bytes arrive and however small the turns, the walk ends at the same place and never early."""

@@ -280,6 +280,7 @@ def test_server_malformed_input_ends_that_connection_alone(running, wire, data: 
     assert [reason] == [entry["reason"] for entry in logs if "malformed" in entry["event"]]
 
 
+@pytest.mark.slow
 def test_server_client_that_does_not_read_holds_up_nobody(running, wire) -> None:
     """Replies to a client that never reads stay bounded, and others are served; then it gets them all."""
     node = running()

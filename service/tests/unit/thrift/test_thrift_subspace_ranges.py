@@ -122,6 +122,7 @@ async def test_retry_of_a_cut_clear_applies_once(edge, line):
         write(edge, APP)
 
 
+@pytest.mark.slow
 async def test_no_grant_grows(edge, line):
     """Whatever is read, watched or cleared lies in the range and in a grant of that right and family."""
     chance, outcomes = random.Random(0), Counter()

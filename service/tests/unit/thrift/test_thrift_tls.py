@@ -81,6 +81,7 @@ def serve(request, make_edge, files: Files):
     return run
 
 
+@pytest.mark.slow
 def test_one_port_speaks_plain_and_tls(serve, authority: trustme.CA) -> None:
     """Clients of both kinds see each other's writes; large values pass as well."""
 
@@ -140,6 +141,7 @@ def test_a_first_message_in_single_bytes_begins_tls(serve, wire, authority: trus
     serve(story)
 
 
+@pytest.mark.slow
 def test_a_connection_knows_the_names_in_the_clients_certificate(serve, authority: trustme.CA) -> None:
     """Without a certificate there is none; one of another CA ends the handshake."""
     shown = trusting(authority, authority.issue_cert("app.example", common_name="app"))
@@ -194,6 +196,7 @@ FOLDER = x509.SubjectAlternativeName(
 )
 
 
+@pytest.mark.slow
 def test_strange_names_in_a_clients_certificate_harm_nobody(serve, authority: trustme.CA, tmp_path: Path) -> None:
     """The event loop takes what Python cannot read for a defect, and a node ends at the first one."""
 
@@ -259,6 +262,7 @@ def test_plain_requests_are_refused_where_tls_is_required(serve, authority: trus
     serve(story, tls_required=True)
 
 
+@pytest.mark.slow
 def test_replies_that_a_tls_client_does_not_take_are_counted(serve, authority: trustme.CA) -> None:
     """They count as those of a plain client, and the connection is read no further."""
 
@@ -284,6 +288,7 @@ def test_replies_that_a_tls_client_does_not_take_are_counted(serve, authority: t
     serve(story)
 
 
+@pytest.mark.slow
 def test_openings_without_end_cost_nobody_else(serve, authority: trustme.CA) -> None:
     """Half handshakes take the places of one address at most; garbage behind a first byte of TLS ends at once."""
 
@@ -315,6 +320,7 @@ def test_openings_without_end_cost_nobody_else(serve, authority: trustme.CA) -> 
     serve(story)
 
 
+@pytest.mark.slow
 def test_the_oldest_of_too_many_strangers_is_closed(serve, authority: trustme.CA, monkeypatch) -> None:
     """Whoever has got rights since it came stays."""
     monkeypatch.setattr("kvorum.thrift.server.TLS_STRANGERS_MAX", 2)

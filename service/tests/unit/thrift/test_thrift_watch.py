@@ -401,6 +401,7 @@ async def test_answered_watch_leaves_nothing_to_the_garbage_collector(edge, wire
     assert [] == [call for call in left if call not in of_other_tests]
 
 
+@pytest.mark.slow
 async def test_defect_in_the_common_work_ends_the_watches(edge, wire) -> None:
     """They do not wait for their time to be over, and the next one works."""
     line = edge.line()

@@ -39,6 +39,7 @@ async def ask(edge, call) -> list[bytes]:
         return keys(await client.call(call))
 
 
+@pytest.mark.slow
 async def test_whole_ranges_share_their_memory_and_wait_for_it(full) -> None:
     """Together they need more than there is; each is complete, and all memory is given back."""
     version = full.executor.applied_index
@@ -71,6 +72,7 @@ async def test_whole_range_that_waits_for_memory_holds_none(full) -> None:
     assert 20 == len(await waiting)
 
 
+@pytest.mark.slow
 async def test_whole_range_shows_one_version(full) -> None:
     """What is written between two pages is not in the answer."""
     scan, begun = full.executor.scan, []
@@ -88,6 +90,7 @@ async def test_whole_range_shows_one_version(full) -> None:
     assert {MIB} == {len(pair[2]) for pair in reply[1]}
 
 
+@pytest.mark.slow
 async def test_whole_range_above_the_limit_is_refused_unless_the_client_asks_for_less(full) -> None:
     """The error says what to do; a limit by count is the client's own wish and no cut."""
     async with await OldClient.open(full.server.port) as client:
@@ -117,6 +120,7 @@ async def test_client_that_sends_any_appended_field_gets_a_page(make_edge, wire,
     assert answer == (len(reply.response.key_values), reply.response.has_more, reply.response.next_key)
 
 
+@pytest.mark.slow
 async def test_client_that_does_not_take_its_large_reply_is_cut_off(full, monkeypatch) -> None:
     """Others wait for that memory."""
     monkeypatch.setattr(connection, "LARGE_REPLY_S", 0.1)

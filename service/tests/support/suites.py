@@ -1,0 +1,58 @@
+"""
+The pytest plugin that divides the tests into two suites: `make test` runs the short one, and `make test-rest` the long.
+
+A test is long if its folder or one of its markers says that it is expensive, or needs a tool. The marker `essential`
+makes it short all the same; `essential(cases=2)` does so for its first two cases. Every other test is short.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import TYPE_CHECKING
+
+import pytest
+
+if TYPE_CHECKING:
+    from collections.abc import Generator
+    from pathlib import Path
+
+LONG_FOLDERS = re.compile(r"e2e/|service/tests/(crash|process|releases|sim)/")
+LONG_MARKERS = {"needs", "process", "slow"}
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Without the option, both suites run."""
+    parser.addoption("--suite", choices=("short", "long"), help="run only the tests of this suite")
+
+
+def _in_long_folder(path: Path, config: pytest.Config) -> bool:
+    return bool(LONG_FOLDERS.match(path.as_posix().removeprefix(f"{config.rootpath.as_posix()}/")))
+
+
+def _is_essential(item: pytest.Item) -> bool:
+    marker = item.get_closest_marker("essential")
+    if marker is None or "cases" not in marker.kwargs:
+        return marker is not None
+    return max(item.callspec.indices.values()) < marker.kwargs["cases"]
+
+
+def _suite_of(item: pytest.Item) -> str:
+    markers = {marker.name for marker in item.iter_markers()}
+    is_long = markers & LONG_MARKERS or _in_long_folder(item.path, item.config)
+    return "long" if is_long and not _is_essential(item) else "short"
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Every worker imports every file that is collected, so the short suite leaves out those without a test for it."""
+    if config.getoption("suite") == "short" and collection_path.match("test_*.py"):
+        return (_in_long_folder(collection_path, config) and b"essential" not in collection_path.read_bytes()) or None
+    return None
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> Generator[None]:
+    """After the other plugins, which add markers."""
+    yield
+    if suite := config.getoption("suite"):
+        config.hook.pytest_deselected(items=[item for item in items if _suite_of(item) != suite])
+        items[:] = [item for item in items if _suite_of(item) == suite]

@@ -1,0 +1,80 @@
+"""`make test` and `make test-rest` share all tests between them, and CI runs both."""
+
+from __future__ import annotations
+
+import os
+import re
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+ROOT = Path(__file__).resolve().parents[4]
+TESTS = """
+import pytest
+
+def test_plain(): ...
+
+@pytest.mark.slow
+def test_slow(): ...
+
+@pytest.mark.needs("helm")
+def test_tool(): ...
+
+@pytest.mark.essential(cases=1)
+@pytest.mark.parametrize("case", range(2))
+@pytest.mark.process
+def test_nodes(case): ...
+"""
+
+pytest_plugins = ("pytester",)
+
+
+def output(*command):
+    """Without the flags and variables of the make that runs this test."""
+    inherited = {name: value for name, value in os.environ.items() if not re.match("MAKE|MFLAGS|PYTEST_", name)}
+    return subprocess.run(command, cwd=ROOT, env=inherited, capture_output=True, text=True, check=True).stdout
+
+
+def collected(target):
+    lines = output("make", target, f"BIN={Path(sys.executable).parent}", "READY=", "TESTS=--collect-only -q")
+    return [line for line in lines.splitlines() if "::" in line]
+
+
+@pytest.mark.slow
+def test_two_suites_are_the_whole_collection():
+    """No test is in both, and none is in neither."""
+    short, rest, whole = map(collected, ("test", "test-rest", "test-all"))
+
+    assert short
+    assert rest
+    assert sorted(short + rest) == sorted(whole)
+
+
+def test_folder_and_markers_choose_the_suite(pytester, monkeypatch):
+    """No list names a test."""
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    pytester.makeini(
+        "[pytest]\naddopts = -p tests.support.suites --import-mode=importlib\n"
+        "markers = slow\n  needs\n  process\n  essential"
+    )
+    pytester.makepyfile(**{"service/tests/unit/test_a": TESTS, "service/tests/sim/test_b": TESTS})
+
+    runs = (pytester.runpytest(f"--suite={name}", "--collect-only", "-q") for name in ("short", "long"))
+    short, long = ({line for line in run.outlines if "::" in line} for run in runs)
+
+    assert {name.removeprefix("service/tests/") for name in short} == {
+        "unit/test_a.py::test_plain",
+        "unit/test_a.py::test_nodes[0]",
+        "sim/test_b.py::test_nodes[0]",
+    }
+    assert len(long - short) == len(long) == 7
+
+
+def test_workflow_runs_every_part_of_ci():
+    """Among them are both suites."""
+    (matrix,) = re.findall(r"part: \[(.*)\]", (ROOT / ".github/workflows/ci.yml").read_text())
+
+    assert matrix.split(", ") == output(".ci/run", "--list").split()
+    assert {"test", "rest"} <= set(matrix.split(", "))
