@@ -12,7 +12,11 @@ permissions:
 jobs:
   tests:
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [check, frameworks, django, languages, test, rest, newest, oldest]
     steps:
       - uses: actions/checkout@v7
         with:
@@ -23,7 +27,7 @@ jobs:
       - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
-      - run: .ci/run
+      - run: .ci/run ${{ matrix.part }}
 
   kind:
     runs-on: ubuntu-24.04
