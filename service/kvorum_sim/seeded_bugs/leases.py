@@ -67,7 +67,7 @@ BUGS: Final = (
         (
             edit(
                 "consensus.expiry.timekeeper:Timekeeper.now",
-                ("real = self._clock()", "real = self._clock.__self__.wall_ms() / 1000"),
+                ("real = self._clock()", "real = self._wall.machine_ms() / 1000"),
                 ("min(max(real - self._real, 0.0), PAUSE_S)", "max(real - self._real, 0.0)"),
             ),
         ),
