@@ -332,7 +332,7 @@ class AsyncDatabase:
         max_age: Seconds | None = None,
     ) -> AsyncGenerator[tuple[Any, Any], None]:
         """
-        Iterate over the (key, value) pairs whose keys begin with ``start``, in key order.
+        Iterate over the (key, value) pairs of the tuple keys that begin with ``start``, in key order.
 
         A long result is read in pages, each from its own snapshot. For a single snapshot, read in a transaction or pass
         ``max_age``.
@@ -362,17 +362,17 @@ class AsyncDatabase:
         limit: int | None = None,
         reverse: bool = False,
     ) -> AsyncGenerator[Any, None]:
-        """Iterate over the keys that begin with ``start``, without fetching values. See `items` for the options."""
+        """Iterate over the keys that `items` selects, without fetching values."""
         span = self.space.range(start, begin=begin, end=end, prefix=prefix)
         async for key in self.client.scan_keys(*span, limit=limit, reverse=reverse):
             yield self.space.unpack(key)
 
     async def count(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> int:
-        """Count the keys that begin with ``start``, in one snapshot. A node scans them. See `items` for the options."""
+        """Count the keys that `items` selects, in one snapshot. A node scans them."""
         return await self.client.count(*self.space.range(start, begin=begin, end=end, prefix=prefix))
 
     async def clear(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> None:
-        """Atomically delete all keys that begin with ``start``, however many. See `items` for the options."""
+        """Atomically delete all keys that `items` selects, however many."""
 
         async def cleared(tr: AsyncTransaction) -> None:
             tr.clear(start, begin=begin, end=end, prefix=prefix)
@@ -383,7 +383,7 @@ class AsyncDatabase:
         self, start: Key = (), *, prefix: Key = None, initial: bool = False, from_version: int | None = None
     ) -> AsyncChanges:
         """
-        Watch the key ``start`` and all keys that begin with it; returns an async iterator of their changes.
+        Watch the key ``start`` and the tuples that begin with it; returns an async iterator of their changes.
 
         ::
 

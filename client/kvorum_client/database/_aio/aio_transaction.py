@@ -66,7 +66,7 @@ class AsyncReadTransaction:
         limit: int | None = None,
         reverse: bool = False,
     ) -> list[tuple[Any, Any]]:
-        """Return the (key, value) pairs whose keys begin with ``start``, in key order; see `AsyncDatabase.items`."""
+        """Return the (key, value) pairs that `AsyncDatabase.items` selects, in key order."""
         span = self.space.range(start, begin=begin, end=end, prefix=prefix)
         pairs = await self._reads.get_range(*span, limit=limit, reverse=reverse)
         return [decode_pair(self.space, self.codec, key, value) for key, value in pairs]
@@ -128,13 +128,13 @@ class AsyncTransaction(AsyncReadTransaction):
         limit: int | None = None,
         reverse: bool = False,
     ) -> list[Any]:
-        """Return the keys that begin with ``start``, without fetching values. The options are those of `items`."""
+        """Return the keys that `items` selects, without fetching values."""
         span = self.space.range(start, begin=begin, end=end, prefix=prefix)
         return [*map(self.space.unpack, await self.client.get_keys(*span, limit=limit, reverse=reverse))]
 
     @to_await
     async def count(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> int:
-        """Count the keys that begin with ``start``. The options are those of `items`."""
+        """Count the keys that `items` selects."""
         return await self.client.count(*self.space.range(start, begin=begin, end=end, prefix=prefix))
 
     @writes_if_awaited
@@ -264,7 +264,7 @@ class AsyncTransaction(AsyncReadTransaction):
             _check_number(codec, key, value)
 
     def clear(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> None:
-        """Delete all keys that begin with ``start`` at the commit. The options are those of `items`."""
+        """Delete all keys that `items` selects at the commit."""
         self.client.clear_range(*self.space.range(start, begin=begin, end=end, prefix=prefix))
 
     def cancel(self) -> None:

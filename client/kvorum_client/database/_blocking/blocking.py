@@ -274,7 +274,7 @@ class Database:
         max_age: Seconds | None = None,
     ) -> Iterator[tuple[Any, Any]]:
         """
-        Iterate over the (key, value) pairs whose keys begin with ``start``, in key order.
+        Iterate over the (key, value) pairs of the tuple keys that begin with ``start``, in key order.
 
         A long result is read in pages, each from its own snapshot. For a single snapshot, read in a transaction or pass
         ``max_age``.
@@ -304,7 +304,7 @@ class Database:
         limit: int | None = None,
         reverse: bool = False,
     ) -> Iterator[Any]:
-        """Iterate over the keys that begin with ``start``, without fetching values. See `items` for the options."""
+        """Iterate over the keys that `items` selects, without fetching values."""
         db = self.db
         span = db.space.range(start, begin=begin, end=end, prefix=prefix)
         for page in self._steps(db.client.scan_key_pages(*span, limit=limit, reverse=reverse)):
@@ -316,18 +316,20 @@ class Database:
             yield page
 
     def count(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> int:
-        """Count the keys that begin with ``start``, in one snapshot. A node scans them. See `items` for the options."""
+        """Count the keys that `items` selects, in one snapshot. A node scans them."""
         return self._run(self.db.count(start, begin=begin, end=end, prefix=prefix))
 
     def clear(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> None:
-        """Atomically delete all keys that begin with ``start``, however many. See `items` for the options."""
+        """Atomically delete all keys that `items` selects, however many."""
         self._run(self.db.clear(start, begin=begin, end=end, prefix=prefix))
 
     def watch(
         self, start: Key = (), *, prefix: Key = None, initial: bool = False, from_version: int | None = None
     ) -> Changes:
         """
-        Watch the key ``start`` and all keys that begin with it; returns an iterator of their changes from now on.
+        Watch the key ``start`` and the tuples that begin with it; returns an iterator of their changes from now on.
+
+        ``watch("user")`` sees the key ``("user", 1)``. To see strings such as ``"user:1"``, pass ``prefix="user:"``.
 
         With ``initial``, the watch first yields the existing keys. To resume an earlier watch, pass its
         `Changes.version` as ``from_version``.
@@ -341,6 +343,8 @@ class Database:
     def mirror(self, start: Key = (), *, prefix: Key = None, max_bytes: int = MIRROR_BYTES) -> Mirror:
         """
         Return an in-memory copy of the keys that `watch` selects, which a watch keeps up to date.
+
+        ``mirror("user")`` holds the key ``("user", 1)``. For strings such as ``"user:1"``, pass ``prefix="user:"``.
 
         If the keys and values need more than ``max_bytes``, loading and reading raise `TooLargeError`.
         """

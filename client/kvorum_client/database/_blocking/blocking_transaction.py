@@ -53,7 +53,7 @@ class ReadTransaction:
         limit: int | None = None,
         reverse: bool = False,
     ) -> list[tuple[Any, Any]]:
-        """Return the (key, value) pairs whose keys begin with ``start``, in key order; see `Database.items`."""
+        """Return the (key, value) pairs that `Database.items` selects, in key order."""
         return self._thread.run(
             self._reads.items(start, begin=begin, end=end, prefix=prefix, limit=limit, reverse=reverse)
         )
@@ -101,13 +101,13 @@ class Transaction(ReadTransaction):
         limit: int | None = None,
         reverse: bool = False,
     ) -> list[Any]:
-        """Return the keys that begin with ``start``, without fetching values. The options are those of `items`."""
+        """Return the keys that `items` selects, without fetching values."""
         return self._thread.run(
             self.transaction.keys(start, begin=begin, end=end, prefix=prefix, limit=limit, reverse=reverse)
         )
 
     def count(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> int:
-        """Count the keys that begin with ``start``. The options are those of `items`."""
+        """Count the keys that `items` selects."""
         return self._thread.run(self.transaction.count(start, begin=begin, end=end, prefix=prefix))
 
     def set_if_absent(self, key: Key, value: Any, *, ttl: Seconds | None = None, lease: HasId | None = None) -> bool:
@@ -186,7 +186,7 @@ class Transaction(ReadTransaction):
         self.transaction.add(key, amount)
 
     def clear(self, start: Key = (), *, begin: Key = None, end: Key = None, prefix: Key = None) -> None:
-        """Delete all keys that begin with ``start`` at the commit. The options are those of `items`."""
+        """Delete all keys that `items` selects at the commit."""
         self.transaction.clear(start, begin=begin, end=end, prefix=prefix)
 
     def cancel(self) -> None:

@@ -189,7 +189,11 @@ class Task(Generic[P, R]):
         return JobHandle(self.app, await store.put(tr.client, *job))
 
     def enqueue(self, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
-        """Enqueue a job that calls the task with these arguments on a worker, and return the job's handle."""
+        """
+        Enqueue a job that calls the task with these arguments on a worker, and return the job's handle.
+
+        The handle's ``result()`` waits for the result. For a delay, a priority or a transaction, see `using`.
+        """
         job, tr = self.job_for(args, kwargs, self.app.store.codec), self._using.get("tr")
         if tr is not None:
             must_be(tr, Transaction, "enqueue needs the tr of a blocking db.run; in async code, await aenqueue")
