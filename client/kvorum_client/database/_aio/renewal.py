@@ -172,7 +172,7 @@ class KeptLease:
         """Stop renewing the lease, so that it expires."""
         if not self._stopped:
             self._notice_stall()
-        self._stopped = True
+        self._stopped, self._due = True, math.inf
         if self._among is None or not self._among.withdraw(self):
             self._soon(self._cancel)
 

@@ -72,6 +72,23 @@ async def test_stall_during_a_renewal_is_named_too(caplog):
     assert "one long call into C" in caplog.text
 
 
+async def test_slow_cluster_is_not_taken_for_a_stall_after_a_stop(caplog):
+    """The program's own renewal ends long after the next one was due, which the stop has cancelled."""
+
+    async def renew_lease(*_, **__):
+        lease._plan_renewal()
+        lease.stop()
+        loop.time = lambda: sent + 1000
+
+    loop = asyncio.get_running_loop()
+    lease = renewal.KeptLease(SimpleNamespace(renew_lease=renew_lease), 1, 600, sent := loop.time())
+    try:
+        await lease.renew()
+    finally:
+        del loop.time
+    assert "could not renew" not in caplog.text
+
+
 def hold_interpreter(db):
     ctypes.PyDLL(None).usleep(1_500_000)
     with db.lock("job", timeout=60):  # until the cluster has noticed
