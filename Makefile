@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo tour tour-delete quick test test-rest test-all release-check conditions frameworks django languages install-oldest oldest oldest-frameworks limits coverage e2e e2e-kind check fix bench programs failover sick fleet false-alarms queue queue-soak tasks tasks-soak moments archive strategies calls steady endurance restart sim crash teeth teeth-sample abuse lock docs metrics-docs aiorocksdb raftos clean
+.PHONY: help install demo tour tour-delete quick test test-rest test-all release-check conditions frameworks django languages install-oldest oldest oldest-rest limits coverage e2e e2e-kind check fix bench programs failover sick fleet false-alarms queue queue-soak tasks tasks-soak moments archive strategies calls steady endurance restart sim crash teeth teeth-sample abuse lock docs metrics-docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -56,7 +56,9 @@ test-all: $(READY) ## run all tests
 
 release-check: ## run CI, and then the checks that are too long for CI
 	@.ci/run
-	@$(MAKE) --no-print-directory oldest-frameworks sim crash teeth abuse
+	@$(MAKE) --no-print-directory raftos quick VENV=build/newest PYTHON=$(NEWEST)
+	@source .ci/tools && $(MAKE) --no-print-directory oldest-rest crash teeth abuse
+	@$(MAKE) --no-print-directory sim SIM_SEEDS=2000
 	@$(MAKE) --no-print-directory sim ALGORITHM=paxos
 	@source .ci/tools && .ci/e2e
 
@@ -104,6 +106,7 @@ languages: $(READY) ## test the examples in Go and Node.js; needs Go 1.26, Node.
 OLDEST := build/oldest
 OLDEST_LOCK := .ci/requirements-oldest.lock
 OLDEST_PYTHON ?= $(shell /usr/bin/python3.11 -c 'import ensurepip' 2>/dev/null && echo /usr/bin/python3.11 || echo $(PYTHON))
+OLDEST_CLUSTERS := $(patsubst %,service/tests/process/test_%.py,tls rights backups failover old_data_directory)
 OLDEST_BACKENDS := $(patsubst %,client/frameworks/tests/test_%.py,backends_surface django_suites django_5_tasks key_value_backend langgraph_backend limits_backend)
 # The back ends run on file: only. The other four need a newer LangGraph, or FastAPI.
 OLDEST_BACKENDS += -p no:randomly -k 'not (cluster or delta_channel or lost_its_lock or 50_mb or fastapi)'
@@ -116,8 +119,9 @@ install-oldest:
 oldest: install-oldest ## run the tests of make test with each library at its lower bound
 	@$(OLDEST)/bin/pytest --numprocesses=$(WORKERS) --dist=loadgroup --suite=short $(OLDEST_TESTS) $(TESTS)
 
-oldest-frameworks: ## test the back ends with each library at its lower bound
+oldest-rest: ## the same for the back ends, real clusters and all quick tests
 	@$(MAKE) --no-print-directory frameworks FRAMEWORKS=$(OLDEST) FRAMEWORKS_LOCK=$(OLDEST_LOCK) FRAMEWORKS_TESTS="$(OLDEST_BACKENDS)" PYTHON=$(OLDEST_PYTHON)
+	@$(OLDEST)/bin/pytest --numprocesses=3 --dist=loadfile $(OLDEST_CLUSTERS) $(QUICK) $(OLDEST_TESTS) $(TESTS)
 
 limits: $(FRAMEWORKS)/limits/.ready ## run the strategy tests of limits on kvorum; they depend on timing
 	@cd $(<D) && PYTHONPATH=.:$(CURDIR)/client/frameworks ../bin/pytest -c /dev/null --rootdir=. --noconftest -p limits_suite -o asyncio_mode=auto -o asyncio_default_fixture_loop_scope=function tests/test_strategy.py tests/aio/test_strategy.py $(TESTS)

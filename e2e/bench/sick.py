@@ -5,7 +5,7 @@ What ordinary programs feel while one node is slow, full or cut off, beside etcd
 
 A row is ROLE:FAULT:SIDE, and gets a new cluster. On the side `all`, kvorum's programs have the addresses of all nodes.
 On the side `one`, they have the address of a balancer. The third side is `etcd`, whose rows don't count for the exit
-status. A cell is the median of the sickness's second half and the longest wait, in ms. docs/performance.md describes
+status. A cell is the median of the sickness's second half and the longest wait, in ms. e2e/bench/README.md describes
 the programs, the faults and the limits.
 """
 

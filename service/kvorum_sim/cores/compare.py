@@ -5,7 +5,7 @@ Compares the consensus algorithms by what their cores send, without disks, proce
 
     PYTHONPATH=service:client python -m kvorum_sim.cores.compare
 
-prints the figures for docs/performance.md. A message takes one step of virtual time, and so does a sync.
+prints the figures. A message takes one step of virtual time, and so does a sync.
 """
 
 from __future__ import annotations

@@ -31,8 +31,11 @@ def _in_long_folder(path: Path, config: pytest.Config) -> bool:
 
 def _is_essential(item: pytest.Item) -> bool:
     marker = item.get_closest_marker("essential")
-    if marker is None or "cases" not in marker.kwargs:
+    if marker is None or not (marker.args or marker.kwargs):
         return marker is not None
+    if marker.args or [*marker.kwargs] != ["cases"] or not hasattr(item, "callspec"):
+        msg = f"{item.nodeid}: write essential, or essential(cases=N) on a parametrized test"
+        raise pytest.UsageError(msg)
     return max(item.callspec.indices.values()) < marker.kwargs["cases"]
 
 
@@ -47,6 +50,12 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     if config.getoption("suite") == "short" and collection_path.match("test_*.py"):
         return (_in_long_folder(collection_path, config) and b"essential" not in collection_path.read_bytes()) or None
     return None
+
+
+def pytest_report_header(config: pytest.Config) -> list[str]:
+    """Otherwise `make test TESTS=FILE` would leave out a file's long tests without a word."""
+    is_short = config.getoption("suite") == "short"
+    return ["suite: only the short tests; make test-all runs the long ones too"] if is_short else []
 
 
 @pytest.hookimpl(wrapper=True)

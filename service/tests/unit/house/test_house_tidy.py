@@ -15,6 +15,8 @@ from kvorum.config.settings import Section, Settings
 from kvorum.core.cluster_version import NEWEST
 from tests.support import markdown
 
+pytestmark = pytest.mark.needs("git")
+
 ROOT = Path(__file__).resolve().parents[4]
 PURE_ROOMS = ("core", "raft", "paxos", "statemachine")
 MODULE_LINES_MAX = 650

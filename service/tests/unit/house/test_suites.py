@@ -52,16 +52,21 @@ def test_two_suites_are_the_whole_collection():
     assert sorted(short + rest) == sorted(whole)
 
 
-def test_folder_and_markers_choose_the_suite(pytester, monkeypatch):
-    """No list names a test."""
+@pytest.fixture
+def project(pytester, monkeypatch):
     monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
     pytester.makeini(
         "[pytest]\naddopts = -p tests.support.suites --import-mode=importlib\n"
         "markers = slow\n  needs\n  process\n  essential"
     )
-    pytester.makepyfile(**{"service/tests/unit/test_a": TESTS, "service/tests/sim/test_b": TESTS})
+    return pytester
 
-    runs = (pytester.runpytest(f"--suite={name}", "--collect-only", "-q") for name in ("short", "long"))
+
+def test_folder_and_markers_choose_the_suite(project):
+    """No list names a test."""
+    project.makepyfile(**{"service/tests/unit/test_a": TESTS, "service/tests/sim/test_b": TESTS})
+
+    runs = (project.runpytest(f"--suite={name}", "--collect-only", "-q") for name in ("short", "long"))
     short, long = ({line for line in run.outlines if "::" in line} for run in runs)
 
     assert {name.removeprefix("service/tests/") for name in short} == {
@@ -70,6 +75,14 @@ def test_folder_and_markers_choose_the_suite(pytester, monkeypatch):
         "sim/test_b.py::test_nodes[0]",
     }
     assert len(long - short) == len(long) == 7
+
+
+@pytest.mark.parametrize(("old", "new"), [("cases=1", "1"), ("cases=1", "case=1"), ("parametrize", "needs")])
+def test_wrong_use_of_the_marker_is_named(project, old, new):
+    """It must not make all cases short."""
+    project.makepyfile(TESTS.replace(old, new).replace("(case)", "(case=0)" if new == "needs" else "(case)"))
+
+    project.runpytest("--suite=short").stderr.fnmatch_lines(["*test_nodes*essential(cases=N)*"])
 
 
 def test_workflow_runs_every_part_of_ci():
