@@ -46,10 +46,11 @@ def _suite_of(item: pytest.Item) -> str:
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
-    """Every worker imports every file that is collected, so the short suite leaves out those without a test for it."""
-    if config.getoption("suite") == "short" and collection_path.match("test_*.py"):
-        return (_in_long_folder(collection_path, config) and b"essential" not in collection_path.read_bytes()) or None
-    return None
+    """Every worker imports what is collected, so the short suite leaves out files and folders with no test for it."""
+    if config.getoption("suite") != "short" or not _in_long_folder(collection_path, config):
+        return None
+    files = collection_path.rglob("test_*.py") if collection_path.is_dir() else [collection_path]
+    return not any(b"essential" in file.read_bytes() for file in files) or None
 
 
 def pytest_report_header(config: pytest.Config) -> list[str]:
