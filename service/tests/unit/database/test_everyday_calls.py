@@ -12,6 +12,7 @@ from datetime import timedelta
 import pytest
 
 import kvorum
+from kvorum.core.expiry import CLOCK_STEP_MS
 from kvorum_client import toolkit
 from kvorum_client.database._aio import changes
 from tests.support.locks import _patient_locks  # noqa: F401 - a fixture
@@ -19,6 +20,8 @@ from tests.support.waiting import until
 from tests.unit.database.paths import FINISHED, HANDED, LOOP, STORE, THREAD, Awaited, Route
 
 MINUTE = timedelta(minutes=1)
+MINUTE_AT_MOST = 60 + CLOCK_STEP_MS / 1000
+"""A write that races with a move of the cluster's clock gets a whole step more, so that its key never ends early."""
 FACES = [(LOOP, "async"), (THREAD, "blocking")]
 PATHS = [*FACES, (FINISHED, "blocking"), (HANDED, "blocking"), (STORE, "blocking"), (STORE, "async")]
 refused_before_any_request = pytest.mark.parametrize("way", FACES, ids=", ".join, indirect=True)
@@ -105,7 +108,7 @@ def test_conditional_writes_say_what_they_found(db, call):
     assert call("set_if_absent", "k", 0, ttl=MINUTE) is call("exists", "k") is True
     assert call("set_if_absent", "k", 1) is db.compare_and_set("k", None, 1) is False
     assert call("compare_and_set", "k", 0, {"a": 1}, keep_ttl=True) is True
-    assert (db.get("k"), db.ttl("k") <= 60) == ({"a": 1}, True)
+    assert (db.get("k"), db.ttl("k") <= MINUTE_AT_MOST) == ({"a": 1}, True)
     assert call("compare_and_set", "k", {"a": 1}, None) is call("compare_and_set", "k", None, "") is True
     assert (db.get("k"), db.ttl("k")) == ("", math.inf)
     assert [call("remove", "k"), call("exists", "k")] == [True, False]
@@ -150,7 +153,7 @@ def test_a_json_integer_becomes_a_counter(db):
         db.run(lambda tr: tr.increment("n", 2))
         db.add("added", 2)
         assert db.get_many(["n", "added"]) == [int(stored) + 2] * 2
-        assert db.ttl("n") <= 60
+        assert db.ttl("n") <= MINUTE_AT_MOST
     for stored in (b"true", b"1.5", b'"3"', b"", b"%d" % 2**63):
         raw.set("n", stored)
         with pytest.raises(kvorum.NotACounterError):
@@ -189,7 +192,7 @@ def test_increment_returns_the_sum_and_keeps_the_first_ttl(db, once):
     assert once(db.increment, "n", -3, ttl=60 * MINUTE) == -2
     once(db.run, lambda tr: tr.increment("n", 10))
     assert db.run(lambda tr: (tr.increment("n"), tr.get("n"))) == (None, 9)
-    assert 0 < db.ttl("n") <= 60
+    assert 0 < db.ttl("n") <= MINUTE_AT_MOST
     with pytest.raises(kvorum.NotACounterError):
         db.run(lambda tr: (tr.set("text", "a"), tr.increment("n"), tr.increment("text")))
     assert dict(db.items()) == {"n": 9}

@@ -52,7 +52,7 @@ def test_job_has_its_arguments_and_its_result(kvorum_tasks, app, echo, value):
     assert info.enqueued_at <= info.started_at <= info.finished_at
     keys = [key for key in app.db.keys() if job.id in key]  # noqa: SIM118 - no dict
     assert len(keys) == (4 if value and len(value) > 1000 else 2)
-    assert all(80_000 < app.db.ttl(key) <= 86_400 for key in keys)
+    assert all(80_000 < app.db.ttl(key) <= 86_400.5 for key in keys)
 
 
 def test_order_is_by_priority_then_by_due_time(kvorum_tasks, app, echo):
