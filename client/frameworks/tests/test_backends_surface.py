@@ -54,7 +54,7 @@ def test_a_back_end_without_its_framework_names_its_extra(extra, monkeypatch):
     for name in [name for name in sys.modules if name.partition(".")[0] == module]:
         monkeypatch.setitem(sys.modules, name, None)
     monkeypatch.delitem(sys.modules, f"kvorum_client.backends.{module}")
-    with pytest.raises(ImportError, match=re.escape(f"pip install 'kvorum[{extra}]'")):
+    with pytest.raises(ImportError, match=re.escape(f"pip install '.[{extra}]'")):
         importlib.import_module(f"kvorum_client.backends.{module}")
     project = tomllib.loads((Path(__file__).parents[3] / "pyproject.toml").read_text())["project"]
     assert extra in project["optional-dependencies"]

@@ -10,5 +10,5 @@ def extra(name: str) -> Iterator[None]:
     try:
         yield
     except ModuleNotFoundError as error:
-        msg = f"this back end needs the extra {name} ({error}): pip install 'kvorum[{name}]'"
+        msg = f"this back end needs the extra {name} ({error}): in kvorum's source, run pip install '.[{name}]'"
         raise ModuleNotFoundError(msg, name=error.name) from error

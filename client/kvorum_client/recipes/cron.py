@@ -54,7 +54,7 @@ class CronLine:
         try:
             from cronsim import CronSim, CronSimError  # noqa: PLC0415 - an extra
         except ImportError as error:
-            msg = f"a schedule needs the library cronsim ({error}): pip install 'kvorum[cron]'"
+            msg = f"a schedule needs the library cronsim ({error}): in kvorum's source, run pip install '.[cron]'"
             raise ImportError(msg) from error
         try:
             readings = CronSim(self._line, start, reverse=reverse)

@@ -149,7 +149,7 @@ def _import_server() -> None:
     try:
         importlib.import_module(spawn.SERVER)
     except ModuleNotFoundError as problem:
-        msg = f"file: needs the whole of kvorum ({problem}): pip install 'kvorum[server]'"
+        msg = f"file: needs the whole of kvorum ({problem}): in kvorum's source, run pip install '.[server]'"
         raise ValueError(msg) from None
 
 

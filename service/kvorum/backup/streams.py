@@ -44,5 +44,5 @@ def as_pieces(file: io.BufferedIOBase) -> Iterator[bytes]:
 def require(module: str, purpose: str) -> None:
     """Say how to get a library of the extra ``backup``, if it is missing."""
     if importlib.util.find_spec(module) is None:
-        message = f"{purpose} needs the package {module}: pip install 'kvorum[backup]'"
+        message = f"{purpose} needs the package {module}: in kvorum's source, run pip install '.[backup]'"
         raise SnapshotFileError(message)

@@ -34,7 +34,7 @@ def main() -> None:
             from kvorum_client.tasks import worker
 
             raise SystemExit(worker.main(sys.argv[2:])) from None
-        _end(f"{problem.name} is not installed; the command needs it: pip install 'kvorum[server]'")
+        _end(f"{problem.name} is not installed; the command needs it: in kvorum's source, run pip install '.[server]'")
     except KeyboardInterrupt:
         raise SystemExit(ExitCode.INTERRUPTED) from None
     except RuntimeError as problem:  # Python 3.11 wraps an interrupt that hits the making of a class, or a lock

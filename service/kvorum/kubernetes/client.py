@@ -125,7 +125,7 @@ class Client:
             from kubernetes.client import ApiClient, ApiException, Configuration  # noqa: PLC0415
             from urllib3.exceptions import HTTPError  # noqa: PLC0415
         except ImportError as error:
-            msg = f"{error}: install kvorum[k8s], or set [discovery] api = false"
+            msg = f"{error}: in kvorum's source, run pip install '.[k8s]', or set [discovery] api = false"
             raise Failure(Reason.CONFIGURATION, msg) from error
         found = Configuration()
         try:

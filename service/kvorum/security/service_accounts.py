@@ -130,7 +130,7 @@ class ServiceAccounts:
         try:
             import jwt  # noqa: PLC0415  # only a node on Kubernetes has it, and pays for it
         except ImportError as problem:
-            msg = f"{problem}: install kvorum[k8s]"
+            msg = f"{problem}: in kvorum's source, run pip install '.[k8s]'"
             raise ValueError(msg) from problem
         try:
             sets = (*document["sources"].values(), document["keys"])

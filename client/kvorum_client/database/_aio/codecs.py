@@ -329,7 +329,7 @@ def codec_named(name: str) -> Codec:
         try:
             from kvorum_client.database._aio.cbor import CborCodec  # noqa: PLC0415 - its library is an extra
         except ImportError as error:
-            msg = f"values=cbor needs the library cbor2 ({error}): pip install 'kvorum[cbor]'"
+            msg = f"values=cbor needs the library cbor2 ({error}): in kvorum's source, run pip install '.[cbor]'"
             raise ImportError(msg) from error
         return CborCodec()
     if name not in CODECS:

@@ -114,7 +114,8 @@ def _open(directory: str | None, opener: Callable[[ModuleType], object]) -> Embe
         # By name: the client can be installed without the service.
         module = import_module("kvorum.embedded.shared")
     except ModuleNotFoundError as error:
-        msg = f"a database in this process needs the whole of kvorum ({error}): pip install 'kvorum[server]'"
+        advice = "in kvorum's source, run pip install '.[server]'"
+        msg = f"a database in this process needs the whole of kvorum ({error}): {advice}"
         raise ImportError(msg) from error
     try:
         return cast("EmbeddedNode", opener(module))

@@ -120,4 +120,5 @@ def test_installed_without_the_server_extra_names_it():
     found = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=False)
 
     assert found.returncode == 1
-    assert found.stderr == "kvorum: typer is not installed; the command needs it: pip install 'kvorum[server]'\n"
+    advice = "in kvorum's source, run pip install '.[server]'"
+    assert found.stderr == f"kvorum: typer is not installed; the command needs it: {advice}\n"

@@ -140,7 +140,7 @@ def test_cbor_without_its_library_says_what_to_install(monkeypatch):
     """At `connect`."""
     monkeypatch.setitem(sys.modules, "cbor2", None)
     monkeypatch.delitem(sys.modules, "kvorum_client.database._aio.cbor")
-    with pytest.raises(ImportError, match=r"pip install 'kvorum\[cbor\]'"):
+    with pytest.raises(ImportError, match=r"pip install '\.\[cbor\]'"):
         kvorum.connect("memory:", codec="cbor")
 
 

@@ -174,7 +174,7 @@ async def test_api_without_the_client_package_says_what_to_install(server, tmp_p
 
     assert isinstance(answer, Failure)
     assert answer.reason == Reason.CONFIGURATION
-    assert "kvorum[k8s]" in answer.text
+    assert "pip install '.[k8s]'" in answer.text
     api.close()
 
 

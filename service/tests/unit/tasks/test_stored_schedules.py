@@ -149,7 +149,7 @@ async def test_schedules_that_a_worker_cannot_run_stop_no_other(site, clock, cap
         await program.work()
         await asyncio.sleep(25)
         assert Counter(program.begun) == {"e": 2, "z": 2}
-        assert caplog.text.count("pip install 'kvorum[cron]'") == 1
+        assert caplog.text.count("pip install '.[cron]'") == 1
         assert (
             await program.db.client.run(lambda tr: stored_schedules.earliest(program.app.store, tr, "default"))
             < clock()
