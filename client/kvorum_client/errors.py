@@ -21,6 +21,10 @@ class KvorumError(Exception):
     """Whether the whole transaction may be retried at a new read version, as `KvorumClient.run` does."""
     _contenders = 0
     """After a conflict: how many connections contend for the same key, if the node says so."""
+    _outdated = False
+    """After a refusal: whether the client has newer credentials than those that were refused."""
+    _passing = False
+    """After a refusal: whether a rotation may explain it. Whatever lives long treats it as an outage."""
 
     def __init__(
         self,

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import ipaddress
 import json
+import math
 import os
 import re
 import socket
@@ -59,6 +60,8 @@ class Token:
         self._is_named = file is not None or bool(self._text)
         self._file = None if file is None else Path(file)
         self._looked_at = -LOOK_S
+        self._stamp: object = None
+        """That of the file at the latest refusal."""
         self._flaw = "it is empty"
         if not _may_be_token(self._text):
             self._text, self._flaw = "", _FLAW
@@ -94,6 +97,11 @@ class Token:
                 self._looked_at = -LOOK_S  # it may come in a moment
         return self._text
 
+    def _refused(self) -> None:
+        """Have the file read again at once, unless it is as it was at the refusal before."""
+        if self._file is not None and (stamp := stamp_of(self._file)) != self._stamp:
+            self._stamp, self._looked_at = stamp, -math.inf
+
     def check(self) -> None:
         """
         Check that the token can be used, if a text or a file was given.
@@ -109,6 +117,15 @@ class Token:
 
     def __repr__(self) -> str:
         return f"Token(from {self.source})"
+
+
+def stamp_of(file: str | Path) -> tuple[int, ...]:
+    """What changes when a file is written or replaced."""
+    try:
+        found = Path(file).stat()
+    except OSError:
+        return ()
+    return found.st_ino, found.st_size, found.st_mtime_ns, found.st_ctime_ns
 
 
 def missing_in_pod() -> str:
