@@ -9,11 +9,13 @@ from kvorum_client._base.interrupts import pass_on
 from kvorum_client._base.outage import PAUSE_S, PAUSE_S_MAX, Outage, outlasted
 from kvorum_client._former import keep_former_paths
 from kvorum_client._transactions.transaction import Transaction
+from kvorum_client.database._aio.url import Resolved
 
 __all__ = [
     "PAUSE_S",
     "PAUSE_S_MAX",
     "Outage",
+    "Resolved",
     "around_write",
     "keep_former_paths",
     "outlasted",

@@ -80,7 +80,7 @@ def test_a_url_says_how_to_encrypt() -> None:
     """kvorums:// means TLS; files without it are a mistake, not a plain connection."""
     assert parse("kvorum://a").tls is None
     assert parse("kvorums://a").tls == Tls()
-    assert parse("kvorums://a/app?ca_file=/ca.crt&cert_file=c&key_file=k").tls == Tls("/ca.crt", "c", "k")
+    assert parse("kvorums://a/app?ca_file=/ca.crt&cert_file=/c&key_file=/k").tls == Tls("/ca.crt", "/c", "/k")
     with pytest.raises(ValueError, match="kvorums://"):
         parse("kvorum://a?ca_file=/ca.crt")
     with pytest.raises(ValueError, match="cert_file"):

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+from dataclasses import astuple
+
 import pytest
 
 from kvorum_client import PermissionDeniedError, Token
+from kvorum_client.backends import connection
 from kvorum_client.database._aio.url import parse
 
 HARMLESS = [" {}", "{}\r", "{}\r\n", '"{}"', "'{}' ", "“{}”", '"{}" # production', "\ufeff{}", "\udcff\udcfe{}"]
@@ -60,6 +63,64 @@ def test_hash_sign_in_a_name_is_warned_of():
         assert parse("kvorum://a/app#1").path == ("app",)
 
 
+@pytest.mark.parametrize(
+    ("written", "exists"),
+    [
+        ("build #12/data", False),
+        ("build #12", False),
+        ("build # 12/data", False),
+        ("feature%2Flogin", False),
+        ("build # 12", True),
+        ("why?", True),
+        ("a%20b/data", True),
+    ],
+)
+def test_path_without_escapes_is_warned_of(written, exists, tmp_path):
+    """The warning names the directory that is opened instead. `Path.as_uri` reaches the one that was meant."""
+    meant = tmp_path / written
+    if exists:
+        meant.mkdir(parents=True)
+    with pytest.warns(UserWarning, match="as_uri") as warned:
+        directory = parse(f"file:{meant}").directory
+    assert f"directory {directory};" in str(warned[0].message)
+    assert parse(meant.as_uri()).directory == str(meant) != directory
+
+
+@pytest.mark.parametrize("written", ["100%/data", "data?", "data?timeout=5", "data # of the shop", "a%20b"])
+def test_usual_path_is_not_warned_of(written, tmp_path, recwarn):
+    """A comment, options, an escape, and a percent sign that is none."""
+    (tmp_path / "100%").mkdir()
+    parse(f"file:{tmp_path}/{written}")
+    assert not recwarn.list
+
+
+def test_files_of_a_url_are_those_of_the_present_directory(tmp_path, monkeypatch):
+    """They are read again for each connection. A link stays one, since a rotation replaces its target."""
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "t").symlink_to("elsewhere")
+    address = parse("kvorums://a?token_file=t&ca_file=ca&cert_file=c&key_file=k")
+    assert [address.token_file, *astuple(address.tls)] == [str(tmp_path / name) for name in ("t", "ca", "c", "k")]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("how", ["argument", "variable", "setting"])
+def test_url_that_opens_later_keeps_its_meaning(how, tmp_path, monkeypatch):
+    """The program changes its directory before the first call. Only an argument has a new meaning when given again."""
+    for name, empty in (("_databases", {}), ("_meanings", {}), ("_pinned", set())):
+        monkeypatch.setattr(connection, name, empty)
+    monkeypatch.setenv("KVORUM_URL", url := "file:./data")
+    made = []
+    for name in ("first", "second", "third"):
+        (tmp_path / name).mkdir()
+        monkeypatch.chdir(tmp_path / name)
+        made.append(connection.Connection(None if how == "variable" else url, pinned=how != "setting"))
+    for database in {each.blocking for each in made[:2]}:
+        database.close()
+    expected = ["first", "second"] if how == "argument" else ["first"]
+    assert sorted(found.parent.name for found in tmp_path.glob("*/data")) == expected
+    assert parse(made[0]._url).directory == str(tmp_path / "first" / "data")
+
+
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-16-be"])
 @pytest.mark.parametrize("text", ["kvorum_a-1\r\n", '"kvorum_a-1" # shop\n', "# shop\n\n kvorum_a-1\n"])
 def test_token_file_may_come_from_any_editor(text, encoding, tmp_path, monkeypatch):
@@ -77,8 +138,8 @@ def test_file_with_two_tokens_is_refused():
 
 def test_what_only_looks_stray_is_kept(tmp_path, monkeypatch):
     """An escape in an option, a character that is newer than this Python, and the name of a file that is there."""
-    address = parse("kvorums://a/\U0001faff?ca_file=/team%20%232/ca.pem&token_file=%22t%22+")
-    assert (address.path, address.tls.ca_file, address.token_file) == (("\U0001faff",), "/team #2/ca.pem", '"t" ')
+    address = parse("kvorums://a/\U0001faff?ca_file=/team%20%232/ca.pem&token_file=/%22t%22+")
+    assert (address.path, address.tls.ca_file, address.token_file) == (("\U0001faff",), "/team #2/ca.pem", '/"t" ')
     (tmp_path / "token #2").write_text("kvorum_a-1")
     monkeypatch.setenv("KVORUM_TOKEN_FILE", f"{tmp_path}/token #2")
     assert Token.of_environment().current() == "kvorum_a-1"

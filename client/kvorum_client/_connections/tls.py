@@ -12,12 +12,13 @@ import contextlib
 import functools
 import ssl
 import weakref
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._connections.connection import Connection
 from kvorum_client._connections.dialling import connect_tcp
+from kvorum_client._connections.tokens import stamp_of
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -106,8 +107,14 @@ class Tls:
             raise OSError(text) from problem
 
 
+def absolute(file: str | None) -> str | None:
+    """A path that names the same file from any working directory. Links stay: a rotation replaces their targets."""
+    return file and str(Path(file).absolute())
+
+
 def connect_tls(tls: Tls) -> Connector:
     """Open connections with TLS."""
+    tls = replace(tls, **{name: absolute(getattr(tls, name)) for name in ("ca_file", "cert_file", "key_file")})
 
     @functools.lru_cache(maxsize=1)
     def context_of(_files: tuple[bytes, ...], _minute: float) -> ssl.SSLContext:
@@ -117,6 +124,7 @@ def connect_tls(tls: Tls) -> Connector:
     async def connect(
         protocol_factory: Callable[[], asyncio.Protocol], host: str, port: int
     ) -> tuple[asyncio.BaseTransport, asyncio.BaseProtocol]:
+        stamp = tls.cert_file and stamp_of(tls.cert_file)
         try:
             files = _contents(tls)
         except OSError:
@@ -127,7 +135,7 @@ def connect_tls(tls: Tls) -> Connector:
         except (ssl.SSLError, ConnectionResetError, ConnectionAbortedError) as problem:
             raise OSError(explain(problem, host, tls.ca_file)) from problem
         if isinstance(protocol, Connection):
-            protocol.certificate = tls.cert_file
+            protocol.certificate, protocol.certificate_stamp = tls.cert_file, stamp
             protocol.refusal = lambda problem: tls._refusal(problem) or _silent_refusal(tls)  # noqa: SLF001 - of this module
         return transport, protocol
 

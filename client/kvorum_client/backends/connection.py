@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import os
 from typing import TYPE_CHECKING, Any, Final, TypeAlias, TypeVar, cast
 
+from kvorum_client._toolkit import Resolved
 from kvorum_client.backends.values import Values
 from kvorum_client.database import AsyncDatabase, Database, connect
 from kvorum_client.toolkit import Bridge, values_of
@@ -19,6 +21,8 @@ Source: TypeAlias = str | Database | AsyncDatabase | None
 
 _databases: Final[dict[str | None, Database]] = {}
 _pinned: Final[set[str | None]] = set()
+_meanings: Final[dict[str, Resolved]] = {}
+"""What each URL meant when it was first given: the process may change its directory before the first call."""
 _stand_ins: Final[list[dict[str | None, Database]]] = []
 """Inside of `in_memory`: what is used instead of `_databases`."""
 
@@ -27,10 +31,31 @@ def shared_database(url: str | None) -> Database:
     """One database for each URL, open until the process ends: frameworks make a back end for each thread or request."""
     databases = _stand_ins[-1] if _stand_ins else _databases
     if (database := databases.get(url)) is None:
-        opened = connect(_in_memory_like(url) if _stand_ins else url)
+        opened = connect(_in_memory_like(url) if _stand_ins else _meaning_of(url))
         if (database := databases.setdefault(url, opened)) is not opened:
             opened.close()
     return database
+
+
+def _text_of(url: str | None) -> str:
+    return url or os.environ.get("KVORUM_URL", "")
+
+
+def _meaning_of(url: str | None) -> str | None:
+    return _meanings.get(_text_of(url), url)
+
+
+def _note(url: str | None) -> str | None:
+    """Keep the present meaning of a URL. Returns the URL, or a new name if its text has another meaning already."""
+    text = _text_of(url)
+    try:
+        meaning = Resolved(text)
+    except ValueError:  # the first call raises it; tests need no valid URL
+        return url
+    if _meanings.setdefault(text, meaning).address == meaning.address:
+        return url
+    _meanings[name := f"{text} # {os.getcwd()}"] = meaning  # noqa: PTH109 - a string
+    return name
 
 
 def _in_memory_like(url: str | None) -> str:
@@ -60,6 +85,7 @@ def open_urls() -> set[str | None]:
 def close_shared(url: str | None) -> None:
     """Close the shared database of a URL, unless a back end has pinned it; the next call opens it again."""
     if url not in _pinned and (database := _databases.pop(url, None)) is not None:
+        _meanings.pop(_text_of(url), None)
         database.close()
 
 
@@ -69,8 +95,15 @@ class Connection:
     def __init__(self, source: Source, *, pinned: bool = True) -> None:
         """Unless it is ``pinned``, `close_shared` may close the database."""
         self.source = source
-        if pinned and (source is None or isinstance(source, str)):
-            _pinned.add(source)
+        self._name = source if isinstance(source, str) else None
+        """Of its shared database. A setting, such as KVORUM_URL or a cache's URL, has one meaning in a process."""
+        if source is None or isinstance(source, str):
+            if pinned and source:
+                self._name = _note(source)
+            elif not isinstance(_meaning_of(source), Resolved):
+                _note(source)
+            if pinned:
+                _pinned.add(self._name)
         self._bridged: tuple[Database, Bridge] | None = None
         self._values: dict[tuple[str, ...], tuple[AsyncDatabase, Values]] = {}
 
@@ -80,10 +113,18 @@ class Connection:
         source = self.source
         if isinstance(source, AsyncDatabase):
             return None
-        database = shared_database(source) if source is None or isinstance(source, str) else source
+        if source is None or isinstance(source, str):
+            database = shared_database(source if _stand_ins else self._name)
+        else:
+            database = source
         if self._bridged is None or self._bridged[0] is not database:
             self._bridged = database, Bridge(database)
         return self._bridged[1]
+
+    @property
+    def _url(self) -> str | None:
+        """Opens the same database again, from any working directory."""
+        return _meaning_of(self._name)
 
     @property
     def db(self) -> AsyncDatabase:

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import SplitResult, quote, unquote, unquote_plus, urlsplit
 
-from kvorum_client._connections.tls import Tls
+from kvorum_client._connections.tls import Tls, absolute
 from kvorum_client._connections.tokens import BLANK, clean
 
 VARIABLE: Final = "KVORUM_URL"
@@ -49,13 +49,24 @@ class Address:
     """Whether this process may be the one that serves the directory to the others."""
 
 
+class Resolved(str):
+    """A URL that is opened later, with the meaning that its paths had when it was given."""
+
+    __slots__ = ("address",)
+
+    def __init__(self, url: str) -> None:
+        self.address = parse(url)
+
+
 def parse(url: str | None = None) -> Address:
     """
-    Understand a URL; None takes that of the environment variable KVORUM_URL.
+    Understand a URL, and make its paths absolute; None takes that of the environment variable KVORUM_URL.
 
     Raises:
         ValueError: It cannot be understood; the text says which part, and what is allowed.
     """
+    if isinstance(url, Resolved):
+        return url.address
     url = _text(url or os.environ.get(VARIABLE))
     parts = _parts(url)
     if "@" in parts.netloc:
@@ -66,6 +77,23 @@ def parse(url: str | None = None) -> Address:
     if unknown := sorted(options.keys() - set(OPTIONS)):  # perhaps with a token in it, so it is not shown
         msg = f"{url.partition('?')[0]!r}: unknown option {unknown[0]!r}; there are {', '.join(OPTIONS)}"
         raise ValueError(msg)
+    common, tls = _common(url, parts.scheme, options), _tls(url, parts.scheme, options)
+    if parts.scheme in ("kvorum", "kvorums"):
+        return replace(common, endpoints=_endpoints(parts.netloc, url), path=_path(parts.path), tls=tls)
+    if parts.scheme == "file":
+        directory = _directory(parts.netloc + parts.path, url)
+        if _may_mean_another(url.partition(":")[2], directory):
+            advice = "if a #, ? or % belongs to its path, write %23, %3F or %25, as Path.as_uri() does"
+            warnings.warn(f"the URL names the directory {directory}; {advice}", stacklevel=3)
+        return replace(common, directory=directory)
+    if parts.scheme == "memory" and not clean(parts.netloc + parts.path):
+        return common
+    msg = f"{url!r} is no URL of kvorum: write {FORMS}"
+    raise ValueError(msg)
+
+
+def _common(url: str, scheme: str, options: dict[str, str]) -> Address:
+    """The options that do not depend on where the database is."""
     timeout_s = _seconds(url, "timeout", options.get("timeout", "15"))
     if not timeout_s:
         msg = f"{url!r}: timeout=0 leaves no time for a call"
@@ -83,29 +111,25 @@ def parse(url: str | None = None) -> Address:
         strategy=options.get("strategy", "leader"),
         timeout_s=timeout_s,
         values=options.get("values", "json"),
-        token_file=options.get("token_file"),
-        exclusive=_switch(url, parts.scheme, "exclusive", options.get("exclusive"), default=False),
-        own=_switch(url, parts.scheme, "own", options.get("own"), default=True),
+        token_file=absolute(options.get("token_file")),
+        exclusive=_switch(url, scheme, "exclusive", options.get("exclusive"), default=False),
+        own=_switch(url, scheme, "own", options.get("own"), default=True),
     )
     if common.exclusive and not common.own:
         msg = f"{url!r}: exclusive=true and own=false exclude each other"
         raise ValueError(msg)
-    files = {name: options[name] for name in FILES if name in options}
-    if files and parts.scheme != "kvorums":
+    return common
+
+
+def _tls(url: str, scheme: str, options: dict[str, str]) -> Tls | None:
+    files = {name: absolute(options[name]) for name in FILES if name in options}
+    if files and scheme != "kvorums":
         msg = f"{url!r}: {next(iter(files))} is for encrypted connections; write kvorums:// for them"
         raise ValueError(msg)
     if "key_file" in files and "cert_file" not in files:
         msg = f"{url!r}: key_file belongs to a certificate; name that as cert_file"
         raise ValueError(msg)
-    if parts.scheme in ("kvorum", "kvorums"):
-        tls = Tls(**files) if parts.scheme == "kvorums" else None
-        return replace(common, endpoints=_endpoints(parts.netloc, url), path=_path(parts.path), tls=tls)
-    if parts.scheme == "file":
-        return replace(common, directory=_directory(parts.netloc + parts.path, url))
-    if parts.scheme == "memory" and not clean(parts.netloc + parts.path):
-        return common
-    msg = f"{url!r} is no URL of kvorum: write {FORMS}"
-    raise ValueError(msg)
+    return Tls(**files) if scheme == "kvorums" else None
 
 
 def split(url: str) -> SplitResult:
@@ -153,6 +177,18 @@ def _directory(text: str, url: str) -> str:
         raise ValueError(msg)
     exact, cleaned = (Path(unquote(each)).expanduser().absolute() for each in (text, clean(text)))
     return str(exact if exact == cleaned or (exact / "node_0").is_dir() else cleaned)
+
+
+def _may_mean_another(written: str, directory: str) -> bool:
+    """Whether a path seems to have been put into the URL without escapes. `_parts` has warned of ``C#``."""
+    if re.match(r"[^#?]*(\s#(\S|.*/)|/[^#?]*%2[Ff])", written):  # no usual comment; a slash within a name
+        return True
+    literal = re.match(r"[^#?%]*(\s#|[?%])[^/]*", written)
+    return (
+        literal is not None
+        and os.path.lexists(literal[0])
+        and not Path(directory).is_relative_to(Path(literal[0]).absolute())
+    )
 
 
 def _text(url: object) -> str:
