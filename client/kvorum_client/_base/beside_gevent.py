@@ -13,6 +13,7 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from kvorum_client._base.lookup import in_own_thread
+from kvorum_idl._clock import monotonic
 
 if TYPE_CHECKING:
     import selectors
@@ -45,6 +46,8 @@ def real_selector() -> selectors.BaseSelector:
 
 class RealLoop(asyncio.SelectorEventLoop):
     """An event loop that waits with the system's functions, whether gevent patches them before its start or later."""
+
+    time = staticmethod(monotonic)  # blocking callers compare its times with that clock
 
     async def getaddrinfo(self, host: Any, port: Any, **options: int) -> Any:
         """Look a name up in a real thread; asyncio would take one of its pool, which is a greenlet."""

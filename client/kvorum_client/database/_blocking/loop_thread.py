@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, NoReturn, TypeVar
 from kvorum_client._base import beside_gevent, inline
 from kvorum_client._base.interrupts import Outcome, pass_on, sheltered
 from kvorum_client.database._aio import owned
+from kvorum_idl._clock import steady
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -107,7 +108,7 @@ class LoopThread:
             return
         if hasattr(select, "poll"):
             self._selector = selectors.DefaultSelector()
-        self.loop = asyncio.new_event_loop() if self._selector is None else _Loop(self._selector)
+        self.loop = steady(asyncio.new_event_loop()) if self._selector is None else _Loop(self._selector)
         threading.Thread(target=self._run, name="kvorum client", daemon=True).start()
 
     @property
