@@ -21,8 +21,9 @@ _warned_at: Final = weakref.WeakKeyDictionary[object, dict[tuple[object, ...], f
 
 
 def outlasted(problem: KvorumError) -> bool:
-    """Whether to try again later: an outage ends, and the quota lifts, without a restart of the program."""
-    return (problem.transient or isinstance(problem, QuotaExceededError)) and not is_interrupt(problem)
+    """Whether to try again later: an outage ends, the quota lifts and a new token comes without a restart."""
+    passes = problem.transient or problem._passing or isinstance(problem, QuotaExceededError)  # noqa: SLF001 - ours
+    return passes and not is_interrupt(problem)
 
 
 class Outage:

@@ -1,4 +1,4 @@
-"""What to do after a failed attempt: the error table as data, the time budget of a call, and back-off."""
+"""What to do after a failed attempt: the error table as data, and the time budget of a call."""
 
 from __future__ import annotations
 
@@ -6,11 +6,12 @@ import asyncio
 import math
 from dataclasses import dataclass
 from enum import Enum
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from kvorum_client._base.arguments import check_seconds
 from kvorum_client._base.counters import CounterOverflowError, NotACounterError
 from kvorum_client._base.inline import here
+from kvorum_client._base.times import Backoff as Backoff  # noqa: PLC0414 - 0.5.0 had it here
 from kvorum_client.errors import (
     ConflictError,
     FutureVersionError,
@@ -28,9 +29,6 @@ from kvorum_client.errors import (
     UnavailableError,
 )
 from kvorum_idl.methods import CallKind
-
-if TYPE_CHECKING:
-    from random import Random
 
 
 class Retry(Enum):
@@ -122,17 +120,3 @@ class Deadline:
     def remaining(self) -> float:
         """Seconds left; zero or less when it is over."""
         return self.at - self.loop.time()
-
-
-@dataclass(frozen=True, slots=True)
-class Backoff:
-    """Growing pauses with full jitter between half and the whole, so that clients do not come back in step."""
-
-    first_s: float = 0.02
-    factor: float = 2.0
-    longest_s: float = 1.0
-
-    def pause(self, failures: int, random: Random) -> float:
-        """Seconds to wait after this many failures in a row (one or more)."""
-        whole = min(self.longest_s, self.first_s * self.factor ** min(failures - 1, 30))
-        return whole * (0.5 + 0.5 * random.random())

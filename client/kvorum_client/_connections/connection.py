@@ -17,7 +17,7 @@ from collections import deque
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Final, cast
 
-from kvorum_client._connections.tokens import is_private, missing_in_pod
+from kvorum_client._connections.tokens import is_private, missing_in_pod, stamp_of
 from kvorum_client._connections.wire import MessageScanner, Method
 from kvorum_client.errors import (
     KvorumError,
@@ -93,6 +93,12 @@ class Connection(asyncio.Protocol):
     """Whether that node answers watches out of order."""
     dropped = False
     """Whether the other side has ended it while it was in use."""
+    logins = 0
+    """How often a token was shown."""
+    was_known = False
+    """Whether the node has taken a token since the latest refusal."""
+    certificate_stamp: object = None
+    """That of the certificate's file before the handshake."""
 
     def __init__(
         self,
@@ -303,6 +309,7 @@ class Connection(asyncio.Protocol):
     def _show(self, source: Token, token: str) -> None:
         """Say who we are, in front of the next call; the node takes one after the other."""
         self._shown = token
+        self.logins += 1
         self.stranger = ""
         self._show_again_at = self._loop.time() + SHOW_AGAIN_S
         assert self._transport is not None
@@ -324,8 +331,25 @@ class Connection(asyncio.Protocol):
 
     def _known(self, reply: asyncio.Future[Any]) -> None:
         """The node has looked at the token."""
-        if not reply.cancelled() and reply.exception() is None and not reply.result().success:
+        if reply.cancelled() or reply.exception() is not None:
+            return
+        if reply.result().success:
+            self.was_known = True
+        else:
             self.stranger = reply.result().error or "the node did not take the token"
+
+    def refused(self, logins: int) -> bool:
+        """A call that was sent after so many logins was refused. Gives whether there are newer credentials to show."""
+        if self.certificate is not None and stamp_of(self.certificate) != self.certificate_stamp:
+            self.retire()
+            return True
+        if self._token is None:
+            return False
+        self._token._refused()  # noqa: SLF001 - of this package
+        if self.was_known and self.stranger:  # the token came here before it came to the nodes
+            self._shown = ""
+        self.was_known = False
+        return logins != self.logins or self._token.current() != self._shown
 
     def retire(self) -> None:
         """Take no new calls, and close as soon as nobody waits for a reply."""

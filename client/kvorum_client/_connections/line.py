@@ -13,13 +13,13 @@ import os
 import select
 import socket
 import ssl
-import time
 import weakref
 from typing import TYPE_CHECKING, Any, Final
 
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._connections.wire import MessageScanner
 from kvorum_client.errors import KvorumError
+from kvorum_idl._clock import monotonic
 
 if TYPE_CHECKING:
     import selectors
@@ -78,7 +78,7 @@ class Line:
     def exchange(self, method: Method, sequence: int, request: bytes) -> Any:
         """Send a request; gives its reply, or None if that is not there in time, or anything else is."""
         self.received = b""
-        until, left_s = time.monotonic() + PATIENCE_S, PATIENCE_S
+        until, left_s = monotonic() + PATIENCE_S, PATIENCE_S
         try:
             self._send(request)
             while left_s > 0 and self._poll(left_s * 1000) and (data := self.socket.recv(_READ_BYTES)):
@@ -92,7 +92,7 @@ class Line:
                 self.received += data
                 if self.received and (end := self._scanner.find_end(self.received, 0)):
                     return method.decode(bytes(self.received), sequence) if end == len(self.received) else None
-                left_s = until - time.monotonic()
+                left_s = until - monotonic()
         except (BlockingIOError, KvorumError, UnicodeError) as problem:
             pass_on(problem)
         except OSError as problem:
