@@ -39,6 +39,8 @@ class Host(Protocol):
 class _Here(threading.local):
     host: Host | None = None
     """Set while this thread is inside `run`."""
+    runs: Host | None = None
+    """Set in the thread of a host's loop."""
 
 
 here: Final = _Here()
