@@ -16,8 +16,10 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from enum import StrEnum
+from functools import partial
 from importlib import import_module
 from typing import TYPE_CHECKING, Any, Final, TypeVar
+from urllib.parse import urlsplit
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Mapping
@@ -140,6 +142,9 @@ class Client:
         self._troubles = (ApiException, HTTPError, config.ConfigException, OSError)
         context.check_hostname = bool(found.verify_ssl)  # only a kubeconfig can turn this off
         context.hostname_checks_common_name = False
+        # For an IP address, urllib3 1 gives the context no name to verify.
+        name = getattr(found, "tls_server_name", None) or urlsplit(found.host).hostname
+        context.wrap_socket = partial(context.wrap_socket, server_hostname=name)  # type: ignore[method-assign]
         self._client = ApiClient(found)
         self._client.rest_client.pool_manager.connection_pool_kw["ssl_context"] = context
 
@@ -153,7 +158,7 @@ class Client:
                 method,
                 configuration.host + path,
                 body=None if body is None else json.dumps(body),
-                headers=HEADERS | {each["key"]: each["value"] for each in configuration.auth_settings().values()},
+                headers=HEADERS | _credentials(configuration),
                 timeout=Timeout(connect=CONNECT_S, read=READ_S),
                 retries=False,
                 preload_content=False,
@@ -187,6 +192,14 @@ def _import_library() -> None:
     with suppress(Exception):  # `Client._connect` meets the same error, and reports it
         import_module("kubernetes.config")
         import_module("kubernetes.client.api_client")
+
+
+def _credentials(configuration: Any) -> dict[str, str]:
+    """The header with the token, if there is a token."""
+    headers = {each["key"]: each["value"] for each in configuration.auth_settings().values()}
+    if not headers and "authorization" in configuration.api_key:  # kubernetes 36.0.0 overlooks its own token
+        return {"authorization": configuration.get_api_key_with_prefix("authorization")}
+    return headers
 
 
 def _tls_context(ca_file: str | None = None) -> ssl.SSLContext:

@@ -35,6 +35,7 @@ def certificate(name, key, ca_key, extension):
 
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self):
+        self.server.authorization = self.headers["Authorization"]
         body = json.dumps({"keys": KEYS}).encode()
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))
@@ -151,3 +152,24 @@ def test_node_follows_a_replaced_ca(older):
     older.replace_ca()
     older.node()
     assert older.node() == KEYS
+
+
+def test_node_verifies_an_address_that_urllib3_does_not_pass_on(older, monkeypatch):
+    """Version 1 of urllib3 wraps the socket of an IP address without a name."""
+    monkeypatch.setattr(urllib3.util.ssl_, "_ssl_wrap_socket_impl", lambda sock, context, *_: context.wrap_socket(sock))
+    assert older.node() == KEYS
+
+    older.replace_ca(address="127.0.0.2")
+    older.client = client.Client("data")
+    assert "not valid for '127.0.0.1'" in older.node()
+
+
+def test_node_sends_a_token_that_the_package_overlooks(older):
+    """Version 36.0.0 of kubernetes stores the token under one name, and looks for it under another."""
+    older.client._connect()
+    configuration = older.client._client.configuration
+    configuration.api_key, configuration.auth_settings = {"authorization": "Bearer mine"}, dict
+    configuration.refresh_api_key_hook = None
+
+    assert older.node() == KEYS
+    assert older.authorization == "Bearer mine"
