@@ -5,6 +5,7 @@ from __future__ import annotations
 from contextvars import ContextVar
 from typing import Any
 
+from kvorum_client._base import log_thread
 from kvorum_client._base.interrupts import pass_on
 from kvorum_client._base.outage import PAUSE_S, PAUSE_S_MAX, Outage, outlasted
 from kvorum_client._former import keep_former_paths
@@ -18,6 +19,7 @@ __all__ = [
     "Resolved",
     "around_write",
     "keep_former_paths",
+    "log_thread",
     "outlasted",
     "pass_on",
     "transaction_beside",
