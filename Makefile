@@ -4,7 +4,7 @@
 SHELL := /bin/bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help install demo tour tour-delete quick test test-rest test-all release-check conditions frameworks django languages install-oldest oldest oldest-rest limits coverage e2e e2e-kind check fix bench programs failover sick fleet false-alarms queue queue-soak tasks tasks-soak moments archive strategies calls steady endurance restart sim crash teeth teeth-sample abuse lock docs metrics-docs aiorocksdb raftos clean
+.PHONY: help install demo tour tour-delete quick test test-rest test-all release-check conditions frameworks django languages install-oldest oldest oldest-rest limits coverage e2e e2e-kind check fix bench programs failover sick fleet false-alarms queue queue-soak tasks tasks-soak moments archive strategies read-scaling calls steady endurance restart sim crash teeth teeth-sample abuse lock docs metrics-docs aiorocksdb raftos clean
 
 # Where Python may not keep its byte code, each node that a test starts compiles all of kvorum again, for 0.4 s.
 unexport PYTHONDONTWRITEBYTECODE
@@ -194,6 +194,10 @@ archive: $(READY) ## measure what archiving costs clients, and the speed of repl
 
 strategies: $(READY) ## read with every strategy and consistency level, on 1, 3 and 5 nodes
 	@$(MEASURE) strategies $(STRATEGIES)
+
+read-scaling: $(READY) ## measure reads a second on 1, 3 and 5 nodes with equal shares of CPU; needs root
+	@$(NEED_C)
+	@$(MEASURE) read-scaling $(SCALING)
 
 calls: $(READY) ## count the Python calls of one write and one read; CALLS=--all lists them
 	@$(MEASURE) calls $(CALLS)

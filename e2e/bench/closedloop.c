@@ -9,7 +9,7 @@
  * asked for. A reply that is not exactly what the protocol promises for a success ends the run with exit status 3 and
  * says what was wrong.
  *
- *     closedloop --protocol thrift|grpc --work put|put-once|get|get-local|renew --endpoints IP:PORT[,IP:PORT...]
+ *     closedloop --protocol thrift|grpc --work put|put-once|get|get-leader|get-local|renew --endpoints IP:PORT[,...]
  *                [--connections N] [--seconds S] [--warmup S] [--space N] [--value-bytes N] [--seed N] [--preload]
  *                [--rate N] [--window S] [--random-values] [--connections-per-id N] [--watchers N] [--silence S]
  *                [--lease ID]
@@ -20,6 +20,8 @@
  * client id of its own, or --connections-per-id of them share one and number their writes together, as the calls of one
  * kvorum_client do (at most 16 here: the contract allows 64, but then one that is overtaken 128 times would be refused,
  * and nothing here waits for it). etcd has no such thing: there it is put.
+ *
+ * get, get-leader and get-local read at the levels read_index, leader and local. With etcd, get-leader is get.
  *
  * renew gives the lease --lease its whole time again. With etcd, each connection keeps one stream open for that, as its
  * clients do.
@@ -74,7 +76,7 @@ enum {
 };
 
 enum protocol { THRIFT, GRPC };
-enum work { PUT, GET, GET_LOCAL, PUT_ONCE, RENEW };
+enum work { PUT, GET, GET_LOCAL, PUT_ONCE, RENEW, GET_LEADER };
 
 static struct {
     enum protocol protocol;
@@ -186,7 +188,7 @@ static void add_thrift_binary(struct buffer *b, int field, const void *bytes, si
 
 static void build_thrift_request(const unsigned char *key, const unsigned char *value) {
     const char *method = options.work == PUT ? "setKey" : options.work == RENEW ? "renewLease" : "get";
-    const char *consistency = options.work == GET ? "read_index" : "local";
+    const char *consistency = options.work == GET ? "read_index" : options.work == GET_LEADER ? "leader" : "local";
     add_big_endian(&request, 0x80010001u, 4);           /* strict binary, CALL */
     add_big_endian(&request, strlen(method), 4);
     add(&request, method, strlen(method));
@@ -1140,7 +1142,7 @@ static int choose(const char *option, const char *text, const char *const *names
 
 static void parse_options(int count, char **arguments) {
     static const char *const protocols[] = { "thrift", "grpc", NULL };
-    static const char *const works[] = { "put", "get", "get-local", "put-once", "renew", NULL };
+    static const char *const works[] = { "put", "get", "get-local", "put-once", "renew", "get-leader", NULL };
     static const struct option known[] = {
         { "protocol", 1, NULL, 'p' }, { "work", 1, NULL, 'w' },        { "endpoints", 1, NULL, 'e' },
         { "connections", 1, NULL, 'c' }, { "seconds", 1, NULL, 's' },  { "warmup", 1, NULL, 'u' },

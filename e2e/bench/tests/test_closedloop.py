@@ -338,3 +338,17 @@ async def test_every_watcher_must_be_told_of_every_put(program: Path, server: di
         figures = json.loads(out)
         assert 3 * figures["requests"] >= round(figures["events_per_s"] * 0.5) > 0
         assert 0 < figures["event_p50_ms"] <= figures["event_p99_ms"]
+
+
+@pytest.mark.parametrize(
+    ("work", "level"), [("get", b"read_index"), ("get-leader", b"leader"), ("get-local", b"local")]
+)
+async def test_each_kind_of_get_names_its_consistency_level(program: Path, work: str, level: bytes) -> None:
+    """The server finds no key, so the run ends with its first request."""
+    server, levels = FakeServer(), []
+    reply = server._reply
+    server._reply = lambda name, sequence, fields: levels.append(fields[21]) or reply(name, sequence, fields)
+
+    await _run(program, server, "--work", work)
+
+    assert levels == [level]
