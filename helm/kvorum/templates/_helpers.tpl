@@ -17,13 +17,23 @@
 {{- .Values.serviceAccount.name | default (ternary (include "kvorum.fullname" .) "default" .Values.serviceAccount.create) -}}
 {{- end -}}
 
+{{/*
+.ci/publish writes the published image, as NAME:TAG@DIGEST, into an annotation. In a value, its digest would win over a
+user's tag, and --reuse-values would carry it into the next release.
+*/}}
 {{- define "kvorum.image" -}}
 {{- $image := .Values.image -}}
-{{- $name := ternary $image.repository (printf "%s/%s" $image.registry $image.repository) (empty $image.registry) -}}
+{{- $published := index (.Chart.Annotations | default dict) "kvorum.io/image" | default "" -}}
+{{- $name := $image.repository -}}
+{{- if $image.registry -}}
+{{- $path := hasPrefix (printf "%s:" $name) $published | ternary (regexReplaceAll "^[^/]*/" $name "") $name -}}
+{{- $name = printf "%s/%s" $image.registry $path -}}
+{{- end -}}
+{{- $tagged := printf "%s:%s" $name ($image.tag | default .Chart.AppVersion) -}}
 {{- if $image.digest -}}
 {{ $name }}@{{ $image.digest }}
 {{- else -}}
-{{ $name }}:{{ $image.tag | default .Chart.AppVersion }}
+{{ hasPrefix (printf "%s@" $tagged) $published | ternary $published $tagged }}
 {{- end -}}
 {{- end -}}
 
