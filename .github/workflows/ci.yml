@@ -62,9 +62,9 @@ jobs:
           name: scenarios
           path: ${{ runner.temp }}/e2e
 
+  # It publishes nothing, so it runs beside the tests, and a wrong tag shows at once.
   release:
     if: github.ref_type == 'tag'
-    needs: [tests, kind]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     steps:
@@ -76,9 +76,9 @@ jobs:
       - name: Build wheel, chart and image; their version must be the tag's
         run: |
           version=${GITHUB_REF_NAME#v}
-          python -m pip wheel --no-deps --wheel-dir dist .
+          .ci/publish wheel "$GITHUB_REF_NAME" "$GITHUB_REPOSITORY"
+          pipx run twine check --strict dist/*.whl
           helm package helm/kvorum --destination dist
-          ls "dist/kvorum-$version-py3-none-any.whl" "dist/kvorum-$version.tgz"
           docker build --tag "kvorum:$version" .
           docker run --rm "kvorum:$version" version | grep --fixed-strings --word-regexp "$version"
           docker save --output "dist/kvorum-$version-image.tar" "kvorum:$version"
@@ -86,3 +86,74 @@ jobs:
         with:
           name: kvorum-${{ github.ref_name }}
           path: dist
+          overwrite: true
+
+  # docs/publishing.md says how to turn the next two jobs on. The variable names one repository, so no fork publishes.
+  registry:
+    if: github.ref_type == 'tag' && vars.KVORUM_PUBLISH == github.repository
+    needs: [tests, kind, release]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    concurrency: registry-${{ github.ref_name }}
+    permissions:
+      contents: read
+      packages: write
+      id-token: write
+      attestations: write
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - uses: azure/setup-helm@v5
+        with:
+          version: v4.2.0
+      - name: Install the tools, and an emulator for arm64
+        run: sudo apt-get update && sudo apt-get install --yes buildah skopeo qemu-user-static
+      - name: Log in; buildah, skopeo, Helm and the attestations all read Docker's credentials
+        run: docker login ghcr.io --username "$GITHUB_ACTOR" --password-stdin <<<"$TOKEN"
+        env:
+          TOKEN: ${{ github.token }}
+      - id: image
+        run: .ci/publish image "$GITHUB_REF_NAME" "$GITHUB_REPOSITORY" --registry ghcr.io >>"$GITHUB_OUTPUT"
+      - name: The image starts on both platforms
+        run: |
+          for platform in linux/amd64 linux/arm64; do
+            docker run --rm --platform "$platform" "$IMAGE" version
+            docker image rm "$IMAGE" # Docker keeps one platform for a digest
+          done
+        env:
+          IMAGE: ${{ steps.image.outputs.name }}@${{ steps.image.outputs.digest }}
+      - uses: actions/attest-build-provenance@v3
+        with:
+          subject-name: ${{ steps.image.outputs.name }}
+          subject-digest: ${{ steps.image.outputs.digest }}
+          push-to-registry: true
+      - id: chart
+        run: .ci/publish chart "$GITHUB_REF_NAME" "$GITHUB_REPOSITORY" --registry ghcr.io >>"$GITHUB_OUTPUT"
+      - uses: actions/attest-build-provenance@v3
+        with:
+          subject-name: ${{ steps.chart.outputs.name }}
+          subject-digest: ${{ steps.chart.outputs.digest }}
+          push-to-registry: true
+
+  # The last job, because PyPI never takes a version twice. It runs no code of the repository.
+  pypi:
+    needs: registry
+    runs-on: ubuntu-24.04
+    timeout-minutes: 15
+    environment: pypi
+    permissions:
+      id-token: write
+      attestations: write
+    steps:
+      - uses: actions/download-artifact@v8
+        with:
+          name: kvorum-${{ github.ref_name }}
+          path: built
+      - run: mkdir dist && mv built/*.whl dist
+      - uses: actions/attest-build-provenance@v3
+        with:
+          subject-path: dist/*.whl
+      - uses: pypa/gh-action-pypi-publish@release/v1
+        with:
+          skip-existing: true
