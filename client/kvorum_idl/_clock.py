@@ -7,8 +7,10 @@ patched clock, with `wall`.
 
 from __future__ import annotations
 
+import sys
 import time
 from importlib.machinery import BuiltinImporter, ModuleSpec
+from types import BuiltinFunctionType
 from typing import TYPE_CHECKING, Final, TypeVar
 
 if TYPE_CHECKING:
@@ -27,11 +29,32 @@ monotonic: Final[Callable[[], float]] = _real.monotonic
 perf_counter: Final[Callable[[], float]] = _real.perf_counter
 sleep: Final[Callable[[float], None]] = _real.sleep
 """Blocks the thread, also beside gevent."""
+_time_ns: Final[Callable[[], int]] = _real.time_ns
 
 
 def wall() -> float:
     """The date as the program sees it, in seconds since 1970. It may stand still or jump, so it times no wait."""
     return time.time()
+
+
+def wall_ns() -> int:
+    """The same in nanoseconds."""
+    return time.time_ns()
+
+
+def may_be_patched() -> bool:
+    """False if `wall_ns` is certain to be `machine_ns`."""
+    return type(time.time_ns) is not BuiltinFunctionType or "time_machine" in sys.modules
+
+
+def machine_ns() -> int:
+    """The true date, in nanoseconds since 1970."""
+    if "time_machine" not in sys.modules or sys.platform == "win32":
+        return _time_ns()
+    import ctypes  # noqa: PLC0415 - time-machine replaces the C functions behind every instance of the module
+
+    ctypes.pythonapi.clock_gettime(time.CLOCK_REALTIME, parts := (ctypes.c_long * 2)())
+    return int(parts[0] * 1_000_000_000 + parts[1])
 
 
 def steady(loop: Loop) -> Loop:

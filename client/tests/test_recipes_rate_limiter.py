@@ -13,7 +13,7 @@ from kvorum_client.recipes import rate_limiter
 @pytest.fixture
 def clock(monkeypatch):
     clock = SimpleNamespace(now=6015.0)
-    monkeypatch.setattr(rate_limiter, "time", SimpleNamespace(time=lambda: clock.now))
+    monkeypatch.setattr(rate_limiter, "wall", lambda: clock.now)
     return clock
 
 

@@ -31,7 +31,7 @@ def uri(url):
 @pytest.fixture(autouse=True)
 def clock(monkeypatch):
     clock = SimpleNamespace(now=1_800_000_000.0)
-    monkeypatch.setattr(windows, "time", SimpleNamespace(time=lambda: clock.now))
+    monkeypatch.setattr(windows, "wall", lambda: clock.now)
     return clock
 
 

@@ -13,7 +13,6 @@ from __future__ import annotations
 
 import math
 import pickle
-import time
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -22,6 +21,7 @@ from kvorum_client.backends.connection import Connection, close_shared, open_url
 from kvorum_client.backends.extras import extra
 from kvorum_client.backends.values import Head, Name, Values, fitting
 from kvorum_client.toolkit import check_url
+from kvorum_idl._clock import wall
 
 with extra("django"):
     from asgiref.sync import sync_to_async
@@ -276,7 +276,7 @@ class SessionStore(SessionBase):
             return
         key = self._key(self.session_key)
         data = self.encode(self._get_session(no_load=must_create)).encode()
-        if not self._run(self._values.set_if(key, data, time.time() + self.get_expiry_age(), exists=not must_create)):
+        if not self._run(self._values.set_if(key, data, wall() + self.get_expiry_age(), exists=not must_create)):
             raise CreateError if must_create else UpdateError
 
     def delete(self, session_key: str | None = None) -> None:

@@ -20,10 +20,10 @@ import itertools
 import math
 import secrets
 import struct
-import time
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias
 
 from kvorum_client.database import QuotaExceededError, UnavailableError
+from kvorum_idl._clock import wall
 
 if TYPE_CHECKING:
     from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
@@ -75,11 +75,11 @@ def _head(stored: bytes | None) -> Head | None:
     if stored is None:
         return None
     is_split, until = _HEAD.unpack_from(stored)
-    return Head(is_split, until, stored[_HEAD.size :]) if until > time.time() else None
+    return Head(is_split, until, stored[_HEAD.size :]) if until > wall() else None
 
 
 def _ttl(until: float) -> float | None:
-    left = until - time.time()
+    left = until - wall()
     return None if left > TTL_MAX_S else max(left, TTL_MIN_S)
 
 

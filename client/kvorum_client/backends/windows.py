@@ -7,10 +7,10 @@ A key is deleted up to two seconds after its time, which is too late for "5/seco
 from __future__ import annotations
 
 import math
-import time
 from typing import TYPE_CHECKING, Final
 
 from kvorum_client.backends.values import TTL_MAX_S, fitting
+from kvorum_idl._clock import wall
 
 if TYPE_CHECKING:
     from kvorum_client.database import AsyncDatabase, AsyncTransaction
@@ -21,7 +21,7 @@ NEWEST_HITS: Final = 16
 
 
 def _now() -> int:
-    return int(time.time() * MICROSECONDS)
+    return int(wall() * MICROSECONDS)
 
 
 def _ttl(seconds: float) -> float:
@@ -83,7 +83,7 @@ class Windows:
     async def fixed(self, key: str) -> tuple[int, float]:
         """The count of the present window, and its end."""
         count, end = await self._of(key).get_many(["count", "end"], 0)
-        return (count, end / MICROSECONDS) if _now() < end else (0, time.time())
+        return (count, end / MICROSECONDS) if _now() < end else (0, wall())
 
     # --- moving window: each hit is a key, with the sums of all hits before it and up to it ---
 
@@ -138,6 +138,6 @@ class Windows:
         return previous, left_s if previous else 0.0, current, left_s + expiry
 
     async def _two_windows(self, key: str, expiry: int) -> tuple[int, int, int, float]:
-        number = int(time.time() // expiry)
+        number = int(wall() // expiry)
         previous, current = await self._of(key).get_many([number - 1, number], 0)
-        return number, previous, current, max(0.0, (number + 1) * expiry - time.time())
+        return number, previous, current, max(0.0, (number + 1) * expiry - wall())

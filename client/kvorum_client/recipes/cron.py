@@ -46,7 +46,7 @@ class CronLine:
             fields[-2:] = _plain(fields[-2], MONTHS, 1), _plain(fields[-1], DAYS, 0)
         self._line = " ".join(_RANGE_OF_ONE.sub(r"\1", field) for field in fields)
         self._zone = _zone(timezone)
-        self._readings(datetime.now())  # noqa: DTZ005 - any will do
+        self._readings(datetime(2000, 1, 1))  # noqa: DTZ001 - any will do
         self._is_fixed = len(fields) == 5 and not any(field.startswith("*") for field in fields[:2])
         """Whether it is due once where daylight saving skips or repeats its time; others follow the clock."""
 

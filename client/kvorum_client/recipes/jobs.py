@@ -11,7 +11,6 @@ import contextlib
 import json
 import math
 import secrets
-import time
 from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Any, Final, NamedTuple, TypeAlias, cast
@@ -20,6 +19,7 @@ from kvorum_client.database import KvorumError
 from kvorum_client.recipes.checks import must_be
 from kvorum_client.recipes.tracebacks import describe
 from kvorum_client.toolkit import decode_value
+from kvorum_idl import _clock
 
 if TYPE_CHECKING:
     from kvorum_client import Transaction
@@ -47,13 +47,15 @@ _latest_us = 0
 
 def wall() -> float:
     """The clock of delays, of schedules and of the order of jobs."""
-    return time.time()
+    return _clock.wall()
 
 
 def new_id() -> str:
     """A name for a job, a place in the queue or a worker. They sort by age; those of one thread do so strictly."""
     global _latest_us  # noqa: PLW0603 - the order holds over all objects of a queue
-    _latest_us = micros = max(_latest_us + 1, int(wall() * 1e6))
+    true_s = _clock.machine_ns() / 1e9
+    now = true_s if _clock.wall() > true_s + 1 else wall()  # a date that a test has put ahead would stay in all names
+    _latest_us = micros = max(_latest_us + 1, int(now * 1e6))
     return f"{micros:014x}{secrets.token_hex(7)}"
 
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-import time
 from typing import TYPE_CHECKING, Final, NamedTuple
 
 from kvorum_client.database import InvalidRequestError
 from kvorum_client.recipes.checks import must_be_async
 from kvorum_client.toolkit import KEY_TTL, Bridge, seconds_of
+from kvorum_idl._clock import wall
 
 if TYPE_CHECKING:
     from kvorum_client.database import AsyncDatabase, Database
@@ -65,7 +65,7 @@ class AsyncRateLimiter:
 
     def _window(self, key: Key) -> tuple[bytes, float]:
         """The counter of the present window, and the seconds that it has left."""
-        number, passed = divmod(time.time(), self._per)
+        number, passed = divmod(wall(), self._per)
         return (self._space / key).pack(int(number)), self._per - passed
 
     async def hit(self, key: Key = (), *, cost: int = 1) -> Hit:

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import json
 import re
-import time
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Any, Final
 
@@ -20,6 +19,7 @@ from kvorum.core.errors import StorageFailedError
 from kvorum.observe.metrics import gauge
 from kvorum.security.accounts import LAST_BACKUP
 from kvorum.statemachine.rows.layout import RESTORED_KEY
+from kvorum_idl._clock import machine_ns
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
@@ -59,7 +59,7 @@ def is_write(entry: Entry) -> bool:
 
 
 def _now_ms() -> int:
-    return time.time_ns() // 1_000_000
+    return machine_ns() // 1_000_000
 
 
 def _numbers(report: object, limits: Mapping[str, int]) -> dict[str, int]:

@@ -69,6 +69,7 @@ from kvorum.storage.wal.system import pinned
 from kvorum.thrift.metrics import edge_metrics
 from kvorum.thrift.server import ThriftServer
 from kvorum.thrift.settings import ThriftSettings
+from kvorum_idl._clock import machine_ns, monotonic
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -126,6 +127,7 @@ class Node:
         logger: structlog.typing.FilteringBoundLogger | None = None,
         descriptors: int | None = None,
         embedded: bool = False,
+        wall_ms: Callable[[], int] | None = None,
     ) -> None:
         """
         Open the data directory, the storage and the log; nothing listens yet.
@@ -137,6 +139,7 @@ class Node:
             logger: Where to log; by default structlog's logger of the process.
             descriptors: The limit on open files; by default that of the process is raised as far as allowed.
             embedded: Whether it runs inside the program that uses it: then the machine's clock decides what has ended.
+            wall_ms: The date; by default the machine's.
 
         Raises:
             StartupError: The data directory cannot be used.
@@ -148,6 +151,7 @@ class Node:
         self._fail = fail
         self._logger = logger or structlog.get_logger("kvorum")
         self._embedded = embedded
+        self._wall_ms = wall_ms or _machine_ms
         self.space = FreeSpace(settings.data_directory, settings.database.reserve_bytes)
         self._headroom = Headroom(settings, self.space, embedded=embedded)
         self._file_sizes = self._headroom.sizes()
@@ -190,8 +194,8 @@ class Node:
         self.scaler: Scaler | None = None
         if settings.pod is not None:
             api = KubernetesApi(settings.pod.namespace, settings.pod.statefulset) if settings.discovery.api else None
-            self.scaler = Scaler(settings, settings.pod, api, loop, time.monotonic, random.Random())
-        self.scheduler = Scheduler(time.monotonic, loop.call_soon)
+            self.scaler = Scaler(settings, settings.pod, api, loop, monotonic, random.Random())
+        self.scheduler = Scheduler(monotonic, loop.call_soon)
         self.consensus, self.cluster, self.routing = connect_rooms(
             _consensus_settings(settings, self._file_sizes.retain_bytes, embedded=self._embedded),
             self._dependencies(),
@@ -206,6 +210,7 @@ class Node:
             self.executor,
             _thrift_settings(settings, self.descriptors, self._logger),
             self.scheduler,
+            wall=lambda: self._wall_ms() / 1000,
             engine_statistics=self._store_statistics,
             on_defect=self._defect,
             logger=self._logger,
@@ -272,8 +277,8 @@ class Node:
     def _dependencies(self) -> Dependencies:
         return Dependencies(
             loop=self._loop,
-            clock=time.monotonic,
-            wall_ms=lambda: time.time_ns() // 1_000_000,
+            clock=monotonic,
+            wall_ms=self._wall_ms,
             randomness=random.Random(),
             log=self.log,
             links=self.links,
@@ -374,7 +379,7 @@ class Node:
         """Raises the cluster version first: a short program would end before the periodic check."""
         if not self.consensus.standing.may_serve or self.cluster.membership.versions.rise():
             return False
-        return self.consensus.timekeeper.is_current(time.monotonic())
+        return self.consensus.timekeeper.is_current(monotonic())
 
     def _administer_access(self) -> AccessAdministration:
         from kvorum.app.access import AccessAdministration  # noqa: PLC0415 - an embedded node must not pay for them
@@ -567,9 +572,13 @@ class Node:
             self._fail(error)
 
 
+def _machine_ms() -> int:
+    return machine_ns() // 1_000_000
+
+
 def _first_index() -> Index:
     """The first log index of a cluster that this node forms now."""
-    now_ms = time.time_ns() // 1_000_000
+    now_ms = _machine_ms()
     index = first_index(now_ms, secrets.randbelow)
     if index > FIRST_INDEX_MAX:
         msg = (

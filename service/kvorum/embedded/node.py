@@ -35,6 +35,7 @@ from kvorum.core.cluster_version import ONE_REQUEST
 from kvorum.core.errors import KvorumError, StartupError, StorageFailedError
 from kvorum.core.limits import KEY_BYTES_MAX
 from kvorum.embedded.owner_socket import Claim, Listener, close_inherited, is_served, no_fork
+from kvorum.embedded.travel import Travel
 from kvorum.statemachine.rows.layout import STATE_KEY, unpack_state
 from kvorum.storage.data_directory import DirectoryInUseError, is_data_directory
 from kvorum.storage.pin import explained
@@ -108,6 +109,14 @@ def _is_of_the_store(error: Exception) -> bool:
     return str(frame.f_globals.get("__name__")).startswith("kvorum.")
 
 
+def _last_written_ms(node: Node) -> int:
+    """The date of the newest entry that has one, or 0. Each opening appends a few that have none."""
+    last = node.log.recovered.last_index
+    indexes = range(last, max(node.log.first_index - 1, last - 16), -1)
+    times = (node.log.read(index, index, 1)[0].time_ms for index in indexes)
+    return next(filter(None, times), node.executor.lifetimes.clock_at_ms)
+
+
 class EmbeddedNode:
     """One node on a thread of its own; `open_embedded` makes or finds it."""
 
@@ -130,6 +139,7 @@ class EmbeddedNode:
         self._halted = False
         self._unaccepted: set[socket.socket] = set()
         self._adopting: set[asyncio.Task[object]] = set()
+        self._travel = Travel()
 
     @property
     def is_shared(self) -> bool:
@@ -201,7 +211,16 @@ class EmbeddedNode:
             data_directory=self.directory / NODE,
         )
         # The limit on open files is the program's, and all clients are trusted.
-        self._node = Node(settings, self._loop, self._fail, logger=_log, descriptors=DESCRIPTORS_MAX, embedded=True)
+        node = self._node = Node(
+            settings,
+            self._loop,
+            self._fail,
+            logger=_log,
+            descriptors=DESCRIPTORS_MAX,
+            embedded=True,
+            wall_ms=self._travel.now_ms,
+        )
+        self._travel.begin(lambda: _last_written_ms(node), lambda: bool(node.executor.lifetimes.deadlines))
         self._loop.run_until_complete(self._node.start(listen=False))
         if self._claim is not None:
             try:
@@ -270,6 +289,10 @@ class EmbeddedNode:
         """Whether connections are being given to the loop, which must not stop before; that takes a few turns."""
         return bool(self._adopting or (self._listener is not None and self._listener.adopting))
 
+    def follow_clock(self) -> None:
+        """The program makes a call: go along with its clock, if a test has patched that."""
+        self._travel.follow()
+
     def read(self, key: bytes) -> bytes | None:
         """
         Newest value of a key of the default family, in the calling thread.
@@ -281,6 +304,7 @@ class EmbeddedNode:
         """
         node = self._node
         assert node is not None, "it was opened"
+        self._travel.follow()
         store = node.executor
         is_valid = 0 < len(key) <= KEY_BYTES_MAX and not store.access.closed
         if is_valid and self._serves() and node.consensus.timekeeper.is_still_current():

@@ -23,6 +23,7 @@ from kvorum.core.errors import KvorumError, StartupError
 from kvorum.embedded.node import CLOSE_S, NODE, STOP_S, open_embedded, refuse_data_directory
 from kvorum.embedded.owner_socket import Claim, ClaimedError, has_candidate, no_fork, not_for_children
 from kvorum.storage.data_directory import DirectoryInUseError
+from kvorum_idl._clock import monotonic, sleep
 
 LOOK_S: Final = 0.1
 """How often it looks for a program that would own the directory."""
@@ -89,11 +90,11 @@ class OwnerProcess:
     def stop(self) -> None:
         """Have it close the directory, and wait for that."""
         self._line.close()
-        try:
-            self._process.wait(STOP_S)
-        except subprocess.TimeoutExpired:
-            self._process.kill()
-            self._process.wait()
+        deadline = monotonic() + STOP_S  # `subprocess` would count by the clock that a test may have frozen
+        while self._process.poll() is None and monotonic() < deadline:
+            sleep(0.01)
+        self._process.kill()
+        self._process.wait()
 
 
 def _claim(directory: Path) -> Claim:

@@ -14,7 +14,6 @@ import os
 import socket
 import tempfile
 import threading
-import time
 import weakref
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -23,6 +22,7 @@ from kvorum.core.errors import StartupError
 from kvorum.storage.data_directory import sync_directory
 from kvorum.storage.kernel_lock import kernel_lock
 from kvorum.storage.ownership import hand_over, make_directories, owner_of
+from kvorum_idl._clock import sleep
 
 if TYPE_CHECKING:
     import asyncio
@@ -84,7 +84,7 @@ def stand_for_owner(path: Path) -> Held:
             with contextlib.suppress(BlockingIOError):
                 fcntl.flock(held.descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
                 break
-            time.sleep(0.001)
+            sleep(0.001)
     return held
 
 

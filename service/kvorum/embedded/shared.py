@@ -12,7 +12,6 @@ import contextlib
 import os
 import socket
 import threading
-import time
 import weakref
 from concurrent.futures import Future, wait
 from pathlib import Path
@@ -24,6 +23,7 @@ from kvorum.embedded.node import NODE, STOP_S, EmbeddedNode, holder_of, open_emb
 from kvorum.embedded.owner_socket import LOG, SOCKET, Claim, ClaimedError, Held, dial, has_candidate, stand_for_owner
 from kvorum.storage.data_directory import DirectoryInUseError
 from kvorum.storage.pin import leads_to
+from kvorum_idl._clock import monotonic, sleep
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -106,22 +106,22 @@ class SharedNode:
 
     def _find_owner(self, in_use_s: float, claimed_s: float) -> None:
         """Become the owner or connect to it; wait so long for one that does not share, and one that does not listen."""
-        began = time.monotonic()
+        began = monotonic()
         while not self._left:
             self._check_directory()
-            defers = not self._can_own() and time.monotonic() - began < DEFER_S and has_candidate(self._path)
+            defers = not self._can_own() and monotonic() - began < DEFER_S and has_candidate(self._path)
             try:
                 if not defers:
                     self._take_over()
             except ClaimedError:
-                if time.monotonic() - began >= claimed_s:
+                if monotonic() - began >= claimed_s:
                     raise StartupError(self.diagnose()) from None
             except DirectoryInUseError:
-                if time.monotonic() - began >= in_use_s:
+                if monotonic() - began >= in_use_s:
                     raise
             if self._node is not None or self._dial_line():
                 return
-            time.sleep(POLL_S)
+            sleep(POLL_S)
 
     def decline(self) -> None:
         """Go on as without ``own``."""
@@ -240,6 +240,11 @@ class SharedNode:
                     raise
             await asyncio.sleep(POLL_S)
         return await self._node.connect(protocol_factory, host, port)
+
+    def follow_clock(self) -> None:
+        """See `EmbeddedNode.follow_clock`; only the owner's clock counts."""
+        if self._node is not None:
+            self._node.follow_clock()
 
     def read(self, key: bytes) -> bytes | None:
         """See `EmbeddedNode.read`; that works only in the owner's process."""

@@ -8,11 +8,11 @@ costs two clock readings per collection.
 from __future__ import annotations
 
 import gc
-from time import perf_counter
 from typing import TYPE_CHECKING
 
 from kvorum.observe.histogram import LatencyHistogram
 from kvorum.observe.metrics import histogram
+from kvorum_idl._clock import perf_counter
 
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping

@@ -17,6 +17,8 @@ from cryptography.hazmat.primitives.serialization import (
 )
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
+from kvorum_idl._clock import machine_ns
+
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
 
@@ -88,12 +90,12 @@ def _is_good(held: Mapping[str, bytes], authority: Mapping[str, bytes], names: S
         said = known.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
     except (KeyError, ValueError, x509.ExtensionNotFound):
         return False
-    left = known.not_valid_after_utc - datetime.now(UTC)
+    left = known.not_valid_after_utc - _now()
     return left > timedelta(days=RENEW_DAYS) and set(said) == set(_names(names))
 
 
 def _begun(subject: x509.Name, issuer: x509.Name, key: ec.EllipticCurvePublicKey, days: int) -> x509.CertificateBuilder:
-    now = datetime.now(UTC)
+    now = _now()
     return (
         x509.CertificateBuilder()
         .subject_name(subject)
@@ -131,3 +133,8 @@ def _names(names: Sequence[str]) -> list[x509.GeneralName]:
 
 def _pem(key: ec.EllipticCurvePrivateKey) -> bytes:
     return key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
+
+
+def _now() -> datetime:
+    """The true date, by which TLS judges a certificate even where a test has patched the clock."""
+    return datetime.fromtimestamp(machine_ns() // 10**9, UTC)

@@ -14,12 +14,12 @@ from __future__ import annotations
 import contextlib
 import shutil
 import threading
-import time
 from math import inf
 from typing import TYPE_CHECKING, Final, Protocol
 
 from kvorum.core.ports import EngineFiles
 from kvorum.storage.rocksdb import FLUSHED_FILES_MAX, MEBIBYTE, be_nice, unmerged_bytes
+from kvorum_idl._clock import machine_ns
 
 if TYPE_CHECKING:
     from collections.abc import Iterator
@@ -131,7 +131,7 @@ class Compactor:
         """See `core.ports.StorageEngine.files`."""
         compacting = self._thread is not None and not self._lacks_space
         # The clock may have been set back.
-        rested_s = abs(time.time() - self._done_at) if self._thread is None else 0.0
+        rested_s = abs(machine_ns() / 1e9 - self._done_at) if self._thread is None else 0.0
         unflushed = self._figure("cur-size-all-mem-tables")
         is_writing = any(map(self._figure, ("num-running-flushes", "num-running-compactions")))
         unmerged = self.pause_if_cramped()
@@ -258,6 +258,6 @@ class Compactor:
             self._due_file.write_bytes(first)
 
     def _note_done(self) -> None:
-        self._done_at = time.time()
+        self._done_at = machine_ns() / 1e9
         with contextlib.suppress(OSError):
             self._done_file.touch()

@@ -6,7 +6,6 @@ import contextlib
 import json
 import ssl
 import sys
-import time
 from http import HTTPStatus
 from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from pathlib import Path
@@ -16,6 +15,7 @@ from urllib.parse import quote
 from kvorum.testing.ports import HTTP_PORT_DISTANCE, find_free_ports
 from kvorum.testing.process import START_S, Process, stop_all, wait_for
 from kvorum.testing.settling import is_settled
+from kvorum_idl._clock import monotonic
 
 if TYPE_CHECKING:
     from collections.abc import Sequence
@@ -179,13 +179,13 @@ class LocalCluster:
         running members are voters. Before that, the state changes by itself, and losing one node may stop the cluster.
         If the cluster does not settle in time, the leader is returned anyway.
         """
-        deadline = time.monotonic() + timeout_s
+        deadline = monotonic() + timeout_s
         leader = wait_for(self._leading, "leader", self.nodes, timeout_s)
         if not self._is_starting:
             return leader
         self._is_starting = False
         with contextlib.suppress(TimeoutError):
-            wait_for(self._is_settled, "settled cluster", self.nodes, deadline - time.monotonic())
+            wait_for(self._is_settled, "settled cluster", self.nodes, deadline - monotonic())
         return self._leading() or leader
 
     def _leading(self) -> LocalNode | None:

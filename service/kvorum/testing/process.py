@@ -6,10 +6,11 @@ import contextlib
 import os
 import signal
 import subprocess
-import time
 from http.client import HTTPException
 from pathlib import Path
 from typing import IO, TYPE_CHECKING, Final, TypeVar
+
+from kvorum_idl._clock import monotonic, sleep
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
@@ -88,6 +89,10 @@ class Process:
 
     def wait(self, timeout_s: float | None = None) -> int | None:
         """Wait for the process to exit, and return its exit code. May raise `subprocess.TimeoutExpired`."""
+        if timeout_s is not None:  # `subprocess` would count by the clock that a test may have frozen
+            deadline, timeout_s = monotonic() + timeout_s, 0
+            while self.running and monotonic() < deadline:
+                sleep(0.01)
         return None if self.process is None else self.process.wait(timeout_s)
 
     def kill(self) -> None:
@@ -131,9 +136,9 @@ def stop_all(processes: Sequence[Process], timeout_s: float = STOP_S) -> None:
     for process in processes:
         process.resume()
         process.terminate()
-    deadline = time.monotonic() + timeout_s
+    deadline = monotonic() + timeout_s
     for process in processes:
-        process.stop(max(0.1, deadline - time.monotonic()))
+        process.stop(max(0.1, deadline - monotonic()))
 
 
 def wait_for(look: Callable[[], T | None], what: str, processes: Sequence[Process], timeout_s: float = START_S) -> T:
@@ -146,12 +151,12 @@ def wait_for(look: Callable[[], T | None], what: str, processes: Sequence[Proces
         RuntimeError: All the processes have exited.
         TimeoutError: ``look`` returned nothing truthy within ``timeout_s`` seconds.
     """
-    deadline = time.monotonic() + timeout_s
-    while (running := any(process.running for process in processes)) and time.monotonic() < deadline:
+    deadline = monotonic() + timeout_s
+    while (running := any(process.running for process in processes)) and monotonic() < deadline:
         with contextlib.suppress(OSError, HTTPException):
             if found := look():
                 return found
-        time.sleep(0.02)
+        sleep(0.02)
     tails = "".join(f"\n--- {process.output}\n{process.tail()}" for process in processes)
     message = f"no {what} within {timeout_s:g} s{tails}" if running else f"all nodes have ended{tails}"
     raise TimeoutError(message) if running else RuntimeError(message)

@@ -11,7 +11,6 @@ import errno
 import math
 import random
 import socket
-import time
 from typing import TYPE_CHECKING, Final
 
 import structlog
@@ -28,6 +27,7 @@ from kvorum.thrift.dialects import STARTS, TranslatedConnection
 from kvorum.thrift.enforcement import Enforcement
 from kvorum.thrift.protocol.scanner import MALFORMED_REASONS
 from kvorum.thrift.routes import routes_of
+from kvorum_idl import _clock
 
 if TYPE_CHECKING:
     from collections.abc import Callable
@@ -84,8 +84,8 @@ class ThriftServer:
         settings: ThriftSettings,
         scheduler: Scheduler,
         *,
-        clock: Callable[[], float] = time.monotonic,
-        wall: Callable[[], float] = time.time,
+        clock: Callable[[], float] = _clock.monotonic,
+        wall: Callable[[], float] = _clock.wall,
         draw: Callable[[], float] = random.random,
         engine_statistics: Callable[[], EngineStatistics] = EngineStatistics,
         on_defect: Callable[[BaseException], None] | None = None,

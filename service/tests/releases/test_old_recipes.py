@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from types import SimpleNamespace
-
 import pytest
 
 import kvorum
@@ -89,7 +87,7 @@ async def test_leader_and_permit_are_held_until_their_leases_end(release, db) ->
 
 async def test_rate_limiter_and_subscription_go_on(release, db, monkeypatch) -> None:
     """Two of five hits were taken, and one of two changes was handled."""
-    monkeypatch.setattr(rate_limiter, "time", SimpleNamespace(time=lambda: written_at(release.expected("file"))))
+    monkeypatch.setattr(rate_limiter, "wall", lambda: written_at(release.expected("file")))
 
     assert (await shop.logins(db).hit("ana")).remaining == 2
     assert await shop.follow(db, "wine") == {"wine": 9}

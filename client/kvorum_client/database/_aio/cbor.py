@@ -11,7 +11,7 @@ import io
 import re
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
-from datetime import date, datetime, time, timedelta
+from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from typing import Any, Final
 from uuid import UUID
@@ -27,7 +27,7 @@ NESTING_MAX: Final = 100
 
 _OBJECT: Final = 27
 _MADE_BY: Final[dict[str, Any]] = {
-    "datetime": datetime.fromisoformat,
+    "datetime": lambda text: datetime.fromisoformat(text),  # noqa: PLW0108 - freezegun swaps the class
     "time": time.fromisoformat,
     "timedelta": timedelta,
     "Decimal": Decimal,
@@ -40,6 +40,7 @@ _SCALARS: Final = (str, int, float, bytes, type(None), bytearray, memoryview, da
 _UNREADABLE: Final = (CBORError, ArithmeticError, LookupError, MemoryError, RecursionError, TypeError, ValueError)
 """cbor2 6 raises only the first; cbor2 5 lets the others through."""
 _IS_CBOR2_5: Final = hasattr(CBOREncoder(io.BytesIO()), "_encoders")
+cbor2.loads(cbor2.dumps([date.min, datetime(2000, 1, 1, tzinfo=UTC)]))  # it keeps the classes that it finds first
 
 
 class CborCodec:
@@ -100,9 +101,9 @@ def _check(items: Any, depth: int) -> None:
 
 def _dumps(value: Any) -> bytes:
     if not _IS_CBOR2_5:
-        return cbor2.dumps(value, encoders=_ENCODERS)
+        return cbor2.dumps(value, encoders=_ENCODERS, default=_write_other)
     stream = io.BytesIO()
-    encoder: Any = CBOREncoder(stream)
+    encoder: Any = CBOREncoder(stream, default=_write_other)
     encoders = encoder._encoders  # noqa: SLF001 - cbor2 5 has no argument for them
     encoders.pop(("decimal", "Decimal"), None)  # the library would import it later, and replace our entry
     encoders.update(_ENCODERS | _ENCODERS_OF_5)
@@ -123,6 +124,14 @@ def _write_datetime(encoder: Any, value: datetime) -> None:
         encoder.encode_datetime(value)
 
 
+def _write_other(encoder: Any, value: object) -> None:
+    """The library knows one class of dates, but under freezegun there are two."""
+    if not isinstance(value, date):
+        msg = f"cannot encode type {type(value)}"
+        raise TypeError(msg)
+    (_write_datetime if isinstance(value, datetime) else type(encoder).encode_date)(encoder, value)
+
+
 def _write_decimal(encoder: Any, value: Decimal) -> None:
     if value.is_finite() and (value or not value.is_signed()):
         encoder.encode_decimal(value)
@@ -131,7 +140,7 @@ def _write_decimal(encoder: Any, value: Decimal) -> None:
 
 
 _ENCODERS: Final[dict[type, Any]] = {
-    datetime: _write_datetime,
+    **{kind: _write_datetime for kind in datetime.__mro__ if hasattr(kind, "hour")},
     Decimal: _write_decimal,
     time: lambda encoder, value: _write_object(encoder, "time", value.isoformat()),
     timedelta: lambda encoder, value: _write_object(

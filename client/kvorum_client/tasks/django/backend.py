@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import dataclasses
-import time
 from datetime import UTC, datetime
 from inspect import iscoroutinefunction
 from typing import TYPE_CHECKING, Any, Final
@@ -27,6 +26,7 @@ from kvorum_client.tasks._stored.records import JobInfo, JobNotFoundError
 from kvorum_client.tasks._stored.store import inline
 from kvorum_client.tasks.django.paths import find_task
 from kvorum_client.tasks.django.site import OPTIONS, RULES, SiteTask, site_tasks
+from kvorum_idl._clock import wall
 
 if TYPE_CHECKING:
     from collections.abc import Mapping, Sequence
@@ -210,7 +210,7 @@ class _Runner(SiteTask[..., Any]):
         return any(receiver.__module__ == signals.__name__ for receiver, _ in answers)
 
     def _finish(self, result: Any, **fields: Any) -> Any:
-        result = _with(result, finished_at=_time(time.time()), **fields)
+        result = _with(result, finished_at=_time(wall()), **fields)
         return task_finished.send_robust(type(self._backend), task_result=result)
 
 

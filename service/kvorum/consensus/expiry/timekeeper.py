@@ -223,6 +223,8 @@ class Timekeeper:
         if ahead_ms - self._followed_ms > STAMP_EARLY_MS:
             self._keys.skip(ahead_ms - self._followed_ms)
             self._followed_ms, self.clock_due, self._behind_ms = ahead_ms, -inf, self._keys.now_ms()
+        elif ahead_ms < -AGREE_MS:
+            self.clock_due = -inf  # set back: a key that is written before the next tick must feel the next jump
 
     def _is_behind(self, clock_ms: int) -> bool:
         if self._settings.machine_clock and (self._leases.has_work(self.now()) or self._is_ending_any()):

@@ -15,7 +15,6 @@ import threading
 from collections import deque
 from functools import partial
 from queue import SimpleQueue
-from time import perf_counter
 from typing import TYPE_CHECKING, Final, NamedTuple, TypeAlias
 
 from kvorum.core.entries import EntryKind, HardState
@@ -27,6 +26,7 @@ from kvorum.storage.wal.recovery import list_segments, recover
 from kvorum.storage.wal.segments import Segment
 from kvorum.storage.wal.system import REAL
 from kvorum.storage.wal.writer import SegmentWriter
+from kvorum_idl._clock import perf_counter
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Sequence

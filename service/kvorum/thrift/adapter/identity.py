@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import time
 from typing import TYPE_CHECKING, Final
 
 from kvorum.core.errors import ErrorCode, Refusal
@@ -12,6 +11,7 @@ from kvorum.security.accounts import ANONYMOUS
 from kvorum.thrift.adapter.call import Call
 from kvorum.thrift.adapter.permissions import ForEverybody
 from kvorum.thrift.adapter.validation import refuse
+from kvorum_idl._clock import wall
 
 if TYPE_CHECKING:
     from kvorum.thrift.protocol.codec import Request
@@ -81,7 +81,7 @@ class AuthenticateCall(ForEverybody, Call, method="authenticate"):
             except ValueError as problem:
                 flaw = Refusal(ErrorCode.UNAUTHENTICATED, str(problem))
             else:
-                proof, until, by = proof_of_account(shown), edge.clock() + expires - time.time(), proof
+                proof, until, by = proof_of_account(shown), edge.clock() + expires - wall(), proof
                 user, flaw = edge.access.user_of(proof), _account_without_user(shown)
                 connection.prove(proof, until, by)  # it may become a user while the connection is open
         if user == ANONYMOUS:
