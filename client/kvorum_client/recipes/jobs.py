@@ -53,8 +53,8 @@ def wall() -> float:
 def new_id() -> str:
     """A name for a job, a place in the queue or a worker. They sort by age; those of one thread do so strictly."""
     global _latest_us  # noqa: PLW0603 - the order holds over all objects of a queue
-    true_s = _clock.machine_ns() / 1e9
-    now = true_s if _clock.wall() > true_s + 1 else wall()  # a date that a test has put ahead would stay in all names
+    seen_s, true_s = _clock.wall(), _clock.machine_ns() / 1e9
+    now = true_s if seen_s > true_s + 1 else wall()  # a date that a test has put ahead would stay in all names
     _latest_us = micros = max(_latest_us + 1, int(now * 1e6))
     return f"{micros:014x}{secrets.token_hex(7)}"
 
