@@ -164,6 +164,24 @@ def test_upgrade_and_rollback_by_the_manual(
     no_call_failed(running)
 
 
+def test_no_rollback_or_upgrade_starts_an_image_that_cannot_open_the_data(release: Release, tmp_path: Path) -> None:
+    """The first revision has this chart with the image of 0.5.0. The hook reads the cluster version over TLS."""
+    _, image = earlier("0.5.0", tmp_path)
+    old = Release(release.namespace, image)
+    old.install({"tls.required": True}, replicas=1, wait=False)
+    old.rolled_out()
+    upgrade(release, "--reuse-values", "--wait")
+    release.kubectl("exec", f"{NAME}-0", "--", "sh", "-c", "until kvorum status | grep 'version 9'; do sleep 1; done")
+    before = pod_ids(release)
+
+    with pytest.raises(CommandError, match="cluster version is 9, and the image knows up to 8"):
+        run(["helm", "--namespace", release.namespace, "rollback", NAME, "1"], timeout_s=300)
+    with pytest.raises(CommandError, match="cannot open the data"):
+        upgrade(old, "--reuse-values")
+
+    assert pod_ids(release) == before
+
+
 def test_upgrade_with_a_pod_down_is_refused_unless_forced(release: Release) -> None:
     """By Helm, and by the hook alone. One that replaces no pod passes."""
     release.install()

@@ -1,15 +1,20 @@
 """
-The chart's check before an upgrade, for tools such as Argo CD, which render templates without a view of the cluster.
+The chart's checks where templates have no view of the cluster: before a rollback, and for tools such as Argo CD.
 
 It makes the decisions of templates/_preflight.tpl again, and gets its messages from there. It is part of the chart and
-needs only the standard library, so it runs in the image of any release.
+needs only what the image of every release has.
 """
 
 from __future__ import annotations
 
+import base64
+import contextlib
+import gzip
+import http.client
 import json
 import os
 import re
+import socket
 import ssl
 import sys
 import urllib.error
@@ -18,6 +23,10 @@ from pathlib import Path
 from typing import Any
 
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
+SCALE = Path("/etc/kvorum-scale/replicas")
+HTTP_PORT = 8090
+GAP = 10
+"""After so many ordinals without a pod, no further pod is looked for."""
 STEPS = ("none", "accept", "use", "require")
 UNITS = {"m": 1e-3, "": 1, "k": 1e3} | {
     letter + binary: base**power
@@ -26,16 +35,22 @@ UNITS = {"m": 1e-3, "": 1, "k": 1e3} | {
 }
 
 
-def get(path: str) -> Any:
-    """An object of the Kubernetes API, or None if there is none."""
+def call(method: str, path: str, body: Any = None, kind: str = "json") -> Any:
+    """The answer of the Kubernetes API."""
     host = os.environ["KUBERNETES_SERVICE_HOST"]
     url = f"https://{f'[{host}]' if ':' in host else host}:{os.environ['KUBERNETES_SERVICE_PORT']}{path}"
-    request = urllib.request.Request(url, headers={"Authorization": f"Bearer {(ACCOUNT / 'token').read_text()}"})
+    headers = {"Authorization": f"Bearer {(ACCOUNT / 'token').read_text()}", "Content-Type": f"application/{kind}"}
+    request = urllib.request.Request(url, body and json.dumps(body).encode(), headers, method=method)
     context = ssl.create_default_context(cafile=ACCOUNT / "ca.crt")
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT  # older clusters' CAs lack extensions that Python 3.13 demands
+    with urllib.request.urlopen(request, timeout=20, context=context) as answer:  # noqa: S310 - https
+        return json.load(answer)
+
+
+def get(path: str) -> Any:
+    """An object of the Kubernetes API, or None if there is none."""
     try:
-        with urllib.request.urlopen(request, timeout=20, context=context) as answer:  # noqa: S310 - https
-            return json.load(answer)
+        return call("GET", path)
     except urllib.error.HTTPError as error:
         if error.code == 404:
             return None
@@ -97,21 +112,171 @@ def quorum_refusal(wanted: Any, live: Any, pods: dict[int, Any]) -> str | None:
     return None
 
 
-def main(wanted: Any) -> str | None:
-    """Why the upgrade is refused, if it is."""
-    name, namespace = wanted["name"], wanted["namespace"]
-    live = get(f"/apis/apps/v1/namespaces/{namespace}/statefulsets/{name}")
-    if live is None:
+def version_of(address: str) -> int:
+    """The cluster version that a pod reports, or 0. The request holds no secret, so the pod needs to prove nothing."""
+    context = ssl.create_default_context()
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    plain = http.client.HTTPConnection(address, HTTP_PORT, timeout=3)
+    for connection in (plain, http.client.HTTPSConnection(address, HTTP_PORT, timeout=3, context=context)):
+        with (
+            contextlib.closing(connection),
+            contextlib.suppress(OSError, http.client.HTTPException, ValueError, KeyError),
+        ):
+            connection.request("GET", "/status")
+            return int(json.load(connection.getresponse())["cluster_version"])
+    return 0
+
+
+def newest_version() -> int:
+    """The newest cluster version that this image knows."""
+    try:
+        from kvorum.core.cluster_version import NEWEST  # noqa: PLC0415 - 0.1.0 lacks it
+    except ImportError:
+        return 1
+    return NEWEST
+
+
+def version_refusal(wanted: Any) -> str | None:
+    """An image refuses data of a later cluster version. If no pod answers, this change may be the repair."""
+    try:
+        found = socket.getaddrinfo(wanted["headless"], HTTP_PORT, type=socket.SOCK_STREAM)
+    except OSError:
         return None
-    pods = {ordinal: get(f"/api/v1/namespaces/{namespace}/pods/{name}-{ordinal}") for ordinal in ordinals(live)}
+    version = max(version_of(str(each[4][0])) for each in found)
+    if version > (newest := newest_version()):
+        return wanted["messages"]["version"].replace("RUNNING", str(version)).replace("NEWEST", str(newest))
+    return None
+
+
+def statefulset_path(wanted: Any) -> str:
+    """Where the API has the StatefulSet."""
+    return f"/apis/apps/v1/namespaces/{wanted['namespace']}/statefulsets/{wanted['name']}"
+
+
+def get_pod(wanted: Any, ordinal: int) -> Any:
+    """A server's pod, or None."""
+    return get(f"/api/v1/namespaces/{wanted['namespace']}/pods/{wanted['name']}-{ordinal}")
+
+
+def orphans(wanted: Any) -> int:
+    """How many pods a StatefulSet needs to keep those that run without one, as they do while the volumes grow."""
+    count = offset = 0
+    while offset < max(count, wanted["replicas"]) + GAP:
+        pod = get_pod(wanted, wanted["firstOrdinal"] + offset)
+        offset += 1
+        if pod and not {"ownerReferences", "deletionTimestamp"} & pod["metadata"].keys():
+            count = offset
+    return count
+
+
+def rollout_refusal(wanted: Any, live: Any) -> str | None:
+    """Why the StatefulSet must not get the wanted pod template."""
+    pods = {ordinal: get_pod(wanted, ordinal) for ordinal in ordinals(live)}
     return tls_refusal(wanted, live) or storage_refusal(wanted, live) or quorum_refusal(wanted, live, pods)
 
 
-if __name__ == "__main__":
+def check_upgrade(wanted: Any) -> str | None:
+    """Why the upgrade is refused, if it is."""
+    if live := get(statefulset_path(wanted)):
+        return rollout_refusal(wanted, live) or version_refusal(wanted)
+    running = orphans(wanted)
+    if running not in (0, wanted["replicas"]) and not wanted["grows"]:
+        return wanted["messages"]["orphans"].replace("RUNNING", str(running))
+    return None
+
+
+class Record:
+    """Helm's record of the rollback that waits for this job."""
+
+    def __init__(self, path: str, secret: Any) -> None:
+        self._path, self._secret = path, secret
+        self._release = json.loads(gzip.decompress(base64.b64decode(base64.b64decode(secret["data"]["release"]))))
+        self.target = self._release["info"]["description"].removeprefix("Rollback to ")
+
+    @classmethod
+    def find(cls, wanted: Any) -> Record | None:
+        """None if this job may not read it, or if Helm keeps it elsewhere."""
+        for name in wanted["records"]:
+            path = f"/api/v1/namespaces/{wanted['namespace']}/secrets/{name}"
+            secret = get(path)
+            if secret and secret["metadata"]["labels"]["status"] == "pending-rollback":
+                return cls(path, secret)
+        return None
+
+    def undoes_failure(self) -> bool:
+        """Whether the target is still the deployed revision, because no upgrade has succeeded since."""
+        target = self.target.isdigit() and get(f"{self._path.rpartition('.v')[0]}.v{self.target}")
+        return bool(target) and target["metadata"]["labels"]["status"] == "deployed"
+
+    def statefulset(self, name: str) -> Any:
+        """That of the target, with the changes of any post-renderer."""
+        import yaml  # noqa: PLC0415 - comes with the Kubernetes client; no check needs it
+
+        objects = filter(None, yaml.safe_load_all(self._release["manifest"]))
+        return next(each for each in objects if (each["kind"], each["metadata"]["name"]) == ("StatefulSet", name))
+
+    def delete(self) -> None:
+        """Helm leaves a refused rollback pending, which blocks every upgrade. Flux ends that by itself."""
+        if all(each["manager"] != "helm-controller" for each in self._secret["metadata"].get("managedFields", [])):
+            call("DELETE", self._path)
+
+
+def restore(path: str, live: Any, target: Any) -> None:
+    """Give the StatefulSet all of the target but its number. Write as Helm did, or its next upgrade meets conflicts."""
+    (helm, *_) = (
+        each for each in live["metadata"]["managedFields"] if "f:serviceName" in each["fieldsV1"].get("f:spec", {})
+    )
+    path += f"?fieldManager={helm['manager']}"
+    before, annotations = live["metadata"]["annotations"], target["metadata"]["annotations"]
+    if helm["operation"] == "Apply":
+        annotations |= {key: value for key, value in before.items() if key.startswith("meta.helm.sh/")}
+        target["spec"]["replicas"] = live["spec"]["replicas"]
+        call("PATCH", f"{path}&force=true", target, "apply-patch+yaml")
+        return
+    spec = {"updateStrategy": target["spec"]["updateStrategy"]}
+    if before.get("kvorum.io/pod-template") != annotations["kvorum.io/pod-template"]:
+        spec["template"] = target["spec"]["template"] | {"$patch": "replace"}
+        restarted = "kubectl.kubernetes.io/restartedAt"  # without it, pods that were never updated would restart
+        if when := live["spec"]["template"]["metadata"]["annotations"].get(restarted):
+            spec["template"]["metadata"]["annotations"][restarted] = when
+    call("PATCH", path, {"metadata": {"annotations": annotations}, "spec": spec}, "strategic-merge-patch+json")
+
+
+def check_rollback(wanted: Any) -> str | None:
+    """Why Helm must not apply the stored manifest. After a failed upgrade, the pods return to it all the same."""
+    messages, live = wanted["messages"], None
+    if wanted["useApi"]:
+        live = get(statefulset_path(wanted))
+        running = live["spec"]["replicas"] if live else orphans(wanted) or wanted["replicas"]
+    else:
+        running = int(SCALE.read_text()) if SCALE.exists() else wanted["replicas"]
+    too_old = version_refusal(wanted)
+    if not too_old and running == wanted["replicas"]:
+        return None
+    refusal = too_old or messages["number"]
+    if not (record := Record.find(wanted)):
+        return f"{refusal}\n\n{messages['pending']}".replace("RUNNING", str(running))
     try:
-        sys.exit(main(json.loads(sys.argv[1])))
+        if not too_old and live and record.undoes_failure() and not rollout_refusal(wanted, live):
+            restore(statefulset_path(wanted), live, record.statefulset(wanted["name"]))
+            refusal = messages["restored"]
+    finally:
+        record.delete()
+    return refusal.replace("RUNNING", str(running)).replace("REVISION", record.target)
+
+
+def main(wanted: Any) -> str | None:
+    """Why the upgrade or the rollback is refused, if it is."""
+    return check_rollback(wanted) if wanted["rollback"] else check_upgrade(wanted)
+
+
+if __name__ == "__main__":
+    WANTED = json.loads(sys.argv[1])
+    try:
+        sys.exit(main(WANTED))
     except OSError as problem:
         sys.exit(
             f"Nothing was changed, because the Kubernetes API could not be asked for running pods: {problem}. If a "
             "network policy blocks it, see networkPolicy.egress, apiPorts and apiTo"
+            + (f"\n\n{WANTED['messages']['pending']}" if WANTED["rollback"] else "")
         )

@@ -226,7 +226,7 @@ updateStrategy:
 upgrade:
   # -- Upgrade although a pod is down and the quorum will be lost: the number that the refusal names, which works once, or true.
   force: false
-  # -- Check the image and the running pods in a job before each upgrade; Argo CD has no other check. Needs rbac.create and scaling.useApi.
+  # -- Check the image and the running pods in a job before each rollback and upgrade; Argo CD has no other check. Upgrades need rbac.create and scaling.useApi for it.
   hook: true
 
 probes:

@@ -181,8 +181,9 @@ def test_every_pod_may_reach_what_it_needs_where_egress_is_denied(more):
         rules = [rule for policy in policies for rule in policy["spec"].get("egress", [])]
         allowed = [(port["port"], rule.get("to")) for rule in rules for port in rule["ports"]]
         assert needs.get(labels["app.kubernetes.io/component"], (6443, api)) in allowed, owner["metadata"]["name"]
+        assert (8090, servers) in allowed or labels["app.kubernetes.io/component"] not in {"preflight", "rollback"}
         assert {port for port, to in allowed if not to} == {53, 5353}
-    assert len(owners) == (6 if more else 8)
+    assert len(owners) == (7 if more else 9)
 
 
 def test_restore_from_the_backup_volume(tmp_path):

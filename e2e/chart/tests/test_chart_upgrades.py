@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import base64
+import gzip
 import importlib.util
 import json
 import re
 import shutil
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
 from typing import TYPE_CHECKING
 
 import pytest
@@ -15,6 +19,7 @@ from cluster.commands import CommandError, run
 from cluster.earlier import COMMITS, unpack
 from cluster.release import CHART, ROOT
 from cluster.rendering import needs_helm, notes, one_worker, render
+from kvorum.core.cluster_version import NEWEST
 from tests.support import markdown
 
 if TYPE_CHECKING:
@@ -89,6 +94,8 @@ class Running:
             "status": {"updateRevision": "new"},
         }
         self.objects = {"kvorum": self.statefulset}
+        self.writes = []
+        self.status_port = None
         for ordinal, state in enumerate(states):
             metadata = {"labels": {"controller-revision-hash": "old" if state == "O" else "new"}}
             metadata |= {"deletionTimestamp": "now"} if state == "T" else {}
@@ -99,10 +106,9 @@ class Running:
         """A copy of the chart in which lookup finds these objects; e2e/tests/test_upgrade.py has the real one."""
         chart = shutil.copytree(CHART, folder / "kvorum")
         found = f"index (fromJson `{json.dumps(self.objects)}`)"
+        lookup = r'lookup "\S+" "(StatefulSet|Pod|PersistentVolumeClaim|ConfigMap|Secret)" \S+'
         for file in (chart / "templates").glob("*.*"):
-            file.write_text(
-                re.sub(r'lookup "\S+" "(StatefulSet|Pod|PersistentVolumeClaim)" \S+', lambda _: found, file.read_text())
-            )
+            file.write_text(re.sub(lookup, lambda _: found, file.read_text()).replace("$root.Release.Revision", "3"))
         return chart
 
     def refusal_of_helm(self, folder: Path, *values: str) -> str | None:
@@ -112,21 +118,32 @@ class Running:
             return re.search(r"execution error at \S+ (.*)\n\nUse --debug", str(error), re.DOTALL)[1]
         return None
 
-    def refusal_of_hook(self, *values: str) -> str | None:
-        (container,) = pods(render(*values))["preflight"]["spec"]["containers"]
+    def refusal_of_hook(self, *values: str, job: str = "preflight") -> str | None:
+        (container,) = pods(render(*values))[job]["spec"]["containers"]
         assert container["command"][-1] == (CHART / "preflight.py").read_text()
         spec = importlib.util.spec_from_file_location("preflight", CHART / "preflight.py")
         hook = importlib.util.module_from_spec(spec)
         spec.loader.exec_module(hook)
-        hook.get = lambda path: self.objects[path.rpartition("/")[2]] or None
-        return hook.main(json.loads(container["args"][0]))
+        hook.get = lambda path: self.objects.get(path.rpartition("/")[2]) or None
+        hook.call = lambda method, path, body=None, _kind=None: self.writes.append((method, path.split("/")[-1], body))
+        hook.HTTP_PORT = self.status_port
+        if not self.status_port:
+            hook.version_refusal = lambda _: None
+        return hook.main(json.loads(container["args"][0]) | {"headless": "127.0.0.1"})
+
+
+def of_chart(version: str, running: Running) -> Running:
+    """That chart has made the last revision, with three pods."""
+    running.statefulset["metadata"]["labels"] = {"app.kubernetes.io/version": version}
+    running.objects["kvorum-scale"] = {"data": {"replicas": "3"}}
+    return running
 
 
 @pytest.mark.parametrize(("version", "warned"), [("0.1.0", True), ("0.5.0", True), ("0.6.0", False)])
 def test_notes_warn_only_if_the_cluster_version_will_rise(version, warned, tmp_path):
     """The chart of 0.2.0 labels its objects as 0.1.0."""
     running = Running()
-    running.statefulset["metadata"]["labels"] = {"app.kubernetes.io/version": version}
+    of_chart(version, running)
 
     printed = notes(chart=running.chart(tmp_path))
 
@@ -246,6 +263,7 @@ def test_chart_has_three_pods_by_default():
         ((0, ""), "Apply", "replicaCount=3", (0, "3")),
         ((1, ""), "Update kubectl", "replicaCount=3", (1, "3")),
         ((5, ""), "Update kubectl", "", (5, "")),
+        ((5, ""), "Update kubectl", "replicaCount=3,scaling.mode=values", (5, "5")),  # the default of 0.5.0, reused
     ],
 )
 def test_chart_scales_only_for_a_changed_count(before, history, value, after, tmp_path):
@@ -260,6 +278,8 @@ def test_chart_scales_only_for_a_changed_count(before, history, value, after, tm
 @pytest.mark.parametrize(
     ("states", "history", "value", "said"),
     [
+        ("RRRRR", "Apply kubectl", "", "To keep the 5 pods, repeat the upgrade with --set replicaCount=5."),
+        ("RRRRR", "Apply", "scaling.autoLeave=false", "To keep the 5 pods"),
         ("RRRRR", "Apply kubectl", "", "kubectl -n data scale statefulset kvorum --replicas=3"),
         ("RRRRR", "Apply", "scaling.useApi=false", "would stay members"),
         ("DRRRR", "Apply", "", "Not Ready: kvorum-0."),  # five pods could spare a second one for the rollout
@@ -273,6 +293,139 @@ def test_chart_refuses_a_count_that_would_conflict_or_cost_the_quorum(states, hi
 def test_notes_warn_when_pods_come_back_from_zero(tmp_path):
     """One pod of three former members has no quorum."""
     assert "the cluster had no pods" in notes("replicaCount=1", chart=scaled("", "0").chart(tmp_path))
+
+
+@pytest.mark.parametrize(("record", "said"), [("3", "set replicaCount=7 in your values"), ("7", "7 pods down to 3")])
+def test_notes_say_how_to_keep_the_pods_and_advise_no_shrink(record, said, tmp_path):
+    """Neither in the note on replicaCount, nor in the example of scaling."""
+    printed = notes("replicaCount=3", chart=scaled("R" * 7, record).chart(tmp_path))
+
+    assert said in printed
+    assert re.findall(r"--replicas=(\d+)", printed) == ["9" if record == "3" else "5"]
+
+
+@pytest.mark.parametrize(("status", "after"), [("failed", 5), ("deployed", 3)])
+def test_chart_takes_a_reused_default_for_no_wish_until_an_upgrade_has_succeeded(status, after, tmp_path):
+    """The first upgrade from 0.5.0 had replicaCount=5. If it failed, --reuse-values brings the 3 of 0.5.0."""
+    running = scaled("RRRRR", "5", "Update kubectl")
+    earlier = json.dumps({"replicas": 3, "record": "", "until": 2})
+    running.statefulset["metadata"]["annotations"]["kvorum.io/earlier-revision"] = earlier
+    running.objects["sh.helm.release.v1.kvorum.v2"] = {"metadata": {"labels": {"status": status}}}
+
+    (found,) = of("StatefulSet", render("replicaCount=3", chart=running.chart(tmp_path)))
+
+    assert found["spec"]["replicas"] == after
+
+
+def test_chart_lets_flux_scale_after_kubectl(tmp_path):
+    """Flux forces conflicts."""
+    running = scaled("RRRRR", "3", "Apply kubectl")
+    running.statefulset["metadata"]["managedFields"][0]["manager"] = "helm-controller"
+
+    assert of("StatefulSet", render("replicaCount=7", chart=running.chart(tmp_path)))[0]["spec"]["replicas"] == 7
+
+
+@pytest.mark.parametrize(
+    ("states", "value", "count"), [("RRRMR", "", 5), ("R", "", 1), ("RRRRR", "replicaCount=5", None), ("TT", "", None)]
+)
+def test_hooks_keep_the_pods_of_a_deleted_statefulset(states, value, count):
+    """While the volumes grow, Argo CD or a rollback would create it with another number."""
+    running = Running(states)
+    del running.objects["kvorum"]
+
+    upgrade, rollback = (running.refusal_of_hook(value, job=job) for job in ("preflight", "rollback"))
+
+    assert f"set replicaCount={count}" in upgrade if count else upgrade is None
+    assert f"from {count} to 3" in rollback if count else rollback is None
+
+
+# --- rollbacks -------------------------------------------------------------------------------------------------------
+
+
+def rolling_back(running: Running, target: str, manager: str = "helm") -> Running:
+    """Revision 3 is the rollback to revision 1, which has the default values and the status ``target``."""
+    release = {"info": {"description": "Rollback to 1"}, "manifest": yaml.safe_dump_all(of("StatefulSet", render()))}
+    packed = base64.b64encode(base64.b64encode(gzip.compress(json.dumps(release).encode()))).decode()
+    for revision, status in ((1, target), (3, "pending-rollback")):
+        metadata = {"labels": {"status": status}, "managedFields": [{"manager": manager}]}
+        running.objects[f"sh.helm.release.v1.kvorum.v{revision}"] = {"metadata": metadata, "data": {"release": packed}}
+    return running
+
+
+@pytest.mark.parametrize(
+    ("states", "target", "manager", "said", "writes"),
+    [
+        ("RRR", "deployed", "helm", None, []),
+        ("DRRRR", "deployed", "helm", "their number stays 5", ["PATCH", "DELETE"]),
+        ("R", "deployed", "helm", "their number stays 1", ["PATCH", "DELETE"]),
+        ("RRRRR", "deployed", "helm-controller", "their number stays 5", ["PATCH"]),
+        ("DDRRR", "deployed", "helm", "from 5 to 3. Nothing was changed", ["DELETE"]),  # no pod to spare
+        ("RRRRR", "superseded", "helm", "--revision 1 ", ["DELETE"]),
+        ("", "superseded", "helm", "from 0 to 3", ["DELETE"]),
+    ],
+)
+def test_hook_stops_a_rollback_to_another_number(states, target, manager, said, writes):
+    """After a failed upgrade it restores the pods itself. e2e/tests/test_rollback.py has the real Helm."""
+    running = rolling_back(scaled(states, "3"), target, manager)
+
+    refusal = running.refusal_of_hook(job="rollback")
+
+    assert said in refusal if said else refusal is None
+    assert [method for method, _, _ in running.writes] == writes
+
+
+@pytest.mark.parametrize(("operation", "replicas"), [("Apply", 5), ("Update", None)])
+def test_hook_restores_the_pod_template_without_the_number(operation, replicas):
+    """In Helm's name. A restart by kubectl stays in the template, as it does in Helm's own rollback."""
+    running = rolling_back(scaled("RRRRR", "5", f"{operation} kubectl"), "deployed")
+    running.statefulset["spec"]["template"]["metadata"]["annotations"]["kubectl.kubernetes.io/restartedAt"] = "noon"
+
+    running.refusal_of_hook(job="rollback")
+
+    (_, path, body), (_, deleted, _) = running.writes
+    assert path.startswith("kvorum?fieldManager=helm")
+    assert body["spec"]["template"]["spec"] == pods(render())["server"]["spec"]
+    assert body["spec"].get("replicas") == replicas
+    assert ("noon" in str(body)) is (operation == "Update")
+    assert deleted == "sh.helm.release.v1.kvorum.v3"
+
+
+@pytest.mark.parametrize(("job", "ahead"), [("rollback", 0), ("rollback", 1), ("preflight", 1)])
+def test_hooks_refuse_an_image_that_cannot_open_the_data(job, ahead):
+    """The hook runs in that image, and asks the pods for the cluster version."""
+
+    class Status(BaseHTTPRequestHandler):
+        def do_GET(self):
+            self.wfile.write(b'HTTP/1.0 200 OK\r\n\r\n{"cluster_version": %d}' % (NEWEST + ahead))
+
+    running = rolling_back(Running(), "deployed")
+    with HTTPServer(("127.0.0.1", 0), Status) as server:
+        threading.Thread(target=server.handle_request, daemon=True).start()
+        running.status_port = server.server_port
+        refusal = running.refusal_of_hook(job=job)
+
+    assert f"version is {NEWEST + 1}, and the image knows up to {NEWEST}." in refusal if ahead else refusal is None
+    assert "PATCH" not in str(running.writes)
+
+
+def test_hook_of_rollbacks_may_touch_no_other_secret():
+    """Only Helm's records of this release, and only while Helm rolls back."""
+    (role,) = (each for each in of("Role", render()) if each["metadata"]["name"] == "kvorum-check-rollback")
+    (names,) = (rule["resourceNames"] for rule in role["rules"] if rule["resources"] == ["secrets"])
+
+    assert role["metadata"]["annotations"]["helm.sh/hook"] == "pre-rollback"
+    assert {name.rstrip("0123456789") for name in names} == {"sh.helm.release.v1.kvorum.v"}
+
+
+@pytest.mark.parametrize(
+    ("states", "value", "refused"),
+    [("RRRRR", "", False), ("RRRRD", "", False), ("DRRRR", "", True), ("DRRRR", "upgrade.force=7", False)],
+)
+def test_first_upgrade_is_refused_only_if_its_rollback_would_cost_the_quorum(states, value, refused, tmp_path):
+    """The revision of 0.6.0 has three pods, and no hook."""
+    refusal = of_chart("0.6.0", scaled(states, "3", "Update kubectl")).refusal_of_helm(tmp_path, value)
+
+    assert "from 5 to 3" in refusal if refused else refusal is None
 
 
 # --- other tools -----------------------------------------------------------------------------------------------------
@@ -328,7 +481,9 @@ def test_chart_jobs_end_in_a_mesh():
 
     assert "sidecar" not in str(found.pop("server"))
     assert {each["annotations"]["sidecar.istio.io/nativeSidecar"] for each in found.values()} == {"true"}
-    assert {found[name]["labels"]["sidecar.istio.io/inject"] for name in ("certificates", "preflight")} == {"false"}
+    assert {found[name]["labels"]["sidecar.istio.io/inject"] for name in ("certificates", "preflight", "rollback")} == {
+        "false"
+    }
     assert "15012" in str(of("NetworkPolicy", objects))
 
 

@@ -13,8 +13,8 @@
 {{- $root := index . 0 -}}
 {{- $labels := merge (dict "app.kubernetes.io/component" (index . 1)) (include "kvorum.instanceLabels" $root | fromYaml) $root.Values.jobs.podLabels $root.Values.commonLabels -}}
 {{- $annotations := merge (dict) $root.Values.jobs.podAnnotations $root.Values.commonAnnotations -}}
-{{- /* These call only the Kubernetes API, and a mesh's sidecar would keep them from ending. */ -}}
-{{- if has (index . 1) (list "certificates" "preflight") -}}
+{{- /* These need only the Kubernetes API, and a mesh's sidecar would keep them from ending. */ -}}
+{{- if has (index . 1) (list "certificates" "preflight" "rollback") -}}
 {{- $labels = merge $labels (dict "sidecar.istio.io/inject" "false") -}}
 {{- $annotations = merge $annotations (dict "linkerd.io/inject" "disabled") -}}
 {{- end -}}

@@ -1,10 +1,13 @@
 {{/*
-Upgrades that are refused. Where lookup is empty, the hook in preflight.yaml decides the same with ../preflight.py.
+Upgrades and rollbacks that are refused. Where lookup is empty, the hooks in preflight.yaml decide with ../preflight.py.
 Both replace the words in capitals in these messages.
 */}}
 {{- define "kvorum.preflight.messages" -}}
 {{- $kubectl := printf "kubectl -n %s" .Release.Namespace -}}
 {{- $selector := include "kvorum.selectorLabels" . | replace ": " "=" | replace "\n" "," -}}
+{{- $helm := printf "helm -n %s" .Release.Namespace -}}
+{{- $keep := ternary "RUNNING" "null" (eq .Values.scaling.mode "values") -}}
+{{- $return := printf "%s get values %s --revision REVISION -o yaml > revision-REVISION.yaml && %s upgrade %s CHART --reset-values -f revision-REVISION.yaml --set replicaCount=%s" $helm .Release.Name $helm .Release.Name $keep -}}
 tls: >-
   tls.peers: the pods that run have "RUNNING", and cannot talk to others with "{{ include "kvorum.tlsStep" . }}".
   Take one step at a time, each with its own upgrade: tls.mode=none, then tls.peers=accept, use, require.
@@ -21,6 +24,24 @@ quorum: >-
   Not Ready: DOWN. This upgrade would stop a further pod, and the cluster would have no quorum until that one is back.
   Nothing was changed. Repair first: {{ $kubectl }} describe pod DOWN.
   Or accept the outage, for this upgrade only: --set upgrade.force=GENERATION
+version: >-
+  The image {{ include "kvorum.image" . }} cannot open the data: the cluster version is RUNNING, and the image knows up to NEWEST.
+  Nothing was changed. Keep the image that runs, or restore a backup of the earlier release (docs/operations/upgrade.md#roll-back).
+orphans: >-
+  RUNNING pods run without a StatefulSet, and the new StatefulSet would have {{ include "kvorum.replicas" . }}. Nothing was changed.
+  To keep the RUNNING pods, set replicaCount=RUNNING.
+number: |-
+  This rollback would change the number of pods from RUNNING to {{ include "kvorum.replicas" . }}. Nothing was changed. To go back and keep RUNNING pods, run this with the chart of that revision:
+
+    {{ $return }}
+restored: |-
+  The pods return to the image and the settings of revision REVISION, and their number stays RUNNING. Helm's own rollback was stopped, because it would change that number to {{ include "kvorum.replicas" . }}. Other objects, such as Services and jobs, stay as the failed upgrade left them. Correct the upgrade and repeat it. Or, to take those objects back too, run this with the chart of that revision:
+
+    {{ $return }}
+pending: |-
+  Helm leaves this rollback pending, and takes no upgrade until you delete its record. Flux needs no such step.
+
+    {{ $kubectl }} delete secret -l owner=helm,name={{ .Release.Name }},status=pending-rollback
 {{- end -}}
 
 {{- define "kvorum.tlsStep" -}}{{ ternary "none" .Values.tls.peers (eq .Values.tls.mode "none") }}{{- end -}}
@@ -55,6 +76,13 @@ quorum: >-
 {{- end -}}
 {{- end -}}
 
+{{/* Not empty if a pod exists, stays and is Ready. */}}
+{{- define "kvorum.isReady" -}}
+{{- range dig "status" "conditions" list . -}}
+{{- if and (eq .type "Ready") (eq .status "True") (not $.metadata.deletionTimestamp) }}true{{ end -}}
+{{- end -}}
+{{- end -}}
+
 {{/*
 A rollout goes downwards and waits for each pod, but it does not look at the pods below the one that it stops:
 (list $ STATEFULSET REPLICAS). A cluster that has no quorum has none to lose, and may need the upgrade for its repair.
@@ -71,11 +99,7 @@ A rollout goes downwards and waits for each pod, but it does not look at the pod
 {{- $ordinal := add . (dig "spec" "ordinals" "start" 0 $live) -}}
 {{- $name := printf "%s-%d" $live.metadata.name $ordinal -}}
 {{- $pod := lookup "v1" "Pod" $root.Release.Namespace $name -}}
-{{- $ready := false -}}
-{{- range dig "status" "conditions" list $pod -}}
-{{- $ready = or $ready (and (eq .type "Ready") (eq .status "True") (not $pod.metadata.deletionTimestamp)) -}}
-{{- end -}}
-{{- if not $ready -}}
+{{- if not (include "kvorum.isReady" $pod) -}}
 {{- $down = append $down $name -}}
 {{- else if and (ge $ordinal (int $root.Values.updateStrategy.partition)) (ge (len $down) (max $spare 1)) -}}
 {{- if or $changed (ne (get $pod.metadata.labels "controller-revision-hash") (dig "status" "updateRevision" "" $live)) -}}
@@ -86,6 +110,34 @@ A rollout goes downwards and waits for each pod, but it does not look at the pod
 {{- $generation := toString $live.metadata.generation -}}
 {{- if and $below (le (len $down) $spare) (not (has (toString $root.Values.upgrade.force) (list "true" $generation))) -}}
 {{- fail ((include "kvorum.preflight.messages" $root | fromYaml).quorum | replace "DOWN" (join " " $below) | replace "GENERATION" $generation) -}}
+{{- end -}}
+{{- end -}}
+
+{{/*
+No hook guards the automatic rollback to a revision of a chart before 0.7.0: (list $ STATEFULSET). Templates can't tell
+whether Helm would roll back. So this refuses only if that would cost the quorum, and otherwise gives a warning.
+*/}}
+{{- define "kvorum.preflight.earlier" -}}
+{{- $root := index . 0 -}}
+{{- $live := index . 1 -}}
+{{- $plan := $root.Values.scaling.plan -}}
+{{- $stored := dig "earlier" "replicas" $plan.replicas $plan | int -}}
+{{- if ne $stored (int $plan.replicas) -}}
+{{- $risk := printf "If this upgrade fails, an automatic rollback (--atomic, --rollback-on-failure, Flux) can change the number of pods from %d to %d, because the earlier chart has stored that number." $plan.replicas $stored -}}
+{{- $down := list -}}
+{{- $ready := 0 -}}
+{{- range until $plan.running -}}
+{{- $name := printf "%s-%d" $live.metadata.name (add . (dig "spec" "ordinals" "start" 0 $live)) -}}
+{{- if include "kvorum.isReady" (lookup "v1" "Pod" $root.Release.Namespace $name) }}{{ $ready = add1 $ready -}}
+{{- else if lt . $stored }}{{ $down = append $down $name -}}
+{{- end -}}
+{{- end -}}
+{{- $generation := toString $live.metadata.generation -}}
+{{- $outage := and (lt $stored $plan.running) (gt (mul 2 $ready) $plan.running) (ge (len $down) (max 1 (div (sub $stored 1) 2))) -}}
+{{- if and $outage (not (has (toString $root.Values.upgrade.force) (list "true" $generation))) -}}
+{{- fail (printf "Not Ready: %s. %s That would cost the quorum. Nothing was changed. Repair first. Or keep the %d pods: upgrade without automatic rollback, and with --set upgrade.force=%s" (join " " $down) $risk $plan.replicas $generation) -}}
+{{- end -}}
+WARNING: {{ $risk }} To keep {{ $plan.replicas }} pods, upgrade once without automatic rollback. After such a rollback, run: kubectl -n {{ $root.Release.Namespace }} scale statefulset {{ $live.metadata.name }} --replicas={{ $plan.replicas }}
 {{- end -}}
 {{- end -}}
 

@@ -8,6 +8,8 @@ Decides the number of pods, once for all templates, and sets scaling.plan:
   replicas  the number after it
   given     whether the values have a replicaCount
   record    the replicaCount that the next upgrade compares with; empty if it is not known
+  earlier   see kvorum.scaling.earlier
+  doubtful  whether replicaCount may be the default of a chart before 0.6.0, which --reuse-values passes on
 
 The record is an annotation of the StatefulSet. So it changes together with the number, also in an upgrade that fails.
 */}}
@@ -19,16 +21,47 @@ The record is an annotation of the StatefulSet. So it changes together with the 
   {{- $_ := set .Values "replicaCount" $count -}}
   {{- $_ := set .Values.scaling "plan" $plan -}}
   {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace (include "kvorum.fullname" .) -}}
+    {{- include "kvorum.scaling.earlier" (list $ .) -}}
     {{- include "kvorum.scaling.fromStatefulSet" (list $ .) -}}
   {{- else -}}
     {{- if .Release.IsUpgrade }}{{ include "kvorum.scaling.fromPods" . }}{{ end -}}
   {{- end -}}
   {{- if eq .Values.scaling.mode "values" -}}
-    {{- $replicas := ternary $count (max $count $plan.running) $given | int -}}
+    {{- $replicas := ternary $count (max $count $plan.running) (and $given (not $plan.doubtful)) | int -}}
     {{- $_ := set $plan "replicas" $replicas -}}
     {{- $_ := set $plan "record" (toString $replicas) -}}
   {{- end -}}
 {{- end -}}
+{{- end -}}
+
+{{/*
+Sets scaling.plan.earlier while the last successful revision is of a chart before 0.7.0, and going back to its manifest
+or to its values could change the number of pods: (list $ STATEFULSET). An annotation outlasts upgrades that fail.
+
+  replicas  the number in that revision's manifest
+  record    that revision's record
+  until     the first revision of this chart
+*/}}
+{{- define "kvorum.scaling.earlier" -}}
+{{- $root := index . 0 -}}
+{{- $live := index . 1 -}}
+{{- $earlier := dig "metadata" "annotations" "kvorum.io/earlier-revision" "{}" $live | fromJson -}}
+{{- if regexMatch "^0\\.[1-6]\\.0$" (dig "metadata" "labels" "app.kubernetes.io/version" "" $live) -}}
+  {{- $stored := lookup "v1" "ConfigMap" $root.Release.Namespace (include "kvorum.scale" $root) | dig "data" "replicas" $live.spec.replicas | int -}}
+  {{- $record := dig "metadata" "annotations" "kvorum.io/replica-count" "" $live -}}
+  {{- $count := ternary $root.Values.replicaCount $stored $root.Values.scaling.plan.given -}}
+  {{- if or (ne $stored (int $live.spec.replicas)) (ne $stored $count) (and (not $record) (gt $stored 3)) -}}
+    {{- $earlier = dict "replicas" $stored "record" $record "until" $root.Release.Revision -}}
+  {{- end -}}
+{{- else if $earlier -}}
+  {{- $statuses := list -}}
+  {{- range untilStep (int $earlier.until) $root.Release.Revision 1 -}}
+    {{- $name := printf "sh.helm.release.v1.%s.v%d" $root.Release.Name . -}}
+    {{- $statuses = append $statuses (lookup "v1" "Secret" $root.Release.Namespace $name | dig "metadata" "labels" "status" "") -}}
+  {{- end -}}
+  {{- if or (has "deployed" $statuses) (not (has "failed" $statuses)) }}{{ $earlier = dict }}{{ end -}}
+{{- end -}}
+{{- with $earlier }}{{ $_ := set $root.Values.scaling.plan "earlier" . }}{{ end -}}
 {{- end -}}
 
 {{/* Only a replicaCount that has changed scales: (list $ STATEFULSET). */}}
@@ -37,7 +70,8 @@ The record is an annotation of the StatefulSet. So it changes together with the 
 {{- $plan := (index . 0).Values.scaling.plan -}}
 {{- $live := index . 1 -}}
 {{- $running := int $live.spec.replicas -}}
-{{- $former := dig "metadata" "annotations" "kvorum.io/replica-count" "" $live -}}
+{{- $recorded := dig "metadata" "annotations" "kvorum.io/replica-count" "" $live -}}
+{{- $former := $recorded -}}
 {{- $changed := ne $former (toString $count) -}}
 {{- /*
 Charts before 0.6.0 kept no record. If only Helm has set the number, that number stands in for the record, but not to
@@ -47,6 +81,10 @@ shrink: under --reuse-values, the 3 of their defaults looks like a given count. 
   {{- $setByHelm := and $running $live.metadata.managedFields (not (include "kvorum.scaling.otherOwner" $live)) -}}
   {{- $changed = and $setByHelm (gt $count $running) -}}
   {{- if $setByHelm }}{{ $former = toString $running }}{{ end -}}
+{{- end -}}
+{{- if and (eq $count 3) (gt $running 3) (not (dig "earlier" "record" $recorded $plan)) -}}
+  {{- $_ := set $plan "doubtful" true -}}
+  {{- $changed = false -}}
 {{- end -}}
 {{- $_ := set $plan "running" $running -}}
 {{- if not (and $plan.given $changed) }}{{ $_ := set $plan "replicas" $running }}{{ end -}}
@@ -82,7 +120,7 @@ shrink: under --reuse-values, the 3 of their defaults looks like a given count. 
 
 {{/*
 Refuses a changed replicaCount that can't take effect: (list $ STATEFULSET). Server-side apply would report its conflict
-only after Helm has changed the other objects.
+only after Helm has changed the other objects. Flux, whose manager is helm-controller, forces conflicts.
 */}}
 {{- define "kvorum.preflight.scaling" -}}
 {{- $root := index . 0 -}}
@@ -92,13 +130,14 @@ only after Helm has changed the other objects.
 {{- $to := $scaling.plan.replicas -}}
 {{- if and (eq $scaling.mode "live") (ne $from $to) -}}
   {{- $refused := printf "replicaCount: Helm can't scale from %d to %d pods" $from $to -}}
+  {{- $keep := printf "Nothing was changed. To keep the %d pods, repeat the upgrade with --set replicaCount=%d" $from $from -}}
   {{- if and (lt 0 $to) (lt $to $from) (not (and $scaling.useApi $scaling.autoLeave)) -}}
-    {{- fail (printf "%s, because with scaling.useApi=false or scaling.autoLeave=false the stopped pods would stay members. Nothing was changed. Remove those members first, and then repeat this upgrade with --set scaling.mode=values (docs/operations/restricted.md#without-the-kubernetes-api)." $refused) -}}
+    {{- fail (printf "%s, because with scaling.useApi=false or scaling.autoLeave=false the stopped pods would stay members. %s. If you want %d pods, remove those members first, and then repeat this upgrade with --set scaling.mode=values (docs/operations/restricted.md#without-the-kubernetes-api)." $refused $keep $to) -}}
   {{- end -}}
   {{- $owner := include "kvorum.scaling.otherOwner" $live -}}
   {{- range $live.metadata.managedFields -}}
-    {{- if and $owner (eq .operation "Apply") (hasKey (dig "fieldsV1" "f:spec" dict .) "f:serviceName") -}}
-      {{- fail (printf "%s, because %s has set that number. Nothing was changed. Run this command, and then repeat the upgrade:\n\n  kubectl -n %s scale statefulset %s --replicas=%d" $refused $owner $root.Release.Namespace $live.metadata.name $to) -}}
+    {{- if and $owner (eq .operation "Apply") (ne .manager "helm-controller") (hasKey (dig "fieldsV1" "f:spec" dict .) "f:serviceName") -}}
+      {{- fail (printf "%s, because %s has set that number. %s. If you want %d pods, run this command, and then repeat the upgrade:\n\n  kubectl -n %s scale statefulset %s --replicas=%d" $refused $owner $keep $to $root.Release.Namespace $live.metadata.name $to) -}}
     {{- end -}}
   {{- end -}}
 {{- end -}}

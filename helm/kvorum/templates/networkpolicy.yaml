@@ -72,13 +72,14 @@ spec:
 {{- /* For namespaces that deny egress by default. Hooks run before the other objects exist, so their policy is a hook. */}}
 {{- if .Values.networkPolicy.egress }}
 {{- $generated := eq .Values.tls.mode "generated" }}
-{{- $policies := dict "test" (dict "components" (list "test") "rule" (include "kvorum.egress.tcp" (list (list 9090 8090) (list $pods)))) }}
+{{- $policies := dict "test" (dict "components" (list "test") "rules" (list (include "kvorum.egress.tcp" (list (list 9090 8090) (list $pods))))) }}
 {{- if $generated }}
-{{- $_ := set $policies "certificates" (dict "components" (list "certificates") "rule" $api) }}
+{{- $_ := set $policies "certificates" (dict "components" (list "certificates") "rules" (list $api)) }}
 {{- end }}
-{{- if or $generated (and .Values.upgrade.hook .Values.rbac.create .Values.scaling.useApi) }}
-{{- $hook := dict "helm.sh/hook" (ternary "pre-install,pre-upgrade" "pre-upgrade" $generated) "helm.sh/hook-weight" "-25" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
-{{- $_ := set $policies "hooks" (dict "components" (list "certificates" "preflight") "rule" $api "annotations" $hook) }}
+{{- if or $generated .Values.upgrade.hook }}
+{{- $hook := dict "helm.sh/hook" (print (ternary "pre-install," "" $generated) "pre-upgrade,pre-rollback") "helm.sh/hook-weight" "-25" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+{{- $status := include "kvorum.egress.tcp" (list (list 8090) (list $pods)) }}
+{{- $_ := set $policies "hooks" (dict "components" (list "certificates" "preflight" "rollback") "rules" (list $api $status) "annotations" $hook) }}
 {{- end }}
 {{- range $name, $policy := $policies }}
 ---
@@ -95,7 +96,9 @@ spec:
   policyTypes: [Egress]
   egress:
     - {{ include "kvorum.egress.dns" $ }}
-    - {{ $policy.rule }}
+    {{- range $policy.rules }}
+    - {{ . }}
+    {{- end }}
     {{- with $.Values.networkPolicy.extraEgress }}
     {{- toYaml . | nindent 4 }}
     {{- end }}

@@ -7,46 +7,78 @@
 {{- include "kvorum.preflight.quorum" (list $ . $.Values.scaling.plan.replicas) }}
 {{- end }}
 {{- include "kvorum.preflight.scaling" (list $ .) }}
+{{- with include "kvorum.preflight.earlier" (list $ .) }}
+{{- /* The notes come only after a success. An unknown hook is printed before anything changes, and is never created. */}}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  {{- include "kvorum.metadata" (list $ (include "kvorum.jobName" (list $ "warning")) dict (dict "helm.sh/hook" .) "") | nindent 2 }}
 {{- end }}
-{{- if and .Values.upgrade.hook .Values.rbac.create .Values.scaling.useApi }}
+{{- end }}
+{{- $ownRole := and .Values.rbac.create .Values.scaling.useApi }}
+{{- range $rollback := list false true }}
+{{- with $ }}
+{{- if and .Values.upgrade.hook (or $ownRole $rollback) }}
 {{- /* The first pod with the new image. If that can't be pulled, no server is touched, and Helm's error has this name. */}}
-{{- $name := include "kvorum.jobName" (list . "pull-image-and-check") }}
-{{- $component := dict "app.kubernetes.io/component" "preflight" }}
+{{- $name := include "kvorum.jobName" (list . (ternary "check-rollback" "pull-image-and-check" $rollback)) }}
+{{- $component := ternary "rollback" "preflight" $rollback }}
+{{- $labels := dict "app.kubernetes.io/component" $component }}
 {{- /* An installation waits for it only if it would wait for the certificates' job anyway. */}}
-{{- $when := ternary "pre-install,pre-upgrade" "pre-upgrade" (eq .Values.tls.mode "generated") }}
+{{- $when := ternary "pre-rollback" (ternary "pre-install,pre-upgrade" "pre-upgrade" (eq .Values.tls.mode "generated")) $rollback }}
 {{- $hook := dict "helm.sh/hook" $when "helm.sh/hook-weight" "-20" "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+{{- /* Helm's records of this revision and at least 50 later ones. The list seldom changes, so helm diff stays empty. */}}
+{{- $records := list }}
+{{- range until (ternary 100 0 (and $rollback $ownRole)) }}
+{{- $records = append $records (printf "sh.helm.release.v1.%s.v%d" $.Release.Name (add . (mul 50 (div $.Release.Revision 50)))) }}
+{{- end }}
 {{- $wanted := dict
+  "rollback" $rollback
   "name" (include "kvorum.fullname" .)
   "namespace" .Release.Namespace
+  "headless" (printf "%s.%s.svc.%s" (include "kvorum.headless" .) .Release.Namespace .Values.clusterDomain)
+  "useApi" .Values.scaling.useApi
+  "replicas" (int .Values.scaling.plan.replicas)
+  "grows" (lt (.Values.scaling.plan.running | default .Values.scaling.plan.replicas) .Values.scaling.plan.replicas)
+  "firstOrdinal" (int .Values.firstOrdinal)
+  "records" $records
   "tlsStep" (include "kvorum.tlsStep" .)
   "size" (ternary .Values.storage.size "" (not (not .Values.storage.enabled)))
   "podTemplate" (include "kvorum.podTemplateHash" .)
   "partition" (int .Values.updateStrategy.partition)
   "force" (toString .Values.upgrade.force)
   "messages" (include "kvorum.preflight.messages" . | fromYaml) }}
+{{- if $ownRole }}
+---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  {{- include "kvorum.metadata" (list . $name $component $hook "") | nindent 2 }}
+  {{- include "kvorum.metadata" (list . $name $labels $hook "") | nindent 2 }}
 automountServiceAccountToken: false
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
-  {{- include "kvorum.metadata" (list . $name $component $hook "") | nindent 2 }}
+  {{- include "kvorum.metadata" (list . $name $labels $hook "") | nindent 2 }}
 rules:
   - apiGroups: [apps]
     resources: [statefulsets]
     resourceNames: [{{ include "kvorum.fullname" . }}]
-    verbs: [get]
+    verbs: [get{{ if $rollback }}, patch{{ end }}]
   - apiGroups: [""]
     resources: [pods]
     verbs: [get]
+  {{- if $rollback }}
+  # To read which revision is wanted, and to delete the record of a refused rollback.
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: {{ toJson $records }}
+    verbs: [get, delete]
+  {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
-  {{- include "kvorum.metadata" (list . $name $component $hook "") | nindent 2 }}
+  {{- include "kvorum.metadata" (list . $name $labels $hook "") | nindent 2 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -55,11 +87,12 @@ subjects:
   - kind: ServiceAccount
     name: {{ $name }}
     namespace: {{ .Release.Namespace }}
+{{- end }}
 ---
 apiVersion: batch/v1
 kind: Job
 metadata:
-  {{- include "kvorum.metadata" (list . $name $component (merge (dict "helm.sh/hook-weight" "-15" "helm.sh/hook-output-log-policy" "hook-failed") $hook) "") | nindent 2 }}
+  {{- include "kvorum.metadata" (list . $name $labels (merge (dict "helm.sh/hook-weight" "-15" "helm.sh/hook-output-log-policy" "hook-failed") $hook) "") | nindent 2 }}
 spec:
   backoffLimit: 0
   activeDeadlineSeconds: 600
@@ -67,11 +100,11 @@ spec:
   ttlSecondsAfterFinished: 3600
   template:
     metadata:
-      {{- include "kvorum.jobPodMetadata" (list . "preflight") | nindent 6 }}
+      {{- include "kvorum.jobPodMetadata" (list . $component) | nindent 6 }}
     spec:
       restartPolicy: Never
-      serviceAccountName: {{ $name }}
-      automountServiceAccountToken: true
+      serviceAccountName: {{ ternary $name (include "kvorum.serviceAccount" .) $ownRole }}
+      automountServiceAccountToken: {{ .Values.scaling.useApi }}
       {{- include "kvorum.jobPodSpec" . | nindent 6 }}
       containers:
         - name: preflight
@@ -87,4 +120,13 @@ spec:
           resources:
             requests: {cpu: 50m, memory: 32Mi}
             limits: {memory: 128Mi}
+      {{- if not .Values.scaling.useApi }}
+          volumeMounts:
+            - {name: scale, mountPath: /etc/kvorum-scale, readOnly: true}
+      volumes:
+        - name: scale
+          configMap: {name: {{ include "kvorum.scale" . }}, optional: true}
+      {{- end }}
+{{- end }}
+{{- end }}
 {{- end }}
