@@ -49,6 +49,10 @@ class EmbeddedNode(Protocol):
         """Open a connection to it; raises ConnectionRefusedError if it has failed."""
         ...
 
+    def follow_clock(self) -> None:
+        """Go along with the program's clock, if a test has patched that."""
+        ...
+
     def read(self, key: bytes) -> bytes | None:
         """Newest value of a key, in the calling thread; raises LookupError if the node has to be asked."""
         ...
@@ -147,6 +151,8 @@ class _StoreCaller(DirectCaller):
 
     def call(self, name: str, fields: dict[str, object], **options: Any) -> Coroutine[Any, Any, Any]:
         """See `Caller.call`."""
+        if name != "renewLease":  # a timer of the client, which must not use up a test's ticks
+            self._node.follow_clock()
         names_version = name == "snapshotGet" or (name == "get" and fields.get("consistency") == "read_index")
         if names_version and not fields.get("column_family") and self._observer is None:
             return self._read(name, fields, options)
